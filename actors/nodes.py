@@ -182,7 +182,7 @@ def read_nodes(
 
 
 def _as_coordinator(node: RayNode, present: Collection[RayNode], config: ClusterConfig) -> RayNode:
-    """The head gets no leaders if others can have them (docs/decisions/0043). Where Ray counts no CPUs on it, one other node is
+    """The head gets no leaders if others can have them (docs/design/nodes.md). Where Ray counts no CPUs on it, one other node is
     enough. Else there must be two, and nobody must have said how many leaders a node is to have."""
     if not node.node.is_head or (node.node.cpus and config.leaders):
         return node

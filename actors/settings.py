@@ -2,7 +2,7 @@
 
 Each setting has a reason. By default workers run at nice 15. The GCS grows with every actor call while task events are on. After
 65 s of silence it gives a node up, which ends everything there, so it gets three minutes: a connection needs up to a minute to
-recover from a minute's cut, and Raylog does not wait for that verdict (docs/decisions/0039). A raylet ends after a minute
+recover from a minute's cut, and Raylog does not wait for that verdict (docs/design/nodes.md). A raylet ends after a minute
 without a GCS, or if its agents need more than 30 s to start, and its node's roles end with it. The GCS remembers a hundred
 thousand workers and actors that have ended. Each log may grow to 10 GiB. A role starts sooner in a worker that has imported
 everything (actors/warm.py). And malloc keeps freed blocks, as does Arrow's allocator (mimalloc) for a second, because touching

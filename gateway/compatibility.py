@@ -88,9 +88,8 @@ def _broker_settings() -> Iterator[str]:
     yield ", ".join(f"`{key.name}` of `{defaults[key.name]}`" for key in acting if key.name in defaults) + "."
     yield from ("", "### In the configuration file alone", "")
     yield from _acting(key for key in acting if key.at_start)
-    yield from ("### Facts that DescribeConfigs shows", "", "| setting | meaning |", "|---|---|")
-    yield from (f"| `{key.name}` | {key.doc} |" for key in acting if not key.dynamic and not key.at_start)
-    yield ""
+    facts = ", ".join(f"`{key.name}`" for key in acting if not key.dynamic and not key.at_start)
+    yield from ("### All others", "", f"**Read-only.** DescribeConfigs shows and explains these: {facts}.", "")
     yield from _without_effect(keys)
 
 

@@ -20,8 +20,7 @@ _INTRODUCTION: Final = """\
 
 `python -m raylog.cli.limits_page` writes this page from the source.
 
-Every queue, cache and buffer has a limit, at which senders wait. Nothing is dropped and nothing grows, and everything goes on
-by itself.
+Every queue, cache and buffer has a limit, at which senders wait. Nothing is dropped and nothing grows.
 
 ## What clients notice at the limits
 
@@ -30,12 +29,10 @@ by itself.
   own timeout. So give the WAL room for all that is written during an outage.
 - **The bucket cannot be reached, object WAL.** Producers wait in the same way. Their records become durable later, or are lost
   with the leader, like those of any request without an answer.
-- **The disk of a bucket in a folder is full.** Producers wait, and go on by themselves when there is room. All else works:
-  reads, groups, and whatever deletes. 5 % of the disk is kept back for that, but 32 MiB at least and 1 GiB at most. Deleted
-  records give their room back within two minutes ([decision 44](decisions/0044-a-full-disk-has-a-way-out.md)).
-- **The WAL's disk is full** (ENOSPC, EDQUOT), or has only as much left. Producers wait once the spare segments are full. The
-  leader looks every second whether there is room. After any other disk error it ends, because nobody knows then what the disk
-  has.
+- **The disk of a bucket in a folder is full.** Producers wait, and all else works: 5 % of the disk is kept back for that, but
+  32 MiB at least and 1 GiB at most.
+- **The WAL's disk is full** (ENOSPC, EDQUOT), or has only as much left. Producers wait once the spare segments are full. After
+  any other disk error the leader ends, because nobody knows then what the disk has.
 - **A consumer does not read its answers.** Its requests are not read either. Once `gateway.fetch_total_bytes_max` is used up,
   it is disconnected after 10 s.
 - **A client exceeds its quota.** Its answers say how long it has to wait, and its requests are not read for that time.

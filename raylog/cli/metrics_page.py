@@ -35,18 +35,15 @@ twice: in the zone that it leaves, and in the zone that it enters. Clients witho
 
 ## Lag of groups
 
-`raylog_group_lag_records{group,topic}` and `raylog_group_lag_seconds{group,topic}` say how far each group is behind, whether it
-has consumers or not. The seconds are the age of the first record that the group has not committed. So an alert such as `max by
-(group, topic) (raylog_group_lag_seconds) > 600` finds a consumer that has stopped, whatever the rate.
+`raylog_group_lag_records{group,topic}` and `raylog_group_lag_seconds{group,topic}` count with or without consumers. So an alert
+such as `max by (group, topic) (raylog_group_lag_seconds) > 600` finds a consumer that has stopped, whatever the rate.
 
 - **The age is that of the record's timestamp**, which the producer sets with `CreateTime`. One in the future counts as new (0).
 - **Of a compacted topic**, the difference of offsets counts. There may be fewer records.
 - **Records of an open transaction** count, although `read_committed` does not get them yet.
 - **Records that retention has deleted** do not count, unlike in Kafka's own tools.
 
-The lag of a share group is the number of records that it has not finished. `raylog_group_locked_records` of them are with
-members, and `raylog_group_dead_records` wait for the group's dead-letter queue. If that number stays, the queue takes nothing
-([operations](operations.md#dead-letters)).
+The lag of a share group is the number of records that it has not finished.
 
 Leaders measure every 30 s (`leader.group_lag_s`), and show the 100 largest lags each (`leader.group_lags_max`). Where leaders
 may rest (`raylog.leader.idle.ms`), they do not measure, as that would keep them awake.
@@ -57,14 +54,12 @@ Clients push their own metrics (KIP-714) once there is a subscription to them, f
 
     kafka-client-metrics --bootstrap-server localhost:9092 --alter --name etl --match client_id=etl --metrics '*' --interval 10000
 
-`raylog_client_count_total{subscription,metric}` adds up what clients count, such as records sent. The histogram
-`raylog_client_value{subscription,metric}` has what they measure, such as latencies: its sum divided by its count is the mean.
-Both combine all clients of a subscription, so make one for a client that you want to see alone.
+`raylog_client_count` and `raylog_client_value` combine all clients of a subscription, so make one for a client that you want to
+see alone.
 
 ## All metrics
 
 Gateways also have `raylog_block_cache_hits`, `_misses` and `_read_ahead` (counters), and `_bytes` (a gauge).
-
 """
 
 
@@ -77,7 +72,11 @@ def document() -> str:
     ControllerMetrics(registry)
     registry.register(NodeMetrics(SystemClock()))
     families = sorted(registry.collect(), key=lambda family: family.name)
-    return _INTRODUCTION + "".join(f"- `{f.name}` ({f.type}): {f.documentation}\n" for f in families)
+    lines = [_INTRODUCTION]
+    for kind in sorted({family.type for family in families}):
+        lines += [f"### {kind.capitalize()}s", ""]
+        lines += [*(f"- `{f.name}`: {f.documentation}" for f in families if f.type == kind), ""]
+    return "\n".join(lines)
 
 
 def main() -> None:
