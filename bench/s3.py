@@ -26,8 +26,7 @@ from raylog.actors.settings import prepare_environment
 from raylog.model.limits import MIB, StoreLimits
 from raylog.storage.stores.clouds.azure_account import AzureAccount
 from raylog.storage.stores.clouds.azure_bucket import AzureBucket
-from raylog.storage.stores.clouds.cloud_bucket import CloudBucket
-from raylog.storage.stores.clouds.cloud_login import FixedLogin
+from raylog.storage.stores.clouds.cloud_bucket import CloudBucket, FixedLogin
 from raylog.storage.stores.clouds.cloud_store import CloudStore
 from raylog.storage.stores.clouds.google_bucket import GoogleBucket
 from raylog.storage.stores.object_store import ObjectStore

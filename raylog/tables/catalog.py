@@ -14,7 +14,7 @@ from raylog.model.errors import InvalidError
 from raylog.model.extras import require_tables
 from raylog.storage.keys import TABLES_PREFIX
 from raylog.storage.stores.clouds.azure_account import AzureAccount, find_account
-from raylog.storage.stores.clouds.google_bucket import emulator
+from raylog.storage.stores.clouds.cloud_bucket import google_emulator
 from raylog.storage.stores.store_url import local_folder
 
 if TYPE_CHECKING:
@@ -104,7 +104,7 @@ def _remote(store: str) -> dict[str, str]:
         )
     found = {"warehouse": f"{url.scheme}://{url.netloc}{folder}"}
     if url.scheme == "gs":
-        return found | _google_endpoint(options.get("endpoint") or emulator(os.environ))
+        return found | _google_endpoint(options.get("endpoint") or google_emulator(os.environ))
     if "endpoint" in options:
         found |= {"s3.endpoint": options["endpoint"], "s3.region": _ANY_REGION}
     if "region" in options:

@@ -17,9 +17,8 @@ from raylog.model.buffers import Buffer
 from raylog.model.errors import InvalidError, NotFoundError
 from raylog.protocol.gather import FileRange
 from raylog.storage.branch import Branch, read_branch
-from raylog.storage.disk_room import Room
 from raylog.storage.keys import METADATA_PREFIX, PARENT_KEY, ObjectKind, object_name
-from raylog.storage.stores.object_store import ObjectMeta, ObjectStore, Priority, first_object
+from raylog.storage.stores.object_store import ObjectMeta, ObjectStore, Priority, StoreWrapper, first_object
 from raylog.storage.stores.retrying_store import RetryingStore
 
 T = TypeVar("T")
@@ -30,8 +29,9 @@ Open = Callable[[str], Awaitable[ObjectStore]]
 _SHARED = frozenset((ObjectKind.SLOT, ObjectKind.SEGMENT, ObjectKind.UPLOAD, ObjectKind.HANDOVER))
 
 
-class BranchStore:
+class BranchStore(StoreWrapper):
     def __init__(self, own: RetryingStore, open_parent: Open) -> None:
+        super().__init__(own)
         self.own = own
         """The bucket without its parent."""
         self._open_parent = open_parent
@@ -71,10 +71,6 @@ class BranchStore:
                 if found.key in branch.keys:
                     yield found
 
-    @property
-    def url(self) -> str:
-        return self.own.url
-
     async def put(self, key: str, body: Sequence[Buffer], *, priority: Priority = Priority.TAIL) -> None:
         await self.own.put(key, body, priority=priority)
 
@@ -105,15 +101,8 @@ class BranchStore:
     def list(self, prefix: str, *, start_after: str = "") -> AsyncIterator[ObjectMeta]:
         return self.own.list(prefix, start_after=start_after)
 
-    @property
-    def can_list_after(self) -> bool:
-        return self.own.can_list_after
-
     async def delete(self, keys: Sequence[str]) -> None:
         await self.own.delete(keys)
-
-    def room(self) -> Room | None:
-        return self.own.room()
 
     async def close(self) -> None:
         await self.own.close()

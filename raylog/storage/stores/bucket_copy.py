@@ -16,6 +16,7 @@ file WAL holds beside it, and docs/decisions/0014 what was rejected.
 import asyncio
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import nullcontext
 from dataclasses import dataclass
 
 from raylog.model.errors import AlreadyExistsError, InvalidError, NotFoundError
@@ -63,19 +64,14 @@ async def copy_bucket(source: ObjectStore, target: ObjectStore, *, cut_ms: int, 
     await copier.run([found for found in missing if not found.key.startswith(METADATA_PREFIX)])
     if not copier.gone:
         await copier.run([found for found in missing if found.key.startswith(METADATA_PREFIX)])
-    return Copied(
-        objects=copier.objects,
-        size_bytes=copier.size_bytes,
-        present=len(chosen) - len(missing),
-        gone=tuple(sorted(copier.gone)),
-    )
+    return copier.copied(present=len(chosen) - len(missing))
 
 
 async def copy_objects(source: ObjectStore, target: ObjectStore, wanted: list[ObjectMeta], step: Step) -> Copied:
     """Copy these objects, which the target does not have. Raises RetryError."""
     copier = _Copier(source, target, len(wanted), step)
     await copier.run(wanted)
-    return Copied(objects=copier.objects, size_bytes=copier.size_bytes, present=0, gone=tuple(sorted(copier.gone)))
+    return copier.copied(present=0)
 
 
 async def _list(store: ObjectStore, step: Step) -> dict[str, ObjectMeta]:
@@ -182,13 +178,13 @@ class _Copier:
         except BaseExceptionGroup as failed:
             raise failed.exceptions[0] from failed
 
+    def copied(self, *, present: int) -> Copied:
+        return Copied(objects=self.objects, size_bytes=self.size_bytes, present=present, gone=tuple(sorted(self.gone)))
+
     async def _work(self, waiting: Iterator[ObjectMeta]) -> None:
         for found in waiting:
-            if found.size < _BIG_BYTES:
+            async with self._big if found.size >= _BIG_BYTES else nullcontext():
                 await self._copy(found)
-            else:
-                async with self._big:
-                    await self._copy(found)
 
     async def _copy(self, found: ObjectMeta) -> None:
         try:

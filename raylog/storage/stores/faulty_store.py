@@ -15,11 +15,8 @@ from typing import Any, TypeVar
 from raylog.model.buffers import Buffer, total_bytes
 from raylog.model.clock import Clock, Random
 from raylog.model.errors import AlreadyExistsError, RetryError
-from raylog.protocol.gather import FileRange
-from raylog.storage.disk_room import Room
-from raylog.storage.stores.brake import Brake
-from raylog.storage.stores.latency_model import NO_LATENCY, LatencyModel, OperationLatency
-from raylog.storage.stores.object_store import ObjectMeta, ObjectStore, Priority
+from raylog.storage.stores.latency_model import NO_LATENCY, Brake, LatencyModel, OperationLatency
+from raylog.storage.stores.object_store import ObjectMeta, ObjectStore, Priority, StoreWrapper
 
 T = TypeVar("T")
 
@@ -40,7 +37,9 @@ class FaultModel:
 NO_FAULTS = FaultModel()
 
 
-class FaultyStore:
+class FaultyStore(StoreWrapper):
+    has_files = False
+
     def __init__(
         self,
         inner: ObjectStore,
@@ -51,17 +50,13 @@ class FaultyStore:
         faults: FaultModel = NO_FAULTS,
         brake: Brake | None = None,
     ) -> None:
-        self._inner = inner
+        super().__init__(inner)
         self._clock = clock
         self._rng = rng
         self._latency = latency
         self._faults = faults
         self._brake = brake
         self._late_puts: set[asyncio.Task[None]] = set()
-
-    @property
-    def url(self) -> str:
-        return self._inner.url
 
     @property
     def late_puts(self) -> int:
@@ -81,12 +76,8 @@ class FaultyStore:
             self._latency.get, length or 0, lambda: self._inner.get(key, start=start, length=length, priority=priority)
         )
 
-    @property
-    def has_files(self) -> bool:
-        return False
-
-    def file_range(self, key: str, start: int, length: int) -> FileRange | None:
-        return None  # it would get past the model
+    def file_range(self, key: str, start: int, length: int) -> None:
+        """A part of a file would get past the model."""
 
     def expect_read(self, key: str) -> bool:
         return True
@@ -106,15 +97,8 @@ class FaultyStore:
         for meta in await self._request(self._latency.list, 0, snapshot):
             yield meta
 
-    @property
-    def can_list_after(self) -> bool:
-        return self._inner.can_list_after
-
     async def delete(self, keys: Sequence[str]) -> None:
         await self._request(self._latency.delete, 0, lambda: self._inner.delete(keys))
-
-    def room(self) -> Room | None:
-        return self._inner.room()
 
     async def close(self) -> None:
         """PUTs that are still to land do so first."""
@@ -128,8 +112,7 @@ class FaultyStore:
             late.add_done_callback(self._late_puts.discard)
             await self._clock.sleep(self._faults.timeout_s)
             raise RetryError("the store did not answer in time")
-        size = total_bytes(body)
-        await self._request(self._latency.put, size, lambda: put(body))
+        await self._request(self._latency.put, total_bytes(body), lambda: put(body))
 
     async def _land_late(self, put: Coroutine[Any, Any, None]) -> None:
         await self._clock.sleep(self._faults.timeout_s + self._rng.uniform(0, self._faults.late_s_max))

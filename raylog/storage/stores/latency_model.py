@@ -11,10 +11,12 @@ included. The figures below are estimates from these sources, not measurements. 
 them.
 """
 
+import contextlib
 import math
 from dataclasses import dataclass
+from pathlib import Path
 
-from raylog.model.clock import Random
+from raylog.model.clock import Clock, Random
 
 _Z99 = 2.326
 """The 99th percentile of the standard normal distribution."""
@@ -65,3 +67,30 @@ S3_EXPRESS = LatencyModel(
     delete=OperationLatency(p50_ms=7, p99_ms=20),
 )
 LATENCY_MODELS = {"s3-standard": S3_STANDARD, "s3-express": S3_EXPRESS}
+
+
+_LOOK_EVERY_S = 0.2
+
+
+class Brake:
+    """Slows a bucket down while it is in use, for experiments. A file says how many milliseconds each request takes longer.
+
+    The URL option ``brake=FILE`` names the file, which ``raylog lab`` writes. It is read again a few times a second. Without a
+    file, or without a number in it, nothing is slowed down.
+    """
+
+    def __init__(self, path: Path, clock: Clock) -> None:
+        self._path = path
+        self._clock = clock
+        self._look_at = 0.0
+        self._extra_s = 0.0
+
+    def extra_s(self) -> float:
+        """The delay in seconds, as the file said a moment ago."""
+        now = self._clock.monotonic()
+        if now >= self._look_at:
+            self._look_at = now + _LOOK_EVERY_S
+            self._extra_s = 0.0
+            with contextlib.suppress(OSError, ValueError):
+                self._extra_s = max(float(self._path.read_text(encoding="ascii")), 0.0) / 1000
+        return self._extra_s

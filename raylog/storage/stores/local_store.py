@@ -38,8 +38,7 @@ from raylog.storage.stores.local_files import (
     read_range,
     sync_folder,
 )
-from raylog.storage.stores.object_key import check_key, is_key
-from raylog.storage.stores.object_store import ObjectMeta, Priority
+from raylog.storage.stores.object_store import ObjectMeta, Priority, check_key, is_key
 
 BYPASS_BYTES_MIN: Final = 8 << 20
 """Smaller objects always go through the cache: they cost little, and there are consumers that come back to them."""
@@ -107,9 +106,12 @@ _WRONG_SETUP = frozenset(
 
 
 class LocalStore:
+    can_list_after = True
+
     def __init__(self, root: Path, *, threads: int = 8, is_direct: bool = False) -> None:
         """``is_direct``: large objects go past the page cache while nobody reads them soon (``CacheBypass``)."""
         self._root = root.absolute()
+        self.url = self._root.as_uri()
         self._is_direct = is_direct
         self._temp = TempFolder(self._root / TEMP_FOLDER)
         self._writer = DurableWriter()
@@ -134,10 +136,6 @@ class LocalStore:
             raise
         return store
 
-    @property
-    def url(self) -> str:
-        return self._root.as_uri()
-
     async def put(self, key: str, body: Sequence[Buffer], *, priority: Priority = Priority.TAIL) -> None:
         await self._put(key, body, overwrite=True)
 
@@ -147,7 +145,7 @@ class LocalStore:
     async def get(
         self, key: str, *, start: int = 0, length: int | None = None, priority: Priority = Priority.TAIL
     ) -> bytes:
-        return await self._read_soon(key, start, length)
+        return await self._read(key, start, length)
 
     @property
     def has_files(self) -> bool:
@@ -165,7 +163,7 @@ class LocalStore:
         return self._bypass.expect_read(key)
 
     async def get_tail(self, key: str, length: int, *, priority: Priority = Priority.TAIL) -> bytes:
-        return await self._read_soon(key, None, length)
+        return await self._read(key, None, length)
 
     async def head(self, key: str) -> ObjectMeta:
         return await self._run(lambda: self._head(key))
@@ -178,10 +176,6 @@ class LocalStore:
         while chunk := await self._run(lambda: list(islice(walk, _LIST_CHUNK))):
             for meta in chunk:
                 yield meta
-
-    @property
-    def can_list_after(self) -> bool:
-        return True
 
     async def delete(self, keys: Sequence[str]) -> None:
         await self._run(lambda: self._delete(keys))
@@ -287,26 +281,22 @@ class LocalStore:
         else:
             os.link(temp, path)
 
-    def _read(self, key: str, start: int | None, length: int | None) -> bytes:
-        try:
-            return read_range(self._path(key), start, length)
-        except (FileNotFoundError, IsADirectoryError, NotADirectoryError) as error:
-            raise NotFoundError(f"There is no object {key}.") from error
+    async def _read(self, key: str, start: int | None, length: int | None) -> bytes:
+        """It reads on the event loop, unless the range is too large for that, the disk would have to be read, or anything is
+        wrong. A thread then finds out what."""
+        path = self._path(key)
+        if length and 0 < length <= len(self._scratch):
+            with contextlib.suppress(OSError):
+                if (found := read_in_memory(path, start, self._scratch[:length])) is not None:
+                    return found
 
-    async def _read_soon(self, key: str, start: int | None, length: int | None) -> bytes:
-        """Like ``_read``, but it uses a thread only if necessary."""
-        found = self._read_at_once(key, start, length)
-        return await self._run(lambda: self._read(key, start, length)) if found is None else found
+        def read() -> bytes:
+            try:
+                return read_range(path, start, length)
+            except (FileNotFoundError, IsADirectoryError, NotADirectoryError) as error:
+                raise NotFoundError(f"There is no object {key}.") from error
 
-    def _read_at_once(self, key: str, start: int | None, length: int | None) -> bytes | None:
-        """Like ``_read``, on the event loop. None if the range is too large for that, if the disk would have to be read, or if
-        anything is wrong. A thread then finds out what."""
-        if length is None or not 0 < length <= len(self._scratch):
-            return None
-        try:
-            return read_in_memory(self._path(key), start, self._scratch[:length])
-        except OSError:
-            return None
+        return await self._run(read)
 
     def _head(self, key: str) -> ObjectMeta:
         try:

@@ -9,20 +9,18 @@ from collections.abc import AsyncIterator, Sequence
 from raylog.model.buffers import Buffer
 from raylog.model.clock import Clock
 from raylog.model.errors import AlreadyExistsError, NotFoundError
-from raylog.storage.stores.object_key import check_key
-from raylog.storage.stores.object_store import ObjectMeta, Priority, WithoutFiles
+from raylog.storage.stores.object_store import ObjectMeta, Priority, WithoutFiles, check_key
 
 
 class MemoryStore(WithoutFiles):
+    url = "memory://"
+    can_list_after = True
+
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._objects: dict[str, tuple[bytes, int]] = {}
         # Sorted by code points, which for UTF-8 is the order of the bytes.
         self._keys: list[str] = []
-
-    @property
-    def url(self) -> str:
-        return "memory://"
 
     async def put(self, key: str, body: Sequence[Buffer], *, priority: Priority = Priority.TAIL) -> None:
         if check_key(key) not in self._objects:
@@ -56,10 +54,6 @@ class MemoryStore(WithoutFiles):
                 return
             last = self._keys[position]
             yield self._meta(last)
-
-    @property
-    def can_list_after(self) -> bool:
-        return True
 
     async def delete(self, keys: Sequence[str]) -> None:
         for key in keys:

@@ -16,10 +16,10 @@ from raylog.model.buffers import Buffer, total_bytes
 from raylog.model.clock import Clock
 from raylog.model.errors import AlreadyExistsError, NotFoundError, RetryError
 from raylog.protocol.gather import FileRange
-from raylog.storage.disk_room import Room
-from raylog.storage.stores.object_store import ObjectMeta, ObjectStore, Priority
+from raylog.storage.stores.object_store import ObjectMeta, ObjectStore, Priority, StoreWrapper
 
 _BUCKETS_S = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0)
+_FAILURES = ((AlreadyExistsError, "exists"), (NotFoundError, "not_found"), (RetryError, "retry"), (Exception, "error"))
 _LIST_PAGE = 1000
 PUBLISH_S = 1.0
 """Thousands of parts of files may be given in a second, and counting one would cost half as much as finding it."""
@@ -47,19 +47,15 @@ class StoreMetrics:
         )
 
 
-class MeteredStore:
+class MeteredStore(StoreWrapper):
     def __init__(self, inner: ObjectStore, *, clock: Clock, metrics: StoreMetrics) -> None:
-        self._inner = inner
+        super().__init__(inner)
         self._clock = clock
         self._metrics = metrics
         self._file_ranges = BufferedCounter(lambda: metrics.requests.labels("get", "ok"))
         self._file_bytes = BufferedCounter(lambda: metrics.bytes.labels("get"))
         self._publishing: asyncio.TimerHandle | None = None
         """The timer that will soon publish these two counters."""
-
-    @property
-    def url(self) -> str:
-        return self._inner.url
 
     async def put(self, key: str, body: Sequence[Buffer], *, priority: Priority = Priority.TAIL) -> None:
         with self._request("put", body):
@@ -77,10 +73,6 @@ class MeteredStore:
         self._metrics.bytes.labels("get").inc(len(content))
         return content
 
-    @property
-    def has_files(self) -> bool:
-        return self._inner.has_files
-
     def file_range(self, key: str, start: int, length: int) -> FileRange | None:
         found = self._inner.file_range(key, start, length)
         if found is not None:
@@ -89,9 +81,6 @@ class MeteredStore:
             if self._publishing is None:
                 self._publishing = asyncio.get_running_loop().call_later(PUBLISH_S, self._publish)
         return found
-
-    def expect_read(self, key: str) -> bool:
-        return self._inner.expect_read(key)
 
     async def get_tail(self, key: str, length: int, *, priority: Priority = Priority.TAIL) -> bytes:
         with self._request("get"):
@@ -120,16 +109,9 @@ class MeteredStore:
                 self._metrics.requests.labels("list", "ok").inc(pages)
             self._metrics.requests.labels("list", outcome).inc()
 
-    @property
-    def can_list_after(self) -> bool:
-        return self._inner.can_list_after
-
     async def delete(self, keys: Sequence[str]) -> None:
         with self._request("delete"):
             await self._inner.delete(keys)
-
-    def room(self) -> Room | None:
-        return self._inner.room()
 
     async def close(self) -> None:
         if self._publishing is not None:
@@ -149,17 +131,8 @@ class MeteredStore:
         try:
             yield
             outcome = "ok"
-        except AlreadyExistsError:
-            outcome = "exists"
-            raise
-        except NotFoundError:
-            outcome = "not_found"
-            raise
-        except RetryError:
-            outcome = "retry"
-            raise
-        except Exception:
-            outcome = "error"
+        except Exception as error:
+            outcome = next(name for failure, name in _FAILURES if isinstance(error, failure))
             raise
         finally:
             self._metrics.requests.labels(kind, outcome).inc()

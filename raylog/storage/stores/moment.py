@@ -19,12 +19,10 @@ _SLOT_MS_MAX: Final = 60_000
 class Moment(WithoutFiles):
     def __init__(self, store: ObjectStore, cut_ms: int) -> None:
         """``cut_ms``: the moment by the store's clock."""
+        self.url = store.url
+        self.can_list_after = store.can_list_after
         self._store = store
         self._cut_ms = cut_ms
-
-    @property
-    def url(self) -> str:
-        return self._store.url
 
     def go_on(self, by_ms: int) -> None:
         """From now on it is a later moment."""
@@ -53,10 +51,6 @@ class Moment(WithoutFiles):
                     yield found
                 elif is_log and found.modified_ms > self._cut_ms + _SLOT_MS_MAX:
                     return
-
-    @property
-    def can_list_after(self) -> bool:
-        return self._store.can_list_after
 
     async def put(self, key: str, body: Sequence[Buffer], *, priority: Priority = Priority.TAIL) -> None:
         _refuse(key)

@@ -5,7 +5,7 @@ Rules that every backend keeps:
 
 - An object appears whole or not at all. Once a put has returned, the object is durable, and every reader and lister sees it.
 - ``put_if_absent`` never overwrites. Of any number of concurrent callers exactly one succeeds.
-- Keys are ``/``-separated UTF-8 without a leading slash (``object_key``), and no key is the folder of another; listings are
+- Keys are ``/``-separated UTF-8 without a leading slash (``check_key``), and no key is the folder of another; listings are
   in the order of the keys' bytes.
 - A body is a sequence of buffers, which are written one after another, without joining them if the backend can. The caller must
   never change them afterwards, not even if the call was cancelled, as it may still be under way.
@@ -22,6 +22,7 @@ from enum import IntEnum
 from typing import Protocol
 
 from raylog.model.buffers import Buffer
+from raylog.model.errors import InvalidError
 from raylog.protocol.gather import FileRange
 from raylog.storage.disk_room import Room
 
@@ -120,9 +121,7 @@ async def first_object(store: ObjectStore, prefix: str, *, start_after: str = ""
 class WithoutFiles:
     """What a bucket answers that has no files on this machine, and no end."""
 
-    @property
-    def has_files(self) -> bool:
-        return False
+    has_files = False
 
     def file_range(self, key: str, start: int, length: int) -> FileRange | None:
         return None
@@ -132,3 +131,66 @@ class WithoutFiles:
 
     def room(self) -> None:
         return None
+
+
+class StoreWrapper:
+    """A store around another one, which answers whatever needs no request."""
+
+    def __init__(self, inner: ObjectStore) -> None:
+        self._inner = inner
+
+    @property
+    def url(self) -> str:
+        return self._inner.url
+
+    @property
+    def has_files(self) -> bool:
+        return self._inner.has_files
+
+    @property
+    def can_list_after(self) -> bool:
+        return self._inner.can_list_after
+
+    def file_range(self, key: str, start: int, length: int) -> FileRange | None:
+        return self._inner.file_range(key, start, length)
+
+    def expect_read(self, key: str) -> bool:
+        return self._inner.expect_read(key)
+
+    def room(self) -> Room | None:
+        return self._inner.room()
+
+    async def close(self) -> None:
+        await self._inner.close()
+
+
+KEY_BYTES_MAX = 1024
+"""S3's limit."""
+SEGMENT_BYTES_MAX = 255
+"""A file name's limit on the usual file systems."""
+
+
+def check_key(key: str) -> str:
+    """Returns ``key`` if it is valid: non-empty, printable segments with ``/`` between them, none of them ``.`` or ``..``.
+    Otherwise raises InvalidError. The rules are the same for all backends, so that a bucket can be copied from one to another."""
+    try:
+        encoded = key.encode()
+    except UnicodeEncodeError as error:
+        raise InvalidError(f"The object key {key!r} is not valid Unicode.") from error
+    if not 0 < len(encoded) <= KEY_BYTES_MAX:
+        raise InvalidError(f"An object key has 1 to {KEY_BYTES_MAX} bytes, not {len(encoded)}.")
+    if not key.isprintable():
+        raise InvalidError(f"The object key {key!r} has unprintable characters.")
+    for segment in key.split("/"):
+        if segment in ("", ".", "..") or len(segment.encode()) > SEGMENT_BYTES_MAX:
+            raise InvalidError(f"The object key {key!r} has a segment that cannot be a file's name: {segment!r}.")
+    return key
+
+
+def is_key(text: str) -> bool:
+    """Whether an object could have this key."""
+    try:
+        check_key(text)
+    except InvalidError:
+        return False
+    return True

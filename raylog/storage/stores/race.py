@@ -2,7 +2,7 @@
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, TypeVar
 
 from raylog.model.errors import RetryError
@@ -26,11 +26,7 @@ class HedgeDelay:
         self._max_s = max_s
         self._recent_s: deque[float] = deque(maxlen=_WINDOW)
         self._recorded = 0
-        self._current_s = max_s
-
-    @property
-    def current_s(self) -> float:
-        return self._current_s
+        self.current_s = max_s
 
     def record(self, seconds: float) -> None:
         """Record the time of a PUT, hedged or not, from its start to its success."""
@@ -39,13 +35,13 @@ class HedgeDelay:
         if self._recorded % _REFRESH == 0 and len(self._recent_s) >= _SAMPLES_MIN:
             ordered = sorted(self._recent_s)
             percentile_s = ordered[int(len(ordered) * _PERCENTILE)]
-            self._current_s = min(self._max_s, max(self._min_s, percentile_s))
+            self.current_s = min(self._max_s, max(self._min_s, percentile_s))
 
 
 T = TypeVar("T")
 
 
-async def within(seconds: float, call: Coroutine[Any, Any, T]) -> T:
+async def within(seconds: float, call: Awaitable[T]) -> T:
     """The call's result. After ``seconds`` the call is cancelled and this raises RetryError. Whether the call has taken effect
     is unknown then."""
     try:

@@ -22,7 +22,7 @@ class RequestGate:
 
     def __init__(self, places: int) -> None:
         assert places > 0
-        self._held = 0
+        self.held = 0
         self._tickets = 0
         # The number of places that may be taken when a request of this priority enters.
         self._ceilings = {
@@ -35,10 +35,6 @@ class RequestGate:
         self._queues: dict[Priority, deque[_Ticket]] = {priority: deque() for priority in Priority}
 
     @property
-    def held(self) -> int:
-        return self._held
-
-    @property
     def waiting(self) -> int:
         return sum(len(queue) for queue in self._queues.values())
 
@@ -48,13 +44,13 @@ class RequestGate:
         try:
             yield
         finally:
-            self._held -= 1
+            self.held -= 1
             self._admit()
 
     async def _enter(self, priority: Priority) -> None:
         self._tickets += 1
-        if self._held < self._ceilings[priority] and not self._queues[priority]:
-            self._held += 1
+        if self.held < self._ceilings[priority] and not self._queues[priority]:
+            self.held += 1
             return
         turn: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         ticket = (self._tickets + priority * AGEING, turn)
@@ -64,7 +60,7 @@ class RequestGate:
         except asyncio.CancelledError:
             if turn.done() and not turn.cancelled():
                 # The place was given to this request in the same turn of the loop, so pass it on.
-                self._held -= 1
+                self.held -= 1
                 self._admit()
             elif ticket in self._queues[priority]:
                 self._queues[priority].remove(ticket)
@@ -76,7 +72,7 @@ class RequestGate:
             due = [
                 (queue[0][0], priority)
                 for priority, queue in self._queues.items()
-                if queue and self._held < self._ceilings[priority]
+                if queue and self.held < self._ceilings[priority]
             ]
             if not due:
                 return
@@ -84,5 +80,5 @@ class RequestGate:
             _, turn = self._queues[priority].popleft()
             if turn.cancelled():
                 continue  # its task has not run since then, and so has not left the queue
-            self._held += 1
+            self.held += 1
             turn.set_result(None)

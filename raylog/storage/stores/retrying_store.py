@@ -27,9 +27,8 @@ from raylog.model.clock import Clock, Random
 from raylog.model.errors import AlreadyExistsError, InvalidError, NotFoundError, RefusedError, RetryError
 from raylog.model.limits import KIB, StoreLimits
 from raylog.model.logs import fields, role_logger
-from raylog.protocol.gather import FileRange
-from raylog.storage.disk_room import Room
-from raylog.storage.stores.object_store import ObjectMeta, ObjectStore, Priority
+from raylog.storage.gathered_write import pieces
+from raylog.storage.stores.object_store import ObjectMeta, ObjectStore, Priority, StoreWrapper
 from raylog.storage.stores.race import HedgeDelay, hedged, within
 from raylog.storage.stores.request_gate import RequestGate
 
@@ -47,7 +46,7 @@ IDENTITY_BYTES = 64
 """The length of a slot's header."""
 
 
-class RetryingStore:
+class RetryingStore(StoreWrapper):
     def __init__(
         self,
         inner: ObjectStore,
@@ -60,7 +59,7 @@ class RetryingStore:
     ) -> None:
         """If ``hedge_delay`` is None, PUTs are not hedged. ``is_proven``: the cluster has used the bucket before, so even a
         refused first request does not mean a wrong setting."""
-        self._inner = inner
+        super().__init__(inner)
         self._clock = clock
         self._rng = rng
         self._limits = limits or StoreLimits()
@@ -74,10 +73,6 @@ class RetryingStore:
     def silent_s(self) -> float:
         """For how long the bucket has done nothing of what it is asked for. 0: it is asked for nothing."""
         return self._clock.monotonic() - self._silent_since_s if self._asked else 0.0
-
-    @property
-    def url(self) -> str:
-        return self._inner.url
 
     async def put(self, key: str, body: Sequence[Buffer], *, priority: Priority = Priority.TAIL) -> None:
         await self._retry(
@@ -106,16 +101,6 @@ class RetryingStore:
             lambda: self._inner.get(key, start=start, length=length, priority=priority),
         )
 
-    @property
-    def has_files(self) -> bool:
-        return self._inner.has_files
-
-    def file_range(self, key: str, start: int, length: int) -> FileRange | None:
-        return self._inner.file_range(key, start, length)
-
-    def expect_read(self, key: str) -> bool:
-        return self._inner.expect_read(key)
-
     async def get_tail(self, key: str, length: int, *, priority: Priority = Priority.TAIL) -> bytes:
         return await self._retry(
             f"Reading {key}", priority, length, lambda: self._inner.get_tail(key, length, priority=priority)
@@ -140,20 +125,10 @@ class RetryingStore:
                 except (RetryError, RefusedError) as error:
                     await self._back_off(f"Listing {prefix or 'all objects'}", failures, give_up, error)
 
-    @property
-    def can_list_after(self) -> bool:
-        return self._inner.can_list_after
-
     async def delete(self, keys: Sequence[str]) -> None:
         if keys:
             size = len(keys) * _DELETE_BYTES
             await self._retry(f"Deleting {keys[0]}", Priority.BACKGROUND, size, lambda: self._inner.delete(keys))
-
-    def room(self) -> Room | None:
-        return self._inner.room()
-
-    async def close(self) -> None:
-        await self._inner.close()
 
     def _hedged(self, put: Put, size: int, priority: Priority) -> Put:
         """One attempt of the put: a single request, a second one if that is slow, or several at once."""
@@ -172,7 +147,7 @@ class RetryingStore:
         delay.record(self._clock.monotonic() - started)
 
     async def _is_ours(self, key: str, body: Sequence[Buffer], priority: Priority) -> bool:
-        own = _first_bytes(body, IDENTITY_BYTES)
+        own = b"".join(next(pieces(body, IDENTITY_BYTES), []))
         try:
             return await self.get(key, length=IDENTITY_BYTES, priority=priority) == own
         except NotFoundError:
@@ -228,13 +203,3 @@ class RetryingStore:
         if failures + 1 == _FAILURES_BEFORE_WARNING:
             _LOG.warning("the bucket fails, trying on", extra=fields(store=self.url, doing=what, error=error))
         await self._clock.sleep(pause_s)
-
-
-def _first_bytes(body: Sequence[Buffer], length: int) -> bytes:
-    parts: list[bytes] = []
-    for buffer in body:
-        if length <= 0:
-            break
-        parts.append(bytes(memoryview(buffer).cast("B")[:length]))
-        length -= len(parts[-1])
-    return b"".join(parts)

@@ -11,7 +11,7 @@
 Any of them takes ``latency=s3-standard|s3-express`` (the latency model, for benchmarks) and ``hedge=true|false`` (whether
 slow conditional PUTs are sent twice; on for S3, Azure and under a latency model, while Google takes one write a second of the
 same name). A folder takes ``direct=true|false`` (whether large objects go past the page cache:
-docs/decisions/0035-large-objects-go-past-the-page-cache.md) and ``brake=FILE`` (for experiments: raylog/storage/stores/brake.py).
+docs/decisions/0035-large-objects-go-past-the-page-cache.md) and ``brake=FILE`` (for experiments: ``latency_model.Brake``).
 
 The wrappers, from the outside in: BranchStore (what a branch shares with its parent), RetryingStore (gate, time-outs, retries,
 hedges), MeteredStore (so that every attempt is counted), FaultyStore (so that modelled latency looks like the store's own),
@@ -30,11 +30,12 @@ from raylog.model.clock import Clock, Random
 from raylog.model.errors import InvalidError
 from raylog.model.extras import require_obstore
 from raylog.model.limits import Limits, StoreLimits
-from raylog.storage.stores.brake import Brake
 from raylog.storage.stores.branch_store import BranchStore
 from raylog.storage.stores.bucket_settings import BucketSettings
+from raylog.storage.stores.clouds.azure_account import find_account
+from raylog.storage.stores.clouds.cloud_bucket import CloudBucket, google_emulator
 from raylog.storage.stores.faulty_store import FaultyStore
-from raylog.storage.stores.latency_model import LATENCY_MODELS, NO_LATENCY
+from raylog.storage.stores.latency_model import LATENCY_MODELS, NO_LATENCY, Brake
 from raylog.storage.stores.local_store import LocalStore
 from raylog.storage.stores.memory_store import MemoryStore
 from raylog.storage.stores.metered_store import MeteredStore, StoreMetrics
@@ -155,11 +156,12 @@ async def _open_backend(
     if scheme == "file":
         is_direct = _boolean(f"file://{place}", options, "direct") or False
         return await LocalStore.open(Path(place), threads=limits.local_threads, is_direct=is_direct)
-    if scheme == "gs":
-        return _open_google(place, options)
-    if scheme == "az":
-        return _open_azure(place, options)
-    return await _open_s3(place, options, limits)
+    if scheme == "s3":
+        return await _open_s3(place, options, limits)
+    require_obstore("gcp" if scheme == "gs" else "azure")
+    from raylog.storage.stores.clouds.cloud_store import CloudStore
+
+    return CloudStore.open(_google_bucket(place, options) if scheme == "gs" else _azure_bucket(place, options))
 
 
 async def bucket_settings(url: str) -> BucketSettings | None:
@@ -194,30 +196,20 @@ async def _open_s3(place: str, options: Mapping[str, str], limits: StoreLimits) 
     return await S3Store.open(location, limits)
 
 
-def _open_google(place: str, options: Mapping[str, str]) -> ObjectStore:
-    require_obstore("gcp")
-    from raylog.storage.stores.clouds.cloud_store import CloudStore
-
-    return CloudStore.open(_google_bucket(place, options))
-
-
 def _google_bucket(place: str, options: Mapping[str, str]) -> "GoogleBucket":
-    from raylog.storage.stores.clouds.google_bucket import GoogleBucket, emulator
+    from raylog.storage.stores.clouds.google_bucket import GoogleBucket
 
     name, _, prefix = place.partition("/")
-    endpoint = options.get("endpoint") or emulator(os.environ)
+    endpoint = options.get("endpoint") or google_emulator(os.environ)
     return GoogleBucket(name=name, prefix=prefix.strip("/"), endpoint=endpoint)
 
 
-def _open_azure(place: str, options: Mapping[str, str]) -> ObjectStore:
-    require_obstore("azure")
-    from raylog.storage.stores.clouds.azure_account import find_account
+def _azure_bucket(place: str, options: Mapping[str, str]) -> CloudBucket:
     from raylog.storage.stores.clouds.azure_bucket import AzureBucket
-    from raylog.storage.stores.clouds.cloud_store import CloudStore
 
     name, _, prefix = place.partition("/")
     account = find_account(f"az://{place}", options.get("account"), options.get("endpoint"), os.environ)
-    return CloudStore.open(AzureBucket(name=name, prefix=prefix.strip("/"), endpoint=account.endpoint, account=account))
+    return AzureBucket(name=name, prefix=prefix.strip("/"), endpoint=account.endpoint, account=account)
 
 
 def _parse(url: str) -> tuple[str, str, dict[str, str]]:

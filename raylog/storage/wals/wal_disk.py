@@ -19,6 +19,7 @@ from typing import Protocol
 
 from raylog.model.buffers import Buffer
 from raylog.storage.gathered_write import write_at
+from raylog.storage.stores.local_files import sync_folder
 from raylog.storage.wals.wal_format import FENCE_BYTES
 
 _FENCE_NAME = "fence"
@@ -158,7 +159,7 @@ class PosixDisk:
             os.posix_fallocate(fd, 0, size_bytes)
             _fill_with_zeros(fd, size_bytes)
             os.fsync(fd)
-            _sync_folder(self.folder)
+            sync_folder(self.folder)
         except OSError:
             os.close(fd)
             path.unlink()
@@ -194,7 +195,7 @@ class PosixDisk:
     def remove(self, names: Sequence[str]) -> None:
         for name in names:
             (self.folder / name).unlink(missing_ok=True)
-        _sync_folder(self.folder)
+        sync_folder(self.folder)
 
     def read_fence(self) -> bytes:
         fd = os.open(self._fence, os.O_RDONLY | os.O_CLOEXEC)
@@ -216,8 +217,8 @@ class PosixDisk:
             os.fsync(fd)
         finally:
             os.close(fd)
-        _sync_folder(self.folder)
-        _sync_folder(self.mount)
+        sync_folder(self.folder)
+        sync_folder(self.mount)
 
 
 def _fill_with_zeros(fd: int, size_bytes: int) -> None:
@@ -228,11 +229,3 @@ def _fill_with_zeros(fd: int, size_bytes: int) -> None:
     for position in range(0, size_bytes, len(_ZERO_CHUNK)):
         os.pwrite(fd, memoryview(_ZERO_CHUNK)[: size_bytes - position], position)
         os.fdatasync(fd)
-
-
-def _sync_folder(folder: Path) -> None:
-    fd = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
-        os.fsync(fd)
-    finally:
-        os.close(fd)

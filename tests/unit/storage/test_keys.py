@@ -14,7 +14,7 @@ from raylog.storage.keys import (
     slot_key,
     upload_key,
 )
-from raylog.storage.stores.object_key import check_key
+from raylog.storage.stores.object_store import check_key
 
 
 def test_keys_are_as_they_always_were():

@@ -11,8 +11,7 @@ from azure.identity import DefaultAzureCredential
 
 from raylog.model.errors import InvalidError, RefusedError, RetryError
 from raylog.storage.stores.clouds.azure_account import AzureAccount
-from raylog.storage.stores.clouds.cloud_bucket import CloudBucket, Remedies
-from raylog.storage.stores.clouds.cloud_login import Credential, FixedLogin, Login, one_line
+from raylog.storage.stores.clouds.cloud_bucket import CloudBucket, Credential, FixedLogin, Login, Remedies, one_line
 
 if TYPE_CHECKING:
     from obstore.store import AzureStore
@@ -49,14 +48,11 @@ class AzureLogin(Login):
 class AzureBucket(CloudBucket):
     account: AzureAccount
 
+    scheme: ClassVar[str] = "az"
     has_tail_reads: ClassVar[bool] = False
     is_sorted: ClassVar[bool] = False
     """Accounts with a hierarchical namespace list a folder before the names that only begin like it."""
     deletes_many: ClassVar[bool] = True
-
-    @property
-    def url(self) -> str:
-        return f"az://{self.name}/{self.prefix}".rstrip("/")
 
     @property
     def url_with_options(self) -> str:

@@ -9,6 +9,7 @@ obstore knows a prefix only as whole folders. So a listing asks for the folder, 
 
 import re
 from collections.abc import AsyncIterator, Awaitable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
@@ -25,10 +26,8 @@ from raylog.model.errors import (
     RetryError,
 )
 from raylog.storage.in_parallel import in_parallel
-from raylog.storage.stores.clouds.cloud_bucket import CloudBucket
-from raylog.storage.stores.clouds.cloud_login import Login
-from raylog.storage.stores.object_key import check_key, is_key
-from raylog.storage.stores.object_store import ObjectMeta, Priority, WithoutFiles
+from raylog.storage.stores.clouds.cloud_bucket import CloudBucket, Login
+from raylog.storage.stores.object_store import ObjectMeta, Priority, WithoutFiles, check_key, is_key
 from raylog.storage.stores.race import within
 
 if TYPE_CHECKING:
@@ -121,10 +120,12 @@ _DELETES_AT_ONCE = 64
 
 class CloudStore(WithoutFiles):
     def __init__(self, bucket: CloudBucket, client: "GCSStore | AzureStore", login: Login) -> None:
+        self.url = bucket.url_with_options
+        self.can_list_after = bucket.is_sorted
         self._bucket = bucket
         self._client = client
         self._login = login
-        self._root = f"{bucket.prefix}/" if bucket.prefix else ""
+        self._root = bucket.root
 
     @classmethod
     def open(cls, bucket: CloudBucket) -> "CloudStore":
@@ -136,10 +137,6 @@ class CloudStore(WithoutFiles):
             return cls(bucket, bucket.connect(login), login)
         except (*CLIENT_ERRORS, ValueError) as error:
             raise InvalidError(f"The store {bucket.url} cannot be used: {Answer.of(error).reason}.") from error
-
-    @property
-    def url(self) -> str:
-        return self._bucket.url_with_options
 
     async def put(self, key: str, body: Sequence[Buffer], *, priority: Priority = Priority.TAIL) -> None:
         await self._put(key, body, "overwrite")
@@ -188,10 +185,6 @@ class CloudStore(WithoutFiles):
             return
         for meta in sorted([meta async for meta in matching], key=lambda meta: meta.key):
             yield meta
-
-    @property
-    def can_list_after(self) -> bool:
-        return self._bucket.is_sorted
 
     async def delete(self, keys: Sequence[str]) -> None:
         paths = [self._path(key) for key in keys]
@@ -252,23 +245,11 @@ class CloudStore(WithoutFiles):
         """The objects below ``folder`` behind ``start_after``, and perhaps some before it."""
         offset = self._root + start_after if is_key(start_after.removesuffix("/")) else None
         pages = obstore.list(self._client, self._root + folder or None, offset=offset, chunk_size=_PAGE_KEYS)
-        while True:
-            try:
-                page = await within(_PAGE_S_MAX, _next(pages))
-            except CLIENT_ERRORS as error:
-                raise self._own_error(error, "") from error
-            if page is None:
-                return
+        while (page := await self._call("", within(_PAGE_S_MAX, anext(pages, None)))) is not None:
             for found in page:
                 if found["path"].startswith(self._root):  # a folder's marker, which consoles create, does not
                     yield self._meta(found)
 
     async def _delete(self, path: str) -> None:
-        try:
+        with suppress(NotFoundError):
             await self._call(path, obstore.delete_async(self._client, path))
-        except NotFoundError:
-            return
-
-
-async def _next(pages: Any) -> Any:
-    return await anext(pages, None)

@@ -4,7 +4,6 @@ The login is by application default credentials, as for Google's own tools. An e
 credentials, which anybody on the way could read.
 """
 
-from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import UTC
 from typing import TYPE_CHECKING, Any, ClassVar
@@ -16,8 +15,7 @@ from google.auth.exceptions import DefaultCredentialsError, GoogleAuthError, Tra
 from google.auth.transport.requests import Request
 
 from raylog.model.errors import RefusedError, RetryError
-from raylog.storage.stores.clouds.cloud_bucket import CloudBucket, Remedies
-from raylog.storage.stores.clouds.cloud_login import Credential, FixedLogin, Login, one_line
+from raylog.storage.stores.clouds.cloud_bucket import CloudBucket, Credential, FixedLogin, Login, Remedies, one_line
 
 if TYPE_CHECKING:
     from obstore.store import GCSStore
@@ -64,13 +62,10 @@ _ENDPOINT = "https://storage.googleapis.com"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GoogleBucket(CloudBucket):
+    scheme: ClassVar[str] = "gs"
     has_tail_reads: ClassVar[bool] = True
     is_sorted: ClassVar[bool] = True
     deletes_many: ClassVar[bool] = False
-
-    @property
-    def url(self) -> str:
-        return f"gs://{self.name}/{self.prefix}".rstrip("/")
 
     @property
     def address(self) -> str:
@@ -89,10 +84,7 @@ class GoogleBucket(CloudBucket):
         )
 
     def login(self) -> Login:
-        if not self.has_tls:
-            return FixedLogin(token="none")
-
-        return GoogleLogin(self.url)
+        return GoogleLogin(self.url) if self.has_tls else FixedLogin(token="none")
 
     def connect(self, login: Login) -> "GCSStore":
         from obstore.store import GCSStore
@@ -103,9 +95,3 @@ class GoogleBucket(CloudBucket):
             credential_provider=login,
             **self.client_settings,
         )
-
-
-def emulator(environ: Mapping[str, str]) -> str | None:
-    """The endpoint of an emulator, where Google's own libraries look for it."""
-    host = environ.get("STORAGE_EMULATOR_HOST")
-    return host if not host or "://" in host else f"http://{host}"

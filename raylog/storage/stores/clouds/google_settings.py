@@ -5,6 +5,7 @@ any storage class can be read at once.
 """
 
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from typing import Any, Final
 from urllib.parse import quote
 
@@ -25,17 +26,15 @@ _OF_OTHERS: Final = frozenset(("customTimeBefore", "daysSinceCustomTime", "match
 async def read_settings(bucket: GoogleBucket) -> BucketSettings:
     """Ask Google. Nothing is known if it does not answer, or not to this login."""
     url = f"{bucket.address}/storage/v1/b/{quote(bucket.name, safe='')}"
-    try:
+    with suppress(RaylogError, aiohttp.ClientError, TimeoutError):
         token = (await bucket.login()())["token"]
         async with (
             aiohttp.ClientSession(trust_env=True, timeout=aiohttp.ClientTimeout(_TIME_S_MAX)) as session,
             session.get(url, params={"fields": _FIELDS}, headers={"Authorization": f"Bearer {token}"}) as answer,
         ):
-            if answer.status != 200:
-                return BucketSettings(keeps_uploads=False)
-            return settings_of(await answer.json(), f"{bucket.prefix}/" if bucket.prefix else "")
-    except (RaylogError, aiohttp.ClientError, TimeoutError):
-        return BucketSettings(keeps_uploads=False)
+            if answer.status == 200:
+                return settings_of(await answer.json(), bucket.root)
+    return BucketSettings(keeps_uploads=False)
 
 
 def settings_of(bucket: Mapping[str, Any], root: str) -> BucketSettings:

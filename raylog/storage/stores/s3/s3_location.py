@@ -1,7 +1,21 @@
-"""The place of a bucket on S3, and its kind."""
+"""The place of a bucket on S3, its kind, and what its errors mean. What the caller does about an error decides its class."""
 
+import asyncio
+from collections.abc import Mapping
 from dataclasses import dataclass
 from urllib.parse import urlencode
+
+import aiohttp
+from botocore import exceptions as boto
+
+from raylog.model.errors import (
+    AlreadyExistsError,
+    InvalidError,
+    NotFoundError,
+    RaylogError,
+    RefusedError,
+    RetryError,
+)
 
 _DIRECTORY_BUCKET_SUFFIXES = ("--x-s3", "--xa-s3")
 """The names of directory buckets end with the first of these, and those of their access points with the second."""
@@ -41,3 +55,105 @@ class S3Location:
         """Whether the bucket is on S3 Express One Zone. Its listings are not sorted, always begin at the start, and cover whole
         folders."""
         return self.bucket.endswith(_DIRECTORY_BUCKET_SUFFIXES)
+
+
+_MISSING = frozenset(("NoSuchKey", "404", "NotFound"))
+_TAKEN = frozenset(("PreconditionFailed", "412"))
+_RETRY = frozenset(
+    (
+        "SlowDown",
+        "ServiceUnavailable",
+        "InternalError",
+        "RequestTimeout",
+        "Throttling",
+        "ThrottlingException",
+        "RequestLimitExceeded",
+        "TooManyRequests",
+        "BandwidthLimitExceeded",
+        # Another conditional PUT of the key was under way, or an upload was aborted meanwhile. The whole put is tried again.
+        "ConditionalRequestConflict",
+        "OperationAborted",
+        "NoSuchUpload",
+    )
+)
+_WRONG: Mapping[str, str] = {
+    "NoSuchBucket": "there is no bucket {bucket}: create it first, or correct the URL",
+    "AuthorizationHeaderMalformed": "the region is wrong: name bucket {bucket}'s with ?region= or AWS_REGION",
+    "PermanentRedirect": "the region or endpoint is wrong: name bucket {bucket}'s with ?region= or ?endpoint=",
+    "NotImplemented": "it lacks a part of S3 that Raylog needs (conditional writes, multipart uploads)",
+}
+_EXPIRED = (
+    "the session credentials have expired: renew them ('aws sso login' does it for SSO), or set AWS_ACCESS_KEY_ID, "
+    "AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN anew"
+)
+_REFUSED: Mapping[str, str] = {
+    "AccessDenied": "access to bucket {bucket} is denied: the credentials need {permissions} there",
+    "InvalidAccessKeyId": "the access key is unknown there: check AWS_ACCESS_KEY_ID or the AWS profile",
+    "SignatureDoesNotMatch": "the secret key is wrong: check AWS_SECRET_ACCESS_KEY or the AWS profile",
+    "RequestTimeTooSkewed": "this machine's clock is wrong: set it",
+    "ExpiredToken": _EXPIRED,
+    "ExpiredTokenException": _EXPIRED,
+    "TokenRefreshRequired": _EXPIRED,
+    "400": "it refuses a request and does not say why: credentials that have expired or a wrong region are the usual reasons",
+    "InvalidToken": "the session token is wrong: check AWS_SESSION_TOKEN or the AWS profile",
+}
+_BY_STATUS = {403: "AccessDenied", 301: "PermanentRedirect"}
+_PERMISSIONS = "s3:GetObject, s3:PutObject, s3:DeleteObject, s3:AbortMultipartUpload and s3:ListBucket"
+_DIRECTORY_BUCKET_PERMISSIONS = "s3express:CreateSession"
+
+TRANSPORT_ERRORS = (boto.BotoCoreError, boto.ClientError, aiohttp.ClientError, asyncio.TimeoutError, OSError)
+"""The errors of a client's calls, and of reading a body's stream."""
+
+
+def as_own_error(error: Exception, location: S3Location, key: str) -> RaylogError:
+    """The error to raise ``from`` one of TRANSPORT_ERRORS."""
+    url = location.url
+    if isinstance(error, boto.ClientError):
+        return _from_answer(error, location, key)
+    if isinstance(error, boto.NoCredentialsError | boto.PartialCredentialsError):
+        return InvalidError(
+            f"There are no AWS credentials for {url}: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE."
+        )
+    if isinstance(error, boto.ProfileNotFound | boto.ParamValidationError | boto.InvalidRegionError):
+        return InvalidError(f"The store {url} cannot be used: {_one_line(error)}.")
+    if isinstance(error, boto.CredentialRetrievalError | boto.SSOError | boto.TokenRetrievalError):
+        return RefusedError(
+            f"There are no AWS credentials for {url} just now: {_one_line(error)}; renew them ('aws sso login' does it for SSO)."
+        )
+    if isinstance(error, boto.SSLError) and "CERTIFICATE_VERIFY_FAILED" in str(error):
+        return RefusedError(
+            f"The store {url} has a certificate that is not trusted here: name the file of its authority in AWS_CA_BUNDLE."
+        )
+    return RetryError(f"The store {url} cannot be reached just now: {_one_line(error)}.")
+
+
+def _from_answer(error: boto.ClientError, location: S3Location, key: str) -> RaylogError:
+    details = error.response.get("Error", {})
+    code = str(details.get("Code", ""))
+    message = " ".join(str(details.get("Message") or "no reason given").split()).rstrip(".")
+    status = int(error.response.get("ResponseMetadata", {}).get("HTTPStatusCode", 0))
+    if code in _TAKEN or status == 412:
+        return AlreadyExistsError(f"The object {key} exists already.")
+    if code in _RETRY or (status >= 500 and code not in _WRONG) or status in (409, 429):
+        return RetryError(f"The store {location.url} answered {code or status} for {key}.")
+    if code in _MISSING:
+        return NotFoundError(f"There is no object {key}.")
+    if code.startswith("KMS.") or (code == "AccessDenied" and "kms:" in message):
+        remedy = (
+            f"its encryption key cannot be used ({message}): the credentials need kms:GenerateDataKey and kms:Decrypt"
+        )
+        return RefusedError(f"The store {location.url} cannot be used: {remedy} for it.")
+    known = code if code in _REFUSED or code in _WRONG else _BY_STATUS.get(status, "")
+    permissions = _DIRECTORY_BUCKET_PERMISSIONS if location.is_directory_bucket else _PERMISSIONS
+    if known in _REFUSED:
+        remedy = _REFUSED[known].format(bucket=location.bucket, permissions=permissions)
+        return RefusedError(f"The store {location.url} cannot be used: {remedy}.")
+    if known in _WRONG:
+        remedy = _WRONG[known].format(bucket=location.bucket)
+    else:
+        remedy = f"it answered {code or status} ({message}) for {key}"
+    return InvalidError(f"The store {location.url} cannot be used: {remedy}.")
+
+
+def _one_line(error: Exception) -> str:
+    return " ".join(str(error).split()).rstrip(".") or type(error).__name__

@@ -15,7 +15,7 @@ import hashlib
 import os
 from base64 import b64encode
 from collections.abc import AsyncIterator, Awaitable, Mapping, Sequence
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from typing import Any, Final, TypeVar
 
 import aioboto3
@@ -28,14 +28,12 @@ from botocore.exceptions import BotoCoreError, ClientError
 from raylog.model.buffers import Buffer, total_bytes
 from raylog.model.errors import AlreadyExistsError, InvalidError, NotFoundError, RaylogError, RefusedError, RetryError
 from raylog.model.limits import StoreLimits
+from raylog.storage.gathered_write import pieces
 from raylog.storage.in_parallel import in_parallel
 from raylog.storage.stores.bucket_settings import BucketSettings, rules_for
-from raylog.storage.stores.object_key import check_key
-from raylog.storage.stores.object_store import ObjectMeta, Priority, WithoutFiles
-from raylog.storage.stores.s3.s3_body import BuffersPayload
-from raylog.storage.stores.s3.s3_download import read_body
-from raylog.storage.stores.s3.s3_errors import TRANSPORT_ERRORS, as_own_error
-from raylog.storage.stores.s3.s3_location import S3Location
+from raylog.storage.stores.object_store import ObjectMeta, Priority, WithoutFiles, check_key
+from raylog.storage.stores.s3.s3_body import BuffersPayload, read_body
+from raylog.storage.stores.s3.s3_location import TRANSPORT_ERRORS, S3Location, as_own_error
 
 
 class RenewedCredentials:
@@ -90,27 +88,18 @@ _NO_RULES: Final = "NoSuchLifecycleConfiguration"
 _NO_LOCK: Final = "ObjectLockConfigurationNotFoundError"
 
 
-async def read_settings(client: Any, bucket: str, root: str) -> BucketSettings:
-    """Ask S3. ``root`` is the beginning of the keys of Raylog's objects."""
-    lifecycle = await _answer(client.get_bucket_lifecycle_configuration(Bucket=bucket), _NO_RULES)
-    versioning = await _answer(client.get_bucket_versioning(Bucket=bucket))
-    lock = await _answer(client.get_object_lock_configuration(Bucket=bucket), _NO_LOCK)
-    return BucketSettings(
-        rules=None if lifecycle is None else rules_for(lifecycle.get("Rules", ()), root),
-        keeps_versions=None if versioning is None else versioning.get("Status") == "Enabled",
-        is_locked=None if lock is None else "Rule" in lock.get("ObjectLockConfiguration", {}),
-    )
-
-
 async def _answer(call: Awaitable[Mapping[str, Any]], none: str = "") -> Mapping[str, Any] | None:
     """The answer. It is empty if the bucket has no such settings, and None if they cannot be read: some stores have no such
     call, and some credentials no right to it."""
     try:
         return await call
-    except ClientError as error:
-        return {} if error.response.get("Error", {}).get("Code") == none else None
-    except TRANSPORT_ERRORS:
-        return None
+    except TRANSPORT_ERRORS as error:
+        return {} if _code(error) == none else None
+
+
+def _code(error: Exception) -> str | None:
+    """The code by which S3 has refused a request. None: there was no answer."""
+    return error.response.get("Error", {}).get("Code") if isinstance(error, ClientError) else None
 
 
 T = TypeVar("T")
@@ -123,6 +112,8 @@ _READ_S_MAX = 30
 
 class S3Store(WithoutFiles):
     def __init__(self, location: S3Location, client: Any, exits: AsyncExitStack, limits: StoreLimits) -> None:
+        self.url = location.url_with_options
+        self.can_list_after = not location.is_directory_bucket
         self._location = location
         self._client = client
         self._exits = exits
@@ -160,23 +151,17 @@ class S3Store(WithoutFiles):
             client.meta.events.register("before-call.s3.DeleteObjects", _add_md5)
         return cls(location, client, exits, limits)
 
-    @property
-    def url(self) -> str:
-        return self._location.url_with_options
-
     async def put(self, key: str, body: Sequence[Buffer], *, priority: Priority = Priority.TAIL) -> None:
-        size = total_bytes(body)
-        if size > self._limits.multipart_bytes_min:
+        if total_bytes(body) > self._limits.multipart_bytes_min:
             await self._put_parts(key, body)
         else:
-            await self._put_whole(key, body, size)
+            await self._put_whole(key, body)
 
     async def put_if_absent(self, key: str, body: Sequence[Buffer], *, priority: Priority = Priority.WAL) -> None:
-        size = total_bytes(body)
         try:
-            await self._put_whole(key, body, size, IfNoneMatch="*")
+            await self._put_whole(key, body, IfNoneMatch="*")
         except RetryError as error:
-            if size <= _JOINED_BYTES_MAX or isinstance(error.__cause__, ClientError):
+            if total_bytes(body) <= _JOINED_BYTES_MAX or isinstance(error.__cause__, ClientError):
                 raise
             # There was no answer. A store may refuse a body before it has all of it, and close the connection.
             try:
@@ -200,22 +185,18 @@ class S3Store(WithoutFiles):
         return await self._get(key, f"bytes=-{length}")
 
     async def head(self, key: str) -> ObjectMeta:
-        answer = await self._call(key, self._client.head_object(Bucket=self._location.bucket, Key=self._path(key)))
+        answer = await self._call(key, self._client.head_object(**self._where(key)))
         return _meta(key, answer["ContentLength"], answer["LastModified"])
 
     async def list(self, prefix: str, *, start_after: str = "") -> AsyncIterator[ObjectMeta]:
-        if self._location.is_directory_bucket:
-            for meta in await self._list_directory_bucket(prefix, start_after):
+        if self.can_list_after:
+            async for meta in self._pages(prefix, {"StartAfter": self._root + start_after} if start_after else {}):
                 yield meta
             return
-        params = {"StartAfter": self._root + start_after} if start_after else {}
-        pages = self._pages(self._root + prefix, params)
-        async for meta in pages:
-            yield meta
-
-    @property
-    def can_list_after(self) -> bool:
-        return not self._location.is_directory_bucket
+        found = [meta async for meta in self._pages(prefix[: prefix.rfind("/") + 1], {})]
+        for meta in sorted(found, key=lambda meta: meta.key):
+            if meta.key.startswith(prefix) and meta.key > start_after:
+                yield meta
 
     async def delete(self, keys: Sequence[str]) -> None:
         for first in range(0, len(keys), _DELETE_KEYS_MAX):
@@ -228,13 +209,24 @@ class S3Store(WithoutFiles):
 
     async def settings(self) -> BucketSettings:
         """What the bucket does with Raylog's objects by itself."""
-        return await read_settings(self._client, self._location.bucket, self._root)
+        client, bucket = self._client, self._location.bucket
+        lifecycle = await _answer(client.get_bucket_lifecycle_configuration(Bucket=bucket), _NO_RULES)
+        versioning = await _answer(client.get_bucket_versioning(Bucket=bucket))
+        lock = await _answer(client.get_object_lock_configuration(Bucket=bucket), _NO_LOCK)
+        return BucketSettings(
+            rules=None if lifecycle is None else rules_for(lifecycle.get("Rules", ()), self._root),
+            keeps_versions=None if versioning is None else versioning.get("Status") == "Enabled",
+            is_locked=None if lock is None else "Rule" in lock.get("ObjectLockConfiguration", {}),
+        )
 
     async def close(self) -> None:
         await self._exits.aclose()
 
     def _path(self, key: str) -> str:
         return self._root + check_key(key)
+
+    def _where(self, key: str) -> dict[str, str]:
+        return {"Bucket": self._location.bucket, "Key": self._path(key)}
 
     async def _call(self, key: str, call: Awaitable[T]) -> T:
         try:
@@ -248,13 +240,15 @@ class S3Store(WithoutFiles):
             await self._credentials.look_again()
         return own
 
-    async def _put_whole(self, key: str, body: Sequence[Buffer], size: int, **condition: str) -> None:
-        where = {"Bucket": self._location.bucket, "Key": self._path(key)}
-        call = self._client.put_object(**where, Body=_request_body(body, size), ContentLength=size, **condition)
-        await self._call(key, call)
+    async def _put_whole(self, key: str, body: Sequence[Buffer], **condition: str) -> None:
+        """Small bodies are joined, which costs less than sending their pieces. For 8 MiB, not joining saves a third of a PUT's
+        CPU time."""
+        size = total_bytes(body)
+        sent = b"".join(body) if size <= _JOINED_BYTES_MAX else BuffersPayload(body)
+        await self._call(key, self._client.put_object(**self._where(key), Body=sent, ContentLength=size, **condition))
 
     async def _put_parts(self, key: str, body: Sequence[Buffer]) -> None:
-        where = {"Bucket": self._location.bucket, "Key": self._path(key)}
+        where = self._where(key)
         upload = await self._call(key, self._client.create_multipart_upload(**where))
         where["UploadId"] = upload["UploadId"]
 
@@ -264,36 +258,29 @@ class S3Store(WithoutFiles):
             return {"PartNumber": number, "ETag": (await self._call(key, call))["ETag"]}
 
         try:
-            parts = enumerate(cut_body(body, self._limits.part_bytes), start=1)
+            parts = enumerate(pieces(body, self._limits.part_bytes), start=1)
             done = await in_parallel(put_part, parts, at_once=self._limits.parts_max_in_flight)
             await self._call(key, self._client.complete_multipart_upload(**where, MultipartUpload={"Parts": done}))
         except BaseException:
-            await self._abort(where)
+            with suppress(*TRANSPORT_ERRORS):  # then the bucket's lifecycle rule removes the parts
+                await self._client.abort_multipart_upload(**where)
             raise
 
-    async def _abort(self, where: dict[str, str]) -> None:
-        try:
-            await self._client.abort_multipart_upload(**where)
-        except TRANSPORT_ERRORS:
-            return  # If the abort fails, the bucket's lifecycle rule removes the parts.
-
     async def _get(self, key: str, byte_range: str) -> bytes:
-        call = self._client.get_object(Bucket=self._location.bucket, Key=self._path(key), Range=byte_range)
+        call = self._client.get_object(**self._where(key), Range=byte_range)
         try:
             answer = await call
             async with answer["Body"] as stream:
                 return await read_body(stream, _READ_S_MAX)
-        except ClientError as error:
-            if error.response.get("Error", {}).get("Code") == "InvalidRange":
-                return b""  # The object exists and ends before the range begins.
-            raise await self._own_error(error, key) from error
         except TRANSPORT_ERRORS as error:
+            if _code(error) == "InvalidRange":
+                return b""  # The object exists and ends before the range begins.
             raise await self._own_error(error, key) from error
 
     async def _pages(self, prefix: str, params: dict[str, str]) -> AsyncIterator[ObjectMeta]:
-        call = {"Bucket": self._location.bucket, "Prefix": prefix, **params}
+        call = {"Bucket": self._location.bucket, "Prefix": self._root + prefix, **params}
         while True:
-            page = await self._call(prefix, self._client.list_objects_v2(**call))
+            page = await self._call(call["Prefix"], self._client.list_objects_v2(**call))
             for found in page.get("Contents", ()):
                 if found["Key"].endswith("/"):
                     continue  # A folder's marker, which consoles create. It is not one of our objects.
@@ -301,14 +288,6 @@ class S3Store(WithoutFiles):
             if not page.get("IsTruncated"):
                 return
             call["ContinuationToken"] = page["NextContinuationToken"]
-
-    async def _list_directory_bucket(self, prefix: str, start_after: str) -> Sequence[ObjectMeta]:
-        folder = prefix[: prefix.rfind("/") + 1]
-        found = [meta async for meta in self._pages(self._root + folder, {})]
-        return sorted(
-            (meta for meta in found if meta.key.startswith(prefix) and meta.key > start_after),
-            key=lambda meta: meta.key,
-        )
 
 
 def _client_config(location: S3Location, limits: StoreLimits) -> AioConfig:
@@ -337,28 +316,6 @@ def _add_md5(params: dict[str, Any], **_: object) -> None:
     """Where S3 demands a checksum, botocore sends a CRC-32. Some stores do not know that and insist on the older MD5."""
     params["context"].get("checksum", {}).pop("request_algorithm", None)
     params["headers"]["Content-MD5"] = b64encode(hashlib.md5(params["body"], usedforsecurity=False).digest()).decode()
-
-
-def _request_body(body: Sequence[Buffer], size: int) -> bytes | BuffersPayload:
-    """Small bodies are joined, which costs less than sending their pieces. For 8 MiB, not joining saves a third of a PUT's CPU
-    time."""
-    return b"".join(body) if size <= _JOINED_BYTES_MAX else BuffersPayload(body)
-
-
-def cut_body(body: Sequence[Buffer], part_bytes: int) -> list[list[memoryview]]:
-    """The body in parts of ``part_bytes``, without copying. The last part may be shorter."""
-    parts: list[list[memoryview]] = [[]]
-    room = part_bytes
-    for buffer in body:
-        view = memoryview(buffer).cast("B")
-        while len(view):
-            if room == 0:
-                parts.append([])
-                room = part_bytes
-            parts[-1].append(view[:room])
-            taken = min(room, len(view))
-            view, room = view[taken:], room - taken
-    return parts
 
 
 def _meta(key: str, size: int, modified: Any) -> ObjectMeta:

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from raylog.storage.stores.brake import Brake
+from raylog.storage.stores.latency_model import Brake
 from tests.harness.clocks import ManualClock
 
 

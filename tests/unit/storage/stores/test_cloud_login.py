@@ -18,7 +18,7 @@ from google.auth.compute_engine import _metadata
 from raylog.model.clock import SystemClock
 from raylog.model.errors import InvalidError, RefusedError, RetryError
 from raylog.storage.stores.clouds.azure_bucket import AzureLogin
-from raylog.storage.stores.clouds.cloud_login import Credential, Login
+from raylog.storage.stores.clouds.cloud_bucket import Credential, Login
 from raylog.storage.stores.clouds.cloud_store import CloudStore
 from raylog.storage.stores.clouds.google_bucket import GoogleBucket, GoogleLogin
 from raylog.storage.stores.retrying_store import RetryingStore

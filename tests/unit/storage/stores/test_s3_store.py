@@ -15,10 +15,10 @@ from botocore.awsrequest import AWSPreparedRequest
 
 from raylog.model.errors import AlreadyExistsError, InvalidError, NotFoundError, RaylogError, RefusedError, RetryError
 from raylog.model.limits import MIB, StoreLimits
+from raylog.storage.gathered_write import pieces
 from raylog.storage.stores.s3.s3_body import BuffersPayload
-from raylog.storage.stores.s3.s3_errors import as_own_error
-from raylog.storage.stores.s3.s3_location import S3Location
-from raylog.storage.stores.s3.s3_store import S3Store, cut_body
+from raylog.storage.stores.s3.s3_location import S3Location, as_own_error
+from raylog.storage.stores.s3.s3_store import S3Store
 from tests.harness.stub_s3 import answer, stub_s3
 
 
@@ -350,7 +350,7 @@ def test_a_body_read_as_a_file_is_the_buffers_joined(seed: int) -> None:
 def test_cutting_a_body_keeps_its_bytes_and_the_size_of_its_parts(seed: int) -> None:
     rng = random.Random(seed)
     buffers = [*random_buffers(rng), b"x"]
-    parts = [b"".join(part) for part in cut_body(buffers, 13)]
+    parts = [b"".join(part) for part in pieces(buffers, 13)]
     assert b"".join(parts) == b"".join(buffers)
     assert all(len(part) == 13 for part in parts[:-1])
     assert 0 < len(parts[-1]) <= 13
