@@ -2,7 +2,8 @@
 that names the key, the expected value, and the place.
 """
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
 
@@ -31,10 +32,10 @@ from raylog.storage.stores.latency_model import LATENCY_MODELS
 _SHAPES: Final = ("steady", "spike", "diurnal", "skewed")
 _ROLES: Final = ("leader", "gateway", "controller")
 _NODES_MAX: Final = 20
-_BY_COMMAND: Final = frozenset((Kind.DRAIN,))
-"""Events that a running cluster can carry out by its own commands. All others need access to its processes."""
 _MOVE_IN: Final = (Kind.LINK, Kind.RESTART_CLIENTS, Kind.PROMOTE)
 _MOVE_OUT: Final = (Kind.EXPORT, Kind.RESTART_CLIENTS)
+_OF_NODES: Final = frozenset((Kind.ADD, Kind.DRAIN, Kind.PREEMPT, Kind.KILL, Kind.PAUSE, Kind.SLOW_NODE))
+_LASTING: Final = frozenset((Kind.PAUSE, Kind.SLOW_NODE, Kind.SLOW_BUCKET, Kind.GCS_AWAY))
 _NODE_ENDS: Final = frozenset((Kind.KILL, Kind.PREEMPT))
 
 
@@ -50,11 +51,8 @@ class Table:
         self._values = value
         self._asked: dict[str, None] = {}
 
-    def __contains__(self, key: str) -> bool:
-        return key in self._values
-
-    def keys(self) -> list[str]:
-        return [str(key) for key in self._values]
+    def __iter__(self) -> Iterator[str]:
+        return map(str, self._values)
 
     def text(self, key: str, default: str | None = None) -> str:
         value = self._get(key, default)
@@ -158,7 +156,7 @@ def parse(text: str, name: str, file: str) -> Experiment:
         top = Table(yaml.safe_load(text), file)
     except yaml.YAMLError as error:
         raise InvalidError(f"{file} is not valid YAML: {_yaml_problem(error)}.") from error
-    cluster = _cluster(top)
+    cluster = _cluster(top.table("cluster"))
     moves_from = _source(top, cluster)
     topics = tuple(_topics(table, cluster, moves_from) for table in top.tables("topics", least=1))
     seconds = top.number("seconds", above=True)
@@ -176,7 +174,9 @@ def parse(text: str, name: str, file: str) -> Experiment:
         moves_from=moves_from,
     )
     top.finish()
-    _refuse_same_names(file, [name for one in topics for name in one.names])
+    for topic, times in Counter(name for one in topics for name in one.names).items():
+        if times > 1:
+            raise InvalidError(f"{file}: there are two topics '{topic}': give one of them another name.")
     return experiment
 
 
@@ -186,16 +186,7 @@ def _yaml_problem(error: yaml.YAMLError) -> str:
     return " ".join(str(error).split())
 
 
-def _refuse_same_names(file: str, names: Iterable[str]) -> None:
-    seen: set[str] = set()
-    for name in names:
-        if name in seen:
-            raise InvalidError(f"{file}: there are two topics '{name}': give one of them another name.")
-        seen.add(name)
-
-
-def _cluster(top: Table) -> LocalCluster | RunningCluster:
-    table = top.table("cluster")
+def _cluster(table: Table) -> LocalCluster | RunningCluster:
     kind = table.choice("kind", ("local", "running"), "local")
     made = _local(table) if kind == "local" else _running(table)
     table.finish()
@@ -230,7 +221,7 @@ def _sources(table: Table) -> str:
 
 
 def _limits(table: Table) -> dict[str, dict[str, float]]:
-    limits = {group: _numbers(table.table(group)) for group in table.keys()}  # noqa: SIM118  (not a mapping)
+    limits = {group: _numbers(table.table(group)) for group in table}
     try:
         Limits.from_mapping(limits)
     except InvalidError as error:
@@ -239,11 +230,9 @@ def _limits(table: Table) -> dict[str, dict[str, float]]:
 
 
 def _numbers(table: Table) -> dict[str, float]:
-    return {key: _number_as_written(table.number(key)) for key in table.keys()}  # noqa: SIM118  (not a mapping)
-
-
-def _number_as_written(value: float) -> float:
-    return int(value) if value.is_integer() else value
+    """Whole numbers stay whole."""
+    numbers = {key: table.number(key) for key in table}
+    return {key: int(value) if value.is_integer() else value for key, value in numbers.items()}
 
 
 def _running(table: Table) -> RunningCluster:
@@ -300,36 +289,28 @@ def _load(table: Table, topics: Iterable[Topics], seconds: float) -> Load:
 
 def _shape(table: Table, shape: str, seconds: float) -> Shape:
     rate = table.number("rate", above=True)
+    if shape not in ("spike", "diurnal"):
+        return Steady(per_second=rate)
+    peak = table.number("peak", above=True)
     if shape == "spike":
-        return Spike(
-            per_second=rate,
-            peak=table.number("peak", above=True),
-            from_s=table.number("from"),
-            for_s=table.number("for", above=True),
-        )
-    if shape == "diurnal":
-        return Diurnal(
-            per_second=rate,
-            peak=table.number("peak", above=True),
-            period_s=table.number("period", seconds, above=True),
-        )
-    return Steady(per_second=rate)
+        return Spike(per_second=rate, peak=peak, from_s=table.number("from"), for_s=table.number("for", above=True))
+    return Diurnal(per_second=rate, peak=peak, period_s=table.number("period", seconds, above=True))
 
 
 def _events(top: Table, cluster: LocalCluster | RunningCluster, seconds: float, moves_from: str) -> tuple[Event, ...]:
     """Return the events in the order of time. Each event's node must be up at that time."""
     present = set(cluster.nodes) if isinstance(cluster, LocalCluster) else None
     roles = (*_ROLES, SOURCE) if moves_from else _ROLES
-    events = []
-    for table, event in sorted(((one, _event(one, roles)) for one in top.tables("events", least=0)), key=_when):
+    events = {table: _event(table, roles) for table in top.tables("events", least=0)}
+    events = dict(sorted(events.items(), key=lambda item: item[1].at_s))
+    for table, event in events.items():
         if event.at_s >= seconds:
             raise table.wrong("at", f"before the end of the load, below {seconds:g}")
         _refuse_what_is_out_of_reach(table, event, cluster)
         if present is not None and event.node:
             _follow(table, event, present)
-        events.append(event)
-    _refuse_half_a_move(top, [event.kind for event in events], moves_from)
-    return tuple(events)
+    _refuse_half_a_move(top, [event.kind for event in events.values()], moves_from)
+    return tuple(events.values())
 
 
 def _refuse_half_a_move(top: Table, kinds: Sequence[Kind], moves_from: str) -> None:
@@ -347,49 +328,25 @@ def _refuse_half_a_move(top: Table, kinds: Sequence[Kind], moves_from: str) -> N
     )
 
 
-def _when(pair: tuple[Table, Event]) -> float:
-    return pair[1].at_s
-
-
 def _event(table: Table, roles: Sequence[str]) -> Event:
+    """The node may be left out where there is a role, whose process may then be on any node."""
     kind = Kind(table.choice("do", [kind.value for kind in Kind]))
     at_s = table.number("at")
-    match kind:
-        case Kind.ADD | Kind.DRAIN:
-            made = Event(at_s=at_s, kind=kind, node=table.text("node"))
-        case Kind.PREEMPT:
-            made = Event(at_s=at_s, kind=kind, node=table.text("node"), notice_s=table.number("notice", 10))
-        case Kind.KILL:
-            role, node = _target(table, roles)
-            made = Event(at_s=at_s, kind=kind, role=role, node=node)
-        case Kind.PAUSE:
-            role, node = _target(table, _ROLES)
-            made = Event(at_s=at_s, kind=kind, role=role, node=node, for_s=table.number("for", above=True))
-        case Kind.SLOW_NODE:
-            made = Event(
-                at_s=at_s,
-                kind=kind,
-                node=table.text("node"),
-                factor=table.number("factor", 4, least=1, above=True),
-                for_s=table.number("for", above=True),
-            )
-        case Kind.SLOW_BUCKET:
-            made = Event(
-                at_s=at_s, kind=kind, extra_ms=table.number("ms", above=True), for_s=table.number("for", above=True)
-            )
-        case Kind.GCS_AWAY:
-            made = Event(at_s=at_s, kind=kind, for_s=table.number("for", above=True))
-        case Kind.UPGRADE | Kind.LINK | Kind.EXPORT | Kind.RESTART_CLIENTS | Kind.PROMOTE:
-            made = Event(at_s=at_s, kind=kind)
+    role = ""
+    if kind in (Kind.KILL, Kind.PAUSE) and "role" in table:
+        role = table.choice("role", roles if kind is Kind.KILL else _ROLES)
+    made = Event(
+        at_s=at_s,
+        kind=kind,
+        role=role,
+        node=table.text("node", "" if role else None) if kind in _OF_NODES else "",
+        notice_s=table.number("notice", 10) if kind is Kind.PREEMPT else 0.0,
+        factor=table.number("factor", 4, least=1, above=True) if kind is Kind.SLOW_NODE else 0.0,
+        extra_ms=table.number("ms", above=True) if kind is Kind.SLOW_BUCKET else 0.0,
+        for_s=table.number("for", above=True) if kind in _LASTING else 0.0,
+    )
     table.finish()
     return made
-
-
-def _target(table: Table, roles: Sequence[str]) -> tuple[str, str]:
-    """Return a role (or none) and a node. The node may be empty only if there is a role, whose process may then be on any
-    node."""
-    role = table.choice("role", roles) if "role" in table else ""
-    return role, table.text("node", "" if role else None)
 
 
 def _refuse_what_is_out_of_reach(table: Table, event: Event, cluster: LocalCluster | RunningCluster) -> None:
@@ -397,9 +354,8 @@ def _refuse_what_is_out_of_reach(table: Table, event: Event, cluster: LocalClust
         if cluster.autoscaled and event.kind is Kind.ADD:
             raise table.wrong("do", "something else, as Ray's autoscaler adds the nodes ('cluster.autoscaled')")
         return
-    if event.kind not in _BY_COMMAND:
-        possible = ", ".join(kind.value for kind in _BY_COMMAND)
-        raise table.wrong("do", f"something that can be asked of a running cluster ({possible})")
+    if event.kind is not Kind.DRAIN:  # all others need access to its processes
+        raise table.wrong("do", "something that can be asked of a running cluster (drain)")
     if not cluster.address:
         raise table.wrong("do", "left out, or 'cluster.address' must say where the cluster's Ray is")
 

@@ -3,6 +3,7 @@ them all at once, as if their machine lost its power.
 """
 
 import contextlib
+import signal
 import threading
 from collections.abc import Callable, Iterable, Iterator, Sequence
 
@@ -41,22 +42,21 @@ def paused(processes: Iterable[psutil.Process]) -> Iterator[None]:
     """Stop the processes for the time of the context. Those that have ended are skipped."""
     taken = list(processes)
     try:
-        for process in taken:
-            with contextlib.suppress(psutil.Error):
-                process.suspend()
+        send(signal.SIGSTOP, taken)
         yield
     finally:
-        for process in reversed(taken):
-            with contextlib.suppress(psutil.Error):
-                process.resume()
+        send(signal.SIGCONT, reversed(taken))
 
 
 def cut_power(processes: Sequence[psutil.Process]) -> None:
     """Send SIGKILL to the processes, and wait for their end."""
-    for process in processes:  # first, so that none of them can act on the end of another
-        with contextlib.suppress(psutil.NoSuchProcess):
-            process.suspend()
-    for process in processes:
-        with contextlib.suppress(psutil.NoSuchProcess):
-            process.kill()
+    send(signal.SIGSTOP, processes)  # first, so that none of them can act on the end of another
+    send(signal.SIGKILL, processes)
     psutil.wait_procs(processes, timeout=_END_S_MAX)
+
+
+def send(number: signal.Signals, processes: Iterable[psutil.Process]) -> None:
+    """Send a signal to those of the processes that have not ended."""
+    for process in processes:
+        with contextlib.suppress(psutil.Error):
+            process.send_signal(number)

@@ -64,10 +64,6 @@ def guarded(name: str) -> Iterator[Mapping[str, str]]:
         guardian.communicate()
 
 
-def main() -> None:
+if __name__ == "__main__":
     sys.stdin.buffer.read()
     kill_marked(sys.argv[1])
-
-
-if __name__ == "__main__":
-    main()

@@ -3,7 +3,7 @@
 import threading
 from collections import deque
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final, Self
+from typing import Final, Self
 
 from rich.console import Console, Group
 from rich.live import Live
@@ -13,10 +13,8 @@ from rich.text import Text
 from raylog.costs.prices import RequestPrices
 from raylog.lab.history.journal import Journal
 from raylog.lab.outcome import percentile
+from raylog.lab.watch import Watch
 from raylog.model.clock import Clock
-
-if TYPE_CHECKING:
-    from raylog.lab.watch import Watch
 
 _RECENT_S: Final = 5.0
 _RECENT_MAX: Final = 100_000
@@ -68,7 +66,7 @@ class Display:
         else:
             self._console.print(line, markup=False, highlight=False, soft_wrap=True)
 
-    def watch(self, watch: "Watch", journal: Journal) -> None:
+    def watch(self, watch: Watch, journal: Journal) -> None:
         """Show the cluster and the clients from now on."""
         self._watch, self._journal = watch, journal
 

@@ -5,6 +5,7 @@ the experiment. Or it runs already: then the lab loads and observes it by its Ka
 import json
 import threading
 from collections.abc import Callable, Mapping
+from functools import partial
 from pathlib import Path
 from typing import Final, Self
 
@@ -15,7 +16,7 @@ from raylog.lab.command import raylog
 from raylog.lab.experiment import HEAD, Event, Kind, LocalCluster, RunningCluster
 from raylog.lab.ray_cluster import AutoscalingRay, RayCluster, RayNode
 from raylog.lab.watch import Counts, from_folder, from_pages
-from raylog.model.errors import InvalidError, RetryError
+from raylog.model.errors import RetryError
 
 _ROLES: Final = {"leader": "LeaderActor", "gateway": "GatewayActor", "controller": "ControllerActor"}
 _DRAIN_S_MAX: Final = 120
@@ -93,7 +94,12 @@ class LocalLab:
                     blow()
                     self._nodes[event.node].kill()
             case Kind.KILL:
-                self._kill(event, blow)
+                processes = self._processes(event)
+                blow()
+                if event.role:
+                    processes[0].kill()
+                else:
+                    self._nodes[event.node].kill()
             case Kind.PAUSE:
                 processes = self._processes(event)
                 blow()
@@ -141,15 +147,6 @@ class LocalLab:
         with self._adding:  # the newest raylet is the one that was just started
             self._nodes[name] = self._ray.add_node(name, is_head=name == HEAD)
 
-    def _kill(self, event: Event, blow: Callable[[], None]) -> None:
-        processes = self._processes(event)
-        blow()
-        if not event.role:
-            self._nodes[event.node].kill()
-            return
-        for process in processes:
-            process.kill()
-
     def _processes(self, event: Event) -> list[psutil.Process]:
         """Return what ``_running`` finds. Processes that are just being started are waited for. Raises RetryError when there are
         none."""
@@ -188,17 +185,11 @@ def config_text(spec: LocalCluster, folder: Path, brake: Path) -> str:
         "broker": spec.broker,
         **{f"limits.{group}": values for group, values in spec.limits.items()},
     }
-    lines = [f"{key} = {_toml(value)}" for key, value in top.items()]
+    toml = partial(json.dumps, ensure_ascii=False)  # JSON's texts and numbers are valid TOML, too
+    lines = [f"{key} = {toml(value)}" for key, value in top.items()]
     for name, values in tables.items():
-        lines += [f"[{name}]", *(f'"{key}" = {_toml(value)}' for key, value in values.items())]
+        lines += [f"[{name}]", *(f'"{key}" = {toml(value)}' for key, value in values.items())]
     return "\n".join((*lines, ""))
-
-
-def _toml(value: object) -> str:
-    """Write a text or a number. JSON's notation for these is valid TOML, too."""
-    if not isinstance(value, str | int | float):
-        raise InvalidError(f"{value!r} is neither a text nor a number.")
-    return json.dumps(value, ensure_ascii=False)
 
 
 class RunningLab:
@@ -206,10 +197,7 @@ class RunningLab:
 
     def __init__(self, spec: RunningCluster) -> None:
         self._spec = spec
-
-    @property
-    def bootstrap(self) -> str:
-        return self._spec.bootstrap
+        self.bootstrap = spec.bootstrap
 
     def __enter__(self) -> Self:
         return self
@@ -226,6 +214,5 @@ class RunningLab:
 
     def strike(self, event: Event, _blow: Callable[[], None]) -> None:
         """Carry out an event, and return when it is done. No leader stops without handing over. Raises RaylogError."""
-        if event.kind is not Kind.DRAIN:
-            raise InvalidError(f"'{event.label}' cannot be done to a running cluster.")
+        assert event.kind is Kind.DRAIN, "an experiment's file refuses all others"
         raylog("drain", event.node, "--address", self._spec.address, "--timeout", str(_REAL_DRAIN_S_MAX))

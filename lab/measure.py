@@ -14,7 +14,7 @@ from datetime import UTC, datetime
 from importlib.metadata import version
 from itertools import accumulate, pairwise
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 import psutil
 from confluent_kafka import libversion
@@ -26,6 +26,7 @@ from raylog.lab.history.checker import check
 from raylog.lab.history.history import Part
 from raylog.lab.history.verdict import Event, history_of
 from raylog.lab.outcome import (
+    AS_OF,
     Blow,
     Mark,
     Outcome,
@@ -38,7 +39,6 @@ from raylog.lab.outcome import (
     for_latency,
     in_windows,
     percentile,
-    priced,
     without_leader,
 )
 from raylog.model.clock import Clock
@@ -55,8 +55,7 @@ _SOURCES = Path(__file__).resolve().parents[1]
 class _Lines:
     """A journal's lines, sorted by subject. Times count from the beginning of the measured load."""
 
-    began: float
-    ended: float
+    seconds: float
     due: dict[str, tuple[float, int]] = field(default_factory=dict)
     """When each record was due, and its size in bytes, by the record's value."""
     topic: dict[str, str] = field(default_factory=dict)
@@ -75,7 +74,7 @@ def measure(lines: Sequence[Event], experiment: Experiment, machine: Mapping[str
     seen = _sort(lines)
     history = history_of(iter(lines))
     anomalies = check(history)
-    count = max(round((seen.ended - seen.began) / WINDOW_S), 1)
+    count = max(round(seen.seconds / WINDOW_S), 1)
     times = {value: Times(due, seen.acknowledged.get(value)) for value, (due, _) in seen.due.items()}
     found = [one for one in absences(history.logs, times, seen.blows) if one.end >= 0]
     latencies = _latencies(times.values(), count * WINDOW_S)
@@ -83,6 +82,8 @@ def measure(lines: Sequence[Event], experiment: Experiment, machine: Mapping[str
     list_prices = prices_of(experiment)
     requests = _requests(seen.looks)
     totals = _totals(requests, count * WINDOW_S)
+    # A transaction's records are acknowledged together, by its end.
+    alone = [(one.part, times[one.values[0]]) for one in history.batches if one.part.topic not in history.transactional]
     return Outcome(
         name=experiment.name,
         title=experiment.title,
@@ -120,16 +121,8 @@ def measure(lines: Sequence[Event], experiment: Experiment, machine: Mapping[str
         bytes_acknowledged=sum(seen.due[value][1] for value in seen.acknowledged),
         request_totals=totals,
         dollars=list_prices.dollars(totals),
-        prices=priced(list_prices),
-        waits_s=longest_waits(
-            # A transaction's records are acknowledged together, by its end.
-            (
-                (one.part, times[one.values[0]])
-                for one in history.batches
-                if one.part.topic not in history.transactional
-            ),
-            seen.marks,
-        ),
+        prices=f"{list_prices.name}, us-east-1, {AS_OF}",
+        waits_s=longest_waits(alone, seen.marks),
         behind=_looked(seen.looks, "behind", count) if any("behind" in look for look in seen.looks) else [],
         copy=_copy(seen),
     )
@@ -141,44 +134,33 @@ def prices_of(experiment: Experiment) -> RequestPrices:
     return for_latency(cluster.latency if isinstance(cluster, LocalCluster) else "")
 
 
-def _sort(lines: Iterable[Event]) -> _Lines:
-    known = list(lines)
-    bounds = {line["event"]: line["t"] for line in known if line["event"] in ("began", "ended")}
-    seen = _Lines(bounds["began"], bounds["ended"])
+def _sort(lines: Sequence[Event]) -> _Lines:
+    bounds = {line["event"]: line["t"] for line in lines if line["event"] in ("began", "ended")}
+    began = bounds["began"]
+    seen = _Lines(bounds["ended"] - began)
     values: dict[tuple[str, int], str] = {}
-    for line in known:
-        at = line["t"] - seen.began
+    for line in lines:
+        at = line["t"] - began
         match line["event"]:
             case "send":
                 values[line["producer"], line["number"]] = line["value"]
-                seen.due[line["value"]] = line["due"] - seen.began, line["size"]
+                seen.due[line["value"]] = line["due"] - began, line["size"]
                 seen.topic[line["value"]] = line["topic"]
             case "ack":
                 seen.acknowledged[values[line["producer"], line["number"]]] = at
             case "poll" if line["group"]:
                 seen.reads += [at] * len(line["found"])
             case "look":
-                seen.looks.append({**line, "at": line["at"] - seen.began})
+                seen.looks.append({**line, "at": line["at"] - began})
             case "exported":
                 seen.exported["exported_s"] = line["after"]
             case "struck":
-                _note_mark(seen, line)
+                at, ended = round(line["at"] - began, 3), round(line["ended"] - began, 3)
+                label = line["label"]
+                seen.marks.append(Mark(at=at, ended=ended, kind=line["kind"], label=label, failure=line["failure"]))
+                seen.blows += [Blow(blow - began, label) for blow in line["blows"]]
     seen.marks.sort(key=lambda mark: mark.at)
     return seen
-
-
-def _note_mark(seen: _Lines, line: Mapping[str, Any]) -> None:
-    at = line["at"] - seen.began
-    seen.marks.append(
-        Mark(
-            at=round(at, 3),
-            ended=round(line["ended"] - seen.began, 3),
-            kind=line["kind"],
-            label=line["label"],
-            failure=line["failure"],
-        )
-    )
-    seen.blows += [Blow(blow - seen.began, line["label"]) for blow in line["blows"]]
 
 
 def _rates(times: Iterable[float], count: int) -> Series:
@@ -300,10 +282,10 @@ def longest_waits(records: Iterable[tuple[Part, Times]], marks: Sequence[Mark]) 
 
     Return the longest wait of any partition, in seconds, by the event's label. Several events of one label count as one.
     """
-    answered: defaultdict[Part, list[Times]] = defaultdict(list)
+    answered: defaultdict[Part, list[tuple[float, float]]] = defaultdict(list)
     for part, times in records:
         if times.acknowledged is not None:
-            answered[part].append(times)
+            answered[part].append((times.acknowledged, times.due))
     waits = [wait for times in answered.values() for wait in _waits(times)]
     longest: dict[str, float] = {}
     for mark in marks:
@@ -313,20 +295,14 @@ def longest_waits(records: Iterable[tuple[Part, Times]], marks: Sequence[Mark]) 
     return longest
 
 
-def _waits(times: Iterable[Times]) -> Iterator[tuple[float, float]]:
-    """Return begins and ends."""
-    ordered = sorted(times, key=_acknowledged)
-    first_due = list(accumulate((one.due for one in reversed(ordered)), min))[::-1]
+def _waits(times: Iterable[tuple[float, float]]) -> Iterator[tuple[float, float]]:
+    """Return begins and ends, from when each record was acknowledged and when it was due."""
+    ordered = sorted(times)
+    first_due = list(accumulate((due for _, due in reversed(ordered)), min))[::-1]
     last = 0.0
-    for one, waiting_since in zip(ordered, first_due, strict=True):
-        end = _acknowledged(one)
+    for (end, _), waiting_since in zip(ordered, first_due, strict=True):
         yield min(max(last, waiting_since), end), end
         last = end
-
-
-def _acknowledged(times: Times) -> float:
-    assert times.acknowledged is not None
-    return times.acknowledged
 
 
 def describe_machine(clock: Clock) -> dict[str, str]:
@@ -335,13 +311,8 @@ def describe_machine(clock: Clock) -> dict[str, str]:
         "date": datetime.fromtimestamp(clock.wall_ms() / 1000, UTC).strftime("%Y-%m-%d %H:%M UTC"),
         "machine": f"{os.cpu_count()} cores ({_cpu()}), {psutil.virtual_memory().total / 2**30:.0f} GiB, {_file_system()}",
         "system": f"{platform.system()} {platform.release()}, Python {platform.python_version()}",
-        "versions": ", ".join(
-            (
-                f"raylog {__version__}{_commit()}",
-                f"ray {version('ray')}",
-                f"confluent-kafka {version('confluent-kafka')} (librdkafka {libversion()[0]})",
-            )
-        ),
+        "versions": f"raylog {__version__}{_commit()}, ray {version('ray')}, confluent-kafka {version('confluent-kafka')} "
+        f"(librdkafka {libversion()[0]})",
     }
 
 

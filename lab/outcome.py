@@ -65,12 +65,7 @@ def in_windows(points: Iterable[tuple[float, float]], count: int, window_s: floa
 
 def counts_in_windows(times: Iterable[float], count: int, window_s: float) -> list[int]:
     """Count the times in each window."""
-    counts = [0] * count
-    for at in times:
-        number = math.floor(at / window_s)
-        if 0 <= number < count:
-            counts[number] += 1
-    return counts
+    return [len(window) for window in in_windows(((at, at) for at in times), count, window_s)]
 
 
 def at_windows_end(samples: Sequence[tuple[float, float]], count: int, window_s: float) -> list[float | None]:
@@ -249,7 +244,3 @@ def count_anomalies(anomalies: Iterable[str]) -> dict[str, int]:
     """Count the anomalies by ``ANOMALY_KINDS``."""
     found = Counter(_KINDS.get(anomaly.partition(":")[0], "other") for anomaly in anomalies)
     return {kind: found[kind] for kind in ANOMALY_KINDS}
-
-
-def priced(list_prices: RequestPrices) -> str:
-    return f"{list_prices.name}, us-east-1, {AS_OF}"

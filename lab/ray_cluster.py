@@ -181,17 +181,18 @@ class RayCluster:
 
     def _newest_node(self, name: str, port: int) -> "RayNode":
         raylet = max(self.processes("raylet/raylet"), key=lambda process: process.create_time())
-        return RayNode(name, port, raylet, _ray_id(raylet))
+        [option] = [text for text in raylet.cmdline() if text.startswith(("--node_id=", "--node-id="))]
+        return RayNode(name=name, port=port, ray_id=option.partition("=")[2], raylet=raylet)
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
 class RayNode:
     """One node of the cluster."""
 
-    def __init__(self, name: str, port: int, raylet: psutil.Process, ray_id: str) -> None:
-        self.name = name
-        self.port = port
-        self.ray_id = ray_id
-        self._raylet = raylet
+    name: str
+    port: int
+    ray_id: str
+    raylet: psutil.Process
 
     @property
     def bootstrap(self) -> str:
@@ -200,23 +201,18 @@ class RayNode:
     def roles(self, title: str = "Actor") -> list[int]:
         """Return the process ids of the node's actors of that kind."""
         with contextlib.suppress(psutil.NoSuchProcess):
-            return [child.pid for child in self._raylet.children() if title in _command_line(child)]
+            return [child.pid for child in self.raylet.children() if title in _command_line(child)]
         return []
 
     def family(self) -> list[psutil.Process]:
         """Return the raylet and all of its workers. Empty when they have ended."""
         with contextlib.suppress(psutil.NoSuchProcess):
-            return [self._raylet, *self._raylet.children(recursive=True)]
+            return [self.raylet, *self.raylet.children(recursive=True)]
         return []
 
     def kill(self) -> None:
         """Kill the raylet and all of its workers at once, as if the machine lost its power."""
         cut_power(self.family())
-
-
-def _ray_id(raylet: psutil.Process) -> str:
-    [option] = [text for text in raylet.cmdline() if text.startswith(("--node_id=", "--node-id="))]
-    return str(option.partition("=")[2])
 
 
 def node_labels(name: str, port: int, **others: str) -> dict[str, str]:
@@ -237,7 +233,6 @@ class AutoscalingRay(RayCluster):
         super().__init__(folder)
         self.ports: dict[str, int] = {}
         """Kafka's port on each node, whether the node is up or not."""
-        self._own_disks = False
 
     def start(
         self, head: str, names: Sequence[str], *, version: int, idle_s: float, own_disks: bool = False
@@ -245,35 +240,30 @@ class AutoscalingRay(RayCluster):
         """Start the head and return its node. The autoscaler may add one node for each of ``names``, and ends a node that has
         been idle for ``idle_s``. ``version`` is the autoscaler's, 1 or 2. With ``own_disks`` each node has a label
         ``raylog.io/disk`` with its name."""
-        self._own_disks = own_disks
         self.ports = {name: free_port() for name in (head, *names)}
+        labels = {
+            name: node_labels(name, port, **({"disk": name} if own_disks else {})) for name, port in self.ports.items()
+        }
         self._env.update(RAY_FAKE_CLUSTER="1", AUTOSCALER_UPDATE_INTERVAL_S="1")
         if version == 2:
             self._env.update(
                 RAY_enable_autoscaler_v2="1", RAY_CLOUD_INSTANCE_ID=_HEAD_ID, RAY_OVERRIDE_NODE_ID_FOR_TESTING=_HEAD_ID
             )
         config = self._folder / "autoscaling.json"
-        config.write_text(json.dumps(self._config(names, idle_s)))
-        self._start_head(self._labels(head), f"--autoscaling-config={config}")
+        config.write_text(json.dumps(self._config({name: labels[name] for name in names}, idle_s)))
+        self._start_head(labels[head], f"--autoscaling-config={config}")
         return self._newest_node(head, self.ports[head])
 
-    def _labels(self, name: str) -> dict[str, str]:
-        return node_labels(name, self.ports[name], **({"disk": name} if self._own_disks else {}))
-
-    def _config(self, names: Sequence[str], idle_s: float) -> dict[str, object]:
+    def _config(self, nodes: Mapping[str, Mapping[str, str]], idle_s: float) -> dict[str, object]:
+        """``nodes``: the labels of each node that may be added."""
         types: dict[str, object] = {
-            name: {
-                "resources": _NODE,
-                "labels": self._labels(name),
-                "node_config": {},
-                "max_workers": 1,
-            }
-            for name in names
+            name: {"resources": _NODE, "labels": labels, "node_config": {}, "max_workers": 1}
+            for name, labels in nodes.items()
         }
         types["ray.head.default"] = {"resources": {"CPU": 1}, "node_config": {}, "max_workers": 0}
         return {
             "cluster_name": "fake",
-            "max_workers": len(names),
+            "max_workers": len(nodes),
             "idle_timeout_minutes": idle_s / 60,
             "head_node_type": "ray.head.default",
             "available_node_types": types,

@@ -6,7 +6,7 @@ Only the journal remains of a run. lab/measure.py computes the figures from it.
 
 import threading
 from collections.abc import Callable, Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Final, Self
 
@@ -85,7 +85,7 @@ def read_all(
     oddity."""
     found: dict[Part, list[tuple[int, str, int]]] = {partition: [] for partition in partitions}
     starts: dict[Part, int] = {}
-    consumer = Consumer({**_settings(place), "enable.partition.eof": True})
+    consumer = _consumer(place, {"enable.partition.eof": True})
     try:
         bounds = _bounds(place, partitions)
         starts = {partition: start for partition, (start, _) in bounds.items()}
@@ -113,36 +113,18 @@ def read_all(
     finally:
         consumer.close()
     for partition, log in found.items():
-        journal.write(
-            event,
-            topic=partition.topic,
-            part=partition.index,
-            start=starts.get(partition, 0),
-            cluster=place.cluster,
-            found=log,
-        )
+        journal.write(event, **partition.in_journal, start=starts.get(partition, 0), cluster=place.cluster, found=log)
 
 
 def _bounds(place: Place, partitions: Sequence[Part]) -> dict[Part, tuple[int, int]]:
     """Return where the partitions start and end, open transactions included."""
-    consumer = Consumer({**_settings(place), "isolation.level": "read_uncommitted"})
-    try:
-        return {
-            partition: consumer.get_watermark_offsets(TopicPartition(*partition), timeout=_BOUNDS_S_MAX)
-            for partition in partitions
-        }
-    finally:
-        consumer.close()
+    with closing(_consumer(place, {"isolation.level": "read_uncommitted"})) as consumer:
+        return {one: consumer.get_watermark_offsets(TopicPartition(*one), timeout=_BOUNDS_S_MAX) for one in partitions}
 
 
-def _settings(place: Place) -> dict[str, object]:
-    return {
-        "bootstrap.servers": place.bootstrap,
-        "log_level": 0,
-        "group.id": _GROUP,
-        "enable.auto.commit": False,
-        "auto.offset.reset": "error",
-    }
+def _consumer(place: Place, settings: dict[str, str | bool]) -> Consumer:
+    own = {"group.id": _GROUP, "enable.auto.commit": False, "auto.offset.reset": "error", "log_level": 0}
+    return Consumer({"bootstrap.servers": place.bootstrap, **own, **settings})
 
 
 class Striking:
@@ -208,11 +190,14 @@ class Striking:
 
 def run(experiment: Experiment, folder: Path, journal: Journal, observe: Observe, display: Display) -> None:
     """Run the experiment and record it in the journal. Raises RaylogError when it cannot be run, or is ended early."""
-    _refuse_without_tools(experiment)
-    with _cluster(experiment, folder, display) as cluster, _course(experiment, cluster, folder, journal) as course:
+    if (experiment.moves_from == "kafka" or experiment.moves_out) and (sentence := missing_tools()):
+        raise InvalidError(sentence)
+    spec = experiment.cluster
+    cluster = LocalLab(spec, folder, display.say) if isinstance(spec, LocalCluster) else RunningLab(spec)
+    with cluster, _course(experiment, cluster, folder, journal) as course:
         is_running = isinstance(cluster, RunningLab)
         with made_topics(experiment, course.place, journal, display.pause, display.say, are_deleted=is_running):
-            partitions = [partition for topics in experiment.topics for partition in partitions_of(topics)]
+            partitions = partitions_of(*experiment.topics)
             with Watch(journal, cluster.bootstrap, observe, cluster.counts, display.refresh) as watch:
                 display.watch(watch, journal)
                 _load(experiment, course, journal, display)
@@ -220,18 +205,6 @@ def run(experiment: Experiment, folder: Path, journal: Journal, observe: Observe
             read_all(course.place, journal, partitions, _READ_S_MAX)
             if course.source is not None:
                 read_all(course.source, journal, partitions, _READ_S_MAX, event="source-log")
-
-
-def _cluster(experiment: Experiment, folder: Path, display: Display) -> LabCluster:
-    if isinstance(experiment.cluster, LocalCluster):
-        return LocalLab(experiment.cluster, folder, display.say)
-    return RunningLab(experiment.cluster)
-
-
-def _refuse_without_tools(experiment: Experiment) -> None:
-    """Raises InvalidError if the experiment needs Apache Kafka, and that cannot run here."""
-    if (experiment.moves_from == "kafka" or experiment.moves_out) and (sentence := missing_tools()):
-        raise InvalidError(sentence)
 
 
 def _course(experiment: Experiment, cluster: LabCluster, folder: Path, journal: Journal) -> Course:
@@ -263,14 +236,9 @@ def _load(experiment: Experiment, course: Course, journal: Journal, display: Dis
                     raise
             journal.write("ended")
             display.say("the load has ended; waiting for what is not acknowledged")
-        read = [
-            partition
-            for load in experiment.loads
-            if load.members
-            for partition in partitions_of(experiment.topics_named(load.topics))
-        ]
+        read = [experiment.topics_named(load.topics) for load in experiment.loads if load.members]
         display.say("waiting for the groups to catch up")
-        wait_until_read(read, journal, display.pause)
+        wait_until_read(partitions_of(*read), journal, display.pause)
 
 
 def wait_until_read(partitions: Sequence[Part], journal: Journal, pause: Callable[[float], None]) -> None:

@@ -20,8 +20,8 @@ _LED_S_MAX: Final = 60.0
 _LOOK_EVERY_S: Final = 0.2
 
 
-def partitions_of(topics: Topics) -> list[Part]:
-    return [Part(name, number) for name in topics.names for number in range(topics.partitions)]
+def partitions_of(*topics: Topics) -> list[Part]:
+    return [Part(name, number) for one in topics for name in one.names for number in range(one.partitions)]
 
 
 @contextlib.contextmanager
@@ -40,7 +40,7 @@ def made_topics(
     made: list[str] = []
     try:
         _create(experiment, admin, made)
-        _wait_until_led(admin, [part for topics in experiment.topics for part in partitions_of(topics)], journal, pause)
+        _wait_until_led(admin, partitions_of(*experiment.topics), journal, pause)
         for topics in experiment.topics:
             _note_kind(experiment, topics, journal)
             if topics.begins_at:
@@ -116,11 +116,8 @@ def _without_leader(admin: AdminClient, partitions: Sequence[Part]) -> Sequence[
         topics = admin.list_topics(timeout=_LED_S_MAX).topics
     except KafkaException:
         return partitions
-    return [one for one in partitions if one.topic not in topics or not _is_led(topics[one.topic], one.index)]
-
-
-def _is_led(topic: Any, index: int) -> bool:
-    return index in topic.partitions and topic.partitions[index].leader >= 0
+    led = {(name, one.id) for name, topic in topics.items() for one in topic.partitions.values() if one.leader >= 0}
+    return [one for one in partitions if one not in led]
 
 
 def _note_kind(experiment: Experiment, topics: Topics, journal: Journal) -> None:

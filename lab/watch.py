@@ -5,16 +5,18 @@ counted by nodes' ``/metrics``, or by the files in which a local cluster's roles
 import threading
 import urllib.request
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, Self
+from typing import Final, Self
+
+from prometheus_client import CollectorRegistry
+from prometheus_client.metrics_core import Metric
+from prometheus_client.multiprocess import MultiProcessCollector
+from prometheus_client.parser import text_string_to_metric_families
 
 from raylog.lab.history.journal import Journal
 from raylog.model.errors import RaylogError
-
-if TYPE_CHECKING:
-    from prometheus_client.metrics_core import Metric
-
 
 _REQUESTS: Final = "raylog_store_requests_total"
 _PAGE_S_MAX: Final = 2.0
@@ -26,26 +28,19 @@ LOOK_EVERY_S = 1.0
 
 def from_folder(folder: Path) -> Counts:
     """Add up all roles that have ever counted in the folder (``metrics`` in the run's folder), including dead ones."""
-    from prometheus_client import CollectorRegistry
-    from prometheus_client.multiprocess import MultiProcessCollector
-
     return requests_of(MultiProcessCollector(CollectorRegistry(), path=str(folder)).collect())
 
 
 def from_pages(urls: Sequence[str]) -> Counts:
     """Add up several nodes. Raises OSError when one of them does not answer, as the sum would go down without it."""
-    from prometheus_client.parser import text_string_to_metric_families
-
-    counts: dict[str, float] = {}
+    families: list[Metric] = []
     for url in urls:
         with urllib.request.urlopen(url, timeout=_PAGE_S_MAX) as page:
-            families = text_string_to_metric_families(page.read().decode())
-        for kind, count in requests_of(families).items():
-            counts[kind] = counts.get(kind, 0.0) + count
-    return counts
+            families += text_string_to_metric_families(page.read().decode())
+    return requests_of(families)
 
 
-def requests_of(families: "Iterable[Metric]") -> Counts:
+def requests_of(families: Iterable[Metric]) -> Counts:
     counts: dict[str, float] = {}
     for family in families:
         for sample in family.samples:
@@ -113,21 +108,14 @@ class Watch:
     def _look(self) -> None:
         at = self._journal.now()
         values: dict[str, object] = {}
-        try:
+        with suppress(OSError):  # the next look counts them
             self.counts = self._count()
             values["requests"] = dict(self.counts)
-        except OSError:
-            pass  # the next look counts them
         try:
-            self.seen = self._observe(self._bootstrap)
-            values |= {
-                "brokers": self.seen.brokers,
-                "leaders": self.seen.leaders,
-                "led": dict(self.seen.led),
-                "moving": self.seen.moving,
-            }
-            if self.seen.behind is not None:
-                values["behind"], values["behind_s"] = self.seen.behind
+            seen = self.seen = self._observe(self._bootstrap)
+            values |= {"brokers": seen.brokers, "leaders": seen.leaders, "led": dict(seen.led), "moving": seen.moving}
+            if seen.behind is not None:
+                values["behind"], values["behind_s"] = seen.behind
         except RaylogError:
             self.seen = None
         self._journal.write("look", at=round(at, 3), **values)

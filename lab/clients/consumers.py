@@ -1,6 +1,7 @@
 """Consumers: one of everything, and groups that commit."""
 
 from collections.abc import Sequence
+from contextlib import closing
 
 from confluent_kafka import Consumer, KafkaException, Message, TopicPartition
 
@@ -20,13 +21,10 @@ class Reader(Client):
         self.settings |= {"group.id": name, "enable.auto.commit": False, "auto.offset.reset": "error"}
 
     def run(self) -> None:
-        consumer = Consumer(self.settings)
-        try:
+        with closing(Consumer(self.settings)) as consumer:
             consumer.assign([TopicPartition(topic, index, 0) for topic, index in self._positions])
             while not self.stopping.is_set():
                 self._note(consumer.consume(500, timeout=0.1))
-        finally:
-            consumer.close()
 
     def _note(self, messages: Sequence[Message]) -> None:
         found: dict[Part, list[tuple[int, str, int]]] = {}
@@ -65,8 +63,7 @@ class Member(Client):
         }
 
     def run(self) -> None:
-        consumer = Consumer(self.settings)
-        try:
+        with closing(Consumer(self.settings)) as consumer:
             consumer.subscribe(self._topics, on_assign=self._assign, on_revoke=self._revoke, on_lost=self._lose)
             commit_at = self.journal.now()
             while not self.stopping.is_set():
@@ -78,8 +75,6 @@ class Member(Client):
                 if self.journal.now() >= commit_at:
                     self._commit(consumer)
                     commit_at = self.journal.now() + _COMMIT_EVERY_S
-        finally:
-            consumer.close()
 
     def _assign(self, _consumer: Consumer, partitions: list[TopicPartition]) -> None:
         """Partitions are added to those that it has. Where the group's protocol is the classic one, it has none by then."""
@@ -104,8 +99,7 @@ class Member(Client):
             self.journal.write(
                 "committed",
                 group=self._group,
-                topic=partition.topic,
-                part=partition.index,
+                **partition.in_journal,
                 offset=record[0],
                 asked=self._assigned_at[partition],
                 answered=self.journal.now(),
@@ -123,14 +117,7 @@ class Member(Client):
         self._commits += 1
         number = f"{self.name}-{self._commits}"
         for partition, offset in offsets.items():
-            self.journal.write(
-                "commit",
-                number=number,
-                group=self._group,
-                topic=partition.topic,
-                part=partition.index,
-                offset=offset,
-            )
+            self.journal.write("commit", number=number, group=self._group, **partition.in_journal, offset=offset)
         wanted = [TopicPartition(partition.topic, partition.index, offset) for partition, offset in offsets.items()]
         try:
             answers = consumer.commit(offsets=wanted, asynchronous=False)

@@ -16,6 +16,11 @@ class Part(NamedTuple):
     def __str__(self) -> str:
         return f"{self.topic}-{self.index}"
 
+    @property
+    def in_journal(self) -> dict[str, str | int]:
+        """How a journal's line names it."""
+        return {"topic": self.topic, "part": self.index}
+
 
 def key_of(value: str) -> str:
     """Return the key that simulated clients give a value. There are few keys, so that compacted topics have something to

@@ -31,8 +31,7 @@ def history_of(events: Iterator[Event]) -> History:
     for event in events:
         match event["event"]:
             case "send":
-                batch = _batch(event)
-                batches[batch.producer, batch.number] = batch
+                batch = batches[event["producer"], event["number"]] = _batch(event)
                 history.batches.append(batch)
             case "ack":
                 batch = batches[event["producer"], event["number"]]

@@ -50,16 +50,17 @@ class Chart:
     is_log: bool = False
     is_whole: bool = False
     """Whether the values are whole numbers. The ticks then are, too."""
-    note: str = ""
 
 
 def svg(chart: Chart) -> str:
     """Draw the chart alone. The page adds its title and legend."""
     rows = _label_rows(chart)
     top = 8 + _LABEL_ROW * max((row for _, row in rows if row is not None), default=-1) + _LABEL_ROW
-    scale = _Scale.of(chart, top)
+    known = [value for line in chart.lines for value in line.values if value is not None]
+    ticks = log_ticks(known) if chart.is_log else nice_ticks(max(known, default=0.0), is_whole=chart.is_whole)
+    scale = _Scale(seconds=chart.seconds, top=top, ticks=ticks, is_log=chart.is_log)
     parts = [
-        *_axes(chart, scale),
+        *_axes(scale),
         *(_event(event, row, scale) for event, row in rows),
         *(_line(line, number, chart, scale) for number, line in enumerate(chart.lines)),
     ]
@@ -79,12 +80,6 @@ class _Scale:
     ticks: tuple[float, ...]
     is_log: bool
 
-    @classmethod
-    def of(cls, chart: Chart, top: float) -> "_Scale":
-        known = [value for line in chart.lines for value in line.values if value is not None]
-        ticks = _ticks(chart, known)
-        return cls(seconds=chart.seconds, top=top, ticks=ticks, is_log=chart.is_log)
-
     def x(self, at: float) -> float:
         return _LEFT + (WIDTH - _LEFT - _RIGHT) * min(max(at / self.seconds, 0.0), 1.0)
 
@@ -94,10 +89,6 @@ class _Scale:
             value, low, high = (math.log10(max(one, low)) for one in (value, low, high))
         share = (value - low) / (high - low)
         return HEIGHT - _BOTTOM - (HEIGHT - _BOTTOM - self.top) * share
-
-
-def _ticks(chart: Chart, known: Sequence[float]) -> tuple[float, ...]:
-    return log_ticks(known) if chart.is_log else nice_ticks(max(known, default=0.0), is_whole=chart.is_whole)
 
 
 def nice_ticks(highest: float, *, is_whole: bool = False) -> tuple[float, ...]:
@@ -118,7 +109,7 @@ def log_ticks(values: Sequence[float]) -> tuple[float, ...]:
     return tuple(10.0**power for power in range(first, last + 1))
 
 
-def _axes(chart: Chart, scale: _Scale) -> Iterator[str]:
+def _axes(scale: _Scale) -> Iterator[str]:
     for tick in scale.ticks:
         y = scale.y(tick)
         yield f'<line class="grid" x1="{_LEFT}" x2="{WIDTH - _RIGHT}" y1="{y:.1f}" y2="{y:.1f}"/>'

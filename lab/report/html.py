@@ -78,8 +78,7 @@ def figure(drawn: chart.Chart) -> str:
         f"{escape(line.name)}</span>"
         for number, line in enumerate(drawn.lines)
     )
-    note = f"<figcaption>{escape(drawn.note)}</figcaption>" if drawn.note else ""
-    return f'<figure><h3>{escape(drawn.title)}</h3><div class="legend">{legend}</div>{chart.svg(drawn)}{note}</figure>'
+    return f'<figure><h3>{escape(drawn.title)}</h3><div class="legend">{legend}</div>{chart.svg(drawn)}</figure>'
 
 
 def card(title: str, rows: Iterable[Sequence[str]], head: Sequence[str] = ()) -> str:
@@ -89,11 +88,15 @@ def card(title: str, rows: Iterable[Sequence[str]], head: Sequence[str] = ()) ->
 def table(rows: Iterable[Sequence[str]], head: Sequence[str] = (), kind: str = "") -> str:
     above = f"<thead><tr>{''.join(f'<th>{escape(cell)}</th>' for cell in head)}</tr></thead>" if head else ""
     body = "".join(f"<tr>{''.join(f'<td>{escape(cell)}</td>' for cell in row)}</tr>" for row in rows)
-    return f"<table{f' class={chr(34)}{kind}{chr(34)}' if kind else ''}>{above}<tbody>{body}</tbody></table>"
+    return f"<table{_class(kind)}>{above}<tbody>{body}</tbody></table>"
 
 
 def paragraph(text: str, kind: str = "") -> str:
-    return f"<p{f' class={chr(34)}{kind}{chr(34)}' if kind else ''}>{escape(text)}</p>"
+    return f"<p{_class(kind)}>{escape(text)}</p>"
+
+
+def _class(kind: str) -> str:
+    return f' class="{kind}"' if kind else ""
 
 
 def heading(text: str, level: int = 2) -> str:

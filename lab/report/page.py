@@ -1,7 +1,9 @@
 """Writes the report of one run, and a comparison of two: single HTML files. A report has all data, so that others can read it."""
 
+from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
 from raylog.lab.experiment import Kind
@@ -37,19 +39,16 @@ def _body(outcome: Outcome) -> Iterator[str]:
     )
     yield html.paragraph(outcome.about)
     yield html.paragraph(verdict(outcome), "verdict good" if outcome.is_sound else "verdict bad")
-    known = facts(outcome)
-    yield html.grid("cards", (_card(title, group, known) for group, title in GROUPS.items() if _of(group, known)))
+    known = list(facts(outcome))
+    cards = {title: [(one.name, one.text) for one in known if one.group == group] for group, title in GROUPS.items()}
+    yield html.grid("cards", (html.card(title, rows) for title, rows in cards.items() if rows))
     yield html.heading("Over time")
     yield html.grid("charts", (html.figure(chart) for chart in charts(outcome)))
     if outcome.marks:
         yield html.heading("Events")
-        yield html.table(
-            (
-                (f"{mark.at:.1f} s", mark.label, mark.failure or f"done after {mark.ended - mark.at:.1f} s")
-                for mark in outcome.marks
-            ),
-            kind="wide",
-        )
+        ends = [mark.failure or f"done after {mark.ended - mark.at:.1f} s" for mark in outcome.marks]
+        rows = [(f"{mark.at:.1f} s", mark.label, end) for mark, end in zip(outcome.marks, ends, strict=True)]
+        yield html.table(rows, kind="wide")
     if outcome.anomalies:
         yield html.heading("Anomalies")
         yield html.preformatted("\n".join(outcome.anomalies))
@@ -85,64 +84,51 @@ def verdict(outcome: Outcome) -> str:
     return f"{kept}; but what could not be done: {', '.join(failed)}." if failed else f"{kept}."
 
 
-def _of(group: str, known: list[Fact]) -> list[Fact]:
-    return [fact for fact in known if fact.group == group]
-
-
-def _card(title: str, group: str, known: list[Fact]) -> str:
-    return html.card(title, ((fact.name, fact.text) for fact in _of(group, known)))
-
-
 def charts(outcome: Outcome) -> Iterator[Chart]:
     """Return the charts in the order of the page. Charts without any known value are left out."""
-    series = outcome.series
-    yield _chart(
-        outcome,
-        "Throughput, records/s",
-        {"due": series["offered"], "acknowledged": series["acknowledged"], "read by groups": series["read"]},
-    )
-    yield _chart(
-        outcome,
-        "Latency, ms",
-        {"p50": series["p50_ms"], "p99": series["p99_ms"], "p99.9": series["p999_ms"]},
-        is_log=True,
-    )
+    series, chart = outcome.series, partial(_chart, {"": outcome})
+    rates = {"due": series["offered"], "acknowledged": series["acknowledged"], "read by groups": series["read"]}
+    yield chart("Throughput, records/s", rates)
+    latencies = {"p50": series["p50_ms"], "p99": series["p99_ms"], "p99.9": series["p999_ms"]}
+    yield chart("Latency, ms", latencies, is_log=True)
     if outcome.p99_ms_of:
-        yield _chart(outcome, "Latency p99 of each load, ms", outcome.p99_ms_of, is_log=True)
-    without, moving = {"partitions": series["without_leader"]}, {"partitions": series["moving"]}
-    yield _chart(outcome, "Partitions without a leader", without, is_whole=True)
+        yield chart("Latency p99 of each load, ms", outcome.p99_ms_of, is_log=True)
+    yield chart("Partitions without a leader", {"partitions": series["without_leader"]}, is_whole=True)
     nodes = {"nodes": series["nodes"], "leaders": series["leaders"]}
-    yield _chart(outcome, "Nodes, and leaders that lead something", nodes, is_whole=True)
-    yield _chart(outcome, "Partitions by their leader's node, internal ones too", outcome.led, is_whole=True)
-    yield _chart(outcome, "Partitions on their way", moving, is_whole=True)
+    yield chart("Nodes, and leaders that lead something", nodes, is_whole=True)
+    yield chart("Partitions by their leader's node, internal ones too", outcome.led, is_whole=True)
+    yield chart("Partitions on their way", {"partitions": series["moving"]}, is_whole=True)
     if outcome.behind:
-        yield _chart(outcome, "Records that the copy is behind its source", {"records": outcome.behind}, is_whole=True)
+        yield chart("Records that the copy is behind its source", {"records": outcome.behind}, is_whole=True)
     if outcome.requests:
-        yield _chart(outcome, "Requests to the bucket, 1/s", outcome.requests)
-        yield _chart(outcome, "Dollars so far, for requests", {outcome.prices: series["dollars"]})
+        yield chart("Requests to the bucket, 1/s", outcome.requests)
+        yield chart("Dollars so far, for requests", {outcome.prices: series["dollars"]})
 
 
 def _chart(
-    outcome: Outcome, title: str, lines: Mapping[str, Values], *, is_log: bool = False, is_whole: bool = False
+    runs: Mapping[str, Outcome],
+    title: str,
+    lines: Mapping[str, Values],
+    *,
+    is_log: bool = False,
+    is_whole: bool = False,
 ) -> Chart:
+    """``runs`` are by what their events' labels begin with. An event that lasts is a band. A kill is a line: it is over at once,
+    however long it takes to notice it."""
+    events = [
+        Event(at=mark.at, ended=mark.at if mark.kind == Kind.KILL.value else mark.ended, label=f"{prefix}{mark.label}")
+        for prefix, outcome in runs.items()
+        for mark in outcome.marks
+    ]
     return Chart(
         title=title,
         lines=[Line(name=name, values=values) for name, values in lines.items()],
-        seconds=outcome.seconds,
-        window_s=outcome.window_s,
-        events=chart_events(outcome),
+        seconds=max(outcome.seconds for outcome in runs.values()),
+        window_s=next(iter(runs.values())).window_s,
+        events=events,
         is_log=is_log,
         is_whole=is_whole,
     )
-
-
-def chart_events(outcome: Outcome, prefix: str = "") -> list[Event]:
-    """Return the events as charts show them. An event that lasts is a band. A kill is a line: it is over at once, however long it
-    takes to notice it."""
-    return [
-        Event(at=mark.at, ended=mark.at if mark.kind == Kind.KILL.value else mark.ended, label=f"{prefix}{mark.label}")
-        for mark in outcome.marks
-    ]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -194,19 +180,10 @@ def _comparison(first: Outcome, second: Outcome) -> Iterator[str]:
         yield html.paragraph(f"{letter}: {verdict(outcome)}", "good" if outcome.is_sound else "bad")
     if first.source != second.source:
         yield html.paragraph("The two were not given the same experiment.")
-    found = differences(first, second)
-    groups = dict.fromkeys(difference.group for difference in found)
-    yield html.grid(
-        "charts",
-        (
-            html.card(
-                GROUPS[group],
-                ((one.name, _text(one.first), _text(one.second), one.change) for one in found if one.group == group),
-                ("", "A", "B", "A to B"),
-            )
-            for group in groups
-        ),
-    )
+    cards: defaultdict[str, list[tuple[str, ...]]] = defaultdict(list)
+    for one in differences(first, second):
+        cards[GROUPS[one.group]].append((one.name, _text(one.first), _text(one.second), one.change))
+    yield html.grid("charts", (html.card(title, rows, ("", "A", "B", "A to B")) for title, rows in cards.items()))
     yield html.heading("Over time")
     yield html.grid("charts", (html.figure(chart) for chart in _charts(first, second)))
     for letter, outcome in (("A", first), ("B", second)):
@@ -219,20 +196,11 @@ def _text(fact: Fact | None) -> str:
 
 
 def _charts(first: Outcome, second: Outcome) -> Iterator[Chart]:
-    for title, name, is_log, is_whole in (
-        ("Acknowledged, records/s", "acknowledged", False, False),
-        ("Latency p50, ms", "p50_ms", True, False),
-        ("Latency p99, ms", "p99_ms", True, False),
-        ("Partitions without a leader", "without_leader", False, True),
-        ("Nodes", "nodes", False, True),
-        ("Dollars so far, for requests", "dollars", False, False),
-    ):
-        yield Chart(
-            title=title,
-            lines=[Line(name="A", values=first.series[name]), Line(name="B", values=second.series[name])],
-            seconds=max(first.seconds, second.seconds),
-            window_s=first.window_s,
-            events=[*chart_events(first, "A: "), *chart_events(second, "B: ")],
-            is_log=is_log,
-            is_whole=is_whole,
-        )
+    chart = partial(_chart, {"A: ": first, "B: ": second})
+    both = {name: {"A": first.series[name], "B": second.series[name]} for name in first.series.keys() & second.series}
+    yield chart("Acknowledged, records/s", both["acknowledged"])
+    yield chart("Latency p50, ms", both["p50_ms"], is_log=True)
+    yield chart("Latency p99, ms", both["p99_ms"], is_log=True)
+    yield chart("Partitions without a leader", both["without_leader"], is_whole=True)
+    yield chart("Nodes", both["nodes"], is_whole=True)
+    yield chart("Dollars so far, for requests", both["dollars"])

@@ -67,17 +67,16 @@ def fetched(name: str, pom: Path) -> Path:
         return folder
     partial = folder.with_name(f"{folder.name}.{os.getpid()}")
     wanted = (f"-Dkafka.version={kafka_version()}", f"-DoutputDirectory={partial}")
-    done = subprocess.run(
-        ["mvn", "-q", "-B", "-f", str(pom), "dependency:copy-dependencies", *wanted],
-        capture_output=True,
-        text=True,
-        timeout=_DOWNLOAD_S_MAX,
-        check=False,
-    )
-    if done.returncode:
-        raise ServerError(f"Maven could not fetch {name} {kafka_version()}:\n{done.stdout}{done.stderr}")
+    command = ["mvn", "-q", "-B", "-f", str(pom), "dependency:copy-dependencies", *wanted]
+    _run(command, f"Maven could not fetch {name} {kafka_version()}", _DOWNLOAD_S_MAX)
     partial.rename(folder)
     return folder
+
+
+def _run(command: Sequence[str], failure: str, timeout_s: float | None = None) -> None:
+    done = subprocess.run(command, capture_output=True, text=True, timeout=timeout_s, check=False)
+    if done.returncode:
+        raise ServerError(f"{failure}:\n{done.stdout}{done.stderr}")
 
 
 def _libraries(name: str) -> Path:
@@ -126,21 +125,8 @@ class KafkaServer(Server):
         }
 
     def _format(self, properties: Path) -> None:
-        formatted = subprocess.run(
-            [
-                *self._java("256m"),
-                "kafka.tools.StorageTool",
-                "format",
-                f"--cluster-id={uuid_text(uuid.uuid4())}",
-                "-c",
-                str(properties),
-            ],
-            capture_output=True,
-            text=True,
-            check=False,
-        )
-        if formatted.returncode:
-            raise ServerError(f"Kafka could not format its folder:\n{formatted.stdout}{formatted.stderr}")
+        arguments = ("format", f"--cluster-id={uuid_text(uuid.uuid4())}", "-c", str(properties))
+        _run([*self._java("256m"), "kafka.tools.StorageTool", *arguments], "Kafka could not format its folder")
 
     def _java(self, heap: str) -> list[str]:
         options = _QUICK_OPTIONS if self.is_short_lived else ()

@@ -21,7 +21,7 @@ from confluent_kafka.admin import AdminClient
 from raylog.lab.command import RAYLOG
 from raylog.lab.faults import cut_power
 from raylog.lab.ports import free_port
-from raylog.model.clock import SystemClock
+from raylog.model.clock import SystemClock, block
 from raylog.model.errors import RaylogError
 
 _READY_S_MAX = 180.0
@@ -144,14 +144,13 @@ class Server(ABC):
 
     def _wait_until_ready(self, clock: SystemClock, deadline_s: float) -> None:
         admin = self.admin()
-        pause = threading.Event()
         while clock.monotonic() < deadline_s:
             self.check_alive()
             try:
                 if admin.list_topics(timeout=1.0).brokers:
                     return
             except KafkaException:
-                pause.wait(_LOOK_EVERY_S)
+                block(_LOOK_EVERY_S)
         raise ServerError(f"{self.title} did not answer within {_READY_S_MAX:.0f} s:\n{self._log_end()}")
 
     def _reap(self) -> None:
