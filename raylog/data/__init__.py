@@ -1,10 +1,25 @@
 """Topics as data sets of Ray Data. docs/data.md shows how to use it.
 
-This module is light: Ray Data, Arrow and Kafka's client are imported when they are needed.
+This module is light: Ray Data, Arrow and Kafka's client are imported when one of its names is first used.
 """
 
-from raylog.data.read import offsets_of, read_topic
-from raylog.data.streams import stream
-from raylog.data.write import write_topic
+from importlib import import_module
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from raylog.data.read import offsets_of, read_topic
+    from raylog.data.streams import stream
+    from raylog.data.write import write_topic
 
 __all__ = ["offsets_of", "read_topic", "stream", "write_topic"]
+_MODULES = {"offsets_of": "read", "read_topic": "read", "stream": "streams", "write_topic": "write"}
+
+
+def __getattr__(name: str) -> object:
+    if name not in _MODULES:
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    return getattr(import_module(f"{__name__}.{_MODULES[name]}"), name)
+
+
+def __dir__() -> list[str]:
+    return [*globals(), *__all__]

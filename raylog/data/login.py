@@ -4,7 +4,8 @@ import os
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-from raylog.client.cluster import Cluster
+from raylog.client.cluster import Cluster, pairs_of
+from raylog.client.connection import DEFAULT_BOOTSTRAP_SERVER
 from raylog.model.errors import RetryError
 
 BOOTSTRAP_VARIABLE = "RAYLOG_BOOTSTRAP_SERVER"
@@ -28,11 +29,8 @@ def cluster_of(
     bootstrap_servers: str | Sequence[str] | None,
     client_config: Mapping[str, str] | None,
     timeout_s: float = _TIMEOUT_S,
-) -> "DataCluster":
+) -> DataCluster:
     """``client_config`` has librdkafka's settings, with the login. Raises InvalidError for malformed ones."""
-    from raylog.client.cluster import pairs_of
-    from raylog.client.connection import DEFAULT_BOOTSTRAP_SERVER
-
     if bootstrap_servers is None:
         bootstrap_servers = os.environ.get(BOOTSTRAP_VARIABLE, DEFAULT_BOOTSTRAP_SERVER)
     elif not isinstance(bootstrap_servers, str):

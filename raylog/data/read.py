@@ -1,30 +1,34 @@
-"""``read_topic``: topics as a data set of Ray Data. Everything heavy is imported when it is called."""
+"""``read_topic``: topics as a data set of Ray Data."""
 
 from collections.abc import Collection, Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-if TYPE_CHECKING:
-    from ray.data import Dataset
+import ray
+from ray.data import Dataset
 
-    from raylog.data.read_plan import Bound, ReadOffsets
-    from raylog.data.values import Form, Misfits
+from raylog.bucket.record_table import SCHEMA
+from raylog.data.login import cluster_of
+from raylog.data.read_plan import Bound, ReadOffsets, plan_read, resolve
+from raylog.data.topic_datasource import TopicDatasource
+from raylog.data.values import Form, Misfits, RegisteredAvro, Values
+from raylog.model.errors import InvalidError
 
 
 def read_topic(
     topic: str | Sequence[str],
     *,
-    start: "Bound" = "earliest",
-    end: "Bound" = "latest",
+    start: Bound = "earliest",
+    end: Bound = "latest",
     columns: Collection[str] | None = None,
-    values: "Form" = "bytes",
-    misfits: "Misfits" = "raise",
+    values: Form = "bytes",
+    misfits: Misfits = "raise",
     schema_registry: str | None = None,
     read_committed: bool = True,
     bootstrap_servers: str | Sequence[str] | None = None,
     client_config: Mapping[str, str] | None = None,
     bucket: str | None = None,
     **read_args: Any,
-) -> "Dataset":
+) -> Dataset:
     """The records of one or more topics, from ``start`` up to ``end`` (exclusive) as they are now.
 
     The columns are topic, partition, offset, timestamp, key, value and headers, unless ``columns`` names some of them.
@@ -46,15 +50,6 @@ def read_topic(
     Raises InvalidError, in one sentence with the remedy, for wrong arguments and if the login may not read a topic. Raises
     RetryError if the cluster or the bucket cannot be reached.
     """
-    import ray
-
-    from raylog.bucket.record_table import SCHEMA
-    from raylog.data.login import cluster_of
-    from raylog.data.read_plan import plan_read, resolve
-    from raylog.data.topic_datasource import TopicDatasource
-    from raylog.data.values import RegisteredAvro, Values
-    from raylog.model.errors import InvalidError
-
     topics = [topic] if isinstance(topic, str) else list(dict.fromkeys(topic))
     wanted = [name for name in SCHEMA.names if columns is None or name in columns]
     if unknown := set(columns or ()).difference(SCHEMA.names):
@@ -73,6 +68,6 @@ def read_topic(
     return dataset  # type: ignore[no-any-return]
 
 
-def offsets_of(dataset: "Dataset") -> "ReadOffsets":
+def offsets_of(dataset: Dataset) -> ReadOffsets:
     """The offsets of a data set that ``read_topic`` has returned. Those that are made from it do not know them."""
     return dataset._raylog_offsets  # type: ignore[attr-defined,no-any-return]

@@ -5,7 +5,10 @@ leaders have the others so far.
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, date, datetime, time
-from typing import TYPE_CHECKING, Final
+from typing import Final
+
+from confluent_kafka import IsolationLevel, TopicCollection
+from confluent_kafka.admin import AclOperation, AdminClient, OffsetSpec
 
 from raylog.actors.deployment import bucket_of
 from raylog.actors.nice_task import run_nicely
@@ -19,10 +22,6 @@ from raylog.model.errors import InvalidError
 from raylog.model.ids import TopicPartition
 from raylog.model.limits import Limits
 from raylog.storage.stores.store_url import opened
-
-if TYPE_CHECKING:
-    from confluent_kafka.admin import AdminClient, OffsetSpec
-
 
 Offsets = Mapping[str, Mapping[int, int]]
 """An offset for each partition, by the topic's name and the partition's number."""
@@ -45,14 +44,11 @@ class ReadOffsets:
 
 def resolve(cluster: Cluster, topics: Sequence[str], start: Bound, end: Bound, *, read_committed: bool) -> ReadOffsets:
     """Raises InvalidError for a bound that is none, and if the user may not read a topic or there is none. Raises RetryError."""
-    from confluent_kafka import IsolationLevel
-    from confluent_kafka.admin import OffsetSpec
-
     admin = cluster.admin()
     partitions = _readable(cluster, admin, topics)
     level = IsolationLevel.READ_COMMITTED if read_committed else IsolationLevel.READ_UNCOMMITTED
 
-    def listed(spec: "OffsetSpec") -> dict[Partition, int]:
+    def listed(spec: OffsetSpec) -> dict[Partition, int]:
         return list_offsets(cluster, admin, partitions, spec, isolation_level=level)
 
     # The ends come first: what is written meanwhile belongs to the next read.
@@ -73,11 +69,9 @@ def _offsets(
     name: str,
     oldest: Mapping[Partition, int],
     newest: Mapping[Partition, int],
-    listed: Callable[["OffsetSpec"], dict[Partition, int]],
+    listed: Callable[[OffsetSpec], dict[Partition, int]],
 ) -> Mapping[Partition, int]:
     """The offsets that a bound means. Partitions that it does not name are left out."""
-    from confluent_kafka.admin import OffsetSpec
-
     if bound == _EARLIEST:
         return oldest
     if bound == _LATEST:
@@ -112,11 +106,8 @@ def _time_ms(bound: str | date, name: str) -> int:
     return int((bound if bound.tzinfo else bound.replace(tzinfo=UTC)).timestamp() * 1000)
 
 
-def _readable(cluster: Cluster, admin: "AdminClient", topics: Sequence[str]) -> list[Partition]:
+def _readable(cluster: Cluster, admin: AdminClient, topics: Sequence[str]) -> list[Partition]:
     """The topics' partitions, if the user may read them."""
-    from confluent_kafka import TopicCollection
-    from confluent_kafka.admin import AclOperation
-
     with cluster.errors():
         described = admin.describe_topics(TopicCollection(list(topics)), include_authorized_operations=True)
     partitions = []

@@ -3,9 +3,12 @@ does not have yet, from the leaders by a Kafka consumer.
 """
 
 from collections.abc import AsyncGenerator, Callable, Collection, Iterator, Sequence
-from typing import TYPE_CHECKING, Any, Final
+from contextlib import closing
+from functools import partial
+from typing import Any, Final
 
 import pyarrow as pa
+from confluent_kafka import KafkaError, Message, TopicPartition
 from ray.data.block import BlockMetadata
 from ray.data.datasource import Datasource, ReadTask
 
@@ -20,10 +23,6 @@ from raylog.model.clock import SystemClock, system_random
 from raylog.model.limits import Limits
 from raylog.storage.stores.store_url import opened
 
-if TYPE_CHECKING:
-    from confluent_kafka import Message
-
-
 _MESSAGES_MAX: Final = 50_000
 """A table has no more."""
 _LOOK_EVERY_S: Final = 0.2
@@ -37,8 +36,6 @@ def tail_tables(
     cluster: Cluster, tails: Sequence[Tail], columns: Sequence[str], *, read_committed: bool
 ) -> Iterator[pa.Table]:
     """The records, as ``bucket.record_table`` has them. Raises RetryError, InvalidError."""
-    from confluent_kafka import TopicPartition
-
     settings = {
         "group.id": "raylog-data",  # librdkafka wants one, but nobody joins it
         "enable.auto.commit": False,
@@ -48,8 +45,7 @@ def tail_tables(
     }
     ends = {(tail.topic, tail.partition): tail.end_offset for tail in tails}
     clock = SystemClock()
-    consumer = cluster.consumer(settings)
-    try:
+    with closing(cluster.consumer(settings)) as consumer:
         consumer.assign([TopicPartition(tail.topic, tail.partition, tail.start_offset) for tail in tails])
         heard_s = clock.monotonic()
         while ends:
@@ -68,14 +64,10 @@ def tail_tables(
                 heard_s = clock.monotonic()
             elif ends and clock.monotonic() - heard_s > cluster.timeout_s:
                 raise cluster.away()
-    finally:
-        consumer.close()
 
 
-def _is_record(cluster: Cluster, message: "Message") -> bool:
+def _is_record(cluster: Cluster, message: Message) -> bool:
     """False for what is no record: the end of a partition, and errors that go away or do not matter. Raises the others."""
-    from confluent_kafka import KafkaError
-
     error = message.error()
     if error is None:
         return True
@@ -86,7 +78,7 @@ def _is_record(cluster: Cluster, message: "Message") -> bool:
     return False
 
 
-def _table(messages: Sequence["Message"], columns: Sequence[str]) -> pa.Table:
+def _table(messages: Sequence[Message], columns: Sequence[str]) -> pa.Table:
     fields = {
         "topic": lambda message: message.topic(),
         "partition": lambda message: message.partition(),
@@ -100,7 +92,7 @@ def _table(messages: Sequence["Message"], columns: Sequence[str]) -> pa.Table:
     return pa.table([pa.array(map(fields[field.name], messages), field.type) for field in schema], schema=schema)
 
 
-def _timestamp_ms(message: "Message") -> Any:
+def _timestamp_ms(message: Message) -> Any:
     kind, timestamp_ms = message.timestamp()
     return timestamp_ms if kind else None
 
@@ -135,10 +127,9 @@ class TopicDatasource(Datasource):
         columns = self._read_columns()
         split_bytes = max(1, self.estimate_inmemory_data_size() // max(1, parallelism))
         reads = [_of_bucket(plan.bucket, split, columns) for split in splits(plan.ranges, split_bytes)]
-        reads += [
-            _of_leaders(self._cluster, plan.tails[at : at + _TAILS_MAX], columns, read_committed=self._read_committed)
-            for at in range(0, len(plan.tails), _TAILS_MAX)
-        ]
+        of_leaders = partial(tail_tables, self._cluster, read_committed=self._read_committed)
+        starts = range(0, len(plan.tails), _TAILS_MAX)
+        reads += [partial(of_leaders, plan.tails[at : at + _TAILS_MAX], columns) for at in starts]
         record = pa.schema([field for field in SCHEMA if field.name in columns])
         schema = _selected(self._values.shown(record.empty_table())[0], wanted).schema
         return [
@@ -188,7 +179,3 @@ def _of_bucket(bucket: str, split: Split, columns: Sequence[str]) -> Read:
                 yield table
 
     return lambda: iterate_nicely(tables, "raylog-read")
-
-
-def _of_leaders(cluster: Cluster, tails: Sequence[Tail], columns: Sequence[str], *, read_committed: bool) -> Read:
-    return lambda: tail_tables(cluster, tails, columns, read_committed=read_committed)

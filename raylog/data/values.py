@@ -20,11 +20,9 @@ from raylog.model.errors import InvalidError
 from raylog.model.topic_config import BYTE_ORDER_MARK
 from raylog.values.avro_columns import avro_struct_of
 from raylog.values.avro_schema import AvroSchema, SchemaOf
-from raylog.values.casts import cast
+from raylog.values.casts import cast, converted
 from raylog.values.column_types import is_list, widened
-from raylog.values.misfits import converted
-from raylog.values.schema_ids import with_ids
-from raylog.values.schema_registry import SchemaRegistry
+from raylog.values.schema_registry import SchemaRegistry, with_ids
 
 _UTC: Final = "UTC"
 

@@ -7,16 +7,18 @@ passes the records on. docs/decisions/0036-one-writer-for-each-transaction.md ha
 import re
 import uuid
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
+import pyarrow as pa
+import ray
+from ray.data import Dataset
+from ray.exceptions import RayTaskError
+
+from raylog.client.cluster import Cluster
+from raylog.client.transactional_producer import TIMEOUT_MS_MAX
 from raylog.data.login import cluster_of
+from raylog.data.write_rows import TransactionWriter, records_of
 from raylog.model.errors import InvalidError
-
-if TYPE_CHECKING:
-    import pyarrow as pa
-    from ray.data import Dataset
-
-    from raylog.client.cluster import Cluster
 
 _TIMEOUT_MS_MIN: Final = 60_000
 """If the driver dies, the topic's readers wait until the transaction's time is over. So it has no more than it may need."""
@@ -27,7 +29,7 @@ _REFUSED: Final = re.compile(rf"^{InvalidError.__module__}\.InvalidError: (.+)$"
 
 
 def write_topic(
-    ds: "Dataset",
+    ds: Dataset,
     topic: str,
     *,
     key: str | None = None,
@@ -42,9 +44,6 @@ def write_topic(
     Raises RetryError, InvalidError, and the errors of the data set. Nothing was written then, unless the error says that nobody
     knows.
     """
-    from raylog.client.transactional_producer import TIMEOUT_MS_MAX
-    from raylog.data.write_rows import TransactionWriter
-
     cluster = cluster_of(bootstrap_servers, client_config)
     check_topics(cluster, [topic])
     records = staged(ds, key)
@@ -53,19 +52,15 @@ def write_topic(
     writer.write(lambda: tables({topic: records}))
 
 
-def check_topics(cluster: "Cluster", topics: Iterable[str]) -> None:
+def check_topics(cluster: Cluster, topics: Iterable[str]) -> None:
     """Raises InvalidError if one does not exist, so that nobody computes for nothing."""
     admin = cluster.admin()
     for topic in topics:
         cluster.metadata(admin, topic)
 
 
-def staged(ds: "Dataset", key: str | None) -> "Dataset":
+def staged(ds: Dataset, key: str | None) -> Dataset:
     """The data set's records in the object store, in the order of its rows. Raises the errors of the data set."""
-    from ray.exceptions import RayTaskError
-
-    from raylog.data.write_rows import records_of
-
     options = ds.context.execution_options
     was_ordered, options.preserve_order = options.preserve_order, True
     records = ds.map_batches(
@@ -82,10 +77,8 @@ def staged(ds: "Dataset", key: str | None) -> "Dataset":
         options.preserve_order = was_ordered
 
 
-def tables(records: "Mapping[str, Dataset]") -> "Iterator[tuple[str, pa.Table]]":
+def tables(records: Mapping[str, Dataset]) -> Iterator[tuple[str, pa.Table]]:
     """The records of each topic, block by block."""
-    import ray
-
     for topic, blocks in records.items():
         for block in blocks.to_arrow_refs():
             yield topic, ray.get(block)

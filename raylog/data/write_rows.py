@@ -9,18 +9,15 @@
 
 from collections.abc import Callable, Iterable, Sequence
 from decimal import Decimal
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import orjson
 import pyarrow as pa
+from confluent_kafka import TopicPartition
 
 from raylog.client.cluster import Cluster
 from raylog.client.transactional_producer import STEP_S, TIMEOUT_MS_MAX, TransactionalProducer
 from raylog.model.errors import InvalidError
-
-if TYPE_CHECKING:
-    from confluent_kafka import TopicPartition
-
 
 Records = Iterable[tuple[str, pa.Table]]
 """Topics with records for them, which have the columns of ``write_rows.SCHEMA``."""
@@ -44,7 +41,7 @@ class TransactionWriter(TransactionalProducer):
         super().__init__(cluster, transactional_id, timeout_ms=timeout_ms, **{"client.id": "raylog-data"})
 
     def write(
-        self, records: Callable[[], Records], offsets: "Sequence[TopicPartition]" = (), members: object = None
+        self, records: Callable[[], Records], offsets: Sequence[TopicPartition] = (), members: object = None
     ) -> None:
         """Commit the records together with offsets of a group, as ``commit`` says."""
 

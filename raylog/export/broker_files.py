@@ -14,7 +14,6 @@ from raylog.controller.metadata.entities import TopicState
 from raylog.controller.metadata.state import MetadataState
 from raylog.export.export_folder import ExportFolder
 from raylog.export.exporter import LogCopy
-from raylog.export.formats import metadata_records
 from raylog.export.formats import metadata_records as records
 from raylog.export.formats.text_files import (
     CLEAN_SHUTDOWN,
@@ -54,15 +53,15 @@ def finish_folder(
     ends = {(log.topic, log.number): log.end_offset for log in logs.values()}
     left_out: list[LeftOut] = []
     settings = cluster_settings(in_force(static, metadata.broker_configs, metadata.own_broker_configs), left_out)
-    snapshot = metadata_records.encode_snapshot(
+    snapshot = records.encode_snapshot(
         [*_records(topics, logs, metadata, settings, folder.state.directory_id, left_out)], now_ms=now_ms
     )
     write_text(folder.path / LOG_STARTS, offset_checkpoint(starts))
     for name in (RECOVERY_POINTS, HIGH_WATERMARKS):
         write_text(folder.path / name, offset_checkpoint(ends))
     write_text(folder.path / SERVER_PROPERTIES, _server_properties(folder.path, settings))
-    (folder.path / metadata_records.FOLDER).mkdir(exist_ok=True)
-    (folder.path / metadata_records.FOLDER / metadata_records.NAME).write_bytes(snapshot)
+    (folder.path / records.FOLDER).mkdir(exist_ok=True)
+    (folder.path / records.FOLDER / records.NAME).write_bytes(snapshot)
     write_text(folder.path / CLEAN_SHUTDOWN, CLEAN_SHUTDOWN_TEXT)
     os.sync()
     identity = {

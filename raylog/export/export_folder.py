@@ -10,7 +10,7 @@ import os
 import shutil
 import uuid
 from collections.abc import Collection
-from dataclasses import dataclass, field
+from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Final
 
@@ -89,14 +89,8 @@ class ExportFolder:
             self._lock = -1
 
     def save(self) -> None:
-        state = self.state
-        values = {
-            "version": _VERSION,
-            "cluster_id": state.cluster_id,
-            "directory_id": str(state.directory_id),
-            "cleaned": state.cleaned,
-        }
-        write_text(self.path / STATE_NAME, json.dumps(values))
+        values = {"version": _VERSION, **asdict(self.state)}
+        write_text(self.path / STATE_NAME, json.dumps(values, default=str))
 
     def log(self, name: str) -> Path:
         return self.path / name

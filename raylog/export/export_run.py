@@ -16,7 +16,7 @@ from typing import Final, Protocol
 from raylog.coordination.transactions.records import decode_key, decode_value
 from raylog.coordination.transactions.state import Transaction
 from raylog.export.broker_files import finish_folder, finish_logs
-from raylog.export.copier import Copier
+from raylog.export.copier import Copier, Ends
 from raylog.export.export_folder import ExportFolder
 from raylog.export.exporter import Exporter, LogCopy
 from raylog.export.kafka_log import segment_offsets
@@ -29,9 +29,6 @@ from raylog.model.routing import COORDINATED_TOPICS, TransactionsTopic
 from raylog.partition.compaction import Piece
 from raylog.protocol.batch import headers
 from raylog.protocol.records import decode_records
-
-Ends = Mapping[str, int]
-"""The offset behind the last record of each partition, by its folder (``orders-0``)."""
 
 COMMITS_S_MAX: Final = 30.0
 """How much longer the export waits while consumers go on committing. A file WAL is in the bucket after 10 s."""

@@ -130,7 +130,8 @@ class Exporter:
         self.logs: dict[str, LogCopy] = {}
         """By folder."""
         self._is_wanted = is_wanted
-        self._moving: list[str] = []
+        self.is_whole = True
+        """Whether every partition could be read. One that moves cannot, for a moment."""
 
     @property
     def topics(self) -> list[TopicState]:
@@ -145,22 +146,17 @@ class Exporter:
     def bytes_left(self) -> int:
         return sum(log.bytes_left for log in self.logs.values())
 
-    @property
-    def is_whole(self) -> bool:
-        """Whether every partition could be read. One that moves cannot, for a moment."""
-        return not self._moving
-
     async def refresh(self) -> None:
         """Find out what the bucket has now. Raises the errors of ``Source.refresh``."""
         await self.source.refresh()
-        before, self.logs, self._moving = self.logs, {}, []
+        before, self.logs, self.is_whole = self.logs, {}, True
         for topic in self.topics:
             rules = _rules(topic)
             for number, partition in self.source.partitions(topic):
                 name = f"{topic.name}-{number}"
                 known = before.get(name)
                 if partition is None:
-                    self._moving.append(name)
+                    self.is_whole = False
                     if known is not None:
                         self.logs[name] = known
                     continue

@@ -20,8 +20,7 @@ from raylog.values.avro_schema import AvroSchema
 from raylog.values.column_types import widened
 from raylog.values.json_columns import struct_of
 from raylog.values.json_schema import JsonSchema
-from raylog.values.schema_ids import with_ids
-from raylog.values.schema_registry import SchemaRegistry
+from raylog.values.schema_registry import SchemaRegistry, with_ids
 
 
 def _record(text: pa.DataType) -> pa.Schema:

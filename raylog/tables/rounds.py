@@ -5,6 +5,7 @@ What is read is added in portions, each with a commit of its own. So a round tha
 
 import asyncio
 from collections.abc import AsyncGenerator, Collection
+from dataclasses import KW_ONLY, dataclass
 from typing import TYPE_CHECKING, Final
 
 import pyarrow as pa
@@ -38,27 +39,21 @@ _FAULT_MAX: Final = 1_000
 """Letters of what a catalog's client says."""
 
 
+@dataclass
 class TableRound:
-    def __init__(
-        self,
-        catalog: "Catalog",
-        namespace: Namespace,
-        source: Source,
-        reader: SplitReader,
-        registry: SchemaRegistry | None = None,
-        *,
-        clock: Clock,
-        log: RoleLogger,
-    ) -> None:
-        """``source`` is up to date. ``registry`` has the schemas of values in Avro."""
-        self._catalog = catalog
-        self._namespace = namespace
-        self._source = source
-        self._reader = reader
-        self._registry = registry
-        self._clock = clock
-        self._log = log
-        self._end_s = clock.monotonic() + _ROUND_S
+    catalog: "Catalog"
+    namespace: Namespace
+    source: Source
+    """It is up to date."""
+    reader: SplitReader
+    registry: SchemaRegistry | None = None
+    """It has the schemas of values in Avro."""
+    _: KW_ONLY
+    clock: Clock
+    log: RoleLogger
+
+    def __post_init__(self) -> None:
+        self._end_s = self.clock.monotonic() + _ROUND_S
 
     async def run(self, topics: Collection[TopicId]) -> AsyncGenerator[tuple[TopicId, TableOutcome | None], None]:
         """Tells of each table twice: None when it is begun, and its outcome. What is wrong with one does not hold up others."""
@@ -70,7 +65,7 @@ class TableRound:
                 told.put_nowait((topic.topic_id, None))
                 told.put_nowait((topic.topic_id, await self._write(topic)))
 
-        known = self._source.metadata.topics
+        known = self.source.metadata.topics
         tasks = [asyncio.create_task(write(known[topic])) for topic in topics if topic in known]
         try:
             for _ in range(2 * len(tasks)):
@@ -84,10 +79,10 @@ class TableRound:
         try:
             return await self._bring_on(topic)
         except RetryError as error:
-            self._log.info("a table waits for the next round", extra=fields(topic=topic.name, reason=error))
+            self.log.info("a table waits for the next round", extra=fields(topic=topic.name, reason=error))
             return TableOutcome(is_behind=True)
         except Exception as error:  # noqa: BLE001  (catalogs raise what their clients raise)
-            self._log.error("a table cannot be written", extra=fields(topic=topic.name, error=error))
+            self.log.error("a table cannot be written", extra=fields(topic=topic.name, error=error))
             fault = str(error) if isinstance(error, RaylogError) else f"{type(error).__name__}: {error}"
             return TableOutcome(fault=fault[:_FAULT_MAX])
 
@@ -96,7 +91,7 @@ class TableRound:
         records: list[pa.Table] = []
         ends: dict[int, int] = {}
         for split in splits(self._ranges(topic, tables), _SPLIT_BYTES):
-            async for table, reason in read(self._reader, split):
+            async for table, reason in read(self.reader, split):
                 if reason:
                     if records:
                         await asyncio.to_thread(tables.add, pa.concat_tables(records), ends)
@@ -108,25 +103,25 @@ class TableRound:
                 if sum(one.nbytes for one in records) >= _PORTION_BYTES:
                     await asyncio.to_thread(tables.add, pa.concat_tables(records), ends)
                     records, ends = [], {}
-                    if self._clock.monotonic() > self._end_s:
+                    if self.clock.monotonic() > self._end_s:
                         return TableOutcome(is_behind=True, size_bytes=tables.size_bytes)
             ends |= {at.piece.partition.partition: at.end_offset for at in split}
         if ends:
             await asyncio.to_thread(tables.add, pa.concat_tables([NO_RECORDS, *records]), ends)
-        await asyncio.to_thread(tables.tidy, self._clock.wall_ms())
+        await asyncio.to_thread(tables.tidy, self.clock.wall_ms())
         return TableOutcome(size_bytes=tables.size_bytes)
 
     def _open(self, topic: TopicState) -> TopicTables:
-        metadata = self._source.metadata
+        metadata = self.source.metadata
         owner = Owner(
             cluster_id=metadata.cluster_id, topic_id=topic.topic_id, others=metadata.topics.keys() - {topic.topic_id}
         )
-        return TopicTables(self._catalog, self._namespace, topic.name, owner, effective(topic.configs), self._registry)
+        return TopicTables(self.catalog, self.namespace, topic.name, owner, effective(topic.configs), self.registry)
 
     def _ranges(self, topic: TopicState, tables: TopicTables) -> list[LogRange]:
         """What the table does not have. A partition that is on its way to another leader waits for the next round."""
         return [
             log_range(topic.name, partition, tables.offsets.get(number, 0))
-            for number, partition in self._source.partitions(topic)
+            for number, partition in self.source.partitions(topic)
             if partition is not None
         ]

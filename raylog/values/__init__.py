@@ -2,5 +2,5 @@
 
 ``json_columns`` reads JSON objects, of which a ``json_schema`` may say more. ``avro_columns`` reads records by their
 ``avro_schema``, which may be in a ``schema_registry``.
-``column_types`` says what a column may take, ``casts`` brings values into it, and ``misfits`` finds those that do not fit.
+``column_types`` says what a column may take, and ``casts`` brings values into it and finds those that do not fit.
 """

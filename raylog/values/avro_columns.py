@@ -13,9 +13,8 @@ from typing import Any, Final
 import pyarrow as pa
 
 from raylog.values.avro_schema import AvroSchema, SchemaOf
-from raylog.values.casts import cast
+from raylog.values.casts import cast, converted
 from raylog.values.column_types import MisfitError, as_found, joined, widened, with_names
-from raylog.values.misfits import converted
 
 _PIECE_MAX: Final = 1 << 16
 """Values that are read at once. Objects in Python take ten times the room."""

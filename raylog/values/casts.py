@@ -4,8 +4,9 @@ Only the digits of floats and of times have limits: a number of JSON gets those 
 microseconds.
 """
 
+from collections.abc import Callable, Iterator
 from functools import partial
-from typing import Final
+from typing import Any, Final, TypeVar
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -64,3 +65,25 @@ def _check_rounded(values: pa.Array, made: pa.Array, *, may_round: bool) -> None
     wrong = pc.and_(changed, pc.is_inf(made) if may_round else pc.invert(pc.is_nan(values)))
     if pc.any(wrong).as_py():
         raise ValueError(f"The number {values.filter(wrong)[0]} has more digits than fit, or is too large.")
+
+
+ValuesT = TypeVar("ValuesT", bound=Any)
+"""A list or an array of Arrow."""
+
+
+def converted(
+    values: ValuesT, convert: Callable[[ValuesT], pa.Array], null: ValuesT, misfits: dict[int, str], first: int = 0
+) -> Iterator[pa.Array]:
+    """The values in parts, with null for each that does not fit. Why that is is added to ``misfits``, by position. ``null`` is
+    one null, which always fits. Arrow converts many at once, and only says that one of them does not fit."""
+    try:
+        found = convert(values)
+    except (ValueError, TypeError, OverflowError) as error:
+        if len(values) > 1:
+            half = len(values) // 2
+            yield from converted(values[:half], convert, null, misfits, first)
+            yield from converted(values[half:], convert, null, misfits, first + half)
+            return
+        misfits[first] = str(error)
+        found = convert(null)
+    yield found

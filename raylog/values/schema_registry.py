@@ -1,7 +1,11 @@
 """A schema registry that speaks as Confluent's does. Producers keep the schemas of their values there.
 
-Each value then names its schema (``schema_ids``). An id always means the same schema, so each is asked for once. A registry that
-has had too many requests says how long to wait.
+Each value then names its schema. An id always means the same schema, so each is asked for once. Serializers put it in front of
+the value, or into a header of the record:
+
+- Confluent's write a zero and a number of four bytes, or a one and a GUID. The latter is what ``HeaderSchemaIdSerializer`` puts
+  into the header.
+- Older ones of Apicurio write a zero and a number of eight bytes. No number is zero, so the first four tell which it is.
 """
 
 import base64
@@ -15,11 +19,42 @@ from urllib.parse import quote, unquote, urlsplit
 from urllib.request import Request, urlopen
 from uuid import UUID
 
+import pyarrow as pa
+import pyarrow.compute as pc
+
 from raylog.model.clock import block
-from raylog.model.errors import InvalidError, NotFoundError, RetryError
+from raylog.model.errors import InvalidError, NotFoundError, RaylogError, RetryError
 from raylog.values.avro_schema import AvroSchema, parse
 from raylog.values.column_types import MisfitError
-from raylog.values.schema_ids import schema_id
+
+_HEADER: Final = "__value_schema_id"
+_NUMBER_BYTES: Final = (4, 8)
+_GUID_BYTES: Final = 16
+
+
+def schema_id(value: bytes) -> tuple[int | UUID, int]:
+    """The id, and where the record begins. Raises MisfitError."""
+    kind, end = value[:1], 1 + _GUID_BYTES
+    if kind == b"\1" and len(value) >= end:
+        return UUID(bytes=value[1:end]), end
+    for size in _NUMBER_BYTES:
+        end = 1 + size
+        if kind == b"\0" and len(value) >= end and (number := int.from_bytes(value[1:end], "big")):
+            return number, end
+    raise MisfitError("The value does not begin with the number of a schema.")
+
+
+def with_ids(values: pa.Array, headers: pa.Array) -> pa.Array:
+    """The values, each with the id in front that its record's last such header has."""
+    names = headers.flatten().field("key")
+    if not pc.any(pc.equal(names, _HEADER)).as_py():
+        return values
+    found = []
+    for value, pairs in zip(values.to_pylist(), headers.to_pylist(), strict=True):
+        ids = [pair["value"] for pair in pairs or () if pair["key"] == _HEADER and pair["value"]]
+        found.append(ids[-1] + value if ids and value is not None else value)
+    return pa.array(found, values.type)
+
 
 _TIMEOUT_S: Final = 10.0
 _WAITS_S_MAX: Final = 30.0
@@ -99,43 +134,31 @@ class SchemaRegistry:
             named |= parse(found["schema"], named)[1]
 
     def _get(self, path: str) -> Any:
-        """Raises NotFoundError, RetryError, InvalidError."""
+        """Raises NotFoundError, RetryError, InvalidError. A registry that has had too many requests says how long to wait."""
         left_s = _WAITS_S_MAX
         while True:
             try:
-                return self._ask(path)
-            except _BusyError as error:
-                if error.seconds > left_s:
-                    raise RetryError(f"The schema registry {self._url} has too many requests.") from error
-                left_s -= error.seconds
-                self._wait(error.seconds)
-
-    def _ask(self, path: str) -> Any:
-        """Raises _BusyError, too."""
-        request = Request(f"{self._url}/{path}", headers=self._headers)
-        try:
-            with urlopen(request, timeout=_TIMEOUT_S) as answer:
-                return json.load(answer)
-        except HTTPError as error:
-            error.close()
-            if error.code == _NOT_FOUND:
-                raise NotFoundError("it is not there.") from error
-            if error.code == _TOO_MANY:
+                with urlopen(Request(f"{self._url}/{path}", headers=self._headers), timeout=_TIMEOUT_S) as answer:
+                    return json.load(answer)
+            except HTTPError as error:
+                error.close()
                 after = error.headers.get("Retry-After", "")
-                raise _BusyError(max(1.0, float(after)) if after.isdecimal() else 1.0) from error
-            if error.code < 500:
-                raise InvalidError(f"The schema registry {self._url} refuses to answer: {error}.") from error
-            raise RetryError(f"The schema registry {self._url} fails: {error}.") from error
-        except (OSError, HTTPException, ValueError) as error:
-            raise RetryError(f"The schema registry {self._url} does not answer: {error}.") from error
+                wait_s = max(1.0, float(after)) if after.isdecimal() else 1.0
+                if error.code != _TOO_MANY or wait_s > left_s:
+                    raise self._own_error(error) from error
+            except (OSError, HTTPException, ValueError) as error:
+                raise RetryError(f"The schema registry {self._url} does not answer: {error}.") from error
+            left_s -= wait_s
+            self._wait(wait_s)
 
-
-class _BusyError(Exception):
-    """Ask again after some seconds."""
-
-    def __init__(self, seconds: float) -> None:
-        super().__init__(seconds)
-        self.seconds = seconds
+    def _own_error(self, error: HTTPError) -> RaylogError:
+        if error.code == _NOT_FOUND:
+            return NotFoundError("it is not there.")
+        if error.code == _TOO_MANY:
+            return RetryError(f"The schema registry {self._url} has too many requests.")
+        if error.code < 500:
+            return InvalidError(f"The schema registry {self._url} refuses to answer: {error}.")
+        return RetryError(f"The schema registry {self._url} fails: {error}.")
 
 
 @cache

@@ -14,8 +14,7 @@ from confluent_kafka.admin import NewPartitions
 from raylog.data.login import cluster_of
 from raylog.data.read import offsets_of
 from raylog.data.read_plan import Bound, resolve
-from raylog.data.stream_progress import Offsets, Progress
-from raylog.data.streams import stream
+from raylog.data.streams import Offsets, Progress, stream
 from raylog.data.write_rows import TransactionWriter, records_of
 from raylog.model.errors import FencedError, InvalidError
 from tests.harness.cluster import InProcessCluster

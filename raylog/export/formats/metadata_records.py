@@ -127,22 +127,16 @@ def _record(key: int, version: int, *fields: tuple[Layout[Any], Any]) -> bytes:
 
 def encode_snapshot(records: Sequence[bytes], *, now_ms: int) -> bytes:
     """``records`` are those of ``metadata_records``. One that tells of a feature comes first."""
-    snapshot = _Snapshot(now_ms)
-    snapshot.add([(_CONTROL_KEY.pack(0, _HEADER_TYPE), _HEADER.pack(0, now_ms, 0))], attributes=CONTROL)
+    data, next_offset = bytearray(), 0
+
+    def add_batch(key: bytes | None, values: Sequence[bytes], attributes: int = 0) -> None:
+        nonlocal next_offset
+        batch = [Record(key=key, value=value, timestamp_ms=now_ms) for value in values]
+        data.extend(encode_batch(batch, base_offset=next_offset, leader_epoch=_EPOCH, attributes=attributes))
+        next_offset += len(batch)
+
+    add_batch(_CONTROL_KEY.pack(0, _HEADER_TYPE), [_HEADER.pack(0, now_ms, 0)], CONTROL)
     for start in range(0, len(records), _RECORDS_PER_BATCH):
-        snapshot.add((None, record) for record in records[start : start + _RECORDS_PER_BATCH])
-    snapshot.add([(_CONTROL_KEY.pack(0, _FOOTER_TYPE), _FOOTER.pack(0, 0))], attributes=CONTROL)
-    return bytes(snapshot.data)
-
-
-class _Snapshot:
-    def __init__(self, now_ms: int) -> None:
-        self.data = bytearray()
-        self._now_ms = now_ms
-        self._next_offset = 0
-
-    def add(self, records: Iterable[tuple[bytes | None, bytes]], *, attributes: int = 0) -> None:
-        """Add a batch with these keys and values."""
-        batch = [Record(key=key, value=value, timestamp_ms=self._now_ms) for key, value in records]
-        self.data += encode_batch(batch, base_offset=self._next_offset, leader_epoch=_EPOCH, attributes=attributes)
-        self._next_offset += len(batch)
+        add_batch(None, records[start : start + _RECORDS_PER_BATCH])
+    add_batch(_CONTROL_KEY.pack(0, _FOOTER_TYPE), [_FOOTER.pack(0, 0)], CONTROL)
+    return bytes(data)

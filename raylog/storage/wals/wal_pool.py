@@ -124,7 +124,6 @@ class SegmentPool:
         second."""
         if self._disk_full:
             self._work.set()
-        if self._disk_full:
             return self._spare_bytes
         return self._spare_bytes + max(0, self._capacity_bytes - self._made_bytes)
 

@@ -4,7 +4,7 @@ from random import Random
 
 import pytest
 
-from raylog.data.stream_progress import window_ends
+from raylog.data.streams import window_ends
 
 
 @pytest.mark.parametrize("seed", range(50))

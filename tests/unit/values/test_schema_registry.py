@@ -11,8 +11,7 @@ import pytest
 
 from raylog.model.errors import InvalidError, RetryError
 from raylog.values.avro_columns import avro_struct_of
-from raylog.values.schema_ids import with_ids
-from raylog.values.schema_registry import SchemaRegistry, kept_registry
+from raylog.values.schema_registry import SchemaRegistry, kept_registry, with_ids
 from tests.harness.schema_registry import Registry, avro, record_type, schema_registry
 
 OLD, NEW = record_type(id="int"), record_type(id="long", city="string")
