@@ -14,10 +14,11 @@ from raylog.actors.asking import ask_ray, in_a_thread
 from raylog.actors.lasting_errors import tell_end
 from raylog.actors.launcher import close_roles
 from raylog.actors.loop_thread import LoopThread, keep_what_is_here
-from raylog.actors.main_thread import let_main_thread_sleep
+from raylog.actors.main_thread import let_main_thread_sleep, sleep_until_called
 from raylog.actors.nodes import LOOK_EVERY_S, RayAutoscaler, RayNodeProbe, RayNodes, follow_nodes
 from raylog.actors.past import RayPast
 from raylog.actors.role import RoleSetup, set_up_role
+from raylog.actors.settings import CALL_DELAY_S
 from raylog.actors.settings_in_force import settings_of
 from raylog.actors.tables import RayTables
 from raylog.actors.this_node import this_node
@@ -55,7 +56,10 @@ class ControllerActor:
         self._controller: Any = None
         self._thread = LoopThread("controller")
         self._thread.run_role(self._live(), self._setup.run_dir, self._setup.log)
-        let_main_thread_sleep(0.0)  # other processes wait for its answers
+        if secret is None:
+            sleep_until_called(self._setup.run_dir, CALL_DELAY_S)
+        else:
+            let_main_thread_sleep(0.0)  # other nodes wait for its answers, and cannot wake it
 
     async def _live(self) -> None:
         from raylog.controller.context import Context

@@ -9,6 +9,7 @@ import asyncio
 import contextlib
 from collections.abc import Callable, Coroutine
 from functools import partial
+from pathlib import Path
 from typing import Any, Final
 
 import ray
@@ -17,6 +18,7 @@ from ray.util import list_named_actors
 
 from raylog.actors.asking import ask_ray, in_a_thread
 from raylog.actors.calls import Outcome, no_method
+from raylog.actors.main_thread import announce_call
 from raylog.actors.settings import CONTROLLER_NAME, GATEWAY_PREFIX, LEADER_PREFIX, NAMESPACE
 from raylog.actors.this_node import NODE_LABEL
 from raylog.model.admin import CALLS, Patience
@@ -69,8 +71,10 @@ def _answer(ref: Any) -> int:
 class RayControllerClient:
     """Calls the named controller actor of this Ray cluster. Its methods are those of ``ControllerClient``."""
 
-    def __init__(self, clock: Clock, *, patience_s: float = _PATIENCE_S) -> None:
+    def __init__(self, clock: Clock, *, run_dir: Path | None = None, patience_s: float = _PATIENCE_S) -> None:
+        """In ``run_dir`` calls are announced to a controller on this node (actors/main_thread.py)."""
         self._clock = clock
+        self._run_dir = run_dir
         self._patience_s = patience_s
         self._handle: Any = None
 
@@ -140,6 +144,8 @@ class RayControllerClient:
     ) -> Any:
         try:
             answer = asyncio.wrap_future((await self._find()).call.remote(method, args, kwargs).future())
+            if self._run_dir is not None:
+                announce_call(self._run_dir)
             answer.add_done_callback(_mark_retrieved)
             await asyncio.wait((answer,), timeout=within_s)
             if not answer.done():  # it is not cancelled, as Ray would still set it

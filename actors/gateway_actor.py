@@ -59,7 +59,7 @@ class GatewayActor:
         setup, node = self._setup, self._node
         allow_open_files(setup.limits.gateway.connections_max, setup.log)
         advertised = advertised_address(setup.config, node.labels, node.address)
-        controller = RayControllerClient(setup.clock)
+        controller = RayControllerClient(setup.clock, run_dir=setup.run_dir)
         self._store = store = await setup.open_store(is_proven=True)
         silence = asyncio.ensure_future(report_silence(store.own, controller, setup.node_id, setup.clock))
         self._gateway = Gateway(

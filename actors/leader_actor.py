@@ -75,7 +75,7 @@ class LeaderActor:
             return
         wal_class = parse_wal_class(self._wal_class, setup.config.wal[self._wal_class])
         store = await setup.open_store()
-        controller = RayControllerClient(setup.clock)
+        controller = RayControllerClient(setup.clock, run_dir=setup.run_dir)
         finding = asyncio.create_task(controller.find())  # while the log is read
         silence = asyncio.create_task(report_silence(store.own, controller, setup.node_id, setup.clock))
         self._leader = Leader(

@@ -41,7 +41,22 @@ T = TypeVar("T")
 _NODE_NAME = "local"
 """An address would change with the network, and the broker id would change with it."""
 
-_IDLE_WORKER_MS = 10_000
+_OF_ONE_NODE = {
+    # Ray would end the workers that start with it after a second, if they are more than CPUs and have no role yet.
+    "RAY_idle_worker_killing_time_threshold_ms": "10000",
+    # Timers that tick up to ten times a second for other nodes, the autoscaler and the object store, none of which is here.
+    "RAY_raylet_report_resources_period_milliseconds": "5000",
+    "RAY_ray_syncer_message_refresh_interval_ms": "60000",
+    "RAY_gcs_pull_resource_loads_period_milliseconds": "60000",
+    "RAY_raylet_check_gc_period_milliseconds": "5000",
+    "RAY_object_manager_timer_freq_ms": "5000",
+    "RAY_free_objects_period_milliseconds": "5000",
+    "RAY_local_fs_monitor_interval_ms": "60000",
+    "RAY_kill_idle_workers_interval_ms": "2000",
+    "RAY_report_worker_backlog_interval_ms": "60000",
+    "RAY_io_context_event_loop_lag_collection_interval_ms": "-1",
+    "RAY_debug_dump_period_milliseconds": "600000",
+}
 
 _BROKER_DEFAULTS = {
     "group.initial.rebalance.delay.ms": "0",
@@ -91,8 +106,8 @@ class LocalCluster:
     def _start_ray(self, check: Check) -> None:
         prepare_environment(os.environ, store=self.config.store)
         keep_others_out(os.environ)
-        # Ray would end the workers that start with it after a second, if they are more than CPUs and have no role yet.
-        os.environ.setdefault("RAY_idle_worker_killing_time_threshold_ms", str(_IDLE_WORKER_MS))
+        for name, value in _OF_ONE_NODE.items():
+            os.environ.setdefault(name, value)
         import ray  # noqa: F401  (it takes a while, and the command may be stopped meanwhile)
 
         check()
@@ -102,10 +117,12 @@ class LocalCluster:
 
     def _wait_until_serving(self, listen: HostPort, check: Check) -> None:
         """The cluster is ready when every leader has registered and leads what it must, and a gateway says so to a client."""
+        from raylog.actors.main_thread import announce_call
 
         def check_both() -> None:
             check()
             self.check()
+            announce_call(Path(self.config.run_dir))
 
         wait_until_serving(
             self._controller,

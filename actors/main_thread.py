@@ -2,7 +2,8 @@
 
 An idle worker's main thread does nothing else. These looks cost 0.7 to 0.9 % of a core in each of Ray's processes, as much as
 everything else there. A role works in its own threads. Its main thread only begins Ray's calls to the actor, and a leader or a
-gateway gets only a few in its life. So each look is made to last: it ends in a signal handler that sleeps (docs/decisions/0019).
+gateway gets only a few in its life. The controller gets one every few seconds, and sleeps only where all its callers are on its
+node (``announce_call``). So each look is made to last: it ends in a signal handler that sleeps (docs/decisions/0019).
 A call to the actor that arrives meanwhile begins when the sleep ends, unless another process has announced it
 (``wake_main_thread``). All other signals are handled at once, as a handler that sleeps does not hold them up. Other work of the
 main thread, such as a task, is not interrupted.
@@ -13,6 +14,7 @@ import select
 import signal
 import threading
 from contextlib import suppress
+from pathlib import Path
 from types import CodeType, FrameType
 from typing import Final
 
@@ -24,8 +26,9 @@ that have arrived during the sleep begin in between. The signal must come after 
 still awake, so that it is not woken for it."""
 _BUSY_S = 1.0
 """The time to the next signal, after one that found the main thread at work."""
-_AWAKE_S = 1.0
-"""How long a main thread stays awake after it was woken."""
+_CALLED_S = 0.2
+"""An announced call arrives within this time."""
+_CALLED = "sockets/controller.pid"
 _WAKE: Final = signal.SIGURG
 """A process without a handler for this signal ignores it. The process id may belong to such a process by now."""
 
@@ -34,6 +37,7 @@ _idle_code: CodeType | None = None
 with suppress(AttributeError):  # with a Ray that names it differently the main thread does not sleep
     _idle_code = ray._private.worker.Worker.main_loop.__code__
 _sleep_s = 0.0
+_awake_s = 0.0
 _is_called = False
 """Whether another process has woken this one since the last look."""
 _alarm: tuple[int, int] | None = None
@@ -41,14 +45,14 @@ _alarm: tuple[int, int] | None = None
 holds."""
 
 
-def let_main_thread_sleep(sleep_s: float) -> None:
-    """From now on calls to this process's actor may have to wait for up to ``sleep_s``. 0: they never wait. The last call of
-    this function counts.
+def let_main_thread_sleep(sleep_s: float, *, awake_s: float = 1.0) -> None:
+    """From now on calls to this process's actor may have to wait for up to ``sleep_s``. 0: they never wait. The thread stays
+    awake for ``awake_s`` after it was woken. The last call of this function counts.
 
     Only the main thread can set a signal's handler, and actors are made in another thread. So the first call must come when Ray
     imports ``actors.warm``. In a process without that import the main thread never sleeps.
     """
-    global _alarm, _sleep_s  # noqa: PLW0603
+    global _alarm, _sleep_s, _awake_s  # noqa: PLW0603
     if threading.current_thread() is threading.main_thread():
         if _alarm is None:
             _alarm = os.pipe()
@@ -58,14 +62,26 @@ def let_main_thread_sleep(sleep_s: float) -> None:
         signal.signal(_WAKE, _woken)
     elif signal.getsignal(signal.SIGALRM) is not _look:
         return
-    _sleep_s = sleep_s
+    _sleep_s, _awake_s = sleep_s, awake_s
     signal.setitimer(signal.ITIMER_REAL, _BUSY_S)
 
 
 def wake_main_thread(pid: int) -> None:
-    """Wake the main thread of another such process for a second, as work is coming to it. The process may be gone."""
+    """Wake the main thread of another such process, as work is coming to it. The process may be gone."""
     with suppress(ProcessLookupError, PermissionError):
         os.kill(pid, _WAKE)
+
+
+def sleep_until_called(run_dir: Path, sleep_s: float) -> None:
+    """For the controller: calls that are announced do not wait, and others for up to ``sleep_s``."""
+    (run_dir / _CALLED).write_text(str(os.getpid()))
+    let_main_thread_sleep(sleep_s, awake_s=_CALLED_S)
+
+
+def announce_call(run_dir: Path) -> None:
+    """Wake the controller's main thread, if it sleeps on this node."""
+    with suppress(OSError, ValueError):  # ValueError: the file is just being written
+        wake_main_thread(int((run_dir / _CALLED).read_bytes()))
 
 
 def _look(_signal: int, frame: FrameType | None) -> None:
@@ -74,7 +90,7 @@ def _look(_signal: int, frame: FrameType | None) -> None:
         signal.setitimer(signal.ITIMER_REAL, _BUSY_S)
     elif _is_called:
         _is_called = False
-        signal.setitimer(signal.ITIMER_REAL, _AWAKE_S)
+        signal.setitimer(signal.ITIMER_REAL, _awake_s)
     elif _sleep_s:
         _sleep()
         signal.setitimer(signal.ITIMER_REAL, _LOOK_S)

@@ -32,6 +32,8 @@ _NEEDED = {"raylet": "raylet", "gcs_server": "GCS"}
 _OPEN_FILES = 65536
 _AGENTS_PORTS = ("metrics_agent_port", "metrics_export_port", "runtime_env_agent_port", "dashboard_agent_listen_port")
 """Ray's names of them, in its parameters and in the files' names."""
+_NO_AGENT = 'sh -c "exec cat"'
+"""A raylet does not run without an agent. This one only waits for the raylet's end, which closes its standard input."""
 
 
 def start_ray(cpus: int, labels: Mapping[str, str] | None = None, *, workers: int | None = None) -> None:
@@ -62,11 +64,11 @@ def start_ray(cpus: int, labels: Mapping[str, str] | None = None, *, workers: in
 
 @contextmanager
 def _only_what_is_needed(workers: int) -> Iterator[None]:
-    """Leave out three of Ray's processes, for which ``ray.init`` has no options. Each takes a second of the processor and 80 MB.
+    """Leave out four of Ray's processes, for which ``ray.init`` has no options. Each takes a second of the processor and 80 MB.
 
     The monitor only scales clusters that can grow, and the log monitor feeds drivers that print workers' output. Without a
-    dashboard, its server only reports Ray's usage, yet the raylet would start after it. Its agent must run, and
-    does so as in a Ray that is installed without it.
+    dashboard, its server only reports Ray's usage, and its agent does nothing. The agent of runtime environments is needed
+    for the first batch work, so it lets the roles start first.
     """
     from ray._private import node, services
 
@@ -74,8 +76,10 @@ def _only_what_is_needed(workers: int) -> Iterator[None]:
 
     def changed(word: str) -> str:
         match word.partition("="):
-            case "--dashboard_agent_command", _, _:
-                return f"{word} --minimal"
+            case "--dashboard_agent_command" as option, _, _:
+                return f"{option}={_NO_AGENT}"
+            case "--runtime_env_agent_command" as option, _, command:
+                return f"{option}=nice {command}"
             case "--num_prestart_python_workers" as option, _, _:
                 return f"{option}={workers}"
             case "--maximum_startup_concurrency" as option, _, at_once:

@@ -23,7 +23,7 @@ LEADER_PREFIX = "raylog-leader-"
 GATEWAY_PREFIX = "raylog-gateway-"
 
 CALL_DELAY_S = 0.5
-"""How long a call to a leader's or a gateway's actor may wait, as its main thread sleeps (actors/main_thread.py)."""
+"""How long a call to a role's actor may wait, as its main thread sleeps (actors/main_thread.py)."""
 
 WORK_DELAY_S = 0.1
 """How long a worker's first work may wait, for the same reason."""

@@ -68,7 +68,7 @@ class SparePool:
 
     def look(self, now_s: float, titles: Mapping[int, str]) -> bool:
         """Whether to start a spare now, given the titles of the raylet's processes by process id."""
-        spares = frozenset(pid for pid, title in titles.items() if title == SPARE_TITLE)
+        spares = _spares(titles)
         others = frozenset(titles) - spares
         if spares - self._spares:
             self._awaited_until_s = float("-inf")
@@ -91,13 +91,13 @@ class SpareWaker:
     """It wakes the spares when one of the other processes ends. Use it from one event loop only."""
 
     def __init__(self) -> None:
-        self._spares: list[int] = []
+        self._spares: frozenset[int] = frozenset()
         self._others: dict[int, int] = {}
         """A file descriptor of each process, by process id."""
 
     def follow(self, titles: Mapping[int, str]) -> None:
         """Watch these processes of the raylet. On systems that do not report the end of a process no spare is woken."""
-        self._spares = [pid for pid, title in titles.items() if title == SPARE_TITLE]
+        self._spares = _spares(titles)
         others = titles.keys() - self._spares
         for pid in self._others.keys() - others:
             self._forget(pid)
@@ -130,11 +130,14 @@ async def keep_spares(wanted: int, clock: Clock, log: RoleLogger) -> None:
         return
     pool = SparePool(wanted)
     raylet = os.getppid()
+    titles: dict[int, str] = {}
     with closing(SpareWaker()) as waker:
         while wanted:
             try:
-                titles = await asyncio.to_thread(titles_of_children, raylet)
-                waker.follow(titles)
+                # The whole list takes a file for each thread of the raylet. It matters only when a spare has got work.
+                if sum(_title(pid) == SPARE_TITLE for pid in _spares(titles)) < wanted:
+                    titles = await asyncio.to_thread(titles_of_children, raylet)
+                    waker.follow(titles)
                 if pool.look(clock.monotonic(), titles):
                     pool.asked(clock.monotonic())
                     await asyncio.to_thread(_start_spare)
@@ -149,15 +152,21 @@ async def keep_spares(wanted: int, clock: Clock, log: RoleLogger) -> None:
 def titles_of_children(parent: int) -> dict[int, str]:
     """The titles of a process's children, by process id. Children that end meanwhile are left out. Raises OSError if the system
     does not list them."""
-    titles: dict[int, str] = {}
-    for thread in Path(f"/proc/{parent}/task").iterdir():
-        for pid in (thread / "children").read_text().split():
-            try:
-                title = Path(f"/proc/{pid}/cmdline").read_bytes()
-            except (FileNotFoundError, ProcessLookupError):
-                continue
-            titles[int(pid)] = title.split(b"\0", 1)[0].decode(errors="replace")
-    return titles
+    threads = Path(f"/proc/{parent}/task").iterdir()
+    children = [int(pid) for thread in threads for pid in (thread / "children").read_text().split()]
+    return {pid: title for pid in children if (title := _title(pid)) is not None}
+
+
+def _title(pid: int) -> str | None:
+    """None if the process has ended."""
+    try:
+        return Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0", 1)[0].decode(errors="replace")
+    except (FileNotFoundError, ProcessLookupError):
+        return None
+
+
+def _spares(titles: Mapping[int, str]) -> frozenset[int]:
+    return frozenset(pid for pid, title in titles.items() if title == SPARE_TITLE)
 
 
 def _start_spare() -> None:

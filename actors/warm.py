@@ -5,6 +5,7 @@ worker that has done all this and waits is a *spare*, and its title says so (``a
 spares, and rehearse nothing.
 """
 
+import gc
 import importlib
 import os
 import sys
@@ -41,6 +42,7 @@ def warm_up() -> None:
     is_spare = TASK_VARIABLE not in os.environ
     # kio tells hypothesis, where that is installed, how to draw its types: a third of a second, for tests.
     sys.modules.setdefault("hypothesis", None)  # type: ignore[arg-type]
+    gc.disable()  # imports leave little garbage, and one collection at the end finds it
     _import(_OF_LEADERS)
     with suppress(ImportError):
         _import(_OF_RAY)
@@ -48,6 +50,7 @@ def warm_up() -> None:
         _prepare_requests()
         _rehearse()
     keep_what_is_here()  # so that garbage collection in the later leader has only its own objects to look through
+    gc.enable()
     # A spare whose raylet is killed would wait for ever. A role has its own watch, which also writes to its log.
     end_with_parent(role_logger("worker"))
     let_main_thread_sleep(WORK_DELAY_S)

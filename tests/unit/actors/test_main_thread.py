@@ -9,7 +9,7 @@ from collections.abc import Iterator
 import pytest
 
 from raylog.actors import main_thread
-from raylog.actors.main_thread import let_main_thread_sleep, wake_main_thread
+from raylog.actors.main_thread import announce_call, let_main_thread_sleep, sleep_until_called, wake_main_thread
 
 _SOON_S, _LATER_S = 100.0, 1000.0
 """No signal comes while a test runs."""
@@ -86,11 +86,8 @@ def test_the_last_call_counts(sleeps: list[float]) -> None:
     assert sleeps == [0.2]
 
 
-def test_a_main_thread_that_was_called_stays_awake_for_a_while(
-    sleeps: list[float], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(main_thread, "_AWAKE_S", _LATER_S)
-    let_main_thread_sleep(0.25)
+def test_a_main_thread_that_was_called_stays_awake_for_a_while(sleeps: list[float]) -> None:
+    let_main_thread_sleep(0.25, awake_s=_LATER_S)
     wake_main_thread(os.getpid())
     _idle_loop()
     assert sleeps == []
@@ -107,6 +104,17 @@ def test_a_call_from_another_process_ends_the_sleep(monkeypatch: pytest.MonkeyPa
     caller.start()
     _idle_loop()
     caller.join()
+
+
+def test_the_controller_is_awake_for_calls_that_are_announced_on_its_node(sleeps, tmp_path, monkeypatch) -> None:
+    monkeypatch.setattr(main_thread, "_CALLED_S", _LATER_S)
+    (tmp_path / "sockets").mkdir()
+    announce_call(tmp_path)  # there is no controller yet
+    sleep_until_called(tmp_path, 0.25)
+    _idle_loop()
+    announce_call(tmp_path)
+    _idle_loop()
+    assert sleeps == [0.25]
 
 
 def test_nobody_is_woken_where_there_is_no_process() -> None:
