@@ -95,6 +95,24 @@ class Idle:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class LightLoad:
+    """What the server takes for a few small records, each a request of its own."""
+
+    rate_hz: int = 50
+    partitions: int = 12
+    name: str = "light-load"
+
+    def run(self, server: Server, effort: Effort) -> Figures:
+        with topic_of(server, self.partitions) as topic:
+            used_s, begun = server.cpu_seconds(), time.perf_counter()
+            result = _latency(server, effort, topic, self.partitions, 100, self.rate_hz, single=True)
+            share = (server.cpu_seconds() - used_s) / (time.perf_counter() - begun)
+        what = f"{self.rate_hz} single-record requests/s"
+        yield Figure(name=f"{what}: CPU", value=share * 100, unit="% of a core", better="lower")
+        yield from _latency_figures(what, result)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Throughput:
     """Produce as fast as it goes, then read everything back."""
 
@@ -305,6 +323,7 @@ class Measure(Protocol):
 
 MEASURES: tuple[Measure, ...] = (
     Idle(),
+    LightLoad(),
     *(Throughput(record_bytes=size, partitions=count) for size in (100, 1024, 10_240) for count in (1, 12)),
     RequestLatency(rate_hz=1_000),
     RequestLatency(rate_hz=5_000),

@@ -16,6 +16,8 @@ from tests.harness.cloud_servers import AzureServer, GcsServer
 from tests.harness.s3_servers import MinioServer
 
 _SETTLE_S = 2.0
+_NO_WORK_S = 0.01
+"""A figure that comes sooner is a further one of the same load."""
 
 
 @dataclass(slots=True, kw_only=True)
@@ -156,15 +158,17 @@ def _measure(
         under_way = deque((server, stack.enter_context(closing(measure.run(server, effort)))) for server in servers)
         while under_way:
             for server, figures in tuple(under_way):
+                begun = time.perf_counter()
                 figure = next(figures, None)
                 if figure is None:
                     under_way.remove((server, figures))
                     continue
                 results.add(server, figure)
                 on_figure(server, figure)
-                # What this one left to be written must not be charged to the next.
-                os.sync()
-                time.sleep(_SETTLE_S)
+                if time.perf_counter() - begun > _NO_WORK_S:
+                    # What this one left to be written must not be charged to the next.
+                    os.sync()
+                    time.sleep(_SETTLE_S)
             under_way.rotate(-1)  # nobody is always the one after the same other
     for server in servers:
         server.drop_page_cache()
