@@ -3,10 +3,10 @@
 An idle worker's main thread does nothing else. These looks cost 0.7 to 0.9 % of a core in each of Ray's processes, as much as
 everything else there. A role works in its own threads. Its main thread only begins Ray's calls to the actor, and a leader or a
 gateway gets only a few in its life. The controller gets one every few seconds, and sleeps only where all its callers are on its
-node (``announce_call``). So each look is made to last: it ends in a signal handler that sleeps (docs/decisions/0019).
-A call to the actor that arrives meanwhile begins when the sleep ends, unless another process has announced it
-(``wake_main_thread``). All other signals are handled at once, as a handler that sleeps does not hold them up. Other work of the
-main thread, such as a task, is not interrupted.
+node (``announce_call``). So each look is made to last: it ends in a signal handler that sleeps (docs/decisions/0019). A call to
+the actor that arrives meanwhile begins when the sleep ends, unless another process has announced it (``wake_main_thread``). All
+other signals are handled at once, as a handler that sleeps does not hold them up. Other work of the main thread, such as a task,
+is not interrupted.
 """
 
 import os
