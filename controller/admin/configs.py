@@ -27,6 +27,7 @@ from raylog.model.config_key import DELETE
 from raylog.model.errors import InvalidError
 from raylog.model.ids import BrokerId, broker_named
 from raylog.model.links import LINK
+from raylog.model.parent import PARENT, READ_ONLY
 from raylog.model.topic_config import WAL
 
 _TOPIC = 2
@@ -151,10 +152,7 @@ def add_own_partitions(
     """``add_partitions``, but a linked topic has its source's partitions."""
     topic = state.topic(name)
     if topic is not None and topic.link:
-        raise Refused(
-            ErrorCode.policy_violation,
-            f"Topic '{name}' is linked to another cluster ('{topic.link}'): add partitions there, and they come along.",
-        )
+        raise _decided_there(topic, "add partitions there, and they come along")
     return add_partitions(state, rules, name, total, assignments)
 
 
@@ -183,10 +181,12 @@ def _is_own(topic: TopicState, defaults: Mapping[str, str], change: ConfigChange
     default = defaults.get(change.key)
     if after.get(change.key, default) == topic.configs.get(change.key, default):
         return False
-    raise Refused(
-        ErrorCode.policy_violation,
-        f"Topic '{topic.name}' is linked to another cluster ('{topic.link}'): set {change.key} there, and it comes along.",
-    )
+    raise _decided_there(topic, f"set {change.key} there, and it comes along")
+
+
+def _decided_there(topic: TopicState, advice: str) -> Refused:
+    linked = f"Topic '{topic.name}' is linked to another cluster ('{topic.link}'): {advice}."
+    return Refused(ErrorCode.policy_violation, READ_ONLY if topic.link == PARENT else linked)
 
 
 def topic_defaults(state: MetadataState, rules: ClusterRules) -> dict[str, str]:

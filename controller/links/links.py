@@ -284,7 +284,7 @@ class Links:
         """One that takes orders."""
         link = self._shown_link(name)
         if name == PARENT:
-            raise InvalidError(f"By '{PARENT}' this cluster follows another one: 'raylog branch detach' ends that.")
+            raise InvalidError(READ_ONLY)
         return link
 
     def _shown_link(self, name: str) -> Link:

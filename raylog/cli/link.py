@@ -13,6 +13,7 @@ from raylog.cli.output import note, note_until_done, print_json, print_table
 from raylog.client.cluster import Cluster, pairs_of
 from raylog.client.controller import links_of, order_link
 from raylog.model.errors import InvalidError, RetryError
+from raylog.model.parent import PARENT
 
 link = typer.Typer(
     help="Move topics from another Kafka cluster to this one, while clients go on.", no_args_is_help=True
@@ -349,6 +350,7 @@ def print_links(links: Sequence[dict[str, Any]]) -> None:
 
 
 def _print(link: dict[str, Any]) -> None:
+    follows = link["name"] == PARENT
     print_table(
         (
             "topic",
@@ -358,11 +360,13 @@ def _print(link: dict[str, Any]) -> None:
             "records behind",
             "seconds behind",
             "source is behind by",
-            "in the way of a promotion",
+            "in the way" if follows else "in the way of a promotion",
         ),
         [_topic(topic) for topic in link["topics"]],
-        title=f"{link['name']}  (from {link['source']})",
-        empty=f"The link '{link['name']}' from {link['source']} has no topics.",
+        title=f"This cluster follows {link['source']}" if follows else f"{link['name']}  (from {link['source']})",
+        empty=f"{link['source']} has no topics."
+        if follows
+        else f"The link '{link['name']}' from {link['source']} has no topics.",
     )
     if link["groups"]:
         print_table(("group", "lives", "in the way of its move"), [_group(group) for group in link["groups"]])

@@ -3,6 +3,7 @@
 import asyncio
 import json
 import shutil
+import traceback
 from collections import defaultdict
 from random import Random
 
@@ -29,6 +30,7 @@ from tests.harness import transactions
 from tests.harness.cluster import PATIENCE_S
 from tests.harness.load import until
 from tests.harness.log_reader import whole_log
+from tests.harness.s3_servers import MotoServer
 from tests.harness.steady_producer import PARTITIONS, PacedProducer, commit, committed_offsets, read_all
 
 BY_HAND = CompactionLimits(interval_s=3600.0, cleaning_bytes=1)
@@ -204,9 +206,47 @@ def test_a_file_wals_records_come_with_their_slots_and_rights_and_quotas_at_the_
     assert rules(follower) == rules(parent)
 
 
+@pytest.fixture
+def s3(tmp_path, monkeypatch):
+    monkeypatch.setenv("AWS_EC2_METADATA_DISABLED", "true")
+    with MotoServer(tmp_path / "s3") as server:
+        for name, value in server.environment.items():
+            monkeypatch.setenv(name, value)
+        yield server
+
+
+@pytest.mark.long
+def test_both_buckets_are_on_s3(s3, make_cluster, make_topic, tmp_path):
+    options = {"default_wal": "object", "leaders_per_class": 1}
+    options["broker_configs"] = {"offsets.topic.num.partitions": "2"}
+    parent = make_cluster(store_url=s3.store_url("parent"), **options)
+    topic = make_topic(parent)(PARTITIONS)
+    values = fill(parent, topic)
+    follower = make_cluster(
+        tmp_path / "follower", store_url=s3.store_url("follower"), follow=parent.store_url, seed=2, **options
+    )
+    until(lambda: ends(follower) == {topic: [10] * PARTITIONS}, "the records have come")
+    assert read_all(follower.bootstrap, topic) == dict.fromkeys(range(PARTITIONS), values)
+    last = fill(parent, topic, text=b"last %d")
+    commit(parent.bootstrap, topic, 7)
+    parent.stop()
+    assert detach(follower) == 0
+    own = fill(follower, topic, text=b"own %d")
+    assert read_all(follower.bootstrap, topic) == dict.fromkeys(range(PARTITIONS), values + last + own)
+    assert committed_offsets(follower.bootstrap, topic) == [7] * PARTITIONS
+
+
 def retention(topic, value):
     entry = ConfigEntry("retention.ms", value, incremental_operation=AlterConfigOpType.SET)
     return ConfigResource("topic", topic, incremental_configs=[entry])
+
+
+def refusal_of(attempt):
+    """The error alone. Its traceback would keep the client, which would then try a cluster that is gone."""
+    with pytest.raises(KafkaException) as refusal:
+        attempt()
+    traceback.clear_frames(refusal.tb)
+    return refusal.value.args[0]
 
 
 def test_writes_and_changes_of_topics_are_refused(parent, follow, make_topic, capsys):
@@ -222,9 +262,7 @@ def test_writes_and_changes_of_topics_are_refused(parent, follow, make_topic, ca
         producer.commit_transaction(PATIENCE_S)
 
     for attempt in (lambda: fill(follower, topic, 1), in_a_transaction):
-        with pytest.raises(KafkaException) as refusal:
-            attempt()
-        assert refusal.value.args[0].code() == KafkaError.TOPIC_EXCEPTION
+        assert refusal_of(attempt).code() == KafkaError.TOPIC_EXCEPTION
     for attempt in (
         lambda: done(follower, "create_topics", [NewTopic("new", 1)]),
         lambda: done(follower, "delete_topics", [topic]),
@@ -232,13 +270,15 @@ def test_writes_and_changes_of_topics_are_refused(parent, follow, make_topic, ca
         lambda: done(follower, "incremental_alter_configs", [retention(topic, "1")]),
         lambda: done(follower, "delete_records", [TopicPartition(topic, 0, 1)]),
     ):
-        with pytest.raises(KafkaException) as refusal:
-            attempt()
-        assert refusal.value.args[0].code() == KafkaError.POLICY_VIOLATION
+        refusal = refusal_of(attempt)
+        assert refusal.code() == KafkaError.POLICY_VIOLATION and "@parent" not in refusal.str()
     for command in (["link", "promote", "@parent", "--force", "--yes"], ["topics", "restore", "gone"]):
         capsys.readouterr()
         assert run([*command, "--bootstrap-server", follower.bootstrap]) != 0
         assert "raylog branch detach" in capsys.readouterr().err
+    assert run(["link", "status", "--bootstrap-server", follower.bootstrap]) == 0
+    shown = capsys.readouterr().out
+    assert topic in shown and "@parent" not in shown and "promot" not in shown
     assert run(["link", "status", "--json", "--bootstrap-server", follower.bootstrap]) == 0
     assert json.loads(capsys.readouterr().out)[0]["source"] == parent.store_url
     assert read_all(follower.bootstrap, topic) == dict.fromkeys(range(PARTITIONS), values)
