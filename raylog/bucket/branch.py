@@ -1,8 +1,8 @@
 """Creates branches: clusters that begin with all that another one had at a moment, without a copy of it.
 
 The branch's bucket gets a checkpoint for each log of its parent, as if all processes had died at that moment, and goes on from
-there with slots of its own. The batches stay where they are (``raylog.storage.branch``). The parent's cluster is not asked, and
-may be at work or not.
+there with slots of its own. The batches stay where they are (``raylog.storage.branch``). The parent's cluster may be at work
+or not, and gets no request: leaders with a WAL beside the bucket are told there to flush (``raylog.storage.common_moment``).
 """
 
 import asyncio
@@ -14,7 +14,8 @@ from typing import Final
 
 from raylog.bucket.branch_metadata import Work, metadata_of_branch
 from raylog.bucket.branches import clear
-from raylog.bucket.open_transactions import abort_transactions
+from raylog.bucket.open_transactions import bring_into_step
+from raylog.bucket.present import Present, flushed_present
 from raylog.bucket.source import Source
 from raylog.controller.metadata.new_ids import new_cluster_id
 from raylog.controller.metadata.records import Record, encode_records
@@ -25,10 +26,8 @@ from raylog.leader.log.row_location import object_key
 from raylog.model.clock import Clock, Random
 from raylog.model.errors import AlreadyExistsError, InvalidError, NotFoundError, RetryError
 from raylog.model.features import BRANCHES_SINCE
-from raylog.model.ids import LogEpoch
+from raylog.model.ids import LeaderId, LogEpoch
 from raylog.model.limits import Limits, LogLimits
-from raylog.model.routing import TransactionsTopic
-from raylog.partition.partition import Partition
 from raylog.storage.branch import NUMBER_BITS, Branch, put_branch
 from raylog.storage.branch_history import CLOCKS_MS, history_signs, keep_history, oldest_moment
 from raylog.storage.checkpoint import NOBODY, Checkpoint, write_checkpoint
@@ -52,9 +51,6 @@ from raylog.storage.stores.bucket_copy import SETTLE_S
 from raylog.storage.stores.moment import Moment
 from raylog.storage.stores.object_store import ObjectStore, first_object
 
-_OBJECT_WAL: Final = "object"
-_FLUSHED_S: Final = 12.0
-"""After this time the bucket has what a file WAL has acknowledged, unless the class has a longer ``flush_interval_ms``."""
 _LOGS_AT_ONCE: Final = 16
 
 Step = Callable[[str], None]
@@ -67,10 +63,11 @@ class Created:
     """The branch has what the parent's bucket had then: milliseconds since 1970, by the store's clock."""
     cluster_id: str
     topics: int
+    """Without the internal ones."""
     objects: int
     """The number of objects that the branch reads in its parent."""
-    has_file_wal: bool
-    """Whether topics have another WAL than the bucket. What such a WAL has not flushed is not in the branch."""
+    unsure: frozenset[LeaderId]
+    """The leaders that may have had more in their WALs then. Empty: the branch has all that was acknowledged."""
 
 
 async def create_branch(
@@ -90,24 +87,24 @@ async def create_branch(
     CorruptError, and RetryError: then there is no branch."""
     limits = limits or Limits()
     await _check_empty(target)
-    has_file_wal = await _check_parent(Source(parent, clock=clock, rng=rng, limits=limits.log))
-    if has_file_wal and waits_for_wals and at_ms is None:
-        step("waiting until the newest records are flushed")
-        await clock.sleep(_FLUSHED_S)
-    async with beginning(parent, target.url, at_ms=at_ms, clock=clock, rng=rng, limits=limits, step=step) as begun:
+    now = await _check_parent(parent, clock, rng, limits.log)
+    flushed = now if waits_for_wals and at_ms is None else None
+    async with beginning(
+        parent, target.url, at_ms=at_ms, clock=clock, rng=rng, limits=limits, step=step, flushed=flushed
+    ) as begun:
         source = begun.source
         keys = KeySet.of(references(source))
         await begun.needs(keys)
         step("writing the branch")
         cluster_id = new_cluster_id(rng)
         records = metadata_of_branch(source.metadata, cluster_id, kept)
-        await _write(target, source, Branch(number=begun.number, url=parent.url, keys=keys), records, clock, rng)
+        await _write(target, begun, Branch(number=begun.number, url=parent.url, keys=keys), records, clock, rng)
     return Created(
         moment_ms=begun.moment_ms,
         cluster_id=cluster_id,
-        topics=len(source.metadata.topics),
+        topics=sum(not topic.internal for topic in source.metadata.topics.values()),
         objects=len(keys),
-        has_file_wal=has_file_wal,
+        unsure=begun.unsure,
     )
 
 
@@ -120,6 +117,8 @@ class Beginning:
     """The bucket as it was then."""
     source: Source
     """It reads there."""
+    unsure: frozenset[LeaderId]
+    """The leaders that may have had more in their WALs then."""
     needs: Callable[[KeySet], Awaitable[None]]
     """These objects stay for the branch. Raises RetryError if it comes too late."""
 
@@ -134,9 +133,11 @@ async def beginning(
     rng: Random,
     limits: Limits,
     step: Step = lambda _: None,
+    flushed: Source | None = None,
 ) -> AsyncIterator[Beginning]:
     """Read a bucket as it is, or was at ``at_ms``, for a branch at ``url``. Nothing is deleted meanwhile. If the caller fails,
-    the branch needs nothing. Raises InvalidError if the bucket has not kept the moment; CorruptError, RetryError."""
+    the branch needs nothing. The leaders that the metadata of ``flushed`` name flush for the moment. Raises InvalidError if the
+    bucket has not kept the moment; CorruptError, RetryError."""
     number = rng.getrandbits(NUMBER_BITS)
     begun, needed = begun_branch_key(number), needed_by_branch_key(number)
 
@@ -147,14 +148,16 @@ async def beginning(
     await put_branch(parent, begun, Branch(number=number, url=url), rng)
     try:
         begun_ms = (await parent.head(begun)).modified_ms
-        moment_ms = await _moment(parent, begun_ms, at_ms)
-        await clock.sleep(max(0.0, SETTLE_S + (moment_ms - begun_ms) / 1000))
+        present = Present() if flushed is None else await flushed_present(flushed, clock, step)
+        moment_ms = present.moment_ms or await _moment(parent, begun_ms, at_ms)
+        await clock.sleep(max(0.0, SETTLE_S + min(moment_ms - begun_ms, CLOCKS_MS) / 1000))
         step("reading the logs")
         moment = Moment(parent, moment_ms)
         source = Source(moment, clock=clock, rng=rng, limits=limits.log)
         await source.refresh()
         await in_parallel(lambda log: _check_whole(moment, *log), _ends(source), at_once=_LOGS_AT_ONCE)
-        yield Beginning(number=number, moment_ms=moment_ms, moment=moment, source=source, needs=needs)
+        unsure = present.unsure(source.metadata)
+        yield Beginning(number=number, moment_ms=moment_ms, moment=moment, source=source, unsure=unsure, needs=needs)
     except BaseException:
         await asyncio.shield(parent.delete([needed, begun]))
         raise
@@ -163,7 +166,7 @@ async def beginning(
 
 async def change_history(parent: ObjectStore, seconds: int, *, clock: Clock, rng: Random) -> None:
     """Keep each moment for so long from now on, so that branches can begin there. 0: none. Raises what ``create_branch`` does."""
-    await _check_parent(Source(parent, clock=clock, rng=rng, limits=LogLimits()))
+    await _check_parent(parent, clock, rng, LogLimits())
     await keep_history(parent, seconds, rng)
 
 
@@ -190,16 +193,16 @@ async def _check_empty(target: ObjectStore) -> None:
         )
 
 
-async def _check_parent(source: Source) -> bool:
-    """Whether some topics have a file WAL. Raises InvalidError if there can be no branch."""
+async def _check_parent(parent: ObjectStore, clock: Clock, rng: Random, limits: LogLimits) -> Source:
+    """A source that has read the metadata. Raises InvalidError if there can be no branch."""
+    source = Source(parent, clock=clock, rng=rng, limits=limits)
     await source.refresh_metadata()
     if source.metadata_version < BRANCHES_SINCE:
         raise InvalidError(
             f"The cluster of {source.store.url} can still go back to an earlier Raylog, which would delete what the branch "
             "needs: run 'raylog upgrade finish' first."
         )
-    metadata = source.metadata
-    return any(metadata.wal_classes(topic) != {_OBJECT_WAL} for topic in metadata.topics.values())
+    return source
 
 
 def _ends(source: Source) -> Iterator[tuple[str, int]]:
@@ -241,7 +244,7 @@ def references(source: Source) -> Iterator[str]:
 
 
 async def _write(
-    target: ObjectStore, source: Source, origin: Branch, metadata: list[Record], clock: Clock, rng: Random
+    target: ObjectStore, begun: Beginning, origin: Branch, metadata: list[Record], clock: Clock, rng: Random
 ) -> None:
     """The branch's bucket, or nothing of it."""
     try:
@@ -249,24 +252,12 @@ async def _write(
     except AlreadyExistsError as error:
         raise InvalidError(f"Another branch is being created in {target.url}: name another place.") from error
     try:
-        await abort_transactions(source.store, target, list(_out_of_step(source)), clock, rng, Limits())
-        await _write_logs(target, source, metadata)
+        if begun.unsure:
+            await bring_into_step(begun.source, target, begun.unsure, clock, rng)
+        await _write_logs(target, begun.source, metadata)
     except BaseException:
         await asyncio.shield(_take_back(target))
         raise
-
-
-def _out_of_step(source: Source) -> Iterator[Partition]:
-    """The partitions in which an open transaction may never end. Leaders with another WAL than the bucket flush at different
-    times, so its coordinator may be done with it, or not know of it yet. For linked topics the source decides."""
-    metadata = source.metadata
-    coordinated = metadata.topic(TransactionsTopic)
-    are_all = coordinated is not None and metadata.wal_classes(coordinated) != {_OBJECT_WAL}
-    for log in source.leaders:
-        if are_all or metadata.leaders[log.leader_id].wal_class != _OBJECT_WAL:
-            for partition, led in log.state.partitions.items():
-                if (topic := metadata.topics.get(partition.topic_id)) is not None and not topic.link:
-                    yield led.core
 
 
 async def _take_back(target: ObjectStore) -> None:

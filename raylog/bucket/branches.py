@@ -1,6 +1,6 @@
 """The branches of a bucket once they exist: what they keep from being deleted, and how they end or come to stand alone."""
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace
 
 from raylog.bucket.check import Report, State, Step, check_bucket
@@ -11,10 +11,11 @@ from raylog.model.errors import InvalidError
 from raylog.model.ids import TopicPartition
 from raylog.model.limits import LogLimits
 from raylog.storage.branch import Branch, list_branches
-from raylog.storage.keys import METADATA_PREFIX, PARENT_KEY, ObjectKind, needed_by_branch_key, object_name
+from raylog.storage.common_moment import ask
+from raylog.storage.keys import METADATA_PREFIX, PARENT_KEY, ObjectKind, log_prefix, needed_by_branch_key, object_name
 from raylog.storage.stores.branch_store import BranchStore
 from raylog.storage.stores.bucket_copy import Copied, copy_objects
-from raylog.storage.stores.object_store import ObjectMeta, ObjectStore
+from raylog.storage.stores.object_store import ObjectMeta, ObjectStore, first_object
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -52,6 +53,17 @@ def of_report(report: Report, branches: Iterable[tuple[ObjectMeta, Branch]]) -> 
         )
         for listed, branch in sorted(branches, key=lambda one: one[0].modified_ms)
     ]
+
+
+async def check_stopped(store: ObjectStore, clock: Clock, step: Callable[[str], None]) -> None:
+    """Raises InvalidError if a leader is at work on the branch, and as ``delete_branch`` does."""
+    await _origin(store)
+    await _check_childless(store)
+    if await first_object(store, log_prefix(METADATA_PREFIX)) is not None:  # or no cluster was ever started on it
+        step("looking whether its cluster is at work")
+        _, answers = await ask(store, bool, clock)
+        if answers:
+            raise InvalidError(f"A cluster is at work on {store.url}: stop it first.")
 
 
 async def delete_branch(store: ObjectStore) -> int:

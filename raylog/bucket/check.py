@@ -57,7 +57,7 @@ async def verify_object(store: ObjectStore, found: ObjectMeta) -> None:
     """Read and verify the whole object. Raises CorruptError in one sentence, NotFoundError when it is gone, and the store's
     RetryError."""
     name = object_name(found.key)
-    if name.kind in (ObjectKind.SELF_TEST, ObjectKind.UNKNOWN):
+    if name.kind in (ObjectKind.SELF_TEST, ObjectKind.MOMENT, ObjectKind.UNKNOWN):
         return
     data = await store.get(found.key, priority=Priority.BACKGROUND)
     if len(data) != found.size:
@@ -297,7 +297,7 @@ def _found(
         state = State.DATA
     elif name.kind is ObjectKind.UNKNOWN:
         state = State.FOREIGN
-    elif name.kind is ObjectKind.BRANCH:
+    elif name.kind in (ObjectKind.BRANCH, ObjectKind.MOMENT):
         state = State.BRANCH
     elif name.kind is ObjectKind.SELF_TEST:
         state, since_ms = State.LOOSE, found.modified_ms

@@ -4,11 +4,16 @@ The cluster may delete objects during the copy (garbage collection, trimming), w
 moment is chosen. Objects that are there already are not copied again, so each round is shorter than the one before.
 """
 
+import contextlib
 from dataclasses import dataclass
 
 from raylog.bucket.check import Report, check_bucket
+from raylog.bucket.present import Present, flushed_present
+from raylog.bucket.source import Source
 from raylog.model.clock import Clock, Random
-from raylog.model.errors import InvalidError, RetryError
+from raylog.model.errors import CorruptError, InvalidError, RetryError
+from raylog.model.ids import LeaderId
+from raylog.model.limits import LogLimits
 from raylog.storage.stores.bucket_copy import SETTLE_S, Copied, Step, copy_bucket
 from raylog.storage.stores.object_store import ObjectStore
 
@@ -18,7 +23,9 @@ _ROUNDS_MAX = 10
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CheckedCopy:
     cut_ms: int
-    """The moment of the copy: milliseconds since 1970, by this machine's clock."""
+    """The moment of the copy: milliseconds since 1970."""
+    unsure: frozenset[LeaderId]
+    """The leaders that may have had more in their WALs then."""
     objects: int
     size_bytes: int
     present: int
@@ -36,6 +43,7 @@ async def copy_and_check(
     clock: Clock,
     rng: Random,
     step: Step,
+    waits_for_wals: bool = True,
 ) -> CheckedCopy:
     """Copy the bucket as it was at ``until_ms`` (None: as it is now). The report has the objects that are still missing.
 
@@ -44,9 +52,16 @@ async def copy_and_check(
     """
     rounds: list[Copied] = []
     report: Report | None = None
+    now = Source(source, clock=clock, rng=rng, limits=LogLimits())
     for _ in range(_ROUNDS_MAX):
-        cut_ms = clock.wall_ms() if until_ms is None else until_ms
-        await clock.sleep(max(0.0, SETTLE_S - (clock.wall_ms() - cut_ms) / 1000))
+        present = Present()
+        # A bucket is copied even if it is damaged, or may only be read.
+        with contextlib.suppress(CorruptError, InvalidError, RetryError):
+            await now.refresh_metadata()
+            if waits_for_wals and until_ms is None:
+                present = await flushed_present(now, clock, lambda what: step(what, 0, None))
+        cut_ms = (present.moment_ms or clock.wall_ms()) if until_ms is None else until_ms
+        await clock.sleep(SETTLE_S if present.moment_ms else max(0.0, SETTLE_S - (clock.wall_ms() - cut_ms) / 1000))
         rounds.append(await copy_bucket(source, target, cut_ms=cut_ms, step=step))
         if until_ms is not None and not rounds[-1].objects and not rounds[-1].present:
             raise InvalidError(
@@ -59,6 +74,7 @@ async def copy_and_check(
         if not report.problems or until_ms is not None or (before is not None and before.problems == report.problems):
             return CheckedCopy(
                 cut_ms=cut_ms,
+                unsure=present.unsure(now.metadata),
                 objects=sum(copied.objects for copied in rounds),
                 size_bytes=sum(copied.size_bytes for copied in rounds),
                 present=rounds[0].present,

@@ -1,18 +1,25 @@
-"""Aborts transactions in partitions that are taken from a moment of a bucket, for a branch or a topic that comes back."""
+"""Ends what no coordinator will in partitions that are taken from a moment of a bucket: for a branch, or a restored topic."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
+from types import MappingProxyType
 from typing import Final
 
 from raylog.bucket.log_range import log_range, splits
+from raylog.bucket.source import Source
+from raylog.coordination import records
 from raylog.coordination.effects import KeyValue
-from raylog.coordination.records import PendingKey, decode_key
+from raylog.coordination.live_groups import LiveGroups
+from raylog.coordination.records import CommittedOffset, OffsetKey, PendingKey
 from raylog.coordination.state_log import Replay
+from raylog.coordination.transactions import records as transaction_records
+from raylog.coordination.transactions.state import Status, Transaction
 from raylog.leader.flush.write_buffer import WriteBuffer
 from raylog.leader.maintenance.segment_writer import read_pieces
 from raylog.model.clock import Clock, Random
-from raylog.model.ids import LeaderEpoch, LogEpoch, Lsn
+from raylog.model.ids import LeaderEpoch, LeaderId, LogEpoch, Lsn, TopicPartition
 from raylog.model.limits import Limits
-from raylog.model.routing import GroupsTopic
+from raylog.model.routing import GroupsTopic, TransactionsTopic
 from raylog.partition.offset_index import SEGMENT
 from raylog.partition.outcomes import Appended, AppendOutcome
 from raylog.partition.partition import Partition
@@ -28,21 +35,74 @@ _READS_MAX: Final = 16
 _PORTION_BYTES: Final = 4 << 20
 
 
-async def abort_transactions(
-    source: ObjectStore, target: ObjectStore, cores: Sequence[Partition], clock: Clock, rng: Random, limits: Limits
+async def bring_into_step(
+    source: Source, target: ObjectStore, unsure: frozenset[LeaderId], clock: Clock, rng: Random
 ) -> None:
-    """End the transactions that are open, and drop the offsets that they would commit: no coordinator will. The partitions'
-    batches are in ``source``. What is appended to them is in a segment of ``target``, and has the next leader epoch."""
+    """Mend a moment at which the ``unsure`` leaders may have had more in their WALs. A coordinator may be done with an open
+    transaction then, or not know of it yet: so it is aborted, unless its commit is under way. And groups may have read records
+    that are not there: so their offsets go back to the end of the log. For linked topics the source decides."""
+    topics, cores, ends = source.metadata.topics, [], {}
+    for log in source.leaders:
+        for partition, led in log.state.partitions.items():
+            if (topic := topics.get(partition.topic_id)) is not None and not topic.link:
+                cores.append(led.core)
+                if log.leader_id in unsure:
+                    ends[topic.name, partition.partition] = led.core.high_watermark
+    spared = await committing(source.store, [core for core in cores if core.topic_name == TransactionsTopic])
+    changes = {
+        core.partition: list(_mended_offsets(await coordinator_records(source.store, core), spared, ends))
+        for core in cores
+        if core.topic_name == GroupsTopic
+    }
+    await abort_transactions(target, cores, clock, rng, Limits(), spared=spared, changes=changes)
+
+
+def _mended_offsets(
+    log: Iterable[KeyValue], spared: Mapping[int, Transaction], ends: Mapping[tuple[str, int], int]
+) -> Iterator[KeyValue]:
+    """The records that drop the offsets of transactions that are not spared, and take others back to the ends."""
+    groups = LiveGroups()
+    for record in log:
+        groups.replay(*record)
+
+    def taken_back(place: tuple[str, int], one: CommittedOffset) -> CommittedOffset | None:
+        end = ends.get(place, one.offset)
+        return replace(one, offset=end, leader_epoch=-1) if end < one.offset else None
+
+    for group_id, offsets in groups.offsets.items():
+        for topic, number, one in offsets.items():
+            if back := taken_back((topic, number), one):
+                yield KeyValue(records.encode_key(OffsetKey(group_id, topic, number)), records.encode_offset(back))
+        for producer_id, staged in offsets.pending.items():
+            for place, (epoch, one) in staged.items():
+                key = records.encode_key(PendingKey(group_id, producer_id, *place))
+                if producer_id not in spared:
+                    yield KeyValue(key, None)
+                elif back := taken_back(place, one):
+                    yield KeyValue(key, records.encode_pending(epoch, back))
+
+
+async def abort_transactions(
+    target: ObjectStore,
+    cores: Sequence[Partition],
+    clock: Clock,
+    rng: Random,
+    limits: Limits,
+    *,
+    spared: Mapping[int, Transaction] = MappingProxyType({}),
+    changes: Mapping[TopicPartition, Sequence[KeyValue]] = MappingProxyType({}),
+) -> None:
+    """End the open transactions but for those ``spared``, and append the ``changes``. What is appended is in a segment of
+    ``target``, and has the next leader epoch."""
     now_ms = clock.wall_ms()
     buffer = WriteBuffer(limits.leader.plan_run_bytes_max)
     for core in cores:
-        markers = list(_markers(core))
-        staged = await _staged_offsets(source, core) if core.topic_name == GroupsTopic else []
-        if markers or staged:
+        markers, changed = list(_markers(core, spared)), changes.get(core.partition, ())
+        if markers or changed:
             core.become_leader(LeaderEpoch(core.epochs.latest + 1))
         outcomes: list[AppendOutcome | None] = [core.end_transaction(marker, now_ms=now_ms) for marker in markers]
-        for key in staged:
-            batch = encode_batch([Record(key=key, value=None, timestamp_ms=now_ms)])
+        for key, value in changed:
+            batch = encode_batch([Record(key=key, value=value, timestamp_ms=now_ms)])
             outcomes.append(core.append(batch, list_headers(batch), now_ms=now_ms, from_client=False))
         for outcome in outcomes:
             assert isinstance(outcome, Appended), outcome
@@ -60,18 +120,22 @@ async def abort_transactions(
             core.slot_flushed(SEGMENT, number, *cut.partitions[core.partition])
 
 
-def _markers(core: Partition) -> Iterator[EndMarker]:
+def _markers(core: Partition, spared: Mapping[int, Transaction]) -> Iterator[EndMarker]:
+    place = core.topic_name, core.partition.partition
     for producer in core.producers():
-        if producer.transaction_first_offset >= 0:
+        is_spared = producer.producer_id in spared and place in spared[producer.producer_id].partitions
+        if producer.transaction_first_offset >= 0 and not is_spared:
             yield EndMarker(
                 producer.producer_id, producer.producer_epoch, max(0, producer.coordinator_epoch), is_commit=False
             )
 
 
-async def _staged_offsets(store: ObjectStore, core: Partition) -> list[bytes]:
-    """The keys of the offsets that wait for the end of a transaction."""
-    last = dict(await coordinator_records(store, core))
-    return [key for key, value in last.items() if value is not None and isinstance(decode_key(key), PendingKey)]
+async def committing(store: ObjectStore, coordinators: Iterable[Partition]) -> dict[int, Transaction]:
+    """By producer id, the transactions that are committed and may lack markers."""
+    last = {key: value for core in coordinators for key, value in await coordinator_records(store, core)}
+    values = (value for key, value in last.items() if value is not None and transaction_records.decode_key(key))
+    found = map(transaction_records.decode_value, values)
+    return {one.producer_id: one for one in found if one.status is Status.PREPARE_COMMIT}
 
 
 async def coordinator_records(store: ObjectStore, core: Partition) -> list[KeyValue]:

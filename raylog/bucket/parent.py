@@ -4,18 +4,17 @@ Nothing is written there, so its cluster keeps nothing for this one, and the buc
 order: a log ends for now before a slot or a handover that has not come, and missing records are asked for again.
 """
 
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import Sequence
 from contextlib import AsyncExitStack
 from typing import Final
 
-from raylog.bucket.open_transactions import coordinator_records
+from raylog.bucket.open_transactions import committing, coordinator_records
 from raylog.bucket.source import Source
 from raylog.controller.metadata.state import MetadataState
 from raylog.controller.ports import LastRecords
 from raylog.coordination.live_groups import LiveGroups
 from raylog.coordination.messages import OffsetToCommit
-from raylog.coordination.transactions import records as transaction_records
-from raylog.coordination.transactions.state import Status, Transaction
+from raylog.coordination.transactions.state import Transaction
 from raylog.leader.maintenance.segment_writer import read_pieces
 from raylog.model.clock import Clock, Random
 from raylog.model.errors import InvalidError, RetryError
@@ -71,12 +70,13 @@ class ParentBucket:
 
     async def group_offsets(self) -> dict[str, list[OffsetToCommit]]:
         groups = LiveGroups()
-        async for key, value in self._records(GroupsTopic):
-            groups.replay(key, value)
-        committing = await self._committing()
+        for core in self._partitions(GroupsTopic):
+            for record in await coordinator_records(self._source.store, core):
+                groups.replay(*record)
+        decided = await self._committing()
         found: dict[str, list[OffsetToCommit]] = {}
         for group_id, offsets in groups.offsets.items():
-            for producer_id in offsets.pending.keys() & committing.keys():
+            for producer_id in offsets.pending.keys() & decided.keys():
                 for (name, number), (_, staged) in offsets.pending[producer_id].items():
                     if not offsets.is_outdated(name, number, staged):
                         offsets.put(name, number, staged)
@@ -106,14 +106,14 @@ class ParentBucket:
             if (first_offset := producer.transaction_first_offset) >= 0
         ]
         await self.refresh()
-        committing = await self._committing()
+        decided = await self._committing()
         await self.refresh()
         return LastRecords(
             ends={core.partition: core.high_watermark for core in self._all_partitions()},
             committed=frozenset(
                 (partition, first_offset)
                 for producer_id, place, partition, first_offset in were_open
-                if producer_id in committing and place in committing[producer_id].partitions
+                if producer_id in decided and place in decided[producer_id].partitions
             ),
         )
 
@@ -140,15 +140,4 @@ class ParentBucket:
         return found
 
     async def _committing(self) -> dict[int, Transaction]:
-        """By producer id, the transactions that are committed and may lack markers."""
-        last = {
-            key: value async for key, value in self._records(TransactionsTopic) if transaction_records.decode_key(key)
-        }
-        found = (transaction_records.decode_value(value) for value in last.values() if value is not None)
-        return {one.producer_id: one for one in found if one.status is Status.PREPARE_COMMIT}
-
-    async def _records(self, topic: str) -> AsyncIterator[tuple[bytes, bytes | None]]:
-        """What the coordinators of an internal topic would replay."""
-        for core in self._partitions(topic):
-            for record in await coordinator_records(self._source.store, core):
-                yield record
+        return await committing(self._source.store, self._partitions(TransactionsTopic))

@@ -64,7 +64,7 @@ async def find_topic(
         if was_deleted:
             await _read_to_its_end(begun, topic.topic_id, clock)
         cores = [_again(core, topic_id) for core in found]
-        await abort_transactions(store, store, cores, clock, rng, limits)
+        await abort_transactions(store, cores, clock, rng, limits)
         by_leader: defaultdict[LeaderId, list[Partition]] = defaultdict(list)
         for partition, core in zip(topic.partitions, cores, strict=True):
             by_leader[partition.leader_id].append(core)

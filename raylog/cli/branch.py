@@ -8,7 +8,10 @@ import typer
 
 from raylog.cli.options import Json, Yes, confirm, seconds_of, time_of
 from raylog.cli.output import note, print_json, print_table, progress, time_text
+from raylog.cli.store import AtOnce, note_unsure
+from raylog.doctor.findings import count
 from raylog.model.clock import SystemClock, system_random
+from raylog.model.errors import InvalidError
 
 if TYPE_CHECKING:
     from raylog.bucket.branch import Created
@@ -42,26 +45,23 @@ def create(
             show_default="now",
         ),
     ] = None,
-    at_once: Annotated[
-        bool,
-        typer.Option("--at-once", help="Do not wait for what file WALs have not flushed: it is not in the branch."),
-    ] = False,
+    at_once: AtOnce = False,
 ) -> None:
     """Create a branch of a cluster as it is now, or was.
 
     'raylog serve --store BRANCH' has every topic, record, offset, group and user of that moment, and keeps what it writes to
-    itself. The cluster does not notice. It keeps the objects that the branch reads, until the branch is deleted.
+    itself. The cluster keeps the objects that the branch reads, until the branch is deleted. For 2 s its file and zones WALs
+    acknowledge no sooner than the bucket does.
     """
+    if target.startswith("memory:"):
+        raise InvalidError("A branch in memory would end with this command: name a folder or a bucket.")
     at_ms = None if at is None else time_of(at, "--at")
     created = asyncio.run(_create(parent, target, keep or [], at_ms, waits_for_wals=not at_once))
     note(
-        f"{target} has what {parent} had at {time_text(created.moment_ms)}: {created.topics:,} topics, in {created.objects:,} "
-        "objects that stay there."
+        f"{target} has what {parent} had at {time_text(created.moment_ms)}: {count(created.topics, 'topic')}. It reads "
+        f"{count(created.objects, 'object')} there."
     )
-    if created.has_file_wal:
-        note(
-            "Only what a file WAL had not flushed then is missing: a cluster that is down has some until it is started again."
-        )
+    note_unsure(created.unsure)
     note(f"  try  raylog serve --store {target}")
 
 
@@ -136,7 +136,7 @@ def detach(
         note(f"{target} no longer follows {followed}: it stands alone, and takes writes.")
         return
     copied = asyncio.run(_detach(target))
-    note(f"{copied.objects:,} objects ({copied.size_bytes:,} bytes) were copied: {target} stands alone.")
+    note(f"Copied {count(copied.objects, 'object')} ({copied.size_bytes:,} bytes): {target} stands alone.")
 
 
 @branch.command()
@@ -224,12 +224,13 @@ async def _detach(url: str) -> "Copied":
 
 
 async def _delete(url: str, of: str | None) -> None:
-    from raylog.bucket.branches import delete_branch, release_branch
+    from raylog.bucket.branches import check_stopped, delete_branch, release_branch
     from raylog.storage.stores.store_url import opened
 
     clock, rng = SystemClock(), system_random()
     if of is None:
         async with opened(url, "BRANCH", clock, rng) as store:
+            await check_stopped(store, clock, note)
             await delete_branch(store)
     else:
         async with opened(of, "--of", clock, rng) as parent:

@@ -1,13 +1,15 @@
-"""``raylog store``: checks or copies a bucket without a cluster. Neither command changes the bucket."""
+"""``raylog store``: checks or copies a bucket without a cluster. Neither command changes what the bucket has."""
 
 import asyncio
 from collections import Counter
+from collections.abc import Collection
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from raylog.cli.options import Json, time_of
 from raylog.cli.output import note, print_json, print_table, progress, time_text
+from raylog.doctor.findings import count
 from raylog.model.clock import SystemClock, system_random
 
 if TYPE_CHECKING:
@@ -15,6 +17,10 @@ if TYPE_CHECKING:
     from raylog.bucket.copy import CheckedCopy
 
 store = typer.Typer(no_args_is_help=True, help="Check or copy a bucket.")
+
+AtOnce = Annotated[
+    bool, typer.Option("--at-once", help="Do not wait for file and zones WALs: what they have not flushed is missing.")
+]
 
 
 @store.command()
@@ -60,6 +66,7 @@ def copy(
         ),
     ] = None,
     verify: Annotated[bool, typer.Option("--verify", help="Read the whole copy, and verify every checksum.")] = False,
+    at_once: AtOnce = False,
 ) -> None:
     """Copy a bucket's state at one moment, and check the copy.
 
@@ -67,17 +74,30 @@ def copy(
     new, until a cluster has been started on the copy. Exits with 1 when something is missing in it.
     """
     until_ms = None if until is None else time_of(until, "--until")
-    outcome = asyncio.run(_copy(source, target, until_ms, verify=verify))
+    outcome = asyncio.run(_copy(source, target, until_ms, verify=verify, waits_for_wals=not at_once))
     note(
-        f"{outcome.objects:,} objects ({outcome.size_bytes:,} bytes) were copied, {outcome.present:,} were there; the copy is of "
-        f"{time_text(outcome.cut_ms)}."
+        f"Copied {count(outcome.objects, 'object')} ({outcome.size_bytes:,} bytes), {outcome.present:,} were there; the "
+        f"copy is of {time_text(outcome.cut_ms)}."
     )
+    note_unsure(outcome.unsure)
     _print(outcome.report)
     if outcome.report.problems:
         raise typer.Exit(1)
 
 
-async def _copy(source_url: str, target_url: str, until_ms: int | None, *, verify: bool) -> "CheckedCopy":
+def note_unsure(leaders: Collection[int]) -> None:
+    """Say what a moment may lack for which these leaders have not flushed."""
+    if leaders:
+        note(
+            f"{count(len(leaders), 'leader')} with a file or zones WAL did not flush for that moment "
+            f"({', '.join(map(str, sorted(leaders)))}). One that was stopped in order, or at rest, lacks nothing. Of any "
+            "other the last flush interval (10 s by default) may be missing, and with it a part of a transaction."
+        )
+
+
+async def _copy(
+    source_url: str, target_url: str, until_ms: int | None, *, verify: bool, waits_for_wals: bool
+) -> "CheckedCopy":
     from raylog.bucket.copy import copy_and_check
     from raylog.storage.stores.store_url import open_store, opened
 
@@ -87,7 +107,14 @@ async def _copy(source_url: str, target_url: str, until_ms: int | None, *, verif
         try:
             with progress() as step:
                 return await copy_and_check(
-                    source, target, until_ms=until_ms, verify=verify, clock=clock, rng=rng, step=step
+                    source,
+                    target,
+                    until_ms=until_ms,
+                    verify=verify,
+                    clock=clock,
+                    rng=rng,
+                    step=step,
+                    waits_for_wals=waits_for_wals,
                 )
         finally:
             await target.close()
@@ -103,7 +130,7 @@ def _print(report: "Report") -> None:
     print_table(
         ("what", "state", "objects", "bytes"),
         [(what, state, counts[what, state], sizes[what, state]) for what, state in sorted(counts)],
-        title=f"{report.url}: {len(report.objects):,} objects",
+        title=f"{report.url}: {count(len(report.objects), 'object')}",
         empty=f"The bucket {report.url} is empty.",
     )
     loose = [(found.key, time_text(found.since_ms), found.size_bytes) for found in report.objects if found.since_ms]
@@ -114,5 +141,5 @@ def _print(report: "Report") -> None:
     verified = (
         "every checksum was verified" if report.verified else "checksums of records were not looked at (--verify)"
     )
-    verdict = f"{len(report.problems)} problems" if report.problems else "nothing is missing"
+    verdict = count(len(report.problems), "problem") if report.problems else "nothing is missing"
     typer.echo(f"{verdict}; {verified}.")

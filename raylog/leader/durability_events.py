@@ -53,6 +53,7 @@ class DurabilityEvents:
         self._wal = wal
         self._partitions = partitions
         self._rest = flush.rest
+        self._moments = flush.moments
         self._unflushed = flush.unflushed
         self._fetcher = read.fetcher
         self._acks = write.acks
@@ -97,6 +98,7 @@ class DurabilityEvents:
             assert hosted is not None, partition
             hosted.core.slot_flushed(self._leader_id, slot, *settled)
         self._wal.flushed(cut.last_lsn)  # shows consumers what only the index can lead them to
+        self._moments.flushed(cut.last_lsn)
         for handed_over in cut.meta.handed_over:
             self._adoptions.handed_over(handed_over)
         self._unflushed.settled(cut.draft)

@@ -139,7 +139,8 @@ class LeaderParts:
 
     def start(self) -> None:
         """Write to WAL and log from now on."""
-        self._wal.start(self._events.durable, self.environment.fail)
+        self.flush.moments.start(self._events.durable)
+        self._wal.start(self.flush.moments.durable, self.environment.fail)
         self.flush.flusher.start(self._events.flushed)
 
     def background(self) -> Iterator[Coroutine[Any, Any, None]]:
@@ -148,6 +149,7 @@ class LeaderParts:
         yield self.coordinators.groups.run()
         yield self.coordinators.transactions.run()
         yield self.checkpoints.run()
+        yield self.flush.moments.run()
         yield self.maintenance.housekeeping.run()
         yield self._lags.run()
         yield self.leadership.prefetch.run()

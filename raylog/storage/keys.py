@@ -32,6 +32,9 @@
 ``parent/{2:020d}``, ``parent/{3:020d}``
     In a cluster that follows another one, or has done so. The operator's. Put if absent, then immutable. A slot of kind BRANCH
     without objects: the cluster is to stand alone, after it has caught up (2) or at once (3).
+``moment/asked``, ``moment/kept/{leader:020d}``
+    Put again and again, and deleted soon: by whoever asks for a moment of all leaders, and by each leader that answers. Only
+    their times count (``common_moment``).
 ``tables/…``
     Topics as Iceberg tables (``raylog.tables``), if their catalog does not put them elsewhere. All others leave them alone.
 ``self-test/…``
@@ -60,6 +63,8 @@ HISTORY_PREFIX = f"{BRANCHES_PREFIX}history/"
 PARENT_KEY = "parent/00000000000000000001"
 DETACH_KEY = "parent/00000000000000000002"
 FORCED_DETACH_KEY = "parent/00000000000000000003"
+MOMENT_PREFIX = "moment/"
+MOMENT_ASKED_KEY = f"{MOMENT_PREFIX}asked"
 TABLES_PREFIX = "tables/"
 SELF_TEST_PREFIX = "self-test/"
 
@@ -79,6 +84,7 @@ class ObjectKind(StrEnum):
     UPLOAD = "upload"
     HANDOVER = "handover"
     BRANCH = "branch"
+    MOMENT = "moment"
     SELF_TEST = "self-test"
     UNKNOWN = "unknown"
 
@@ -165,6 +171,8 @@ def object_name(key: str) -> ObjectName:
     """The kind of an object, by its key alone. UNKNOWN if Raylog does not write such objects."""
     if key.startswith(SELF_TEST_PREFIX):
         return ObjectName(kind=ObjectKind.SELF_TEST)
+    if key.startswith(MOMENT_PREFIX):
+        return ObjectName(kind=ObjectKind.MOMENT)
     if (shared := _SHARED_OBJECT.fullmatch(key)) is not None:
         kind = ObjectKind.SEGMENT if shared[1] == "segments" else ObjectKind.UPLOAD
         return ObjectName(kind=kind, number=int(shared[2]))

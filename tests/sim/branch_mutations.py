@@ -5,6 +5,7 @@ from typing import Any
 from unittest.mock import patch
 
 from raylog.bucket import branch
+from raylog.leader.flush.moments import Moments
 from raylog.leader.maintenance import garbage
 from raylog.storage import fenced_log
 from raylog.storage.branch import list_branches
@@ -16,12 +17,20 @@ SCENARIO_OF = {
     "nothing_is_collected_while_a_branch_is_begun": "branched",
     "a_creation_looks_whether_it_was_waited_for": "branched",
     "logs_with_branches_are_not_trimmed": "branched",
+    "answers_wait_for_slots_around_a_moment": "branched_file_wals",
 }
 """The directed trouble that notices each."""
 
 
 async def _none(*_: Any, **__: Any) -> Any:
     return []
+
+
+@mutation
+def answers_wait_for_slots_around_a_moment() -> Iterator[None]:
+    """A leader flushes once for a moment, and goes on to acknowledge what its WAL has."""
+    with patch.object(Moments, "_change", lambda *_, **__: None):
+        yield
 
 
 @mutation

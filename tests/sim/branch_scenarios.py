@@ -4,7 +4,7 @@ import asyncio
 from dataclasses import dataclass, replace
 from typing import Any
 
-from raylog.bucket.branch import create_branch
+from raylog.bucket.branch import Created, create_branch
 from raylog.bucket.check import check_bucket
 from raylog.bucket.source import Source
 from raylog.model.errors import RaylogError, RetryError
@@ -28,6 +28,7 @@ BRANCHED_SHAPE = Shape(
     limits=replace(_LIMITS, compaction=replace(_LIMITS.compaction, interval_s=1.5)),
 )
 """Compaction does not keep up, so that old objects are needed now, and soon not any more."""
+FLUSHED_SHAPE = Shape(gateways=1, has_transactions=True)
 _CREATOR = "creator"
 _HISTORY_S = 15
 """As many moments pass out of it while branches are created."""
@@ -41,7 +42,7 @@ class _Branch:
     """The end of what was acknowledged before the creation began, or before the moment in the past at which the branch begins."""
     at_ms: int | None = None
     """That moment."""
-    is_created: bool = False
+    created: Created | None = None
 
 
 async def branched(run: Run) -> None:
@@ -83,10 +84,35 @@ async def branched(run: Run) -> None:
     cluster.bucket.ambush = None
     await asyncio.sleep(2 * GRACE_S)
     for number, branch in enumerate(branches):
-        if branch.is_created:
+        if branch.created:
             run.trace.event("branch", f"{number}")
             for problem in await _problems(run, branch):
                 run.world.odd(f"branch {number}: {problem}")
+
+
+async def branched_file_wals(run: Run) -> None:
+    """A branch is created while leaders with file WALs are at work, partitions move, and processes sleep or die. If all leaders
+    have vouched for its moment, it has all that was acknowledged until then."""
+    cluster, rng = run.cluster, run.rng
+    nemesis = Nemesis(cluster, rng)
+    branch = _Branch(bucket=MemoryStore(run.clock), before={}, created_ms=run.clock.wall_ms())
+    cluster._start_task(_CREATOR, lambda process: _create(run, process, branch))
+    cluster.loop.later(rng.uniform(0, 12), rng.choice((nemesis.move, nemesis._pause, nemesis._kill)))
+    acknowledged_ms: dict[int, int] = {}
+    for _ in range(600):
+        for number, batch in enumerate(run.history.batches):
+            if batch.is_acknowledged and number not in acknowledged_ms:
+                acknowledged_ms[number] = run.clock.wall_ms()
+        await asyncio.sleep(0.02)
+    if branch.created and not branch.created.unsure:
+        run.trace.event("branch", f"{branch.created.moment_ms}")
+        for number, time_ms in acknowledged_ms.items():
+            if time_ms <= branch.created.moment_ms:
+                batch = run.history.batches[number]
+                end = batch.base_offset + len(batch.values)
+                branch.before[batch.part] = max(end, branch.before.get(batch.part, 0))
+        for problem in await _problems(run, branch):
+            run.world.odd(f"the branch: {problem}")
 
 
 def _ends(run: Run) -> dict[Part, int]:
@@ -96,7 +122,7 @@ def _ends(run: Run) -> dict[Part, int]:
 async def _create(run: Run, process: Process, branch: _Branch) -> None:
     roles = run.cluster._roles
     try:
-        await create_branch(
+        branch.created = await create_branch(
             roles.store(process),
             branch.bucket,
             clock=roles.clock(process),
@@ -109,8 +135,6 @@ async def _create(run: Run, process: Process, branch: _Branch) -> None:
         is_too_late = branch.at_ms is not None and "keeps those from" in str(error)
         if not isinstance(error, RetryError) and not is_too_late:
             run.world.odd(f"a branch could not be created: {error!r}")
-    else:
-        branch.is_created = True
 
 
 async def _problems(run: Run, branch: _Branch) -> list[str]:

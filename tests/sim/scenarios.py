@@ -14,7 +14,7 @@ from raylog.model.admin import ConfigAlteration, ConfigChange
 from raylog.model.errors import InvalidError, RetryError
 from raylog.model.limits import BalanceLimits
 from tests.sim import share_members, streams_members
-from tests.sim.branch_scenarios import BRANCHED_SHAPE, branched
+from tests.sim.branch_scenarios import BRANCHED_SHAPE, FLUSHED_SHAPE, branched, branched_file_wals
 from tests.sim.control import ControllerClient
 from tests.sim.cut_scenarios import CUT_OFF_SHAPE, CUT_OFF_ZONES_SHAPE, cut_off, without_bucket
 from tests.sim.disk_scenarios import FULL_DISK_SHAPE, full_disk
@@ -435,6 +435,7 @@ SCENARIOS = {
     "zones": (ZONES_SHAPE, zones),
     "late_references": (LATE_REFERENCES_SHAPE, late_references),
     "branched": (BRANCHED_SHAPE, branched),
+    "branched_file_wals": (FLUSHED_SHAPE, branched_file_wals),
     "cut_off": (CUT_OFF_SHAPE, cut_off),
     "cut_off_zones": (CUT_OFF_ZONES_SHAPE, cut_off),
     "without_bucket": (CUT_OFF_SHAPE, without_bucket),

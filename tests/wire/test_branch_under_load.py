@@ -1,7 +1,6 @@
 """A branch is created while producers, transactions, a group, compaction and garbage collection are at work. The lab's checker
 judges both clusters: the parent by all that its clients were told, and the branch by what they were told before its moment.
-
-The topics have an object WAL. Of a file WAL, a branch has what was acknowledged before the command, and some of what followed.
+So it does with a copy of the bucket.
 """
 
 import asyncio
@@ -15,6 +14,7 @@ from confluent_kafka import Producer
 
 from raylog.bucket.branch import create_branch
 from raylog.bucket.collection import collect_bucket
+from raylog.bucket.copy import copy_and_check
 from raylog.client.facts.bucket import look_at_branches
 from raylog.lab.clients.client import Place
 from raylog.lab.experiment_file import parse
@@ -38,9 +38,9 @@ EXPERIMENT = parse(
     """
 seconds: 600
 topics:
-  - {name: orders, partitions: 2, wal: object}
-  - {name: payments, partitions: 2, wal: object}
-  - {name: states, wal: object, config: {cleanup.policy: compact}}
+  - {name: orders, partitions: 2}
+  - {name: payments, partitions: 2}
+  - {name: states, config: {cleanup.policy: compact}}
 load:
   - {topic: orders, rate: 30, record_bytes: 100}
   - {topic: payments, rate: 10, record_bytes: 100, writes: transactional, members: 0}
@@ -126,8 +126,28 @@ async def branch_off(parent_url, url, collector):
             with suppress(RetryError):
                 created = await create_branch(parent, target, clock=CLOCK, rng=rng)
                 collector.grace_s = _GRACE_S
+                assert not created.unsure
                 return created.moment_ms
     raise AssertionError("no branch was created")
+
+
+async def copy_off(parent_url, url, collector):
+    """Return the copy's moment. It is checked as a whole, so the collector has to leave it the time for that."""
+    rng = Random(3)
+    collector.grace_s = 300
+    async with opened(parent_url, "store", CLOCK, rng) as parent, opened(url, "store", CLOCK, rng) as target:
+        options = {"until_ms": None, "verify": False, "step": lambda *_: None}
+        copied = await copy_and_check(parent, target, clock=CLOCK, rng=rng, **options)
+    collector.grace_s = _GRACE_S
+    assert not copied.unsure and not copied.report.problems
+    return copied.cut_ms
+
+
+def wals(kind, folder):
+    """Flushes are frequent enough for compaction to have work, and far apart for those of two leaders."""
+    zones = ",".join((folder / zone).as_uri() for zone in "abc")
+    urls = {"file": f"{folder.as_uri()}?capacity=1GiB&segment=16MiB&", "zones": f"zones:{zones}?"}
+    return {kind: f"{urls[kind]}flush_interval_ms=1500" if kind in urls else "object:"}
 
 
 def kept_bytes(url):
@@ -157,13 +177,16 @@ def as_of(events, earliest, latest, begun):
             yield event
 
 
-def test_both_clusters_have_all_that_they_must_and_the_branch_nothing_later(make_cluster, tmp_path):
+@pytest.mark.parametrize(
+    ("wal", "take"), [("object", branch_off), ("file", branch_off), ("zones", branch_off), ("file", copy_off)]
+)
+def test_both_clusters_have_all_that_they_must_and_the_branch_nothing_later(make_cluster, tmp_path, wal, take):
     options = {
-        "default_wal": "object",
+        "default_wal": wal,
         "limits": LIMITS,
         "broker_configs": {"transaction.state.log.num.partitions": "2"},
     }
-    parent = make_cluster(**options)
+    parent = make_cluster(wal=wals(wal, tmp_path / "wal"), **options)
     (tmp_path / "branch").mkdir()
     url = (tmp_path / "branch").as_uri()
     with ExitStack() as stack:
@@ -176,14 +199,17 @@ def test_both_clusters_have_all_that_they_must_and_the_branch_nothing_later(make
         ):
             until(lambda: any(collector.rounds) and first.read_by_groups, "garbage is collected", looks=4800)
             until(lambda: has_cleaned(tmp_path / "bucket"), "the compacted topic is cleaned", looks=4800)
-            moment_ms = asyncio.run(branch_off(parent.store_url, url, collector))
+            moment_ms = asyncio.run(take(parent.store_url, url, collector))
             before, since_s, after = first.now(), (CLOCK.wall_ms() - moment_ms) / 1000, first.now()
-            until(lambda: pause(0.3) or kept_bytes(parent.store_url), "the parent is done with objects of the branch")
+            if take is branch_off:
+                until(
+                    lambda: pause(0.3) or kept_bytes(parent.store_url), "the parent is done with objects of the branch"
+                )
             count = len(collector.rounds) + 1
             until(lambda: any(collector.rounds[count:]), "garbage is collected again", looks=4800)
         parent.stop()
 
-        branch = make_cluster(tmp_path / "other", store_url=url, **options)
+        branch = make_cluster(tmp_path / "other", store_url=url, wal={wal: "object:"}, **options)
         place = Place(branch.bootstrap)
         # As its application does when it starts there. This aborts the transaction that was open.
         successor = Producer(

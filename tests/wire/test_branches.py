@@ -199,6 +199,7 @@ def test_a_branch_of_the_past_has_a_topic_that_was_deleted_since(make_cluster, t
     assert run(["branch", "create", parent.store_url, str(tmp_path / "no"), "--at", "2020-01-01T00:00Z"]) == 1
     assert "keeps those from" in capsys.readouterr().err
     assert run(["branch", "history", parent.store_url, "--keep", "0"]) == 0
+    branch.stop()
     assert run(["branch", "delete", str(tmp_path / "branch"), "--yes"]) == 0
     assert collected(parent) > sum(len(value) for values in written.values() for value in values)
 
@@ -215,11 +216,7 @@ def begin_transaction(cluster):
 
 @pytest.mark.long
 def test_a_transaction_whose_end_was_in_a_file_wal_alone_holds_nobody_up_in_the_branch(make_cluster, tmp_path):
-    def wals(name):
-        return {"file": f"file://{tmp_path / name / 'wal'}?capacity=1GiB&segment=16MiB&flush_interval_ms=3600000"}
-
-    options = {"default_wal": "object", "leaders_per_class": 1}
-    parent = make_cluster(tmp_path / "parent", wal={"object": "object:", **wals("parent")}, **options)
+    parent = without_flushes(make_cluster, tmp_path / "parent")
     admin = AdminClient({"bootstrap.servers": parent.bootstrap})
     admin.create_topics([NewTopic("old", 1, config={"raylog.wal": "file"})])["old"].result(20)
     producer = begin_transaction(parent)
@@ -230,8 +227,7 @@ def test_a_transaction_whose_end_was_in_a_file_wal_alone_holds_nobody_up_in_the_
     producer.commit_transaction(60)
     branched(parent, tmp_path / "branch", "--at-once")
 
-    url = (tmp_path / "branch").as_uri()
-    branch = make_cluster(tmp_path / "other", store_url=url, wal={"object": "object:", **wals("other")}, **options)
+    branch = without_flushes(make_cluster, tmp_path / "other", store_url=(tmp_path / "branch").as_uri())
     producer = Producer({"bootstrap.servers": branch.bootstrap})
     producer.produce("old", b"later")
     assert producer.flush(60) == 0
@@ -258,6 +254,71 @@ def test_offsets_of_a_transaction_that_is_aborted_in_the_branch_hold_no_group_up
     asked = admin.list_consumer_group_offsets([ConsumerGroupTopicPartitions("readers")], require_stable=True)
     found = asked["readers"].result(60).topic_partitions
     assert [(each.offset, each.error) for each in found] == [(1, None)] * PARTITIONS
+
+
+def without_flushes(make_cluster, folder, **options):
+    """Groups and transactions have an object WAL, and topics may have a file WAL that does not flush by itself."""
+    wal = {
+        "object": "object:",
+        "file": f"file://{folder / 'wal'}?capacity=1GiB&segment=16MiB&flush_interval_ms=3600000",
+    }
+    return make_cluster(folder, wal=wal, default_wal="object", leaders_per_class=1, **options)
+
+
+def test_a_group_that_has_read_what_was_not_flushed_goes_back_to_the_end(make_cluster, tmp_path, capsys):
+    parent = without_flushes(make_cluster, tmp_path / "parent")
+    admin = AdminClient({"bootstrap.servers": parent.bootstrap})
+    admin.create_topics([NewTopic("old", PARTITIONS, config={"raylog.wal": "file"})])["old"].result(20)
+    producer = Producer({"bootstrap.servers": parent.bootstrap})
+    for partition in range(PARTITIONS):
+        producer.produce("old", b"in the WAL alone", partition=partition)
+    assert producer.flush(60) == 0
+    commit(parent.bootstrap, "old", 1)
+    branched(parent, tmp_path / "branch", "--at-once")
+    said = capsys.readouterr().err
+    assert ": 1 topic. " in said and "1 leader with a file or zones WAL did not flush" in said
+
+    branch = without_flushes(make_cluster, tmp_path / "other", store_url=(tmp_path / "branch").as_uri())
+    assert not any(read_all(branch.bootstrap, "old").values())
+    assert committed_offsets(branch.bootstrap, "old") == [0] * PARTITIONS
+
+
+def test_a_commit_that_was_under_way_when_the_cluster_stopped_is_whole(make_cluster, tmp_path, monkeypatch):
+    parent = without_flushes(make_cluster, tmp_path / "parent")
+    admin = AdminClient({"bootstrap.servers": parent.bootstrap})
+    for made in admin.create_topics([NewTopic("old", 1), NewTopic("file", 1, config={"raylog.wal": "file"})]).values():
+        made.result(20)
+    producer = Producer({"bootstrap.servers": parent.bootstrap, "transactional.id": "t"})
+    producer.init_transactions(20)
+    producer.begin_transaction()
+    for topic in ("old", "file"):
+        producer.produce(topic, b"committed")
+    links = parent.leader(parent.leader_of("file", 0))._parts.links
+    monkeypatch.setattr(links.produce, "takes_marker", lambda *_: False)
+    producer.commit_transaction(60)
+    del producer
+    parent.stop()
+    branched(parent, tmp_path / "branch", "--at-once")
+
+    branch = without_flushes(make_cluster, tmp_path / "other", store_url=(tmp_path / "branch").as_uri())
+    for topic in ("old", "file"):
+        until(lambda topic=topic: read_all(branch.bootstrap, topic, [0]) == {0: [b"committed"]}, "it is committed")
+
+
+@pytest.mark.long
+def test_a_branch_is_not_deleted_under_its_cluster_nor_created_in_memory(make_cluster, tmp_path, capsys):
+    parent = make_cluster(default_wal="object")
+    _, written = with_a_topic(parent)
+    assert run(["branch", "create", parent.store_url, "memory://"]) == 1
+    assert "in memory" in capsys.readouterr().err
+    branched(parent, tmp_path / "branch")
+    branch = make_cluster(tmp_path / "other", store_url=(tmp_path / "branch").as_uri(), default_wal="object")
+    assert run(["branch", "delete", branch.store_url, "--yes"]) == 1
+    assert "is at work on" in capsys.readouterr().err
+    assert read_all(branch.bootstrap, "old") == written
+    branch.stop()
+    assert run(["branch", "delete", branch.store_url, "--yes"]) == 0
+    assert not [path for path in (tmp_path / "branch").glob("[!.]*/**/*") if path.is_file()]
 
 
 def test_a_deleted_topic_comes_back_online(make_cluster, tmp_path, capsys):

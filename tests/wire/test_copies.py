@@ -63,7 +63,7 @@ def test_a_copy_without_the_wal_volume_is_opened_only_when_told_that_the_volume_
     acknowledged = producer.finish()
     if is_flushed:
         cluster.stop()
-    copied(cluster, tmp_path / "copy")
+    copied(cluster, tmp_path / "copy", "--at-once")
     for folder in (tmp_path / "wal").iterdir():
         fence = tmp_path / "restored" / "wal" / folder.name / "fence"
         fence.parent.mkdir(parents=True)

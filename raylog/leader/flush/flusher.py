@@ -1,7 +1,7 @@
 """Cuts the write buffer into slots of the leader log by the WAL's flush policy, and settles them in order.
 
 - ``raylog.storage.flush_pace`` says when a slot is due. Full ones, events and ``flush`` do not wait.
-- While a file WAL rests, producers wait for slots, which go to a folder. Then these leave at a pace of their own.
+- While a file WAL rests, or a moment is held (``moments``), producers wait for slots. Then these leave at a pace of their own.
 - The first slot waits for ``gather_s``. Clients that waited for a new leader all come at the same moment, and a batch that misses
   this slot waits an interval for the next.
 - When only the WAL has a slot's batches, they are read back once there is room for them in memory. The slot keeps its place.
@@ -27,7 +27,6 @@ from raylog.storage.stores.object_store import Priority
 from raylog.storage.wals.wal import FlushPolicy
 
 _HURRIED: Final = FlushPolicy(interval_ms=20, max_bytes=16 << 20, immediate=True, early_bytes=16 << 20)
-"""The pace while a file WAL rests."""
 _HEAVY_ROWS = 2000
 """A slot with more rows and events is encoded in a thread, as it would hold up the loop for milliseconds."""
 
@@ -61,6 +60,7 @@ class Flusher:
         self._log = log
         self._buffer = buffer
         self._usual_policy = self._policy = policy
+        self._hurried_for: set[str] = set()
         self._pace = FlushPace(policy)
         self._gather_s = gather_s
         self._in_flight_max = in_flight_max
@@ -119,9 +119,10 @@ class Flusher:
             self._tick_is_due = True
             self._loop.call_soon(self._tick)
 
-    def hurry(self, *, is_on: bool) -> None:
-        """Whether a file WAL rests."""
-        policy = _HURRIED if is_on else self._usual_policy
+    def hurry(self, *, is_on: bool, reason: str = "rest") -> None:
+        """Whether producers wait for slots for this reason. With an object WAL they always do."""
+        self._hurried_for = self._hurried_for | {reason} if is_on else self._hurried_for - {reason}
+        policy = _HURRIED if self._hurried_for and not self._usual_policy.immediate else self._usual_policy
         if policy is not self._policy:
             self._policy = policy
             self._pace = FlushPace(policy)

@@ -29,6 +29,7 @@ from raylog.storage.stores.object_store import ObjectMeta, ObjectStore, Priority
 SETTLE_S = 2.0
 """The time from a cut to the listing: one second for S3's coarse times, and one for clocks."""
 
+_LEFT_OUT = (ObjectKind.UNKNOWN, ObjectKind.SELF_TEST, ObjectKind.BRANCH, ObjectKind.MOMENT)
 _WORKERS = 8
 _BIG_BYTES = 32 << 20
 """Only one object of this size or more is in memory at a time."""
@@ -81,7 +82,7 @@ async def _list(store: ObjectStore, step: Step) -> dict[str, ObjectMeta]:
     for part in parts:
         async for listed in part:
             step(f"listing {store.url}", len(found), None)
-            if object_name(listed.key).kind not in (ObjectKind.UNKNOWN, ObjectKind.SELF_TEST, ObjectKind.BRANCH):
+            if object_name(listed.key).kind not in _LEFT_OUT:
                 found[listed.key] = listed
     return found
 

@@ -4,7 +4,6 @@ import asyncio
 import contextlib
 import functools
 import os
-import selectors
 import threading
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from pathlib import Path
@@ -24,7 +23,7 @@ from raylog.storage.stores.object_store import ObjectStore
 from raylog.storage.stores.race import HedgeDelay
 from raylog.storage.stores.retrying_store import RetryingStore
 from raylog.storage.stores.store_url import open_store
-from tests.harness.clocks import LoopClock
+from tests.harness.clocks import LoopClock, VirtualTimeLoop
 from tests.harness.cloud_servers import EMULATORS
 from tests.harness.programs import is_there
 from tests.harness.store_server import StoreServer
@@ -124,26 +123,6 @@ async def store(
     await opened.close()
 
 
-class _JumpingSelector(selectors.DefaultSelector):
-    """Where the loop would wait for a timer, its time jumps there."""
-
-    now = 0.0
-
-    def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
-        assert timeout is not None, "nothing is scheduled and nobody can wake this loop"
-        self.now += max(0.0, timeout)
-        return super().select(0)
-
-
-class _VirtualTimeLoop(asyncio.SelectorEventLoop):
-    def __init__(self) -> None:
-        self._jumping = _JumpingSelector()
-        super().__init__(self._jumping)
-
-    def time(self) -> float:
-        return self._jumping.now
-
-
 @pytest.fixture
 def loop_clock() -> LoopClock:
     return LoopClock()
@@ -160,7 +139,7 @@ def run_virtual() -> Callable[[Coroutine[Any, Any, Any]], Any]:
             assert not left, f"tasks left behind: {left}"
             return result
 
-        with asyncio.Runner(loop_factory=_VirtualTimeLoop) as runner:
+        with asyncio.Runner(loop_factory=VirtualTimeLoop) as runner:
             return runner.run(checked())
 
     return run
