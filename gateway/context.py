@@ -2,13 +2,15 @@
 
 import asyncio
 from dataclasses import dataclass
-from typing import Protocol
+from typing import Final, Protocol
+
+from kio.static import primitive
 
 from raylog.gateway.authentication.logins import Logins
 from raylog.gateway.authentication.mechanisms import Login, Session
 from raylog.gateway.broker.broker import Broker
 from raylog.gateway.broker.producer_view import MetadataClient
-from raylog.gateway.fetch.context import FetchClient, FetchServices
+from raylog.gateway.fetch.context import FetchClient, FetchContext, FetchServices
 from raylog.gateway.fetch.next_fetch import NextFetch
 from raylog.gateway.fetch.share_sessions import ShareSessions
 from raylog.gateway.leaders.budget import Budget
@@ -24,8 +26,24 @@ from raylog.model.buffers import Buffer
 from raylog.model.clock import Clock
 from raylog.model.ids import LeaderId
 from raylog.model.routing import RoutingTable
+from raylog.protocol.values import i32
 from raylog.protocol.wire import RequestHead
 from raylog.storage.stores.object_store import ObjectStore
+
+_OF_ALL: Final = (Operation.DESCRIBE, Operation.DESCRIBE_CONFIGS, Operation.ALTER_CONFIGS)
+_OPERATIONS: Final = {
+    Resource.TOPIC: (*_OF_ALL, Operation.READ, Operation.WRITE, Operation.CREATE, Operation.DELETE, Operation.ALTER),
+    Resource.CLUSTER: (
+        *_OF_ALL,
+        Operation.CREATE,
+        Operation.ALTER,
+        Operation.CLUSTER_ACTION,
+        Operation.IDEMPOTENT_WRITE,
+    ),
+    Resource.GROUP: (*_OF_ALL, Operation.READ, Operation.DELETE),
+}
+"""Every operation on each type of resource."""
+_NOT_ASKED: Final = -(2**31)
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
@@ -52,7 +70,7 @@ class GatewayServices:
     def has_acls(self) -> bool:
         """Whether ACLs apply. They do if clients authenticate, or if the configuration allows what no ACL covers. Otherwise every
         request is allowed."""
-        return self.broker.security.knows_clients or self.leaders.routes.index.allows_by_default
+        return self.broker.security.knows_clients or self.leaders.routes.index.config.allow_everyone_if_no_acl_found
 
 
 class Client(FetchClient, MetadataClient, Protocol):
@@ -85,10 +103,7 @@ class Client(FetchClient, MetadataClient, Protocol):
         ...
 
     async def ready_for_records(self) -> None:
-        """Wait until ``is_writable``.
-
-        Raises ConnectionResetError when the connection is gone.
-        """
+        """Wait until ``is_writable``. Raises CloseConnection when the connection is gone."""
         ...
 
     def fetch_bytes_max(self, client_id: str) -> int:
@@ -150,6 +165,12 @@ class RequestContext:
             return True
         return self.routes.index.authorizer.allows(client.user, client.host, operation, resource, name)
 
-    def allowed(self, operations: int, resource: Resource, name: str = CLUSTER_NAME) -> int:
-        """Return those of ``operations`` that the client may do. Each operation is one bit (KIP-430)."""
-        return sum(1 << each for each in Operation if operations & 1 << each and self.may(each, resource, name))
+    def allowed(self, resource: Resource, name: str = CLUSTER_NAME, *, is_asked: bool = True) -> primitive.i32:
+        """The operations that the client may do, one bit for each (KIP-430)."""
+        if not is_asked:
+            return i32(_NOT_ASKED)
+        return i32(sum(1 << each for each in _OPERATIONS[resource] if self.may(each, resource, name)))
+
+    def for_fetch(self) -> FetchContext:
+        bytes_max = self.client.fetch_bytes_max(self.client_id)
+        return FetchContext(self.services.fetches, self.client, self.head, self.frame, bytes_max)

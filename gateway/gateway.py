@@ -164,7 +164,8 @@ class Gateway:
             broker = await self._register()
             # Only now: clients are not to be sent to where an earlier life listened.
             self._own(self._leaders.routes.run())
-            await self._first_routes()
+            while self._leaders.routes.table.version == 0:
+                await self._leaders.routes.newer_than(0, _ROUTES_S_MAX)
             self._server = self._client_server(broker)
             for part in self._parts(self._server):
                 self._own(part)
@@ -291,10 +292,6 @@ class Gateway:
                 await self._register()
             seen = brokers
             await routes.newer_than(version, _ROUTES_S_MAX)
-
-    async def _first_routes(self) -> None:
-        while self._leaders.routes.table.version == 0:
-            await self._leaders.routes.newer_than(0, _ROUTES_S_MAX)
 
     async def _publish_metrics(self) -> None:
         while True:

@@ -50,88 +50,68 @@ class GatewayMetrics:
     """The metrics of one gateway. ``registry`` belongs to the process."""
 
     def __init__(self, registry: CollectorRegistry, api_keys: Iterable[int]) -> None:
-        self.latency_s = Histogram(
+        counter, histogram = partial(Counter, registry=registry), partial(Histogram, registry=registry)
+        gauge = partial(Gauge, registry=registry, multiprocess_mode="livesum")
+        self.latency_s = histogram(
             "raylog_gateway_request_seconds",
             "Time from a request's arrival until its answer is given to the socket. The count is the number of requests.",
             ["api"],
             buckets=_LATENCY_BUCKETS_S,
-            registry=registry,
         )
-        self.bytes_in = Counter("raylog_gateway_request_bytes", "Bytes of requests.", ["api"], registry=registry)
-        self.bytes_out = Counter("raylog_gateway_answer_bytes", "Bytes of answers.", ["api"], registry=registry)
-        self.failures = Counter(
+        self.bytes_in = counter("raylog_gateway_request_bytes", "Bytes of requests.", ["api"])
+        self.bytes_out = counter("raylog_gateway_answer_bytes", "Bytes of answers.", ["api"])
+        self.failures = counter(
             "raylog_gateway_request_failures",
             "Requests that got no answer because the connection closed, or an error because the leader was away.",
             ["api"],
-            registry=registry,
         )
-        self.errors = Counter(
-            "raylog_gateway_error_answers",
-            "Answers with a Kafka error code, by its name.",
-            ["api", "error"],
-            registry=registry,
+        self.errors = counter(
+            "raylog_gateway_error_answers", "Answers with a Kafka error code, by its name.", ["api", "error"]
         )
-        self.throttled_s = Counter(
+        self.throttled_s = counter(
             "raylog_gateway_throttled_seconds",
             "Time that clients over their quotas were told to wait, by the API that they called.",
             ["api"],
-            registry=registry,
         )
-        self.refused = Counter(
+        self.refused = counter(
             "raylog_gateway_refused_connections",
             "Connections closed by the gateway, by reason: limit, idle, slow, frame, request, login.",
             ["reason"],
-            registry=registry,
         )
-        self.connections = Gauge(
-            "raylog_gateway_connections", "Open client connections.", registry=registry, multiprocess_mode="livesum"
-        )
-        self.waiting_producers = Gauge(
+        self.connections = gauge("raylog_gateway_connections", "Open client connections.")
+        self.waiting_producers = gauge(
             "raylog_gateway_waiting_producers",
             "Producers with more to send than their own settings let them: see docs/clients.md.",
-            registry=registry,
-            multiprocess_mode="livesum",
         )
-        self.producer_wait_s = Counter(
+        self.producer_wait_s = counter(
             "raylog_gateway_producer_wait_seconds",
             "Time in which such producers had as many requests under way as they may.",
-            registry=registry,
         )
-        self.in_flight_bytes = Gauge(
-            "raylog_gateway_in_flight_bytes",
-            "Bytes of requests that have not been answered yet.",
-            registry=registry,
-            multiprocess_mode="livesum",
+        self.in_flight_bytes = gauge(
+            "raylog_gateway_in_flight_bytes", "Bytes of requests that have not been answered yet."
         )
-        self.loop_lag_s = Histogram(
-            "raylog_gateway_loop_lag_seconds",
-            "How late the event loop wakes a timer.",
-            buckets=_LAG_BUCKETS_S,
-            registry=registry,
+        self.loop_lag_s = histogram(
+            "raylog_gateway_loop_lag_seconds", "How late the event loop wakes a timer.", buckets=_LAG_BUCKETS_S
         )
-        self.zone_bytes = Counter(
+        self.zone_bytes = counter(
             "raylog_gateway_zone_bytes",
             "Bytes sent and received on connections whose zones are known at both ends; crosses: yes, no.",
             ["link", "direction", "zone", "peer_zone", "crosses"],
-            registry=registry,
         )
-        self.client_counts = Counter(
+        self.client_counts = counter(
             "raylog_client_count",
             "What clients have counted, by subscription and by the client's name of the metric.",
             ["subscription", "metric"],
-            registry=registry,
         )
-        self.client_values = Histogram(
+        self.client_values = histogram(
             "raylog_client_value",
             "Values that clients have measured, by subscription and by the client's name of the metric.",
             ["subscription", "metric"],
             buckets=_CLIENT_BUCKETS,
-            registry=registry,
         )
-        self.client_left_out = Counter(
+        self.client_left_out = counter(
             "raylog_client_metrics_left_out",
             "Values pushed by clients and not shown, because of the limit gateway.client_metrics_max.",
-            registry=registry,
         )
         self.apis = {key: ApiMetrics(self, api_name(key)) for key in api_keys}
 

@@ -9,20 +9,10 @@ are those of a session, so their handlers check the topics themselves.
 from collections.abc import Mapping
 from typing import Any, Final
 
-from raylog.gateway.access.rules import CLUSTER, Answering, Each, Need, Rule, Whole, group_of, topic_of
-from raylog.gateway.access.special_rules import (
-    DescribeConsumerGroups,
-    DescribeStreamsGroups,
-    DescribeTransactions,
-    FindCoordinator,
-    InitProducerId,
-    Metadata,
-    OffsetFetch,
-    SubscribedTopics,
-    TopologyTopics,
-)
+from raylog.gateway.access import special_rules as special
+from raylog.gateway.access.rules import CLUSTER, Answering, Each, Need, Rule, Whole, group_of, topic_of, transaction_of
 from raylog.gateway.context import RequestContext
-from raylog.gateway.handlers.common.config_resources import ResourceType
+from raylog.gateway.handlers.configs import ResourceType
 from raylog.gateway.registry import Api
 from raylog.model import admin, links, tables
 from raylog.model.acls import Operation, Resource
@@ -31,7 +21,7 @@ from raylog.model.acls import Operation, Resource
 def authorize(api: Api, context: RequestContext, request: Any) -> Answering:
     """The answer of ``api.handler``, with errors in place of whatever the client may not use."""
     rule = _RULES.get(api.key)
-    return api.handler(context, request) if rule is None else rule.answer(api, context, request)
+    return api.handler(context, request) if rule is None else rule(api, context, request)
 
 
 def _configured(context: RequestContext, item: Any) -> Need | None:
@@ -73,10 +63,6 @@ def _of_transaction(then: Rule | None = None, unnamed: Rule | None = None, **ite
     )
 
 
-def _transaction_of(_: RequestContext, item: Any) -> Need:
-    return Resource.TRANSACTIONAL_ID, item.transactional_id
-
-
 _PRODUCE: Final = _topics(Operation.WRITE, "topic_data", "responses")
 
 
@@ -84,22 +70,22 @@ _RULES: Final[Mapping[int, Rule]] = {
     0: _of_transaction(_PRODUCE, _PRODUCE, topic_data="responses"),
     1: _topics(Operation.READ, "topics", "responses"),
     2: _topics(Operation.DESCRIBE),
-    3: Metadata(),
+    3: special.metadata,
     8: _of_group(Operation.READ, _topics(Operation.READ), topics="topics"),
-    9: OffsetFetch(),
-    10: FindCoordinator(),
+    9: special.offset_fetch,
+    10: special.find_coordinator,
     11: _of_group(Operation.READ),
     12: _of_group(Operation.READ),
     13: _of_group(Operation.READ),
     14: _of_group(Operation.READ),
-    15: Each(operation=Operation.DESCRIBE, asked="groups", answered="groups", need=group_of),
+    15: special.DESCRIBED_GROUPS,
     16: Each(operation=Operation.DESCRIBE, asked="", answered="groups", need=group_of, or_cluster=True, names_all=True),
     19: _topics(Operation.CREATE, or_cluster=True),
     20: _topics(Operation.DELETE, "topics", "responses", or_cluster=True),
     21: _topics(Operation.DELETE),
-    22: _of_transaction(unnamed=InitProducerId()),
+    22: _of_transaction(unnamed=special.init_producer_id),
     23: _topics(Operation.DESCRIBE),
-    24: Each(operation=Operation.WRITE, asked="transactions", answered="results_by_transaction", need=_transaction_of),
+    24: Each(operation=Operation.WRITE, asked="transactions", answered="results_by_transaction", need=transaction_of),
     25: _of_transaction(_of_group(Operation.READ)),
     26: _of_transaction(),
     27: Whole(operation=Operation.ALTER, or_operation=Operation.CLUSTER_ACTION, items={"markers": "markers"}),
@@ -124,25 +110,21 @@ _RULES: Final[Mapping[int, Rule]] = {
     51: _cluster(Operation.ALTER, deletions="results", upsertions="results"),
     55: _cluster(Operation.DESCRIBE),
     61: _topics(Operation.READ),
-    65: DescribeTransactions(),
+    65: special.describe_transactions,
     66: Each(
-        operation=Operation.DESCRIBE,
-        asked="",
-        answered="transaction_states",
-        need=_transaction_of,
-        names_all=True,
+        operation=Operation.DESCRIBE, asked="", answered="transaction_states", need=transaction_of, names_all=True
     ),
-    68: _of_group(Operation.READ, SubscribedTopics()),
-    69: DescribeConsumerGroups(),
+    68: _of_group(Operation.READ, special.subscribed_topics),
+    69: special.describe_consumer_groups,
     74: _cluster(Operation.DESCRIBE_CONFIGS),
     75: _topics(Operation.DESCRIBE, names_all=True),
-    76: _of_group(Operation.READ, SubscribedTopics()),
-    77: DescribeConsumerGroups(),
+    76: _of_group(Operation.READ, special.subscribed_topics),
+    77: special.describe_consumer_groups,
     78: _of_group(Operation.READ),
     79: _of_group(Operation.READ),
-    88: _of_group(Operation.READ, TopologyTopics()),
-    89: DescribeStreamsGroups(),
-    90: Each(operation=Operation.DESCRIBE, asked="groups", answered="groups", need=group_of),
+    88: _of_group(Operation.READ, special.topology_topics),
+    89: special.describe_streams_groups,
+    90: special.DESCRIBED_GROUPS,
     91: _of_group(Operation.READ, _topics(Operation.READ, "topics", "responses")),
     92: _of_group(Operation.DELETE, _topics(Operation.READ, "topics", "responses")),
     93: _of_group(Operation.READ),

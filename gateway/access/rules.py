@@ -3,23 +3,23 @@
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from inspect import isawaitable
-from typing import Any, Final, Protocol
+from typing import Any, Final, cast
 
 from kio.schema.errors import ErrorCode
+from kio.static.protocol import Payload
 
 from raylog.gateway.context import RequestContext
 from raylog.gateway.fetch.repeated_fetch import RepeatedFetch
 from raylog.gateway.registry import Answer, Api, CloseConnection
 from raylog.model.acls import CLUSTER_NAME, Operation, Resource
+from raylog.protocol.frame_memory import SIZE_BYTES
 from raylog.protocol.kafka import response_class
 from raylog.protocol.refusals import answer_with, item_type, refusal
 from raylog.protocol.topic_produce import TopicProduce
 from raylog.protocol.wire import encode_request, read_request, read_response, request_head
 
-_SIZE_BYTES: Final = 4
-
 Answering = Answer | Awaitable[Answer]
-Change = Callable[[Any], Any]
+Change = Callable[[RequestContext, Any], Payload]
 Need = tuple[Resource, str]
 """The resource that a client needs permission for: its type and its name."""
 
@@ -32,12 +32,9 @@ REFUSED: Final = {
 CLUSTER: Final = (Resource.CLUSTER, CLUSTER_NAME)
 
 
-class Rule(Protocol):
-    """The permissions that an API needs."""
-
-    def answer(self, api: Api, context: RequestContext, request: Any) -> Answering:
-        """The answer of ``api.handler``, with errors in place of whatever the client may not use."""
-        ...
+Rule = Callable[[Api, RequestContext, Any], Answering]
+"""The permissions that an API needs. It gives the answer of ``api.handler``, with errors in place of whatever the client may not
+use."""
 
 
 def topic_of(context: RequestContext, item: Any) -> Need | None:
@@ -56,6 +53,11 @@ def topic_of(context: RequestContext, item: Any) -> Need | None:
 def group_of(context: RequestContext, item: Any) -> Need:
     """The group of an item, which is an entity with the group's id, or the id itself."""
     return Resource.GROUP, item if isinstance(item, str) else str(item.group_id)
+
+
+def transaction_of(context: RequestContext, item: Any) -> Need:
+    """The same for a transactional id."""
+    return Resource.TRANSACTIONAL_ID, item if isinstance(item, str) else str(item.transactional_id)
 
 
 def split(items: Iterable[Any], may: Callable[[Any], bool]) -> tuple[tuple[Any, ...], tuple[Any, ...]]:
@@ -82,14 +84,14 @@ class Whole:
     or_operation: Operation | None = None
     """Another operation whose permission is enough."""
 
-    def answer(self, api: Api, context: RequestContext, request: Any) -> Answering:
+    def __call__(self, api: Api, context: RequestContext, request: Any) -> Answering:
         name = getattr(request, self.field, None) if self.field else CLUSTER_NAME
         if name is None:
             assert self.unnamed is not None, api
-            return self.unnamed.answer(api, context, request)
+            return self.unnamed(api, context, request)
         operations = [operation for operation in (self.operation, self.or_operation) if operation is not None]
         if any(context.may(operation, self.resource, name) for operation in operations):
-            return self.then.answer(api, context, request) if self.then else api.handler(context, request)
+            return self.then(api, context, request) if self.then else api.handler(context, request)
         if getattr(request, "acks", None) == 0:
             raise CloseConnection("What the client may not do, by a request that wants no answer.")
         code = REFUSED[self.resource]
@@ -124,15 +126,15 @@ class Each:
     names_all: bool = False
     """A request that lists no items asks for all of them."""
 
-    def answer(self, api: Api, context: RequestContext, request: Any) -> Answering:
+    def __call__(self, api: Api, context: RequestContext, request: Any) -> Answering:
         if isinstance(request, TopicProduce | RepeatedFetch):
-            if all(self._may(context, topic) for topic in request.topics):
+            if all(self.may(context, topic) for topic in request.topics):
                 return api.handler(context, request)
             request = read_request(context.frame, context.head)
         items = getattr(request, self.asked) if self.asked else ()
         if self.names_all and not items:
-            return changed(context, api.handler(context, request), lambda answer: self.without_hidden(context, answer))
-        allowed, refused = split(items, lambda item: self._may(context, item))
+            return changed(context, api.handler(context, request), self.without_hidden)
+        allowed, refused = split(items, lambda item: self.may(context, item))
         if not refused:
             return api.handler(context, request)
         if getattr(request, "acks", None) == 0:
@@ -142,18 +144,13 @@ class Each:
         refusals = tuple(refusal(kind, item, self._code(context, item)) for item in refused)
         if not allowed:
             return answer_with(response, ErrorCode.none, **{self.answered: refusals})  # type: ignore[no-any-return]
-        context, request = asking(context, replace(request, **{self.asked: allowed}))
-        return changed(
-            context,
-            api.handler(context, request),
-            lambda answer: replace(answer, **{self.answered: (*getattr(answer, self.answered), *refusals)}),
-        )
+        return with_refusals(api, context, replace(request, **{self.asked: allowed}), self.answered, refusals)
 
     def without_hidden(self, context: RequestContext, answer: Any) -> Any:
-        shown = tuple(item for item in getattr(answer, self.answered) if self._may(context, item))
+        shown = tuple(item for item in getattr(answer, self.answered) if self.may(context, item))
         return replace(answer, **{self.answered: shown})
 
-    def _may(self, context: RequestContext, item: Any) -> bool:
+    def may(self, context: RequestContext, item: Any) -> bool:
         need = self.need(context, item)
         if need is None or context.may(self.operation, *need):
             return True
@@ -164,29 +161,29 @@ class Each:
         return ErrorCode.none if need is None else REFUSED[need[0]]
 
 
-def asking(context: RequestContext, request: Any) -> tuple[RequestContext, Any]:
-    """The context for a request that replaces the client's. Its frame is encoded again, as a handler may pass it on."""
+def with_refusals(
+    api: Api, context: RequestContext, request: Payload, field: str, refusals: Iterable[object]
+) -> Answering:
+    """The answer to a request that replaces the client's, with the refusals added to this field. The frame is encoded again, as
+    a handler may pass it on."""
     head = context.head
     buffers = encode_request(
         request, correlation_id=head.correlation_id, client_id=head.client_id, version=head.api_version
     )
-    frame = b"".join(buffers)[_SIZE_BYTES:]
-    return RequestContext(context.services, context.client, request_head(frame), frame), request
+    frame = b"".join(buffers)[SIZE_BYTES:]
+    context = RequestContext(context.services, context.client, request_head(frame), frame)
+    answer = api.handler(context, request)
+    return changed(context, answer, lambda _, found: replace(found, **{field: (*getattr(found, field), *refusals)}))
 
 
 def changed(context: RequestContext, answer: Answering, change: Change) -> Answering:
     """Applies ``change`` to the answer once it is there. If the handler gives no answer, there is none."""
     if isawaitable(answer):
         return _changed_later(context, answer, change)
-    return None if answer is None else change(_entity(context, answer))
+    if isinstance(answer, bytes | bytearray | memoryview):
+        answer = read_response(context.head.api_key, context.head.api_version, answer)
+    return None if answer is None else change(context, answer)
 
 
 async def _changed_later(context: RequestContext, answer: Awaitable[Answer], change: Change) -> Answer:
-    found = await answer
-    return None if found is None else change(_entity(context, found))
-
-
-def _entity(context: RequestContext, answer: Any) -> Any:
-    if isinstance(answer, bytes | bytearray | memoryview):
-        return read_response(context.head.api_key, context.head.api_version, answer)
-    return answer
+    return cast(Answer, changed(context, await answer, change))

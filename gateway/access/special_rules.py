@@ -1,6 +1,6 @@
 """The rules of single APIs that the common kinds of rules do not cover."""
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import replace
 from typing import Any, Final
 
@@ -10,51 +10,48 @@ from raylog.gateway.access.rules import (
     CLUSTER,
     Answering,
     Each,
-    asking,
+    Rule,
     changed,
     group_of,
     split,
     topic_of,
+    transaction_of,
+    with_refusals,
 )
 from raylog.gateway.context import RequestContext
 from raylog.gateway.handlers.offsets import with_errors
 from raylog.gateway.registry import Api
 from raylog.model.acls import Operation, Resource
 from raylog.protocol.kafka import response_class
-from raylog.protocol.refusals import answer_with, item_type, refusal
+from raylog.protocol.kafka.groups import FindCoordinatorRequest
+from raylog.protocol.kafka.offsets import OffsetFetchRequest, OffsetFetchResponse, OffsetFetchResponseTopics
+from raylog.protocol.kafka.topics import MetadataRequest, MetadataRequestTopic, MetadataResponseTopic
+from raylog.protocol.kafka.transactions import (
+    DescribeTransactionsRequest,
+    DescribeTransactionsResponse,
+    InitProducerIdRequest,
+    InitProducerIdResponse,
+)
+from raylog.protocol.refusals import answer_with, refusal
 
-_GROUP_KEY: Final = 0
-"""FindCoordinator's key type for groups. The next one is for transactional ids."""
-_TRANSACTION_KEY: Final = 1
+_HIDDEN: Final = ErrorCode.topic_authorization_failed
+_TOPICS: Final = Each(operation=Operation.DESCRIBE, asked="topics", answered="topics", need=topic_of)
+DESCRIBED_GROUPS: Final = Each(operation=Operation.DESCRIBE, asked="groups", answered="groups", need=group_of)
 
 
-class Metadata:
+def _may_describe(context: RequestContext, topics: Iterable[str]) -> bool:
+    return all(context.may(Operation.DESCRIBE, Resource.TOPIC, name) for name in topics)
+
+
+def metadata(api: Api, context: RequestContext, request: MetadataRequest) -> Answering:
     """Everybody gets the brokers in the answer, even without permission for any topic. A request for a topic may create the
     topic."""
+    if request.topics is None:
+        return changed(context, api.handler(context, request), _TOPICS.without_hidden)
+    creates = request.allow_auto_topic_creation and context.routes.index.config.auto_create_topics_enable
 
-    _each: Final = Each(operation=Operation.DESCRIBE, asked="topics", answered="topics", need=topic_of)
-
-    def answer(self, api: Api, context: RequestContext, request: Any) -> Answering:
-        if request.topics is None:
-            return changed(
-                context, api.handler(context, request), lambda answer: self._each.without_hidden(context, answer)
-            )
-        creates = request.allow_auto_topic_creation and context.routes.index.creates_topics
-        allowed, refused = split(request.topics, lambda item: self._may_ask(context, item, creates=creates))
-        if not refused:
-            return api.handler(context, request)
-        kind = item_type(response_class(api.key), "topics")
-        refusals = tuple(refusal(kind, item, ErrorCode.topic_authorization_failed) for item in refused)
-        context, request = asking(context, replace(request, topics=allowed))
-        return changed(
-            context,
-            api.handler(context, request),
-            lambda answer: replace(answer, topics=(*answer.topics, *refusals)),
-        )
-
-    @staticmethod
-    def _may_ask(context: RequestContext, item: Any, *, creates: bool) -> bool:
-        need = topic_of(context, item)
+    def may_ask(topic: MetadataRequestTopic) -> bool:
+        need = topic_of(context, topic)
         if need is None:
             return True
         if not context.may(Operation.DESCRIBE, *need):
@@ -62,75 +59,72 @@ class Metadata:
         is_made = creates and need[1] not in context.table.topics
         return not is_made or context.may(Operation.CREATE, *need) or context.may(Operation.CREATE, *CLUSTER)
 
-
-class FindCoordinator:
-    """Covers the coordinators of groups and transactional ids. The handler refuses all other key types."""
-
-    def answer(self, api: Api, context: RequestContext, request: Any) -> Answering:
-        rule = self._rules.get(request.key_type)
-        return rule.answer(api, context, request) if rule else api.handler(context, request)
-
-    @staticmethod
-    def _of(resource: Resource) -> Each:
-        return Each(
-            operation=Operation.DESCRIBE,
-            asked="coordinator_keys",
-            answered="coordinators",
-            need=lambda _, key: (resource, key),
-        )
-
-    _rules: Final = {_GROUP_KEY: _of(Resource.GROUP), _TRANSACTION_KEY: _of(Resource.TRANSACTIONAL_ID)}
+    allowed, refused = split(request.topics, may_ask)
+    if not refused:
+        return api.handler(context, request)
+    refusals = [refusal(MetadataResponseTopic, topic, _HIDDEN) for topic in refused]
+    return with_refusals(api, context, replace(request, topics=allowed), "topics", refusals)
 
 
-class OffsetFetch:
+_COORDINATED: Final[dict[int, Resource]] = {0: Resource.GROUP, 1: Resource.TRANSACTIONAL_ID}
+"""By FindCoordinator's key type. The handler refuses all other types."""
+
+
+def find_coordinator(api: Api, context: RequestContext, request: FindCoordinatorRequest) -> Answering:
+    resource = _COORDINATED.get(request.key_type)
+    if resource is None:
+        return api.handler(context, request)
+    keys = Each(
+        operation=Operation.DESCRIBE,
+        asked="coordinator_keys",
+        answered="coordinators",
+        need=lambda _, key: (resource, key),
+    )
+    return keys(api, context, request)
+
+
+def offset_fetch(api: Api, context: RequestContext, request: OffsetFetchRequest) -> Answering:
     """The answer has errors in place of offsets for topics that the client may not describe."""
 
-    _each: Final = Each(operation=Operation.DESCRIBE, asked="groups", answered="groups", need=group_of)
+    def topic(found: OffsetFetchResponseTopics) -> OffsetFetchResponseTopics:
+        return found if _TOPICS.may(context, found) else refusal(OffsetFetchResponseTopics, found, _HIDDEN)
 
-    def answer(self, api: Api, context: RequestContext, request: Any) -> Answering:
-        return changed(
-            context,
-            self._each.answer(api, context, request),
-            lambda answer: with_errors(context, request, self._shown(context, answer)),
+    def shown(context: RequestContext, answer: OffsetFetchResponse) -> OffsetFetchResponse:
+        groups = tuple(replace(group, topics=tuple(map(topic, group.topics))) for group in answer.groups)
+        return with_errors(context, request, replace(answer, groups=groups))
+
+    return changed(context, DESCRIBED_GROUPS(api, context, request), shown)
+
+
+def _subscribing(topics_of: Callable[[Any], Iterable[str]]) -> Rule:
+    """A member of a group may only use topics that it may describe. Otherwise the whole heartbeat is refused."""
+
+    def rule(api: Api, context: RequestContext, request: object) -> Answering:
+        is_allowed = _may_describe(context, topics_of(request))
+        return api.handler(context, request) if is_allowed else answer_with(response_class(api.key), _HIDDEN)
+
+    return rule
+
+
+def _describing(topics_of: Callable[[Any], Iterable[str]]) -> Rule:
+    """A group is only described to a client that may describe all topics that the group has."""
+    groups = replace(DESCRIBED_GROUPS, asked="group_ids")
+    message = "The group has described topic(s) that the client is not authorized to describe."
+
+    def shown(context: RequestContext, answer: Any) -> Any:
+        found = (
+            one if _may_describe(context, topics_of(one)) else refusal(type(one), one.group_id, _HIDDEN, message)
+            for one in answer.groups
         )
+        return replace(answer, groups=tuple(found))
 
-    def _shown(self, context: RequestContext, answer: Any) -> Any:
-        return replace(answer, groups=tuple(replace(g, topics=self._topics(context, g.topics)) for g in answer.groups))
-
-    @staticmethod
-    def _topics(context: RequestContext, topics: tuple[Any, ...]) -> tuple[Any, ...]:
-        def may(topic: Any) -> bool:
-            need = topic_of(context, topic)
-            return need is None or context.may(Operation.DESCRIBE, *need)
-
-        return tuple(
-            topic if may(topic) else refusal(type(topic), topic, ErrorCode.topic_authorization_failed)
-            for topic in topics
-        )
+    return lambda api, context, request: changed(context, groups(api, context, request), shown)
 
 
-class SubscribedTopics:
-    """A member of a consumer group may only subscribe to topics that it may describe. Otherwise the whole heartbeat is
-    refused."""
-
-    def answer(self, api: Api, context: RequestContext, request: Any) -> Answering:
-        names = self._names(request)
-        if all(context.may(Operation.DESCRIBE, Resource.TOPIC, name) for name in names):
-            return api.handler(context, request)
-        code = ErrorCode.topic_authorization_failed
-        return answer_with(response_class(api.key), code)  # type: ignore[no-any-return]
-
-    @staticmethod
-    def _names(request: Any) -> Iterable[str]:
-        return request.subscribed_topic_names or ()
-
-
-class TopologyTopics(SubscribedTopics):
-    """The same for all topics of an application of Kafka Streams."""
-
-    @staticmethod
-    def _names(request: Any) -> Iterable[str]:
-        return _topics_of(request.topology)
+def _assigned_topics(group: Any) -> set[str]:
+    assignments = [member.assignment for member in group.members]
+    assignments += [member.target_assignment for member in group.members if hasattr(member, "target_assignment")]
+    return {str(part.topic_name) for assignment in assignments for part in assignment.topic_partitions}
 
 
 def _topics_of(topology: Any) -> set[str]:
@@ -142,44 +136,6 @@ def _topics_of(topology: Any) -> set[str]:
     return names
 
 
-class DescribeConsumerGroups:
-    """A group is only described to a client that may describe all topics that its members have."""
-
-    _each: Final = Each(
-        operation=Operation.DESCRIBE,
-        asked="group_ids",
-        answered="groups",
-        need=group_of,
-    )
-
-    def answer(self, api: Api, context: RequestContext, request: Any) -> Answering:
-        return changed(context, self._each.answer(api, context, request), lambda answer: self._shown(context, answer))
-
-    def _shown(self, context: RequestContext, answer: Any) -> Any:
-        return replace(answer, groups=tuple(self._group(context, group) for group in answer.groups))
-
-    def _group(self, context: RequestContext, group: Any) -> Any:
-        if all(context.may(Operation.DESCRIBE, Resource.TOPIC, name) for name in self._topics(group)):
-            return group
-        refused = refusal(type(group), group.group_id, ErrorCode.topic_authorization_failed)
-        message = "The group has described topic(s) that the client is not authorized to describe."
-        return replace(refused, error_message=message)
-
-    @staticmethod
-    def _topics(group: Any) -> set[str]:
-        assignments = [member.assignment for member in group.members]
-        assignments += [member.target_assignment for member in group.members if hasattr(member, "target_assignment")]
-        return {str(part.topic_name) for assignment in assignments for part in assignment.topic_partitions}
-
-
-class DescribeStreamsGroups(DescribeConsumerGroups):
-    """The same for all topics of an application of Kafka Streams."""
-
-    @staticmethod
-    def _topics(group: Any) -> set[str]:
-        return _topics_of(group.topology) | _described_topics(getattr(group, "topology_description", None))
-
-
 def _described_topics(description: Any) -> set[str]:
     """The topics that the description of a topology names. Those that the application only writes are nowhere else."""
     parts = () if description is None else description.subtopologies
@@ -189,38 +145,37 @@ def _described_topics(description: Any) -> set[str]:
     return {name for node in nodes for name in (*node.source_topics, node.sink_topic) if name is not None}
 
 
-class InitProducerId:
+subscribed_topics: Final = _subscribing(lambda request: request.subscribed_topic_names or ())
+topology_topics: Final = _subscribing(lambda request: _topics_of(request.topology))
+describe_consumer_groups: Final = _describing(_assigned_topics)
+describe_streams_groups: Final = _describing(
+    lambda group: _topics_of(group.topology) | _described_topics(getattr(group, "topology_description", None))
+)
+
+
+def init_producer_id(api: Api, context: RequestContext, request: InitProducerIdRequest) -> Answering:
     """A client that may write to any topic may also use an idempotent producer (KIP-679)."""
-
-    def answer(self, api: Api, context: RequestContext, request: Any) -> Answering:
-        client, authorizer = context.client, context.routes.index.authorizer
-        if context.may(Operation.IDEMPOTENT_WRITE, *CLUSTER) or authorizer.allows_any(
-            client.user, client.host, Operation.WRITE, Resource.TOPIC
-        ):
-            return api.handler(context, request)
-        code = ErrorCode.cluster_authorization_failed
-        return answer_with(response_class(api.key), code)  # type: ignore[no-any-return]
+    client, authorizer = context.client, context.routes.index.authorizer
+    if context.may(Operation.IDEMPOTENT_WRITE, *CLUSTER) or authorizer.allows_any(
+        client.user, client.host, Operation.WRITE, Resource.TOPIC
+    ):
+        return api.handler(context, request)
+    return answer_with(InitProducerIdResponse, ErrorCode.cluster_authorization_failed)
 
 
-class DescribeTransactions:
+_TRANSACTIONS: Final = Each(
+    operation=Operation.DESCRIBE, asked="transactional_ids", answered="transaction_states", need=transaction_of
+)
+
+
+def describe_transactions(api: Api, context: RequestContext, request: DescribeTransactionsRequest) -> Answering:
     """The answer has only the partitions of topics that the client may describe."""
 
-    _each: Final = Each(
-        operation=Operation.DESCRIBE,
-        asked="transactional_ids",
-        answered="transaction_states",
-        need=lambda _, item: (Resource.TRANSACTIONAL_ID, item if isinstance(item, str) else str(item.transactional_id)),
-    )
+    def shown(context: RequestContext, answer: DescribeTransactionsResponse) -> DescribeTransactionsResponse:
+        states = (
+            replace(state, topics=tuple(one for one in state.topics if _may_describe(context, [one.topic])))
+            for state in answer.transaction_states
+        )
+        return replace(answer, transaction_states=tuple(states))
 
-    def answer(self, api: Api, context: RequestContext, request: Any) -> Answering:
-        return changed(context, self._each.answer(api, context, request), lambda answer: self._shown(context, answer))
-
-    @staticmethod
-    def _shown(context: RequestContext, answer: Any) -> Any:
-        def shown(state: Any) -> Any:
-            return replace(
-                state,
-                topics=tuple(t for t in state.topics if context.may(Operation.DESCRIBE, Resource.TOPIC, t.topic)),
-            )
-
-        return replace(answer, transaction_states=tuple(map(shown, answer.transaction_states)))
+    return changed(context, _TRANSACTIONS(api, context, request), shown)

@@ -19,50 +19,24 @@ topic's route, the leaders, the brokers, the number of replicas that must be in 
 """
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
 from itertools import chain, cycle, islice
-from typing import Any, Final
+from typing import Final
 
 from kio.schema.errors import ErrorCode
 
 from raylog.gateway.leaders.routing import OutOfReach, RouteIndex
 from raylog.model.ids import BROKER_ID_NONE, BrokerId, LeaderId, TopicId
 from raylog.model.routing import REPLICAS_SHOWN_MAX, BrokerEndpoint, LeaderEndpoint, RoutingTable, TopicRoute
+from raylog.protocol.kafka.topics import MetadataResponsePartition
+from raylog.protocol.values import broker_id, broker_ids, i32
 
 _IN_SYNC_MIN: Final = "min.insync.replicas"
-_READ, _WRITE, _CREATE, _DELETE, _ALTER, _DESCRIBE = 3, 4, 5, 6, 7, 8
-_CLUSTER_ACTION, _DESCRIBE_CONFIGS, _ALTER_CONFIGS, _IDEMPOTENT_WRITE = 9, 10, 11, 12
-
-OPERATIONS_NOT_ASKED: Final = -(2**31)
 
 
-def _bits(*operations: int) -> int:
-    return sum(1 << operation for operation in operations)
-
-
-# Every operation on each type of resource (KIP-430). ``RequestContext.allowed`` keeps those that the client may do.
-TOPIC_OPERATIONS: Final = _bits(_READ, _WRITE, _CREATE, _DELETE, _ALTER, _DESCRIBE, _DESCRIBE_CONFIGS, _ALTER_CONFIGS)
-CLUSTER_OPERATIONS: Final = _bits(
-    _CREATE, _ALTER, _DESCRIBE, _CLUSTER_ACTION, _DESCRIBE_CONFIGS, _ALTER_CONFIGS, _IDEMPOTENT_WRITE
-)
-GROUP_OPERATIONS: Final = _bits(_READ, _DELETE, _DESCRIBE, _DESCRIBE_CONFIGS, _ALTER_CONFIGS)
-
-
-@dataclass(frozen=True, slots=True)
-class PartitionView:
+def partition_view(
+    routes: RouteIndex, topic: TopicRoute, index: int, zone: str | None = None
+) -> MetadataResponsePartition:
     """A partition as Metadata and DescribeTopicPartitions show it."""
-
-    index: int
-    error: ErrorCode
-    leader: BrokerId
-    """-1 while the partition has no leader."""
-    leader_epoch: int
-    replicas: tuple[BrokerId, ...]
-    in_sync: tuple[BrokerId, ...]
-    offline: tuple[BrokerId, ...]
-
-
-def partition_view(routes: RouteIndex, topic: TopicRoute, index: int, zone: str | None = None) -> PartitionView:
     table, route = routes.table, topic.partitions[index]
     broker = broker_of(routes, topic, index, zone)
     replicas: tuple[BrokerId, ...] = ()
@@ -73,14 +47,14 @@ def partition_view(routes: RouteIndex, topic: TopicRoute, index: int, zone: str 
         if (least := in_sync_min(table, topic)) > count:
             in_sync = _replicas(routes, broker, route.replicas, least)
     is_led = routes.is_led(route) and bool(replicas)
-    return PartitionView(
-        index=index,
-        error=ErrorCode.none if is_led else ErrorCode.leader_not_available,
-        leader=broker if is_led else BROKER_ID_NONE,
-        leader_epoch=table.leader_epoch(route) if is_led else -1,
-        replicas=replicas,
-        in_sync=in_sync if is_led else (),
-        offline=() if is_led else replicas,
+    return MetadataResponsePartition(
+        error_code=ErrorCode.none if is_led else ErrorCode.leader_not_available,
+        partition_index=i32(index),
+        leader_id=broker_id(broker if is_led else BROKER_ID_NONE),
+        leader_epoch=i32(table.leader_epoch(route) if is_led else -1),
+        replica_nodes=broker_ids(replicas),
+        isr_nodes=broker_ids(in_sync if is_led else ()),
+        offline_replicas=broker_ids(() if is_led else replicas),
     )
 
 
@@ -134,7 +108,7 @@ def broker_for(routes: RouteIndex, leader_id: LeaderId, zone: str | None, place:
     return brokers[place % len(brokers)] if brokers else None
 
 
-MakePartitions = Callable[[RouteIndex, TopicRoute, str | None, int], tuple[Any, ...]]
+MakePartitions = Callable[[RouteIndex, TopicRoute, str | None, int], tuple[MetadataResponsePartition, ...]]
 """Builds a topic's partitions for a zone of clients, and a number of broker ids."""
 
 
@@ -146,7 +120,9 @@ class MetadataCache:
         self._leaders: Mapping[LeaderId, LeaderEndpoint] = {}
         self._brokers: tuple[BrokerEndpoint, ...] = ()
         self._out_of_reach = OutOfReach()
-        self._kept: dict[tuple[str | None, int, int, TopicId], tuple[TopicRoute, tuple[Any, ...]]] = {}
+        self._kept: dict[
+            tuple[str | None, int, int, TopicId], tuple[TopicRoute, tuple[MetadataResponsePartition, ...]]
+        ] = {}
         self.partitions = 0
         """The number of partitions in the cache."""
 
@@ -158,7 +134,7 @@ class MetadataCache:
         make: MakePartitions,
         *,
         ids: int = 1,
-    ) -> tuple[Any, ...]:
+    ) -> tuple[MetadataResponsePartition, ...]:
         """The topic's partitions for an answer to a client in ``zone``. The zone must be one that has brokers.
         ``ids`` is above 1 if brokers are shown under several ids (``gateway.broker.producer_view``)."""
         table = routes.table

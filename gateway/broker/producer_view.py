@@ -25,11 +25,11 @@ from enum import Enum, auto
 from math import lcm
 from typing import Final, Protocol
 
-from raylog.gateway.broker.cluster_view import PartitionView
 from raylog.gateway.leaders.routing import RouteIndex
 from raylog.model.ids import BROKER_ID_NONE, FURTHER_IDS, BrokerId
 from raylog.model.routing import BrokerEndpoint, TopicRoute
-from raylog.protocol.kafka.topics import MetadataRequest
+from raylog.protocol.kafka.topics import MetadataRequest, MetadataResponsePartition
+from raylog.protocol.values import broker_id, broker_ids
 
 _JAVA: Final = "apache-kafka-java"
 _RDKAFKA: Final = "rdkafka"
@@ -73,7 +73,7 @@ def brokers_for_producers(routes: RouteIndex) -> Iterable[BrokerEndpoint]:
     return [
         replace(broker, broker_id=_id(broker.broker_id, turn))
         for broker in routes.table.brokers
-        for turn in range(_ids(routes.producer_brokers, routes.zone_sizes[broker.rack]))
+        for turn in range(_ids(routes.config.raylog_producer_brokers, routes.zone_sizes[broker.rack]))
     ]
 
 
@@ -82,30 +82,31 @@ def ids_for(producer: Producer | None, routes: RouteIndex, topic: TopicRoute) ->
     if producer is None or topic.internal or topic.wal not in routes.object_wals:
         return 1
     if producer is Producer.JAVA:
-        return routes.producer_brokers
-    return min(routes.producer_brokers, max(1, len(topic.partitions) // _RDKAFKA_PARTITIONS_MIN))
+        return routes.config.raylog_producer_brokers
+    return min(routes.config.raylog_producer_brokers, max(1, len(topic.partitions) // _RDKAFKA_PARTITIONS_MIN))
 
 
 def views_for_producers(
-    routes: RouteIndex, topic: TopicRoute, views: Iterable[PartitionView], ids: int
-) -> Iterator[PartitionView]:
+    routes: RouteIndex, topic: TopicRoute, views: Iterable[MetadataResponsePartition], ids: int
+) -> Iterator[MetadataResponsePartition]:
     """The topic's partitions, which take turns at ``ids_for`` a producer. A partition's turn depends on its number, so that it
     keeps its id while others move."""
     first = sum(topic.topic_id.bytes)  # or all first partitions would have the same turn
     for view in views:
-        if view.leader == BROKER_ID_NONE:
+        leader = BrokerId(view.leader_id)
+        if leader == BROKER_ID_NONE:
             yield view
             continue
-        in_zone = routes.zone_sizes[routes.brokers[routes.broker_places[view.leader]].rack]
+        in_zone = routes.zone_sizes[routes.brokers[routes.broker_places[leader]].rack]
         own_ids = _ids(ids, in_zone)
         # Often a broker has every second or third partition. Without the second term these would miss some of its ids.
-        turn = view.index + view.index // lcm(own_ids, in_zone)
-        shown = _id(view.leader, (first + turn) % own_ids)
+        turn = view.partition_index + view.partition_index // lcm(own_ids, in_zone)
+        shown = _id(leader, (first + turn) % own_ids)
         yield replace(
             view,
-            leader=shown,
-            replicas=tuple(shown if each == view.leader else each for each in view.replicas),
-            in_sync=tuple(shown if each == view.leader else each for each in view.in_sync),
+            leader_id=broker_id(shown),
+            replica_nodes=broker_ids(tuple(shown if int(each) == leader else each for each in view.replica_nodes)),
+            isr_nodes=broker_ids(tuple(shown if int(each) == leader else each for each in view.isr_nodes)),
         )
 
 
@@ -114,5 +115,5 @@ def _ids(wanted: int, brokers: int) -> int:
     return max(1, wanted // brokers)
 
 
-def _id(broker_id: BrokerId, turn: int) -> BrokerId:
-    return BrokerId(broker_id + turn * FURTHER_IDS)
+def _id(own: BrokerId, turn: int) -> BrokerId:
+    return BrokerId(own + turn * FURTHER_IDS)

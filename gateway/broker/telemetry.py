@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import chain
 from math import isfinite
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 from uuid import UUID
 
 from crc32c import crc32c
@@ -60,8 +60,8 @@ def read_measures(codec: int, data: Buffer, *, bytes_max: int) -> Iterator[Measu
     )
 
 
-def _measures(metric: object) -> Iterator[Measure]:
-    kind = metric.WhichOneof("data")  # type: ignore[attr-defined]
+def _measures(metric: Any) -> Iterator[Measure]:
+    kind = metric.WhichOneof("data")
     if kind not in ("sum", "gauge"):
         return
     data = getattr(metric, kind)
@@ -71,7 +71,7 @@ def _measures(metric: object) -> Iterator[Measure]:
     for point in data.data_points:
         value = float(point.as_int if point.WhichOneof("value") == "as_int" else point.as_double)
         if isfinite(value) and (value >= 0 or not is_count):  # Java's clients say NaN of what they have not measured
-            yield Measure(metric.name, value, is_count, len(point.attributes))  # type: ignore[attr-defined]
+            yield Measure(metric.name, value, is_count, len(point.attributes))
 
 
 class WholeMeasures:

@@ -10,7 +10,7 @@ import math
 from collections import deque
 from collections.abc import Mapping, Sequence
 from collections.abc import Set as AbstractSet
-from dataclasses import fields, is_dataclass, replace
+from dataclasses import dataclass, fields, is_dataclass, replace
 from typing import Any, Final
 
 from kio.schema.errors import ErrorCode
@@ -76,25 +76,23 @@ def encode_throttled(head: RequestHead, answer: Answer, throttle_s: float) -> Se
     return encode_response(head.correlation_id, throttled, head.api_version)
 
 
+@dataclass(slots=True, eq=False)
 class PendingAnswer:
     """A request's place in the queue."""
 
-    __slots__ = ("answer", "api", "batches", "buffers", "head", "received_s", "size_bytes", "throttled_until_s")
-
-    def __init__(self, api: Api, head: RequestHead, size_bytes: int, received_s: float) -> None:
-        """``size_bytes`` is the size of the request."""
-        self.api = api
-        self.head = head
-        self.size_bytes = size_bytes
-        self.received_s = received_s
-        self.batches = 0
-        """Of records that the request brings."""
-        self.buffers: Sequence[Part] | None = None
-        """The encoded answer: empty if none is sent, None while it is not ready."""
-        self.answer: asyncio.Future[Any] | None = None
-        """What a leader has been asked for, if the request was passed on to one."""
-        self.throttled_until_s = 0.0
-        """The request took its client over its quota. The client is not read before this time."""
+    api: Api
+    head: RequestHead
+    size_bytes: int
+    """Of the request."""
+    received_s: float
+    batches: int = 0
+    """Of records that the request brings."""
+    buffers: Sequence[Part] | None = None
+    """The encoded answer: empty if none is sent, None while it is not ready."""
+    answer: asyncio.Future[Any] | None = None
+    """What a leader has been asked for, if the request was passed on to one."""
+    throttled_until_s: float = 0.0
+    """The request took its client over its quota. The client is not read before this time."""
 
 
 class AnswerQueue:

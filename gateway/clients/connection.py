@@ -9,6 +9,7 @@
 import asyncio
 import inspect
 from collections.abc import Awaitable, Callable, Coroutine, Set
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final, Protocol
 
@@ -19,29 +20,32 @@ from raylog.gateway.access.authorization import authorize
 from raylog.gateway.authentication.mechanisms import RAW_TOKEN, SASL_AUTHENTICATE, Login, Session, request_of
 from raylog.gateway.authentication.tls import certificate_user
 from raylog.gateway.clients.answers import BUFFERS, AnswerQueue, PendingAnswer, encode_answer, encode_throttled
+from raylog.gateway.clients.client_log import ClientLog
 from raylog.gateway.clients.gates import LoginGate, ReadingRule
-from raylog.gateway.clients.shared import SharedByClients
-from raylog.gateway.context import RequestContext
+from raylog.gateway.clients.quotas import QuotaUsage
+from raylog.gateway.context import GatewayServices, RequestContext
 from raylog.gateway.fetch.fetching import FETCH_KEY
 from raylog.gateway.fetch.next_fetch import NextFetch
-from raylog.gateway.fetch.repeated_fetch import LastFetch, RepeatedFetch
+from raylog.gateway.fetch.repeated_fetch import LastFetch
 from raylog.gateway.fetch.share_sessions import ShareSessions
 from raylog.gateway.leaders.budget import Budget, BudgetShare
 from raylog.gateway.leaders.router import HELD_UP_S_MAX
-from raylog.gateway.leaders.zone_traffic import Link, declared_zone
+from raylog.gateway.leaders.zone_traffic import Link, ZoneTraffic, declared_zone
+from raylog.gateway.metrics import GatewayMetrics
 from raylog.gateway.producers.pipeline import Pipeline
-from raylog.gateway.registry import Answer, Api, CloseConnection
+from raylog.gateway.registry import Answer, Api, ApiTable, CloseConnection
 from raylog.model.buffers import Buffer
 from raylog.model.client_quotas import FETCHED_BYTES, PRODUCED_BYTES
 from raylog.model.config import HostPort
 from raylog.model.errors import InvalidError, RetryError, StaleRouteError
 from raylog.model.features import GROUPS_SINCE
 from raylog.model.hosts import java_host
+from raylog.model.principal_mapping import principal_mapping
 from raylog.model.security import ANONYMOUS
 from raylog.protocol.frame_memory import SIZE_BYTES
 from raylog.protocol.framing import FrameProtocol
 from raylog.protocol.internal import CORRELATION_ID_MASK, ERROR_BIT
-from raylog.protocol.topic_produce import PRODUCE, ProduceRecogniser, TopicProduce
+from raylog.protocol.topic_produce import PRODUCE, ProduceRecogniser, ProduceShapes, TopicProduce
 from raylog.protocol.wire import (
     RequestHead,
     read_request,
@@ -60,6 +64,23 @@ _SAME_MACHINE_SEND_BYTES: Final = 208 * 1024
 KiB, or the megabytes that Linux chooses by itself, client and gateway take turns in long bursts instead of working side by side,
 and consumers get a fifth less. With 96 KiB the gateway wakes so often that consumers of twelve partitions get a tenth less. On a
 network, the product of bandwidth and delay may be larger, so the system's own choice stays there."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True, eq=False)
+class SharedByClients:
+    """What all connections of a gateway share."""
+
+    services: GatewayServices
+    apis: ApiTable
+    quotas: QuotaUsage
+    metrics: GatewayMetrics
+    zones: ZoneTraffic
+    log: ClientLog
+    in_flight: Budget
+    """The budget for requests that are not answered yet."""
+    arriving: Budget
+    """The budget for large requests that have arrived in part."""
+    produce_shapes: ProduceShapes = field(default_factory=ProduceShapes)
 
 
 class ConnectionOwner(Protocol):
@@ -96,6 +117,8 @@ class ClientConnection(FrameProtocol):
         """The size of the large request that is arriving, if there is one."""
         self.untaken = BudgetShare(services.fetches.answers, services.clock)
         """The size of the answers that the client has been slow to take."""
+        self.closing_since_s: float | None = None
+        """When the connection began to close. A client that takes no data can delay the end."""
         self._owner = owner
         self._shared = shared
         self._services = services
@@ -107,7 +130,6 @@ class ClientConnection(FrameProtocol):
         self._recogniser = ProduceRecogniser(shared.produce_shapes)
         self._queue = AnswerQueue()
         self._reading = ReadingRule(limits)
-        self._closing_since_s: float | None = None
         self._pipeline: Pipeline | None = None
         """None until the client produces."""
         self._tasks: set[asyncio.Task[Answer]] = set()
@@ -126,14 +148,9 @@ class ClientConnection(FrameProtocol):
         """Whether no request is in flight."""
         return not self._queue
 
-    def closing_since(self) -> float | None:
-        """The time when the connection began to close; None if it is not closing. A client that takes no data can delay the
-        end."""
-        return self._closing_since_s
-
     def close(self) -> None:
-        if self._closing_since_s is None:
-            self._closing_since_s = self._clock.monotonic()
+        if self.closing_since_s is None:
+            self.closing_since_s = self._clock.monotonic()
         super().close()
 
     def finish(self) -> None:
@@ -169,7 +186,10 @@ class ClientConnection(FrameProtocol):
         self._when_sent = then
 
     async def ready_for_records(self) -> None:
-        await self.drained()
+        try:
+            await self.drained()
+        except ConnectionResetError as error:
+            raise CloseConnection("The client went away before its fetch.") from error
 
     @property
     def login(self) -> Login | None:
@@ -216,7 +236,8 @@ class ClientConnection(FrameProtocol):
             self.limit_frames(_LOGIN_BYTES_MAX)
         elif security.client_ca and self._transport is not None:
             certificate = self._transport.get_extra_info("ssl_object").getpeercert(binary_form=True)
-            self.user = certificate_user(certificate, self._routes.index.principal_mapping)
+            mapping = principal_mapping(self._routes.index.config.ssl_principal_mapping_rules)
+            self.user = certificate_user(certificate, mapping)
 
     def connection_closed(self, error: Exception | None) -> None:
         self._is_gone = True
@@ -296,15 +317,13 @@ class ClientConnection(FrameProtocol):
             if api is None or not api.min_version <= head.api_version <= api.max_version or self._comes_later(api):
                 self._answer_unsupported(api, head, frame)
                 return
-            request = self._known_fetch(frame, head) or read_request(frame, head)
+            known = self.last_fetch.recognise(frame, head, self._routes.index) if head.api_key == FETCH_KEY else None
+            request = known or read_request(frame, head)
         except InvalidError as error:
             self.refuse("request", str(error), head)
             return
         self._recogniser.learn(frame, head, request)
         self._dispatch(api, head, frame, request)
-
-    def _known_fetch(self, frame: Buffer, head: RequestHead) -> RepeatedFetch | None:
-        return self.last_fetch.recognise(frame, head, self._routes.index) if head.api_key == FETCH_KEY else None
 
     def _comes_later(self, api: Api) -> bool:
         """Whether the cluster has no such groups until its upgrade is finished."""
@@ -491,7 +510,7 @@ class ClientConnection(FrameProtocol):
         else:
             self.pause_reading()
             if self._pipeline is not None:
-                self._pipeline.was_held = True
+                self._pipeline.window.was_held = True
 
     def _released(self) -> None:
         self._reading.release()

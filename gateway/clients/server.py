@@ -7,9 +7,8 @@ from typing import Final
 
 from raylog.gateway.authentication.tls import Tls
 from raylog.gateway.clients.client_log import ClientLog
-from raylog.gateway.clients.connection import ClientConnection
+from raylog.gateway.clients.connection import ClientConnection, SharedByClients
 from raylog.gateway.clients.quotas import QuotaUsage
-from raylog.gateway.clients.shared import SharedByClients
 from raylog.gateway.context import GatewayServices
 from raylog.gateway.leaders.budget import Budget
 from raylog.gateway.leaders.zone_traffic import ZoneTraffic
@@ -132,7 +131,7 @@ class ClientServer:
         for connection in tuple(self._connections):
             connection.abort()
         while self._connections or self._ending:
-            await asyncio.wait(self._ending, timeout=_FINISH_POLL_S) if self._ending else await self._breathe()
+            await (asyncio.wait(self._ending, timeout=_FINISH_POLL_S) if self._ending else self._clock.sleep(0))
 
     def opened(self, connection: ClientConnection) -> bool:
         self._connections[connection] = None
@@ -160,14 +159,11 @@ class ClientServer:
         except InvalidError as error:
             self._log.error("the certificate stays as it was", extra=fields(error=error))
 
-    async def _breathe(self) -> None:
-        await self._clock.sleep(0)
-
     def _sweep(self) -> None:
         now = self._clock.monotonic()
         limits = self._limits
         for connection in tuple(self._connections):
-            if _is_over(connection.closing_since(), now, _CLOSING_S):
+            if _is_over(connection.closing_since_s, now, _CLOSING_S):
                 connection.abort()
             elif _is_over(connection.arriving.since_s, now, limits.request_s_max):
                 connection.refuse("idle", "a request took too long to arrive")

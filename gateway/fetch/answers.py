@@ -8,23 +8,34 @@ from kio.schema.errors import ErrorCode
 
 from raylog.model.ids import LeaderId
 from raylog.protocol.gather import RecordsParts
+from raylog.protocol.kafka.records import (
+    FetchableTopicResponse,
+    FetchPartition,
+    FetchRequest,
+    FetchTopic,
+    PartitionData,
+)
+from raylog.protocol.values import broker_id, records
 from raylog.storage.read_plan import ReadPlan
 
 _READ_COMMITTED: Final = 1
 
-PartitionKey = tuple[Any, int]
-"""The topic and the partition's number. The topic is its name, or its id as an integer if clients ask by that."""
+TopicKey = str | int | None
+"""A topic's name, or its id as an integer if clients ask by that. An integer, because ``UUID`` hashes and compares in Python
+code, which takes a microsecond. None stands for the id of zeros, which no topic has."""
+PartitionKey = tuple[TopicKey, int]
 Answers = dict[PartitionKey, Any]
 """The partitions of the response. A PlannedAnswer stands for each one whose records are still to be read."""
-Pairs = list[tuple[Any, Any]]
-"""Topics and partitions of the request."""
+Pair = tuple[FetchTopic, FetchPartition]
+"""A topic and a partition of the request."""
+Pairs = list[Pair]
 
 
 @dataclass(frozen=True, slots=True)
 class PlannedAnswer:
     """A leader's answer for a partition whose records are still to be read."""
 
-    answer: Any
+    answer: PartitionData
     plan: ReadPlan
     is_onward: bool = False
     """The reader has followed an earlier plan to this offset, and is likely to read on."""
@@ -33,9 +44,9 @@ class PlannedAnswer:
     def error_code(self) -> ErrorCode:
         return ErrorCode.none
 
-    def with_records(self, records: RecordsParts) -> Any:
+    def with_records(self, parts: RecordsParts) -> PartitionData:
         """The answer as clients see it."""
-        return replace(self.answer, records=records, preferred_read_replica=-1)
+        return replace(self.answer, records=records(parts), preferred_read_replica=broker_id(-1))
 
 
 @dataclass(slots=True)
@@ -45,30 +56,24 @@ class FetchParts:
     """Error answers for the partitions that have no leader to ask."""
 
 
-def request_order(request: Any) -> Iterator[tuple[Any, Any]]:
+def request_order(request: FetchRequest) -> Iterator[Pair]:
     """The topics and partitions of the request, in the order in which their bytes count towards its limit."""
     for topic in request.topics:
         for partition in topic.partitions:
             yield topic, partition
 
 
-def topic_key(topic: Any) -> Any:
-    """The key of a topic in the request or the response: its name, or its id as an integer.
-
-    An integer, because ``UUID`` hashes and compares in Python code, which takes a microsecond. None stands for the id of zeros,
-    which no topic has.
-    """
+def topic_key(topic: FetchTopic | FetchableTopicResponse) -> TopicKey:
     if topic.topic is not None:
         return topic.topic
     return None if topic.topic_id is None else topic.topic_id.int
 
 
-def end_offset(answer: Any, request: Any) -> int:
+def end_offset(answer: PartitionData, request: FetchRequest) -> int:
     """The end of what the request may read: the last stable offset for read_committed, else the high watermark."""
-    end: int = answer.last_stable_offset if request.isolation_level == _READ_COMMITTED else answer.high_watermark
-    return end
+    return answer.last_stable_offset if request.isolation_level == _READ_COMMITTED else answer.high_watermark
 
 
-def answer_bytes(answer: Any) -> int:
+def answer_bytes(answer: PartitionData | PlannedAnswer) -> int:
     """The bytes of records in the partition's answer, or in its read plan."""
     return len(answer.plan if isinstance(answer, PlannedAnswer) else answer.records or b"")

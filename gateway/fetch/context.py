@@ -87,5 +87,10 @@ class FetchContext:
         return self.head.client_id or ""
 
     @property
+    def is_memory_used_up(self) -> bool:
+        """Whether answers that clients do not take have used the memory up."""
+        return self.services.answers.is_over
+
+    @property
     def reader(self) -> Reader:
         return self.client.host, self.client.port

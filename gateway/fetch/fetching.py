@@ -9,17 +9,19 @@ share. So the fetch always wakes.
 
 import asyncio
 from collections import deque
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
-from typing import Any, Final
+from typing import Final
 
 from kio.schema.errors import ErrorCode
 
 from raylog.gateway.fetch.answers import (
     Answers,
     FetchParts,
+    Pair,
     Pairs,
     PlannedAnswer,
+    TopicKey,
     answer_bytes,
     end_offset,
     request_order,
@@ -27,10 +29,10 @@ from raylog.gateway.fetch.answers import (
 )
 from raylog.gateway.fetch.context import FetchContext
 from raylog.gateway.leaders.leader_channel import Lane
-from raylog.gateway.leaders.router import ask_together
+from raylog.gateway.leaders.router import ask_together, regrouped, unanswered_code
 from raylog.model.buffers import Buffer
 from raylog.model.errors import CorruptError, RetryError, StaleRouteError
-from raylog.model.ids import LeaderId, TopicId
+from raylog.model.ids import LeaderId
 from raylog.model.logs import fields
 from raylog.model.routing import TopicRoute
 from raylog.protocol.batch import headers
@@ -55,7 +57,7 @@ _ANSWER_GRACE_S: Final = 30.0
 def sort_by_leader(context: FetchContext, request: FetchRequest) -> FetchParts:
     parts = FetchParts()
     for topic in request.topics:
-        route = route_of(context, topic)
+        route = context.router.find(topic.topic, topic.topic_id)
         for partition in topic.partitions:
             error, leader_id = leader_of(context, topic, route, partition)
             if error is ErrorCode.none:
@@ -63,13 +65,6 @@ def sort_by_leader(context: FetchContext, request: FetchRequest) -> FetchParts:
             else:
                 parts.refused[topic_key(topic), partition.partition] = failed_partition(partition.partition, error)
     return parts
-
-
-def route_of(context: FetchContext, topic: FetchTopic) -> TopicRoute | None:
-    """The route of a topic in the request, or None if the topic is unknown."""
-    if topic.topic is not None:
-        return context.router.topic(topic.topic)
-    return None if topic.topic_id is None else context.router.topic_by_id(TopicId(topic.topic_id))
 
 
 def leader_of(
@@ -138,8 +133,10 @@ def answers_of(context: FetchContext, frame: Buffer) -> Answers:
     }
 
 
-def _with_plan(context: FetchContext, topic: Any, partition: Any) -> Any:
-    if not is_read_plan(partition.records):
+def _with_plan(
+    context: FetchContext, topic: FetchableTopicResponse, partition: PartitionData
+) -> PartitionData | PlannedAnswer:
+    if partition.records is None or not is_read_plan(partition.records):
         return partition
     try:
         return PlannedAnswer(partition, ReadPlan(decode_read_plan(partition.records)))
@@ -147,7 +144,9 @@ def _with_plan(context: FetchContext, topic: Any, partition: Any) -> Any:
         return unreadable(context, topic, partition.partition_index, error)
 
 
-def unreadable(context: FetchContext, topic: Any, partition: int, error: Exception) -> Any:
+def unreadable(
+    context: FetchContext, topic: FetchTopic | FetchableTopicResponse, partition: int, error: Exception
+) -> PartitionData:
     """Logs why a partition's records cannot be read now, and returns the error answer for the partition."""
     context.services.log.warning(
         "records could not be read from the bucket",
@@ -178,7 +177,7 @@ async def ask(
         max_wait=ms(max_wait_ms),
         min_bytes=i32(min_bytes),
         max_bytes=i32(max_bytes),
-        topics=tuple(_topics(pairs)),
+        topics=regrouped(pairs),
     )
     try:
         context.router.refuse_stuck(leader_id, Lane.FETCH)
@@ -192,13 +191,12 @@ async def ask(
             version=context.head.api_version,
         )
     except (StaleRouteError, RetryError) as error:
-        return failed_answers(context, pairs, error)
+        return failed_answers(pairs, error)
     return answers_of(context, frame)
 
 
-def failed_answers(context: FetchContext, pairs: Pairs, error: StaleRouteError | RetryError) -> Answers:
-    is_stale = isinstance(error, StaleRouteError)
-    code = ErrorCode.not_leader_or_follower if is_stale else ErrorCode.request_timed_out
+def failed_answers(pairs: Iterable[Pair], error: StaleRouteError | RetryError) -> Answers:
+    code = unanswered_code(error)
     return {
         (topic_key(topic), partition.partition): failed_partition(partition.partition, code)
         for topic, partition in pairs
@@ -218,7 +216,7 @@ def failed_partition(partition: int, code: ErrorCode) -> PartitionData:
 
 def response(request: FetchRequest, answers: Answers, error: ErrorCode = ErrorCode.none) -> FetchResponse:
     """The response, with ``answers`` in the order of the request's partitions."""
-    topics: dict[Any, tuple[Any, list[Any]]] = {}
+    topics: dict[TopicKey, tuple[FetchTopic, list[PartitionData]]] = {}
     for topic, partition in request_order(request):
         key = topic_key(topic)
         answer = answers.get((key, partition.partition))
@@ -275,7 +273,7 @@ async def _ask_each(
     answers: dict[LeaderId, Answers] = {}
     for leader_id, answer in (await ask_together(context.router, asked, Lane.FETCH)).items():
         if isinstance(answer, RetryError):
-            answer = failed_answers(context, parts.by_leader[leader_id], answer)
+            answer = failed_answers(parts.by_leader[leader_id], answer)
         elif isinstance(answer, BaseException):
             raise answer
         answers[leader_id] = answer
@@ -316,11 +314,3 @@ async def _wait_for_more(
         for wait in waits:
             wait.cancel()
         await asyncio.gather(*waits, return_exceptions=True)
-
-
-def _topics(pairs: Iterable[tuple[Any, Any]]) -> Iterator[Any]:
-    partitions: dict[int, tuple[Any, list[Any]]] = {}
-    for topic, partition in pairs:
-        partitions.setdefault(id(topic), (topic, []))[1].append(partition)
-    for topic, chosen in partitions.values():
-        yield replace(topic, partitions=tuple(chosen))

@@ -14,17 +14,31 @@ nothing to do for it. So once an answer has been sent, the gateway looks up the 
 import asyncio
 from collections.abc import Mapping
 from dataclasses import replace
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from kio.schema.errors import ErrorCode
 
-from raylog.gateway.fetch.answers import Answers, PartitionKey, PlannedAnswer, end_offset, request_order, topic_key
+from raylog.gateway.fetch.answers import (
+    Answers,
+    Pairs,
+    PartitionKey,
+    PlannedAnswer,
+    end_offset,
+    request_order,
+    topic_key,
+)
 from raylog.gateway.fetch.context import FetchContext
-from raylog.gateway.fetch.fetching import leader_of, route_of
+from raylog.gateway.fetch.fetching import leader_of
 from raylog.gateway.fetch.planned_reads import Bounds, look_up
 from raylog.gateway.leaders.routing import RouteIndex
 from raylog.protocol.gather import RecordsParts
-from raylog.protocol.kafka.records import FetchRequest
+from raylog.protocol.kafka.records import (
+    FetchPartition,
+    FetchRequest,
+    FetchTopic,
+    PartitionData,
+)
+from raylog.protocol.values import i64, records
 
 _PARTITIONS_MAX: Final = 32
 """The most partitions in a fetch for which answers are prepared. With more, other clients would have to wait."""
@@ -35,15 +49,15 @@ _UNUSED_S: Final = 1.0
 class _Ready(NamedTuple):
     """A prepared answer for one partition."""
 
-    answer: Any
+    answer: PartitionData
     """The answer as clients see it."""
     size_bytes: int
     until_s: float
-    partition: Any
+    partition: FetchPartition
     """The partition of the request that it answers."""
     next_offset: int
     """The offset at which the following fetch continues."""
-    without_records: Any = None
+    without_records: PartitionData | None = None
     """The same answer without records, for when they do not fit. None until it is first needed."""
 
     @property
@@ -67,7 +81,7 @@ class NextFetch:
         self._request: FetchRequest | None = None
         self._index: RouteIndex | None = None
         """The routes that were in use when the answers were prepared."""
-        self._expected: list[tuple[Any, Any]] = []
+        self._expected: Pairs = []
         """The topics and partitions expected in the next request, without those that are prepared already."""
         self._ready: dict[PartitionKey, _Ready] = {}
         self._timer: asyncio.TimerHandle | None = None
@@ -88,7 +102,7 @@ class NextFetch:
         limit_bytes = min(request.max_bytes, context.bytes_max)
         answers: Answers = {}
         expected = []
-        left = {}
+        left: dict[PartitionKey, _Ready] = {}
         given_bytes = 0
         for topic, partition in request_order(request):
             key = topic_key(topic), partition.partition
@@ -98,10 +112,10 @@ class NextFetch:
             if found.may_be_given(given_bytes, limit_bytes):
                 answers[key] = found.answer
                 given_bytes += found.size_bytes
-                expected.append((topic, replace(partition, fetch_offset=found.next_offset)))
+                expected.append((topic, replace(partition, fetch_offset=i64(found.next_offset))))
             elif found.is_over_its_limit or 2 * given_bytes >= limit_bytes:
                 if found.without_records is None:
-                    found = found._replace(without_records=replace(found.answer, records=RecordsParts()))
+                    found = found._replace(without_records=replace(found.answer, records=records(RecordsParts())))
                 answers[key] = found.without_records
                 left[key] = found
             else:
@@ -121,7 +135,7 @@ class NextFetch:
         expected = []
         for topic, partition in request_order(request):
             offset = ends.get((topic_key(topic), partition.partition), partition.fetch_offset)
-            expected.append((topic, replace(partition, fetch_offset=offset)))
+            expected.append((topic, replace(partition, fetch_offset=i64(offset))))
         self._ready = {}
         self._expect(context, request, expected)
 
@@ -134,7 +148,7 @@ class NextFetch:
             self._timer.cancel()
             self._timer = None
 
-    def _expect(self, context: FetchContext, request: FetchRequest, expected: list[tuple[Any, Any]]) -> None:
+    def _expect(self, context: FetchContext, request: FetchRequest, expected: Pairs) -> None:
         self._context, self._request, self._expected = context, request, expected
         context.client.when_sent(self._make_ready)
 
@@ -162,9 +176,11 @@ class NextFetch:
         self._timer = asyncio.get_running_loop().call_later(_UNUSED_S, self._strike)
 
 
-def _look_ahead(context: FetchContext, request: FetchRequest, topic: Any, partition: Any) -> _Ready | None:
+def _look_ahead(
+    context: FetchContext, request: FetchRequest, topic: FetchTopic, partition: FetchPartition
+) -> _Ready | None:
     """The partition's next answer, or None if a leader would have to be asked or an object read."""
-    error, leader_id = leader_of(context, topic, route_of(context, topic), partition)
+    error, leader_id = leader_of(context, topic, context.router.find(topic.topic, topic.topic_id), partition)
     if error is not ErrorCode.none:
         return None
     kept = context.services.plan_cache.follow(context.reader, request, leader_id, topic, partition)
@@ -180,7 +196,7 @@ def _look_ahead(context: FetchContext, request: FetchRequest, topic: Any, partit
         has_to_give=True,
     )
     found = look_up(context, answer.plan, bounds)
-    records = found.all_at_hand()
-    if not records:
+    parts = found.all_at_hand()
+    if not parts:
         return None
-    return _Ready(answer.with_records(records), len(records), kept.until_s, partition, found.end_offset)
+    return _Ready(answer.with_records(parts), len(parts), kept.until_s, partition, found.end_offset)

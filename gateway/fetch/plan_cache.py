@@ -18,12 +18,18 @@ answer from a kept plan, by ``gateway.plan_s_max`` at most, as in a follower's a
 
 from collections import OrderedDict
 from dataclasses import replace
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
-from raylog.gateway.fetch.answers import Answers, FetchParts, PlannedAnswer, end_offset, topic_key
+from raylog.gateway.fetch.answers import Answers, FetchParts, PlannedAnswer, TopicKey, end_offset, topic_key
 from raylog.model.clock import Clock
 from raylog.model.ids import LeaderId
 from raylog.protocol.gather import RecordsParts
+from raylog.protocol.kafka.records import (
+    FetchPartition,
+    FetchRequest,
+    FetchTopic,
+    PartitionData,
+)
 
 _PLANS_MAX: Final = 4096
 """The most plans of all connections together. The oldest is dropped first."""
@@ -34,7 +40,7 @@ _NO_EPOCH: Final = -1
 
 Reader = tuple[str, int]
 """The reader that a plan belongs to: the client's host and port."""
-_Key = tuple[Reader, int, Any, int]
+_Key = tuple[Reader, int, TopicKey, int]
 """Reader, isolation level, topic, partition."""
 
 
@@ -48,7 +54,7 @@ class Kept(NamedTuple):
     """What was asked for. The plan may begin before it, and the answer knows no aborted transaction there."""
     half_s: float
     until_s: float
-    answer: PlannedAnswer | Any
+    answer: PlannedAnswer | PartitionData
     """An answer with a plan, or one without records for a partition that was at its end."""
     half_bytes: int
     """Half of the plan's bytes when it was new."""
@@ -71,7 +77,7 @@ class PlanCache:
     def is_empty(self) -> bool:
         return not self._kept
 
-    def find(self, reader: Reader, request: Any, parts: FetchParts) -> tuple[Answers, FetchParts]:
+    def find(self, reader: Reader, request: FetchRequest, parts: FetchParts) -> tuple[Answers, FetchParts]:
         """The answers for partitions that have a kept plan, and the other partitions, for which leaders are to be asked."""
         if not self._kept:
             return {}, parts
@@ -96,12 +102,16 @@ class PlanCache:
                 del answers[key]
         return answers, others
 
-    def follow(self, reader: Reader, request: Any, leader_id: LeaderId, topic: Any, partition: Any) -> Kept | None:
+    def follow(
+        self, reader: Reader, request: FetchRequest, leader_id: LeaderId, topic: FetchTopic, partition: FetchPartition
+    ) -> Kept | None:
         """The kept answer for one partition, or None if it is not enough for the request."""
         key = _key(reader, request, topic, partition)
         return self._follow(key, leader_id, request, partition, self._clock.monotonic())
 
-    def _follow(self, key: _Key, leader_id: LeaderId, request: Any, partition: Any, now: float) -> Kept | None:
+    def _follow(
+        self, key: _Key, leader_id: LeaderId, request: FetchRequest, partition: FetchPartition, now: float
+    ) -> Kept | None:
         """The kept answer, if its plan is long enough for the request or the partition was at its end; else None."""
         kept = self._kept.get(key)
         if kept is None or partition.fetch_offset < kept.from_offset or not _is_of(kept, leader_id, partition, now):
@@ -126,7 +136,7 @@ class PlanCache:
         self._kept[key] = kept
         return kept
 
-    def keep(self, reader: Reader, request: Any, parts: FetchParts, answers: Answers) -> None:
+    def keep(self, reader: Reader, request: FetchRequest, parts: FetchParts, answers: Answers) -> None:
         """Keeps the answers that leaders have just given. Marks a plan if its reader has followed the plan before it."""
         now = self._clock.monotonic()
         self._forget_old(now)
@@ -156,7 +166,7 @@ class PlanCache:
                 )
                 self._kept.move_to_end(key)
 
-    def _leads_to(self, key: _Key, partition: Any) -> bool:
+    def _leads_to(self, key: _Key, partition: FetchPartition) -> bool:
         """Whether the request continues along a kept plan."""
         before = self._kept.get(key)
         if before is None or not isinstance(before.answer, PlannedAnswer):
@@ -169,16 +179,16 @@ class PlanCache:
             kept.popitem(last=False)
 
 
-def _key(reader: Reader, request: Any, topic: Any, partition: Any) -> _Key:
+def _key(reader: Reader, request: FetchRequest, topic: FetchTopic, partition: FetchPartition) -> _Key:
     return reader, request.isolation_level, topic_key(topic), partition.partition
 
 
-def _is_at_end(answer: Any, request: Any, partition: Any) -> bool:
+def _is_at_end(answer: PartitionData, request: FetchRequest, partition: FetchPartition) -> bool:
     """Whether a leader's answer says that there is nothing more to read."""
     return not answer.error_code and not answer.records and end_offset(answer, request) == partition.fetch_offset
 
 
-def _is_of(kept: Kept, leader_id: LeaderId, partition: Any, now: float) -> bool:
+def _is_of(kept: Kept, leader_id: LeaderId, partition: FetchPartition, now: float) -> bool:
     return (
         now < kept.until_s
         and kept.leader_id == leader_id

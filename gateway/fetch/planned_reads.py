@@ -30,12 +30,12 @@ from raylog.gateway.fetch.answers import (
     topic_key,
 )
 from raylog.gateway.fetch.context import FetchContext
-from raylog.gateway.fetch.fetching import ask, failed_partition, leader_of, route_of, unreadable
+from raylog.gateway.fetch.fetching import ask, failed_partition, leader_of, unreadable
 from raylog.model.buffers import Buffer
 from raylog.model.errors import CorruptError, NotFoundError, RetryError
 from raylog.protocol.batch import HEADER_BYTES, BatchHeader, assigned, headers, read_bare_header
 from raylog.protocol.gather import FileRange, Part, RecordsParts
-from raylog.protocol.kafka.records import FetchRequest
+from raylog.protocol.kafka.records import FetchPartition, FetchRequest, FetchTopic
 from raylog.storage.block_cache import BlockCache
 from raylog.storage.read_plan import ObjectRange, ReadPlan
 
@@ -97,9 +97,8 @@ class Filled(NamedTuple):
 class _Read(NamedTuple):
     """A partition whose records, or some of them, have to be read from the bucket."""
 
-    topic: Any
-    partition: Any
-    """The topic and the partition as the request has them."""
+    topic: FetchTopic
+    partition: FetchPartition
     answer: PlannedAnswer
     bounds: Bounds
     found: Ranges
@@ -370,9 +369,9 @@ def _part(run: Buffer, given: _Given) -> Buffer:
     return part if 2 * len(part) >= len(run) else bytes(part)
 
 
-async def _ask_again(context: FetchContext, request: FetchRequest, topic: Any, partition: Any) -> Any:
+async def _ask_again(context: FetchContext, request: FetchRequest, topic: FetchTopic, partition: FetchPartition) -> Any:
     """Asks the partition's present leader for a new answer."""
-    error, leader_id = leader_of(context, topic, route_of(context, topic), partition)
+    error, leader_id = leader_of(context, topic, context.router.find(topic.topic, topic.topic_id), partition)
     if error is not ErrorCode.none:
         return failed_partition(partition.partition, error)
     parts = FetchParts(by_leader={leader_id: [(topic, partition)]})

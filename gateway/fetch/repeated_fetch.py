@@ -11,13 +11,14 @@ may go the same way without being decoded. Rules:
 
 import struct
 from collections.abc import Sequence
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from raylog.gateway.leaders.routing import RouteIndex
 from raylog.model.buffers import Buffer
 from raylog.model.errors import InvalidError
 from raylog.model.ids import LeaderId
 from raylog.protocol.guard import are_without_tags, read_uvarint
+from raylog.protocol.kafka.records import FetchRequest, FetchTopic
 from raylog.protocol.values import to_ms
 from raylog.protocol.wire import RequestHead
 
@@ -43,7 +44,7 @@ class RepeatedFetch(NamedTuple):
     leader_id: LeaderId
     max_wait_ms: int
     max_bytes: int
-    topics: Sequence[Any]
+    topics: Sequence[FetchTopic]
     """Those of the earlier one."""
 
 
@@ -69,7 +70,7 @@ class LastFetch:
         return known.fetch if _shape_of(frame, head) == known.shape else None
 
     def remember(
-        self, frame: Buffer, head: RequestHead, request: Any, *, leader_id: LeaderId, routes: RouteIndex
+        self, frame: Buffer, head: RequestHead, request: FetchRequest, *, leader_id: LeaderId, routes: RouteIndex
     ) -> None:
         """Note a request that was passed on, if a similar one can be recognised."""
         shape = _shape_of(frame, head)

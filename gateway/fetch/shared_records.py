@@ -10,6 +10,7 @@ from itertools import groupby
 from typing import Any, Final, NamedTuple
 
 from kio.schema.errors import ErrorCode
+from kio.schema.fetch.v18.response import AbortedTransaction
 
 from raylog.coordination.share.partition import Offsets, Scan, Span
 from raylog.gateway.fetch.context import FetchContext
@@ -20,7 +21,11 @@ from raylog.model.buffers import Buffer
 from raylog.model.ids import TopicPartition
 from raylog.protocol.batch import BatchHeader, headers
 from raylog.protocol.gather import RecordsParts
-from raylog.protocol.kafka.records import FetchPartition, FetchRequest, FetchTopic
+from raylog.protocol.kafka.records import (
+    FetchPartition,
+    FetchRequest,
+    FetchTopic,
+)
 from raylog.protocol.records import decode_records
 from raylog.protocol.values import i8, i32, i64, ms
 
@@ -87,32 +92,25 @@ async def read_shared(
     return found
 
 
-def _request(readings: Iterable[SharedReading], wanted: Wanted, wait_s: float) -> FetchRequest:
-    ordered = [*readings]
+def _request(readings: Sequence[SharedReading], wanted: Wanted, wait_s: float) -> FetchRequest:
     # There is no use in reading much more than the member takes.
-    likely = max(reading.record_bytes for reading in ordered) * wanted.records_max * 5 // 4
+    likely = max(reading.record_bytes for reading in readings) * wanted.records_max * 5 // 4
+
+    def partition(reading: SharedReading) -> FetchPartition:
+        return FetchPartition(
+            partition=i32(reading.place.partition),
+            fetch_offset=i64(reading.next_offset or 0),
+            partition_max_bytes=i32(min(likely, _PARTITION_BYTES_MAX)),
+        )
+
+    by_topic = groupby(readings, lambda reading: reading.place.topic_id)
     return FetchRequest(
         max_wait=ms(int(wait_s * 1000)),
         min_bytes=i32(1),
         max_bytes=i32(min(wanted.bytes_max, likely)),
         isolation_level=i8(wanted.read_committed),
         topics=tuple(
-            [
-                FetchTopic(
-                    topic_id=topic_id,
-                    partitions=tuple(
-                        [
-                            FetchPartition(
-                                partition=i32(reading.place.partition),
-                                fetch_offset=i64(reading.next_offset or 0),
-                                partition_max_bytes=i32(min(likely, _PARTITION_BYTES_MAX)),
-                            )
-                            for reading in own
-                        ]
-                    ),
-                )
-                for topic_id, own in groupby(ordered, lambda reading: reading.place.topic_id)
-            ]
+            [FetchTopic(topic_id=topic_id, partitions=tuple(map(partition, own))) for topic_id, own in by_topic]
         ),
         forgotten_topics_data=(),
     )
@@ -133,7 +131,7 @@ def _records(reading: SharedReading, offset: int, answer: Any, wanted: Wanted) -
     return found
 
 
-def scan(records: Buffer, offset: int, aborted: Iterable[Any], wanted: Wanted) -> SharedRecords:
+def scan(records: Buffer, offset: int, aborted: Iterable[AbortedTransaction], wanted: Wanted) -> SharedRecords:
     """What the batches have for a group that reads from ``offset`` on. ``aborted`` is from the Fetch answer."""
     view = memoryview(records)
     is_aborted = _aborted(aborted)
@@ -165,7 +163,7 @@ def scan(records: Buffer, offset: int, aborted: Iterable[Any], wanted: Wanted) -
     return SharedRecords(scan=Scan(offset, end - 1, tuple(runs)) if end > offset else None, batches=tuple(batches))
 
 
-def _aborted(transactions: Iterable[Any]) -> Callable[[BatchHeader], bool]:
+def _aborted(transactions: Iterable[AbortedTransaction]) -> Callable[[BatchHeader], bool]:
     """Tells for each batch, in their order, whether it is a marker or belongs to an aborted transaction."""
     to_come = sorted(transactions, key=lambda one: one.first_offset, reverse=True)
     open_producers: set[int] = set()

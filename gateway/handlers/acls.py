@@ -1,7 +1,9 @@
 """CreateAcls, DescribeAcls and DeleteAcls. The controller keeps ACLs."""
 
-from typing import Any, Final
+from typing import Final
 
+from kio.schema.create_acls.v3.request import AclCreation
+from kio.schema.delete_acls.v3.request import DeleteAclsFilter
 from kio.schema.errors import ErrorCode
 
 from raylog.gateway.context import RequestContext
@@ -30,7 +32,7 @@ SECURITY_DISABLED: Final = (
 )
 
 
-def acl_of(creation: Any) -> Acl:
+def _acl(creation: AclCreation) -> Acl:
     return Acl(
         resource=int(creation.resource_type),
         name=str(creation.resource_name),
@@ -42,8 +44,7 @@ def acl_of(creation: Any) -> Acl:
     )
 
 
-def acl_filter(request: Any) -> AclFilter:
-    """The filter in a DescribeAcls request, or one of the filters in a DeleteAcls request."""
+def _filter(request: DescribeAclsRequest | DeleteAclsFilter) -> AclFilter:
     return AclFilter(
         resource=int(request.resource_type_filter),
         name=request.resource_name_filter,
@@ -55,13 +56,10 @@ def acl_filter(request: Any) -> AclFilter:
     )
 
 
-_Result = tuple[ErrorCode, str | None]
-
-
 @handles(CreateAclsRequest, 1, 3)
 async def create_acls(context: RequestContext, request: CreateAclsRequest) -> CreateAclsResponse:
     """CreateAcls (key 30), versions 1-3: KIP-140, KIP-290 (prefixes). An ACL that exists stays."""
-    asked = [acl_of(creation) for creation in request.creations]
+    asked = [_acl(creation) for creation in request.creations]
     results = [_judged(context, acl) for acl in asked]
     good = [acl for acl, (code, _) in zip(asked, results, strict=True) if not code]
     try:
@@ -79,7 +77,7 @@ async def create_acls(context: RequestContext, request: CreateAclsRequest) -> Cr
     )
 
 
-def _judged(context: RequestContext, acl: Acl) -> _Result:
+def _judged(context: RequestContext, acl: Acl) -> tuple[ErrorCode, str | None]:
     if not context.services.has_acls:
         return ErrorCode.security_disabled, SECURITY_DISABLED
     try:
@@ -93,7 +91,7 @@ def _judged(context: RequestContext, acl: Acl) -> _Result:
 def describe_acls(context: RequestContext, request: DescribeAclsRequest) -> DescribeAclsResponse:
     """DescribeAcls (key 29), versions 1-3: KIP-140, KIP-290 (prefixes). If ACLs do not apply, the answer is SECURITY_DISABLED."""
     has_acls = context.services.has_acls
-    wanted = acl_filter(request)
+    wanted = _filter(request)
     found: dict[tuple[int, str, int], list[Acl]] = {}
     for acl in context.table.acls if has_acls else ():
         if wanted.fits(acl):
@@ -125,7 +123,7 @@ def describe_acls(context: RequestContext, request: DescribeAclsRequest) -> Desc
 @handles(DeleteAclsRequest, 1, 3)
 async def delete_acls(context: RequestContext, request: DeleteAclsRequest) -> DeleteAclsResponse:
     """DeleteAcls (key 31), versions 1-3: KIP-140, KIP-290 (prefixes). The answer lists the deleted ACLs."""
-    filters = [acl_filter(each) for each in request.filters]
+    filters = [_filter(each) for each in request.filters]
     error, message = ErrorCode.none, None
     deleted: list[tuple[Acl, ...]] = [()] * len(filters)
     if not context.services.has_acls:

@@ -10,7 +10,7 @@ from raylog.gateway.context import RequestContext
 from raylog.gateway.handlers.common.topic_creation import shown
 from raylog.gateway.registry import handles
 from raylog.model.admin import AdminResult
-from raylog.model.client_quotas import ENTITY_TYPES, IP, ClientQuotas, QuotaAlteration, knows
+from raylog.model.client_quotas import ENTITY_TYPES, IP, ClientQuotas, QuotaAlteration, knows, no_such_entity
 from raylog.model.errors import RetryError
 from raylog.protocol.kafka.configs import (
     AlterClientQuotasRequest,
@@ -65,10 +65,7 @@ def _fault(components: tuple[ComponentData, ...]) -> tuple[ErrorCode, str] | Non
     for component in components:
         if component.entity_type not in ENTITY_TYPES:
             code = ErrorCode.unsupported_version if component.entity_type else ErrorCode.invalid_request
-            return (
-                code,
-                f"There are no quotas for a '{component.entity_type}': there are some for a user, a client-id and an ip.",
-            )
+            return code, no_such_entity(component.entity_type)
         match_type = int(component.match_type)
         if match_type not in set(_Match):
             return ErrorCode.invalid_request, f"There is no match type {match_type}."
@@ -116,10 +113,7 @@ async def alter_client_quotas(context: RequestContext, request: AlterClientQuota
         results = [AdminResult(error_code=code, error_message=str(error))] * len(alterations)
     if not request.validate_only:
         done = [alteration for alteration, result in zip(alterations, results, strict=True) if not result.error_code]
-        await shown(
-            context,
-            lambda table: all(knows(table.client_quotas, alteration) for alteration in done),
-        )
+        await shown(context, lambda table: all(knows(table.client_quotas, alteration) for alteration in done))
     return AlterClientQuotasResponse(
         throttle_time=NO_THROTTLE,
         entries=tuple(

@@ -1,10 +1,10 @@
 """DescribeCluster and DescribeQuorum: the brokers, and the metadata log."""
 
-from typing import Any, Final
+from collections.abc import Mapping
+from typing import Final, cast
 
 from kio.schema.errors import ErrorCode
 
-from raylog.gateway.broker.cluster_view import CLUSTER_OPERATIONS, OPERATIONS_NOT_ASKED
 from raylog.gateway.context import RequestContext
 from raylog.gateway.registry import handles
 from raylog.model.acls import Resource
@@ -32,8 +32,7 @@ def describe_cluster(context: RequestContext, request: DescribeClusterRequest) -
     The controller does not speak the Kafka protocol. A request for controllers gets the answer that a Kafka broker gives.
     """
     table = context.table
-    endpoint_type = request.endpoint_type
-    error, message = _fault(endpoint_type)
+    error, message = _fault(request.endpoint_type)
     brokers = tuple(
         DescribeClusterBroker(
             broker_id=broker_id(broker.broker_id),
@@ -44,9 +43,7 @@ def describe_cluster(context: RequestContext, request: DescribeClusterRequest) -
         )
         for broker in table.brokers
     )
-    operations = OPERATIONS_NOT_ASKED
-    if request.include_cluster_authorized_operations:
-        operations = context.allowed(CLUSTER_OPERATIONS, Resource.CLUSTER)
+    operations = context.allowed(Resource.CLUSTER, is_asked=request.include_cluster_authorized_operations)
     return DescribeClusterResponse(
         throttle_time=NO_THROTTLE,
         error_code=error,
@@ -55,7 +52,7 @@ def describe_cluster(context: RequestContext, request: DescribeClusterRequest) -
         cluster_id=table.cluster_id,
         controller_id=broker_id(table.controller_broker),
         brokers=brokers if error is ErrorCode.none else (),
-        cluster_authorized_operations=i32(operations),
+        cluster_authorized_operations=operations,
     )
 
 
@@ -79,15 +76,14 @@ async def describe_quorum(context: RequestContext, request: DescribeQuorumReques
     brokers follow the controller without keeping a copy of the log.
     """
     try:
-        status: Any = await context.services.controller.status()
+        log = cast(Mapping[str, int], (await context.services.controller.status())["metadata"])
     except RetryError as error:
         return _response(ErrorCode.request_timed_out, str(error), ())
     topics = tuple(
         TopicData(
             topic_name=topic_name(topic.topic_name),
             partitions=tuple(
-                _partition(context, status["metadata"], topic.topic_name, partition.partition_index)
-                for partition in topic.partitions
+                _partition(context, log, topic.topic_name, partition.partition_index) for partition in topic.partitions
             ),
         )
         for topic in request.topics
@@ -95,7 +91,7 @@ async def describe_quorum(context: RequestContext, request: DescribeQuorumReques
     return _response(ErrorCode.none, None, topics)
 
 
-def _partition(context: RequestContext, log: Any, name: str, number: int) -> PartitionData:
+def _partition(context: RequestContext, log: Mapping[str, int], name: str, number: int) -> PartitionData:
     is_there = (name, number) == (_METADATA_LOG, 0)
     leader, end = broker_id(context.table.controller_broker), i64(log["end"])
     now_ms = i64(context.services.clock.wall_ms())

@@ -5,30 +5,25 @@ The gateway checks the form of a request. The controller, which keeps the settin
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from enum import IntEnum
 from typing import Final, TypeVar
 
 from kio.schema.errors import ErrorCode
 
 from raylog.gateway.context import RequestContext
-from raylog.gateway.handlers.common.config_resources import Fault, ResourceType, resource_fault
-from raylog.gateway.handlers.common.reports import (
-    ORDERS,
-    REPORTS,
-    order,
-    report,
-)
+from raylog.gateway.handlers.common.reports import ORDERS, REPORTS, Fault, order, report
 from raylog.gateway.handlers.common.topic_creation import shown
 from raylog.gateway.registry import handles
 from raylog.model import broker_config, client_metrics, group_config, topic_config
-from raylog.model.admin import ConfigAlteration, ConfigChange, ConfigResult
+from raylog.model.admin import ConfigAlteration, ConfigChange
 from raylog.model.broker_config import of_broker
 from raylog.model.config_key import DELETE, SET, ConfigEntry
 from raylog.model.errors import RetryError
-from raylog.model.ids import BrokerId, broker_named
+from raylog.model.ids import broker_named
 from raylog.model.links import LINK
-from raylog.model.routing import RoutingTable
+from raylog.model.routing import BrokerEndpoint, RoutingTable
+from raylog.model.topic_config import topic_name_fault
 from raylog.protocol.kafka.configs import (
-    AlterableConfig,
     AlterConfigsRequest,
     AlterConfigsResourceResponse,
     AlterConfigsResponse,
@@ -52,27 +47,77 @@ Resource = tuple[int, str]
 """The resource's type and name, as the client gave them."""
 
 
-async def alter(
-    context: RequestContext, asked: Sequence[tuple[Resource, tuple[ConfigChange, ...]]], *, validate_only: bool
-) -> dict[Resource, ConfigResult]:
-    """Alters the settings, and returns one result for each resource, with or without an error."""
+class ResourceType(IntEnum):
+    """Kafka's numbers for the types of resources that have settings."""
+
+    TOPIC = 2
+    BROKER = 4
+    BROKER_LOGGER = 8
+    CLIENT_METRICS = 16
+    GROUP = 32
+
+
+_Changes = tuple[ConfigChange, ...]
+_Outcome = tuple[ErrorCode, str | None]
+_DONE: Final[_Outcome] = ErrorCode.none, None
+
+
+def _resource_fault(context: RequestContext, kind: int, name: str) -> Fault | None:
+    """The error for a resource that has no settings to show or alter; None if it has settings."""
+    match kind:
+        case ResourceType.TOPIC:
+            if name in context.table.topics:
+                return None
+            if (message := topic_name_fault(name)) is not None:
+                return ErrorCode.invalid_topic_exception, message
+            return ErrorCode.unknown_topic_or_partition, f"There is no topic '{name}'."
+        case ResourceType.BROKER:
+            is_known = not name or _broker(context, name) is not None
+            return None if is_known else (ErrorCode.invalid_request, f"There is no broker '{name}'.")
+        case ResourceType.CLIENT_METRICS:
+            return None if name else (ErrorCode.invalid_request, "Client metrics subscription name must not be empty.")
+        case ResourceType.GROUP:
+            return None if name else (ErrorCode.invalid_request, "Group name must not be empty.")
+        case ResourceType.BROKER_LOGGER:
+            return ErrorCode.invalid_request, "Raylog's log level is set by its configuration."
+    return ErrorCode.invalid_request, f"There is no resource type {kind}."
+
+
+def _broker(context: RequestContext, name: str) -> BrokerEndpoint | None:
+    known, named = (*context.table.brokers, context.services.broker.endpoint), broker_named(name)
+    return next((broker for broker in known if broker.broker_id == named), None)
+
+
+async def _alter(
+    context: RequestContext, asked: Sequence[tuple[Resource, _Changes]], *, validate_only: bool
+) -> dict[Resource, _Outcome]:
+    """Alters the settings, and returns one outcome for each resource."""
     times = Counter(resource for resource, _ in asked)
-    results: dict[Resource, ConfigResult] = {}
-    good: list[tuple[Resource, tuple[ConfigChange, ...]]] = []
+    results: dict[Resource, _Outcome] = {}
+    good: dict[Resource, _Changes] = {}
     for resource, changes in asked:
         if times[resource] > 1:
-            message = "The resource is in the request more than once."
-            results[resource] = _refused(resource, ErrorCode.invalid_request, message)
-        elif (fault := _fault_of(changes) or resource_fault(context, *resource)) is not None:
-            results[resource] = _refused(resource, *fault)
+            results[resource] = ErrorCode.invalid_request, "The resource is in the request more than once."
+        elif (fault := _fault_of(changes) or _resource_fault(context, *resource)) is not None:
+            results[resource] = fault
         else:
-            good.append((resource, changes))
-    if good:
-        results |= await _ask_controller(context, good, validate_only=validate_only)
+            good[resource] = changes
+    if not good:
+        return results
+    alterations = [ConfigAlteration(resource_type=kind, name=name, changes=own) for (kind, name), own in good.items()]
+    try:
+        answers = await context.services.controller.alter_configs(alterations, validate_only=validate_only)
+    except RetryError as error:
+        return results | dict.fromkeys(good, (ErrorCode.request_timed_out, str(error)))
+    for resource, answer in zip(good, answers, strict=True):
+        results[resource] = ErrorCode(answer.error_code), answer.error_message
+    if not validate_only:
+        done = [resource for resource in good if results[resource][0] is ErrorCode.none]
+        await shown(context, lambda table: all(_shows(table, resource, good[resource]) for resource in done))
     return results
 
 
-def _fault_of(changes: Sequence[ConfigChange]) -> Fault | None:
+def _fault_of(changes: _Changes) -> Fault | None:
     """The error in a resource's changes that is wrong for any setting, or None."""
     times = Counter(change.key for change in changes)
     for change in changes:
@@ -83,41 +128,26 @@ def _fault_of(changes: Sequence[ConfigChange]) -> Fault | None:
     return None
 
 
-async def _ask_controller(
-    context: RequestContext, good: Sequence[tuple[Resource, tuple[ConfigChange, ...]]], *, validate_only: bool
-) -> dict[Resource, ConfigResult]:
-    alterations = [ConfigAlteration(resource_type=kind, name=name, changes=changes) for (kind, name), changes in good]
-    try:
-        answers = await context.services.controller.alter_configs(alterations, validate_only=validate_only)
-    except RetryError as error:
-        return {resource: _refused(resource, ErrorCode.request_timed_out, str(error)) for resource, _ in good}
-    results = {resource: answer for (resource, _), answer in zip(good, answers, strict=True)}
-    if not validate_only:
-        done = [(resource, changes) for resource, changes in good if results[resource].error_code == ErrorCode.none]
-        await shown(context, lambda table: _shows(table, done))
-    return results
-
-
-def _shows(table: RoutingTable, done: Sequence[tuple[Resource, tuple[ConfigChange, ...]]]) -> bool:
+def _shows(table: RoutingTable, resource: Resource, changes: _Changes) -> bool:
     """Whether the routing table shows the settings that were set or deleted. Changes to lists are not checked, as they arrive
     with the others. A linked topic keeps what it has from its source, so nothing can be seen of it."""
-    return all(
-        change.op not in (SET, DELETE)
-        or change.key == LINK
-        or LINK in own
-        or own.get(change.key) == (None if change.op == DELETE else change.value)
-        for resource, changes in done
-        if (own := _own_settings(table, resource)) is not None
-        for change in changes
+    own = _own_settings(table, resource)
+    if own is None or LINK in own:
+        return True
+    checked = (change for change in changes if change.op in (SET, DELETE) and change.key != LINK)
+    return all(own.get(change.key) == (None if change.op == DELETE else change.value) for change in checked)
+
+
+def _told(make: Callable[..., T], results: Mapping[Resource, _Outcome]) -> tuple[T, ...]:
+    """The results as the answer to either request has them."""
+    return tuple(
+        make(error_code=code, error_message=message, resource_type=i8(kind), resource_name=name)
+        for (kind, name), (code, message) in results.items()
     )
 
 
-def own_settings(table: RoutingTable, resource: Resource) -> Mapping[str, str]:
-    """The settings that were made for a resource through Kafka. Empty if there is no such resource."""
-    return {name: value for name, value in (_own_settings(table, resource) or {}).items() if name != LINK}
-
-
 def _own_settings(table: RoutingTable, resource: Resource) -> Mapping[str, str] | None:
+    """The settings that were made for a resource through Kafka. None if there is no such topic."""
     kind, name = resource
     if kind == ResourceType.BROKER:
         return of_broker(table.own_broker_configs, name) if name else table.cluster_broker_configs
@@ -127,10 +157,6 @@ def _own_settings(table: RoutingTable, resource: Resource) -> Mapping[str, str] 
         return table.group_configs.get(name, {})
     topic = table.topics.get(name)
     return None if topic is None else topic.configs
-
-
-def _refused(resource: Resource, code: ErrorCode, message: str) -> ConfigResult:
-    return ConfigResult(resource_type=resource[0], name=resource[1], error_code=code, error_message=message)
 
 
 _ALL: Final = tuple(ResourceType)
@@ -177,57 +203,45 @@ async def describe_configs(context: RequestContext, request: DescribeConfigsRequ
 async def _result(
     context: RequestContext, request: DescribeConfigsRequest, resource: DescribeConfigsResource
 ) -> DescribeConfigsResult:
-    entries: Sequence[ConfigEntry] = []
-    fault: Fault | None
-    if resource.resource_type in REPORTS:
-        fault, entries = await report(context, int(resource.resource_type), resource.resource_name)
+    kind, name = int(resource.resource_type), resource.resource_name
+    if kind in REPORTS:
+        fault, entries = await report(context, kind, name)
+    elif (fault := _resource_fault(context, kind, name)) is None:
+        wanted = resource.configuration_keys
+        entries = [entry for entry in _entries(context, kind, name) if not wanted or entry.name in wanted]
     else:
-        fault = resource_fault(context, resource.resource_type, resource.resource_name)
-        entries = [] if fault is not None else _entries(context, resource)
+        entries = []
+    code, message = fault or _DONE
+    configs = tuple(_config(request, entry) for entry in entries)
     return DescribeConfigsResult(
-        error_code=ErrorCode.none if fault is None else fault[0],
-        error_message=None if fault is None else fault[1],
-        resource_type=i8(resource.resource_type),
-        resource_name=resource.resource_name,
-        configs=tuple(_config(context, request, entry) for entry in entries),
+        error_code=code, error_message=message, resource_type=i8(kind), resource_name=name, configs=configs
     )
 
 
-def _entries(context: RequestContext, resource: DescribeConfigsResource) -> Sequence[ConfigEntry]:
-    table, kind, name = context.table, int(resource.resource_type), resource.resource_name
+def _entries(context: RequestContext, kind: int, name: str) -> list[ConfigEntry]:
+    table, own = context.table, _own_settings(context.table, (kind, name)) or {}
     if kind == ResourceType.TOPIC:
-        topic = table.topics[name]
-        entries = topic_config.describe(topic.configs, table.dynamic_broker_configs, table.static_broker_configs)
-    elif kind == ResourceType.CLIENT_METRICS:
-        entries = client_metrics.describe(table.client_metrics.get(name, {}))
-    elif kind == ResourceType.GROUP:
-        entries = group_config.describe(table.group_configs.get(name, {}), table.broker_configs)
-    elif name:
-        own = broker_config.of_broker(table.own_broker_configs, name)
-        facts = {**table.static_broker_configs, **_facts(context, broker_named(name))}
-        entries = broker_config.describe(own, _clusters(table, own), facts)
-    else:
-        entries = broker_config.describe_cluster_defaults(table.cluster_broker_configs)
-    wanted = resource.configuration_keys
-    return [entry for entry in entries if not wanted or entry.name in wanted]
+        return topic_config.describe(own, table.dynamic_broker_configs, table.static_broker_configs)
+    if kind == ResourceType.CLIENT_METRICS:
+        return client_metrics.describe(own)
+    if kind == ResourceType.GROUP:
+        return group_config.describe(own, table.broker_configs)
+    broker = _broker(context, name)
+    if broker is None:
+        return broker_config.describe_cluster_defaults(own)
+    # From the cluster a broker has what was set for all brokers, and what was set for another one and applies to all.
+    others = {key: value for key, value in table.dynamic_broker_configs.items() if key not in own}
+    facts = table.static_broker_configs | _facts(context, broker)
+    return broker_config.describe(own, table.cluster_broker_configs | others, facts)
 
 
-def _clusters(table: RoutingTable, own: Mapping[str, str]) -> dict[str, str]:
-    """The settings that a broker has from the cluster: those set for all brokers, and those set for another broker that apply to
-    all."""
-    counts = {name: value for name, value in table.dynamic_broker_configs.items() if name not in own}
-    return {**table.cluster_broker_configs, **counts}
-
-
-def _facts(context: RequestContext, broker_id: BrokerId) -> Mapping[str, str]:
+def _facts(context: RequestContext, broker: BrokerEndpoint) -> dict[str, str]:
     """The broker's own values. Limits are those of this gateway, since all gateways of a cluster have the same configuration."""
     services, limits = context.services, context.services.broker.limits
-    known = (*context.table.brokers, services.broker.endpoint)
-    broker = next(broker for broker in known if broker.broker_id == broker_id)
     address = f"{services.broker.security.protocol}://{broker.host}:{broker.port}"
     facts = {
-        "broker.id": str(broker_id),
-        "node.id": str(broker_id),
+        "broker.id": str(broker.broker_id),
+        "node.id": str(broker.broker_id),
         "listeners": address,
         "advertised.listeners": address,
         "socket.request.max.bytes": str(limits.request_bytes_max),
@@ -239,9 +253,7 @@ def _facts(context: RequestContext, broker_id: BrokerId) -> Mapping[str, str]:
     return facts if broker.rack is None else facts | {"broker.rack": broker.rack}
 
 
-def _config(
-    context: RequestContext, request: DescribeConfigsRequest, entry: ConfigEntry
-) -> DescribeConfigsResourceResult:
+def _config(request: DescribeConfigsRequest, entry: ConfigEntry) -> DescribeConfigsResourceResult:
     synonyms = tuple(
         DescribeConfigsSynonym(name=synonym.name, value=synonym.value, source=i8(synonym.source))
         for synonym in (entry.synonyms if request.include_synonyms else ())
@@ -265,38 +277,14 @@ async def alter_configs(context: RequestContext, request: AlterConfigsRequest) -
     The request's settings replace all settings of a resource: those that it does not name are deleted. As in Kafka, a change
     made between reading and replacing is lost.
     """
-    asked = [
-        (resource, _changes(context, resource, each.configs))
-        for each in request.resources
-        for resource in [(int(each.resource_type), str(each.resource_name))]
-    ]
-    results = await alter(context, asked, validate_only=request.validate_only)
-    return AlterConfigsResponse(
-        throttle_time=NO_THROTTLE,
-        responses=_told(AlterConfigsResourceResponse, results),
-    )
-
-
-def _told(make: Callable[..., T], results: Mapping[Resource, ConfigResult]) -> tuple[T, ...]:
-    """The results as the answer to either request has them."""
-    return tuple(
-        make(
-            error_code=ErrorCode(result.error_code),
-            error_message=result.error_message,
-            resource_type=i8(kind),
-            resource_name=name,
-        )
-        for (kind, name), result in results.items()
-    )
-
-
-def _changes(
-    context: RequestContext, resource: Resource, configs: Iterable[AlterableConfig]
-) -> tuple[ConfigChange, ...]:
-    wanted = [ConfigChange(key=config.name, op=SET, value=config.value) for config in configs]
-    named = {change.key for change in wanted}
-    unwanted = own_settings(context.table, resource).keys() - named
-    return (*wanted, *(ConfigChange(key=name, op=DELETE, value=None) for name in sorted(unwanted)))
+    asked: list[tuple[Resource, _Changes]] = []
+    for each in request.resources:
+        resource = int(each.resource_type), each.resource_name
+        wanted = [ConfigChange(key=config.name, op=SET, value=config.value) for config in each.configs]
+        unwanted = (_own_settings(context.table, resource) or {}).keys() - {LINK, *(change.key for change in wanted)}
+        asked.append((resource, (*wanted, *(ConfigChange(key=key, op=DELETE, value=None) for key in sorted(unwanted)))))
+    results = await _alter(context, asked, validate_only=request.validate_only)
+    return AlterConfigsResponse(throttle_time=NO_THROTTLE, responses=_told(AlterConfigsResourceResponse, results))
 
 
 @handles(IncrementalAlterConfigsRequest, 0, 1, left_out="settings of broker loggers")
@@ -310,23 +298,17 @@ async def incremental_alter_configs(
     """
     asked = [
         (
-            (int(resource.resource_type), str(resource.resource_name)),
-            tuple(
-                ConfigChange(key=config.name, op=config.config_operation, value=config.value)
-                for config in resource.configs
-            ),
+            (int(each.resource_type), each.resource_name),
+            tuple(ConfigChange(key=one.name, op=one.config_operation, value=one.value) for one in each.configs),
         )
-        for resource in request.resources
-        if resource.resource_type not in ORDERS
+        for each in request.resources
     ]
-    results = await alter(context, asked, validate_only=request.validate_only)
-    for resource in request.resources:
-        kind, name = int(resource.resource_type), str(resource.resource_name)
+    settings = [(resource, changes) for resource, changes in asked if resource[0] not in ORDERS]
+    results = await _alter(context, settings, validate_only=request.validate_only)
+    for (kind, name), changes in asked:
         if kind in ORDERS:
-            fault = await order(context, kind, name, resource.configs, validate_only=request.validate_only)
-            code, message = (ErrorCode.none, None) if fault is None else fault
-            results[kind, name] = ConfigResult(resource_type=kind, name=name, error_code=code, error_message=message)
-    return IncrementalAlterConfigsResponse(
-        throttle_time=NO_THROTTLE,
-        responses=_told(IncrementalAlterConfigsResourceResponse, results),
-    )
+            results[kind, name] = (
+                await order(context, kind, name, changes, validate_only=request.validate_only) or _DONE
+            )
+    responses = _told(IncrementalAlterConfigsResourceResponse, results)
+    return IncrementalAlterConfigsResponse(throttle_time=NO_THROTTLE, responses=responses)

@@ -7,7 +7,7 @@ from typing import Final
 
 from kio.schema.errors import ErrorCode
 
-from raylog.gateway.broker.cluster_view import TOPIC_OPERATIONS, partition_view
+from raylog.gateway.broker.cluster_view import partition_view
 from raylog.gateway.context import RequestContext
 from raylog.gateway.registry import CloseConnection, handles
 from raylog.model.acls import Resource
@@ -20,7 +20,7 @@ from raylog.protocol.kafka.topics import (
     DescribeTopicPartitionsResponsePartition,
     DescribeTopicPartitionsResponseTopic,
 )
-from raylog.protocol.values import NO_THROTTLE, broker_id, broker_ids, i32, topic_name
+from raylog.protocol.values import NO_THROTTLE, i32, topic_name
 
 _PARTITIONS_MAX: Final = 2000
 """The most partitions in an answer, whatever the client asks for (Kafka's max.request.partition.size.limit)."""
@@ -75,15 +75,15 @@ def _topic(context: RequestContext, topic: TopicRoute, indexes: range) -> Descri
     views = (partition_view(routes, topic, index, zone) for index in indexes)
     partitions = tuple(
         DescribeTopicPartitionsResponsePartition(
-            error_code=view.error,
-            partition_index=i32(view.index),
-            leader_id=broker_id(view.leader),
-            leader_epoch=i32(view.leader_epoch),
-            replica_nodes=broker_ids(view.replicas),
-            isr_nodes=broker_ids(view.in_sync),
+            error_code=view.error_code,
+            partition_index=view.partition_index,
+            leader_id=view.leader_id,
+            leader_epoch=view.leader_epoch,
+            replica_nodes=view.replica_nodes,
+            isr_nodes=view.isr_nodes,
             eligible_leader_replicas=(),
             last_known_elr=(),
-            offline_replicas=broker_ids(view.offline),
+            offline_replicas=view.offline_replicas,
         )
         for view in views
     )
@@ -93,5 +93,5 @@ def _topic(context: RequestContext, topic: TopicRoute, indexes: range) -> Descri
         topic_id=topic.topic_id,
         is_internal=topic.internal,
         partitions=partitions,
-        topic_authorized_operations=i32(context.allowed(TOPIC_OPERATIONS, Resource.TOPIC, topic.name)),
+        topic_authorized_operations=context.allowed(Resource.TOPIC, topic.name),
     )

@@ -31,7 +31,7 @@ from raylog.gateway.fetch.fetching import (
 )
 from raylog.gateway.fetch.planned_reads import fill_at_hand, fill_in
 from raylog.gateway.fetch.repeated_fetch import RepeatedFetch
-from raylog.gateway.registry import CloseConnection, handles
+from raylog.gateway.registry import handles
 from raylog.model.buffers import Buffer
 from raylog.model.errors import RetryError, StaleRouteError
 from raylog.protocol.kafka.records import FetchRequest, FetchResponse
@@ -41,15 +41,14 @@ from raylog.protocol.wire import read_request
 
 def _failed(context: RequestContext, error: RetryError | StaleRouteError) -> FetchResponse:
     """The answer to a repeated fetch that got none from its leader."""
-    own = _own_context(context)
     request: FetchRequest = read_request(context.frame, context.head)
-    return response(request, failed_answers(own, list(request_order(request)), error))
+    return response(request, failed_answers(request_order(request), error))
 
 
 def _ask_again(context: RequestContext, frame: Buffer) -> Coroutine[Any, Any, FetchResponse | Buffer] | None:
     """Answer a repeated fetch in the usual way if its records have left the leader's memory, or if the client may not have so
     much just now."""
-    own = _own_context(context)
+    own = context.for_fetch()
     if not has_plans(frame) and _may_be_kept(own, frame):
         return None
     context.client.last_fetch.forget()
@@ -68,7 +67,7 @@ def fetch(
     context: RequestContext, request: FetchRequest | RepeatedFetch
 ) -> FetchResponse | asyncio.Future[Buffer] | Coroutine[Any, Any, FetchResponse | Buffer]:
     client = context.client
-    own = _own_context(context)
+    own = context.for_fetch()
     if isinstance(request, RepeatedFetch):
         passed = _pass_on(client, own, request)
         if passed is not None:
@@ -80,15 +79,9 @@ def fetch(
     return _at_once(client, own, asked) or _in_turn(client, own, asked)
 
 
-def _own_context(context: RequestContext) -> FetchContext:
-    client = context.client
-    bytes_max = client.fetch_bytes_max(context.client_id)
-    return FetchContext(context.services.fetches, client, context.head, context.frame, bytes_max)
-
-
 def _pass_on(client: Client, context: FetchContext, fetch: RepeatedFetch) -> asyncio.Future[Buffer] | None:
     """Handle the fetch of a consumer that waits in the fastest way. Returns None if it needs more than that."""
-    if fetch.max_bytes > context.bytes_max or not client.is_writable or _is_memory_used_up(context):
+    if fetch.max_bytes > context.bytes_max or not client.is_writable or context.is_memory_used_up:
         return None
     lock = client.fetch_lock
     if not _take_at_once(lock):
@@ -119,7 +112,7 @@ def _at_once(client: Client, context: FetchContext, request: FetchRequest) -> Fe
     services = context.services
     if not services.block_cache.has_files or client.fetch_lock.locked() or not client.is_writable:
         return None
-    if _is_memory_used_up(context):
+    if context.is_memory_used_up:
         return None
     ready = client.next_fetch.take(context, request)
     if ready is not None:
@@ -157,11 +150,8 @@ async def _ask_when_ready(
     """
     small_bytes = context.services.limits.answer_bytes_max
     while True:
-        try:
-            await client.ready_for_records()
-        except ConnectionResetError as error:
-            raise CloseConnection("The client went away before its fetch.") from error
-        if _is_memory_used_up(context):
+        await client.ready_for_records()
+        if context.is_memory_used_up:
             request = replace(request, max_bytes=i32(min(request.max_bytes, small_bytes)))
             return request, await gather_answers(context, request, sort_by_leader(context, request))
         answers = await _ask(context, request)
@@ -194,7 +184,7 @@ async def _ask_leaders(context: FetchContext, request: FetchRequest, parts: Fetc
     try:
         frame = await pass_through(context, leader_id, to_ms(request.max_wait))
     except (StaleRouteError, RetryError) as error:
-        return failed_answers(context, pairs, error)
+        return failed_answers(pairs, error)
     if not has_plans(frame):
         context.client.last_fetch.remember(
             context.frame, context.head, request, leader_id=leader_id, routes=context.services.leaders.routes.index
@@ -208,14 +198,9 @@ def _is_enough(request: FetchRequest, known: Answers) -> bool:
     return bool(sum(map(answer_bytes, known.values())) >= max(1, request.min_bytes))
 
 
-def _is_memory_used_up(context: FetchContext) -> bool:
-    """Whether answers that clients do not take have used the memory up."""
-    return context.services.answers.is_over
-
-
 def _may_be_kept(context: FetchContext, answers: Answers | Buffer) -> bool:
     """Whether the client may be slow to take these answers."""
-    return _records_bytes(answers) <= context.services.limits.answer_bytes_max or not _is_memory_used_up(context)
+    return _records_bytes(answers) <= context.services.limits.answer_bytes_max or not context.is_memory_used_up
 
 
 def _records_bytes(answers: Answers | Buffer) -> int:

@@ -7,10 +7,10 @@ from typing import Any, Final
 from kio.schema.errors import ErrorCode
 from kio.static.protocol import Payload
 
-from raylog.gateway.broker.cluster_view import GROUP_OPERATIONS
 from raylog.gateway.context import RequestContext
 from raylog.gateway.handlers.common.coordinator_requests import (
     REBALANCE_S_MAX,
+    OfGroup,
     ask_all_coordinators,
     ask_each,
     is_own,
@@ -56,6 +56,7 @@ _MESSAGES: Final = {
     ErrorCode.group_id_not_found: "There is no group of this name.",
     ErrorCode.non_empty_group: "The group has members: stop them first.",
 }
+_Describe = ConsumerGroupDescribeRequest | ShareGroupDescribeRequest | StreamsGroupDescribeRequest
 _PATIENCE_S: Final = 30.0
 """Added to the member's own rebalance time-out, because others may have a longer one, and a new group waits for more members."""
 
@@ -83,7 +84,7 @@ async def sync_group(context: RequestContext, request: SyncGroupRequest) -> Answ
 @handles(HeartbeatRequest, 0, 4)
 @handles(ShareGroupHeartbeatRequest, 1, 1)
 @handles(StreamsGroupTopologyDescriptionUpdateRequest, 0, 0)
-async def stay(context: RequestContext, request: Any) -> Answer:
+async def stay(context: RequestContext, request: OfGroup) -> Answer:
     """Heartbeat (key 12), versions 0-4: KIP-345 (static members).
 
     ShareGroupHeartbeat (key 76), version 1: KIP-932 (share groups).
@@ -96,7 +97,7 @@ async def stay(context: RequestContext, request: Any) -> Answer:
 
 @handles(ConsumerGroupHeartbeatRequest, 0, 1)
 @handles(StreamsGroupHeartbeatRequest, 0, 1)
-async def stay_as_user(context: RequestContext, request: Any) -> Answer:
+async def stay_as_user(context: RequestContext, request: OfGroup) -> Answer:
     """ConsumerGroupHeartbeat (key 68), versions 0-1: KIP-848 (the consumer protocol), KIP-1082 (members choose their ids, v1).
 
     StreamsGroupHeartbeat (key 88), versions 0-1: KIP-1071 (the protocol of Kafka Streams), KIP-1331 (descriptions of topologies,
@@ -111,7 +112,7 @@ async def stay_as_user(context: RequestContext, request: Any) -> Answer:
 @handles(LeaveGroupRequest, 0, 5)
 @handles(AlterShareGroupOffsetsRequest, 0, 0)
 @handles(DeleteShareGroupOffsetsRequest, 0, 0)
-async def change_parts(context: RequestContext, request: Any) -> Answer:
+async def change_parts(context: RequestContext, request: OfGroup) -> Answer:
     """LeaveGroup (key 13), versions 0-5: KIP-345 (several members at once, by instance id as well, from v3), KIP-800 (reason).
 
     AlterShareGroupOffsets (key 91) and DeleteShareGroupOffsets (key 92), version 0: KIP-932 (share groups). Only groups without
@@ -139,7 +140,7 @@ async def list_groups(context: RequestContext, request: ListGroupsRequest) -> Li
 @handles(ConsumerGroupDescribeRequest, 0, 1)
 @handles(ShareGroupDescribeRequest, 1, 1)
 @handles(StreamsGroupDescribeRequest, 0, 1)
-async def describe(context: RequestContext, request: Any) -> Payload:
+async def describe(context: RequestContext, request: _Describe) -> Payload:
     """ConsumerGroupDescribe (key 69), versions 0-1: KIP-848 (the consumer protocol), KIP-1099 (types of members, v1). Classic
     groups are described by DescribeGroups.
 
@@ -158,18 +159,16 @@ async def describe(context: RequestContext, request: Any) -> Payload:
     return response
 
 
-def _with_operations(context: RequestContext, request: Any, groups: Iterable[Any]) -> tuple[Any, ...]:
+def _with_operations(
+    context: RequestContext, request: _Describe | DescribeGroupsRequest, groups: Iterable[Any]
+) -> tuple[Any, ...]:
     """The groups with what the client may do to them, if it asks for that."""
-    if not request.include_authorized_operations:
-        return tuple(groups)
-
-    def shown(group: Any) -> Any:
-        if group.error_code is not ErrorCode.none:
-            return group
-        operations = context.allowed(GROUP_OPERATIONS, Resource.GROUP, group.group_id)
-        return replace(group, authorized_operations=operations)
-
-    return tuple(map(shown, groups))
+    return tuple(
+        replace(group, authorized_operations=context.allowed(Resource.GROUP, group.group_id))
+        if request.include_authorized_operations and group.error_code is ErrorCode.none
+        else group
+        for group in groups
+    )
 
 
 @handles(DescribeGroupsRequest, 0, 6)

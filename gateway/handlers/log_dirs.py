@@ -34,7 +34,7 @@ async def describe_log_dirs(context: RequestContext, request: DescribeLogDirsReq
     offline.
     """
     by_dir: dict[str, dict[str, list[DescribeLogDirsPartition]]] = {}
-    for answer in await ask_leaders(context, request, context.head.api_version):
+    for answer in await _ask_leaders(context, request, context.head.api_version):
         for result in answer.results:
             topics = by_dir.setdefault(result.log_dir, {})
             for topic in result.topics:
@@ -58,16 +58,12 @@ async def describe_log_dirs(context: RequestContext, request: DescribeLogDirsReq
     )
 
 
-async def ask_leaders(
+async def _ask_leaders(
     context: RequestContext, request: DescribeLogDirsRequest, version: int
 ) -> list[DescribeLogDirsResponse]:
     """Ask the leaders in this version, and return the answers of those that answer."""
     answers = await context.router.send_all(
-        request,
-        context.table.topics.values(),
-        client_id=context.client_id,
-        timeout_s=_TIMEOUT_S,
-        version=version,
+        request, context.table.topics.values(), client_id=context.client_id, timeout_s=_TIMEOUT_S, version=version
     )
     return [answer for _, answer in answers if not isinstance(answer, StaleRouteError | RetryError)]
 
@@ -88,15 +84,13 @@ async def alter_replica_log_dirs(
 ) -> AlterReplicaLogDirsResponse:
     """AlterReplicaLogDirs (key 34), versions 1-2: KIP-113. The bucket is the only log dir, and every partition is in it. A
     request to move a partition there succeeds, and any other directory is reported as missing."""
-    answers = await ask_leaders(context, DescribeLogDirsRequest(topics=()), _DESCRIBE_VERSION)
+    answers = await _ask_leaders(context, DescribeLogDirsRequest(topics=()), _DESCRIBE_VERSION)
     dirs = {result.log_dir for answer in answers for result in answer.results}
     codes: dict[str, dict[int, ErrorCode]] = {}
     for wanted in request.dirs:
         for topic in wanted.topics:
-            of_topic = codes.setdefault(topic.name, {})
-            of_topic.update(
-                {number: _code(context, dirs, wanted.path, topic.name, number) for number in topic.partitions}
-            )
+            found = {int(number): _code(context, dirs, wanted.path, topic.name, number) for number in topic.partitions}
+            codes.setdefault(topic.name, {}).update(found)
     return AlterReplicaLogDirsResponse(
         throttle_time=NO_THROTTLE,
         results=tuple(
@@ -118,6 +112,4 @@ def _code(context: RequestContext, dirs: set[str], path: str, name: str, number:
         return ErrorCode.replica_not_available
     if path not in dirs:
         return ErrorCode.log_dir_not_found
-    topic = context.table.topics.get(name)
-    is_there = topic is not None and 0 <= number < len(topic.partitions)
-    return ErrorCode.none if is_there else ErrorCode.unknown_topic_or_partition
+    return ErrorCode.none if context.table.has_partition(name, number) else ErrorCode.unknown_topic_or_partition

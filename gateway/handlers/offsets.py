@@ -2,22 +2,21 @@
 
 from collections.abc import Iterator
 from dataclasses import replace
-from typing import Any, Final
+from typing import Final, TypeVar
 
 from kio.schema.errors import ErrorCode
 
 from raylog.coordination.internal import qualified, unqualified
 from raylog.gateway.context import RequestContext
 from raylog.gateway.handlers.common.coordinator_requests import answer_of, ask_each
-from raylog.gateway.handlers.common.share_delivery import LATEST, log_offsets, place_of
+from raylog.gateway.handlers.partitions import LATEST, log_offsets, place_of
+from raylog.gateway.leaders.router import regrouped
 from raylog.gateway.registry import handles
 from raylog.model.acls import Operation, Resource
-from raylog.model.ids import TopicId
-from raylog.model.routing import TopicRoute
 from raylog.protocol.kafka.offsets import (
     OffsetCommitRequest,
+    OffsetCommitResponse,
     OffsetDeleteRequest,
-    OffsetDeleteRequestTopic,
     OffsetDeleteResponse,
     OffsetDeleteResponseTopic,
     OffsetFetchRequest,
@@ -26,6 +25,7 @@ from raylog.protocol.kafka.offsets import (
     OffsetFetchResponseGroup,
     OffsetFetchResponseTopics,
     TxnOffsetCommitRequest,
+    TxnOffsetCommitResponse,
 )
 from raylog.protocol.kafka.share_groups import (
     DescribeShareGroupOffsetsRequest,
@@ -39,6 +39,7 @@ from raylog.protocol.kafka.share_groups import (
 from raylog.protocol.refusals import commit_response, refusal
 from raylog.protocol.values import NO_THROTTLE, i32, i64, to_ms, topic_name
 
+_Commit = TypeVar("_Commit", OffsetCommitRequest, TxnOffsetCommitRequest)
 _FIRST_VERSION_WITH_TOPIC_IDS: Final = 10
 _FIRST_VERSION_WITH_ERROR: Final = 2
 _FIRST_VERSION_WITH_LAGS: Final = 1
@@ -46,7 +47,7 @@ _FIRST_VERSION_WITH_LAGS: Final = 1
 
 @handles(OffsetCommitRequest, 2, 10)
 @handles(TxnOffsetCommitRequest, 0, 6)
-async def commit(context: RequestContext, request: Any) -> Any:
+async def commit(context: RequestContext, request: _Commit) -> OffsetCommitResponse | TxnOffsetCommitResponse:
     """OffsetCommit (key 8), versions 2-10: KIP-211 (retention, until v4), KIP-320 (leader epoch), KIP-345 (static members),
     KIP-848 (GROUP_ID_NOT_FOUND, from v9), KIP-516 (topic ids, v10).
 
@@ -59,7 +60,7 @@ async def commit(context: RequestContext, request: Any) -> Any:
     """For each partition of the request. None if the coordinator decides."""
     known = []
     for topic in request.topics:
-        route = _route(context, topic)
+        route = context.router.find(topic.name, topic.topic_id)
         is_unknown_id = topic.name is None and route is None
         unknown = ErrorCode.unknown_topic_id if is_unknown_id else ErrorCode.unknown_topic_or_partition
         count = 0 if route is None else len(route.partitions)
@@ -67,7 +68,7 @@ async def commit(context: RequestContext, request: Any) -> Any:
         codes += [None if is_there else unknown for is_there in are_there]
         if route is not None and any(are_there):
             own = tuple([part for part, is_there in zip(topic.partitions, are_there, strict=True) if is_there])
-            known.append(replace(topic, name=qualified(route.name, route.topic_id), partitions=own))
+            known.append(replace(topic, name=topic_name(qualified(route.name, route.topic_id)), partitions=own))
     told: Iterator[ErrorCode] = iter(())
     if known:
         asked = replace(request, topics=tuple(known))
@@ -75,13 +76,6 @@ async def commit(context: RequestContext, request: Any) -> Any:
         answer = await answer_of(context, request.group_id, asked, retention_ms=retention_ms)
         told = iter([part.error_code for topic in answer.topics for part in topic.partitions])
     return commit_response(request, [next(told) if code is None else code for code in codes])
-
-
-def _route(context: RequestContext, topic: Any) -> TopicRoute | None:
-    """The route of a topic that is named, or has an id."""
-    if topic.name is not None:
-        return context.router.topic(topic.name)
-    return None if topic.topic_id is None else context.router.topic_by_id(TopicId(topic.topic_id))
 
 
 @handles(OffsetFetchRequest, 1, 10)
@@ -100,7 +94,7 @@ def _asked(context: RequestContext, group: OffsetFetchRequestGroup) -> OffsetFet
     """The group with its topics by the names that the coordinator knows. Topics with an unknown id are left out."""
     if group.topics is None:
         return group
-    named = [(topic, _route(context, topic)) for topic in group.topics]
+    named = [(topic, context.router.find(topic.name, topic.topic_id)) for topic in group.topics]
     topics = [
         topic if route is None else replace(topic, name=topic_name(qualified(route.name, route.topic_id)))
         for topic, route in named
@@ -135,7 +129,7 @@ def _topic(
 
 def _of_unknown_ids(context: RequestContext, group: OffsetFetchRequestGroup) -> Iterator[OffsetFetchResponseTopics]:
     for topic in group.topics or ():
-        if topic.name is None and _route(context, topic) is None:
+        if topic.name is None and context.router.find(topic.name, topic.topic_id) is None:
             yield refusal(OffsetFetchResponseTopics, topic, ErrorCode.unknown_topic_id)
 
 
@@ -153,24 +147,18 @@ def with_errors(
 @handles(OffsetDeleteRequest, 0, 0)
 async def offset_delete(context: RequestContext, request: OffsetDeleteRequest) -> OffsetDeleteResponse:
     """OffsetDelete (key 47), version 0: KIP-496. Offsets of topics that a consumer group subscribes to are kept."""
-    known = [_parts(context, topic, are_there=True) for topic in request.topics]
-    asked = replace(request, topics=tuple(topic for topic in known if topic.partitions))
+    pairs = [(topic, part) for topic in request.topics for part in topic.partitions]
+    known = [(topic, part) for topic, part in pairs if context.table.has_partition(topic.name, part.partition_index)]
+    missing = [
+        (topic, part) for topic, part in pairs if not context.table.has_partition(topic.name, part.partition_index)
+    ]
+    asked = replace(request, topics=regrouped(known))
     answer: OffsetDeleteResponse = await answer_of(context, request.group_id, asked)
     if answer.error_code is not ErrorCode.none:
         return answer
-    missing = [_parts(context, topic, are_there=False) for topic in request.topics]
     code = ErrorCode.unknown_topic_or_partition
-    unknown = [refusal(OffsetDeleteResponseTopic, topic, code) for topic in missing if topic.partitions]
+    unknown = [refusal(OffsetDeleteResponseTopic, topic, code) for topic in regrouped(missing)]
     return replace(answer, topics=(*answer.topics, *unknown))
-
-
-def _parts(context: RequestContext, topic: OffsetDeleteRequestTopic, *, are_there: bool) -> OffsetDeleteRequestTopic:
-    """Return the topic with only those partitions that exist, or only those that do not."""
-    route = context.router.topic(topic.name)
-    count = 0 if route is None else len(route.partitions)
-    return replace(
-        topic, partitions=tuple(p for p in topic.partitions if (0 <= p.partition_index < count) == are_there)
-    )
 
 
 @handles(DescribeShareGroupOffsetsRequest, 0, 1)
@@ -206,16 +194,16 @@ async def _with_lags(
     context: RequestContext, topics: list[DescribeShareGroupOffsetsResponseTopic]
 ) -> list[DescribeShareGroupOffsetsResponseTopic]:
     """The coordinator's lags still lack the ends of the logs."""
-    places = [place_of(topic, part.partition_index) for topic in topics for part in topic.partitions]
+    places = [place_of(topic.topic_id, part.partition_index) for topic in topics for part in topic.partitions]
     ends = await log_offsets(context, dict.fromkeys(places, LATEST))
-
-    def with_lag(
-        topic: DescribeShareGroupOffsetsResponseTopic, part: DescribeShareGroupOffsetsResponsePartition
-    ) -> DescribeShareGroupOffsetsResponsePartition:
-        end = ends.get(place_of(topic, part.partition_index))
-        return replace(part, lag=i64(-1 if end is None else max(0, end + part.lag)))
-
-    return [replace(topic, partitions=tuple([with_lag(topic, part) for part in topic.partitions])) for topic in topics]
+    shown = []
+    for topic in topics:
+        parts = []
+        for part in topic.partitions:
+            end = ends.get(place_of(topic.topic_id, part.partition_index))
+            parts.append(replace(part, lag=i64(-1 if end is None else max(0, end + part.lag))))
+        shown.append(replace(topic, partitions=tuple(parts)))
+    return shown
 
 
 def _asked_topic(

@@ -1,109 +1,84 @@
 """Requests that are split among the leaders of their partitions: ListOffsets, OffsetForLeaderEpoch and DeleteRecords."""
 
-from collections.abc import Sequence
-from dataclasses import dataclass, replace
-from typing import Any, Final
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+from typing import Any, Final, TypeVar
+from uuid import UUID
 
 from kio.schema.errors import ErrorCode
 
 from raylog.gateway.context import RequestContext
 from raylog.gateway.leaders.leader_channel import Lane
-from raylog.gateway.leaders.router import ask_together
+from raylog.gateway.leaders.router import ask_together, regrouped, unanswered_code
 from raylog.gateway.registry import handles
 from raylog.model.errors import RetryError, StaleRouteError
-from raylog.model.ids import LeaderId
+from raylog.model.ids import LeaderId, TopicId, TopicPartition
 from raylog.partition.list_offsets import SPECS_MIN
-from raylog.protocol.kafka import response_class
 from raylog.protocol.kafka.records import (
     DeleteRecordsRequest,
     DeleteRecordsResponse,
+    ListOffsetsPartition,
     ListOffsetsRequest,
     ListOffsetsResponse,
+    ListOffsetsTopic,
     OffsetForLeaderEpochRequest,
     OffsetForLeaderEpochResponse,
 )
 from raylog.protocol.refusals import item_type, refusal
-from raylog.protocol.values import NO_THROTTLE, i64, to_ms
+from raylog.protocol.values import NO_THROTTLE, broker_id, i8, i32, i64, ms, to_ms, topic_name
+
+R = TypeVar("R")
+_Request = TypeVar("_Request", ListOffsetsRequest, OffsetForLeaderEpochRequest, DeleteRecordsRequest)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class PartitionedApi:
-    """The names of fields in such a request and its response. Both have ``topics``, which have ``partitions``."""
-
-    topic: str = "name"
-    partition: str = "partition_index"
-    takes_internal: bool = True
-    """If False, internal topics get INVALID_TOPIC_EXCEPTION."""
-
-
-_Chosen = list[tuple[Any, Any]]
-"""The topics and partitions of the request that go to one leader."""
-
-
-async def scatter(context: RequestContext, request: Any, api: PartitionedApi, *, timeout_s: float) -> Any:
-    """The response. Each partition has its leader's answer, or an error if there was none.
+async def _scatter(
+    context: RequestContext, request: _Request, response: Callable[..., R], timeout_s: float, version: int | None = None
+) -> R:
+    """Each partition of the response has its leader's answer, or an error if there was none. Leaders are asked in ``version``,
+    or in the client's.
 
     Errors: UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER, REQUEST_TIMED_OUT, all retriable; and INVALID_TOPIC_EXCEPTION.
     """
-    by_leader, failed = _by_leader(context, request, api)
-    asked = {
-        leader_id: context.router.send(
-            leader_id,
-            replace(request, topics=_topics(chosen)),
-            client_id=context.client_id,
-            timeout_s=timeout_s,
-            version=context.head.api_version,
-        )
-        for leader_id, chosen in by_leader.items()
-    }
-    topics: dict[str, list[Any]] = {}
-    for leader_id, answer in (await ask_together(context.router, asked, Lane.OTHER)).items():
-        chosen = by_leader[leader_id]
-        if isinstance(answer, StaleRouteError | RetryError):
-            is_stale = isinstance(answer, StaleRouteError)
-            code = ErrorCode.not_leader_or_follower if is_stale else ErrorCode.request_timed_out
-            failed += ((topic, partition, code) for topic, partition in chosen)
-        elif isinstance(answer, BaseException):
-            raise answer
-        else:
-            for topic in answer.topics:
-                topics.setdefault(getattr(topic, api.topic), []).extend(topic.partitions)
-    response = response_class(request.__api_key__)
-    topic_type = item_type(response, "topics")
-    for topic, partition, code in failed:
-        refused = refusal(item_type(topic_type, "partitions"), partition, code)
-        topics.setdefault(getattr(topic, api.topic), []).append(refused)
-    return response(
-        throttle_time=NO_THROTTLE,
-        topics=tuple([topic_type(**{api.topic: name}, partitions=tuple(found)) for name, found in topics.items()]),
-    )
-
-
-def _by_leader(
-    context: RequestContext, request: Any, api: PartitionedApi
-) -> tuple[dict[LeaderId, _Chosen], list[tuple[Any, Any, ErrorCode]]]:
-    by_leader: dict[LeaderId, _Chosen] = {}
+    is_of_epochs = isinstance(request, OffsetForLeaderEpochRequest)
+    name, number = ("topic", "partition") if is_of_epochs else ("name", "partition_index")  # the fields that have them
+    by_leader: dict[LeaderId, list[tuple[Any, Any]]] = {}
     failed: list[tuple[Any, Any, ErrorCode]] = []
     for topic in request.topics:
-        route = context.router.topic(getattr(topic, api.topic))
+        route = context.router.topic(getattr(topic, name))
         for partition in topic.partitions:
-            error, leader_id = ErrorCode.unknown_topic_or_partition, LeaderId(-1)
-            if route is not None and route.internal and not api.takes_internal:
+            error, leader_id = context.router.leader_of(route, getattr(partition, number))
+            if route is not None and route.internal and isinstance(request, DeleteRecordsRequest):
                 error = ErrorCode.invalid_topic_exception
-            elif route is not None:
-                error, leader_id = context.router.leader_of(route, getattr(partition, api.partition))
             if error is ErrorCode.none:
                 by_leader.setdefault(leader_id, []).append((topic, partition))
             else:
                 failed.append((topic, partition, error))
-    return by_leader, failed
-
-
-def _topics(chosen: Sequence[tuple[Any, Any]]) -> tuple[Any, ...]:
-    partitions: dict[int, tuple[Any, list[Any]]] = {}
-    for topic, partition in chosen:
-        partitions.setdefault(id(topic), (topic, []))[1].append(partition)
-    return tuple([replace(topic, partitions=tuple(found)) for topic, found in partitions.values()])
+    asked = {
+        leader_id: context.router.send(
+            leader_id,
+            replace(request, topics=regrouped(pairs)),
+            client_id=context.client_id,
+            timeout_s=timeout_s,
+            version=context.head.api_version if version is None else version,
+        )
+        for leader_id, pairs in by_leader.items()
+    }
+    topics: dict[str, list[object]] = {}
+    for leader_id, answer in (await ask_together(context.router, asked, Lane.OTHER)).items():
+        if isinstance(answer, StaleRouteError | RetryError):
+            failed += [(topic, part, unanswered_code(answer)) for topic, part in by_leader[leader_id]]
+        elif isinstance(answer, BaseException):
+            raise answer
+        else:
+            for topic in answer.topics:
+                topics.setdefault(getattr(topic, name), []).extend(topic.partitions)
+    topic_type = item_type(response, "topics")
+    for topic, partition, code in failed:
+        topics.setdefault(getattr(topic, name), []).append(
+            refusal(item_type(topic_type, "partitions"), partition, code)
+        )
+    answered = [topic_type(**{name: topic}, partitions=tuple(found)) for topic, found in topics.items()]
+    return response(throttle_time=NO_THROTTLE, topics=tuple(answered))
 
 
 _TIMEOUT_S: Final = 30.0
@@ -115,14 +90,8 @@ _TIMEOUT_S: Final = 30.0
 async def list_offsets(context: RequestContext, request: ListOffsetsRequest) -> ListOffsetsResponse:
     """ListOffsets (key 2), versions 1-11: KIP-79 (by timestamp), KIP-734 (max timestamp), KIP-405, KIP-1005 and KIP-1023
     (offsets of tiers), KIP-1075 (time-out). The leaders answer; offsets by timestamp may make them read the bucket."""
-    wanted_s = to_ms(request.timeout) / 1000 or _TIMEOUT_S
-    response: ListOffsetsResponse = await scatter(
-        context,
-        _without_specs_of_leaders(request),
-        PartitionedApi(),
-        timeout_s=max(1.0, min(_TIMEOUT_S, wanted_s)),
-    )
-    return response
+    timeout_s = max(1.0, min(_TIMEOUT_S, to_ms(request.timeout) / 1000 or _TIMEOUT_S))
+    return await _scatter(context, _without_specs_of_leaders(request), ListOffsetsResponse, timeout_s)
 
 
 def _without_specs_of_leaders(request: ListOffsetsRequest) -> ListOffsetsRequest:
@@ -130,18 +99,44 @@ def _without_specs_of_leaders(request: ListOffsetsRequest) -> ListOffsetsRequest
     meaning."""
     if all(part.timestamp >= SPECS_MIN for topic in request.topics for part in topic.partitions):
         return request
-    return replace(
-        request,
-        topics=tuple(
-            replace(
-                topic,
-                partitions=tuple(
-                    replace(part, timestamp=i64(max(part.timestamp, SPECS_MIN))) for part in topic.partitions
-                ),
-            )
-            for topic in request.topics
-        ),
+    pairs = [
+        (topic, replace(part, timestamp=i64(max(part.timestamp, SPECS_MIN))))
+        for topic in request.topics
+        for part in topic.partitions
+    ]
+    return replace(request, topics=regrouped(pairs))
+
+
+LATEST: Final = -1
+EARLIEST: Final = -2
+_OWN_VERSION: Final = 10
+_OWN_TIMEOUT_S: Final = 10
+"""Both are of the ListOffsets that the gateway asks by itself."""
+
+
+async def log_offsets(context: RequestContext, asked: Mapping[TopicPartition, int]) -> dict[TopicPartition, int]:
+    """The offsets for these timestamps, or for ``LATEST`` or ``EARLIEST``, as far as leaders answer. -1: no record is as new."""
+    topics, ids = [], {}
+    for (topic_id, number), timestamp in asked.items():
+        if (route := context.router.topic_by_id(topic_id)) is not None:
+            partition = ListOffsetsPartition(partition_index=i32(number), timestamp=i64(timestamp))
+            topics.append(ListOffsetsTopic(name=topic_name(route.name), partitions=(partition,)))
+            ids[route.name] = topic_id
+    request = ListOffsetsRequest(
+        replica_id=broker_id(-1), isolation_level=i8(0), topics=tuple(topics), timeout=ms(_OWN_TIMEOUT_S * 1000)
     )
+    answer = await _scatter(context, request, ListOffsetsResponse, _OWN_TIMEOUT_S, _OWN_VERSION)
+    return {
+        TopicPartition(ids[topic.name], part.partition_index): part.offset
+        for topic in answer.topics
+        for part in topic.partitions
+        if part.error_code is ErrorCode.none
+    }
+
+
+def place_of(topic_id: UUID | None, partition: int) -> TopicPartition:
+    """kio reads the id of zeros, which no topic has, as None."""
+    return TopicPartition(TopicId(topic_id or UUID(int=0)), partition)
 
 
 @handles(OffsetForLeaderEpochRequest, 2, 4)
@@ -150,10 +145,7 @@ async def offset_for_leader_epoch(
 ) -> OffsetForLeaderEpochResponse:
     """OffsetForLeaderEpoch (key 23), versions 2-4: KIP-101, KIP-320. Consumers use it to detect truncation. The leaders answer
     it."""
-    response: OffsetForLeaderEpochResponse = await scatter(
-        context, request, PartitionedApi(topic="topic", partition="partition"), timeout_s=_TIMEOUT_S
-    )
-    return response
+    return await _scatter(context, request, OffsetForLeaderEpochResponse, _TIMEOUT_S)
 
 
 @handles(DeleteRecordsRequest, 0, 2)
@@ -163,8 +155,4 @@ async def delete_records(context: RequestContext, request: DeleteRecordsRequest)
     Internal topics get INVALID_TOPIC_EXCEPTION, as in Kafka, because only their coordinators know which records they no
     longer need.
     """
-    timeout_s = max(1.0, to_ms(request.timeout) / 1000)
-    response: DeleteRecordsResponse = await scatter(
-        context, request, PartitionedApi(takes_internal=False), timeout_s=timeout_s
-    )
-    return response
+    return await _scatter(context, request, DeleteRecordsResponse, max(1.0, to_ms(request.timeout) / 1000))

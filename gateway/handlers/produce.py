@@ -22,14 +22,15 @@ from collections.abc import Callable, Collection, Coroutine, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any, Final
+from uuid import UUID
 
 from kio.schema.errors import ErrorCode
 
 from raylog.gateway.context import RequestContext
 from raylog.gateway.leaders.budget import Budget
 from raylog.gateway.leaders.leader_channel import Lane
-from raylog.gateway.leaders.router import Router, late_ones
-from raylog.gateway.leaders.uploader import Forward, Uploader
+from raylog.gateway.leaders.router import Router, ignore_error, late_ones, regrouped, unanswered_code
+from raylog.gateway.leaders.uploader import Uploader
 from raylog.gateway.registry import CloseConnection, handles
 from raylog.model.buffers import Buffer
 from raylog.model.errors import RetryError, StaleRouteError, UnansweredError
@@ -56,6 +57,9 @@ _TIMEOUT_S_MIN: Final = 1.0
 
 _Pair = tuple[TopicProduceData, PartitionProduceData]
 """A topic and a partition of the request."""
+_Key = str | UUID | None
+"""A topic's name, or its id if the client asks by that."""
+_Answered = dict[_Key, list[PartitionProduceResponse]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,7 +77,6 @@ class _Sorted:
     """A request's partitions by leader, and those that go to no leader."""
 
     by_leader: dict[LeaderId, list[_Pair]] = field(default_factory=dict)
-    """Pairs (topic, partition) of the request."""
     uploads: dict[LeaderId, list[tuple[int, UploadBatch]]] = field(default_factory=dict)
     """The batches among these that go through the bucket, with their places in ``by_leader``."""
     linked_bytes: dict[LeaderId, int] = field(default_factory=dict)
@@ -103,7 +106,7 @@ def _ask_again(context: RequestContext, frame: Buffer) -> Coroutine[Any, Any, Pr
         return None
     request: ProduceRequest = read_request(context.frame, context.head)
     pairs = [(topic, part) for topic in request.topic_data for part in topic.partition_data]
-    topics: dict[Any, list[PartitionProduceResponse]] = {}
+    topics: _Answered = {}
     again = _take_in(context, request, context.passed_to, pairs, response, topics)
     return _join(context, request, again, [], topics, is_answered=True) if again else None
 
@@ -128,14 +131,18 @@ def produce(
             answer = _pass_frame(context, leader_id, timeout_s, may_repeat=parts.is_idempotent)
             _count_linked(context, answer, parts.linked_bytes.get(leader_id, 0))
             return answer
-    sent = _forward_parts(context, request, parts)
+    sent = []
+    for leader_id, pairs in parts.by_leader.items():
+        uploads = parts.uploads.get(leader_id, ())
+        sent.append(_forward(context, request, leader_id, pairs, uploads, may_repeat=parts.is_idempotent))
+        _count_linked(context, sent[-1].answer, parts.linked_bytes.get(leader_id, 0))
     return _join(context, request, sent, parts.refused, {}, is_answered=request.acks != 0)
 
 
 def _pass_on(context: RequestContext, asked: TopicProduce) -> asyncio.Future[Buffer] | None:
     """Handle the most common kind of request in the fastest way. Returns None if the request needs more than that."""
     router, shape = context.router, asked.shape
-    route = _route(router, shape.topic, by_id=shape.has_topic_id)
+    route = _route(router, shape.topic)
     if isinstance(route, ErrorCode):
         return None
     leader_id = _only_leader(router, route, asked.parts)
@@ -183,7 +190,7 @@ def _sort(context: RequestContext, request: ProduceRequest) -> _Sorted:
     router = context.router
     parts = _Sorted()
     for topic in request.topic_data:
-        route = _route(router, _topic_key(topic), by_id=topic.name is None)
+        route = _route(router, _topic_key(topic))
         if isinstance(route, ErrorCode):
             parts.refused += (_Refusal(topic, part.index, route) for part in topic.partition_data)
             continue
@@ -230,11 +237,11 @@ def _is_too_new(context: RequestContext, route: TopicRoute, header: BatchHeader)
     return header.max_timestamp_ms - context.services.clock.wall_ms() > after_max_ms
 
 
-def _route(router: Router, topic: Any, *, by_id: bool) -> TopicRoute | ErrorCode:
+def _route(router: Router, topic: _Key) -> TopicRoute | ErrorCode:
     """Return the topic with that name or id, or the error if nothing may be produced to it."""
-    route = router.topic_by_id(topic) if by_id else router.topic(topic)
+    route = router.topic(topic) if isinstance(topic, str) else router.topic_by_id(topic)
     if route is None:
-        return ErrorCode.unknown_topic_id if by_id else ErrorCode.unknown_topic_or_partition
+        return ErrorCode.unknown_topic_or_partition if isinstance(topic, str) else ErrorCode.unknown_topic_id
     if route.internal:
         return ErrorCode.invalid_topic_exception  # written by coordinators alone, who must be able to read it
     return route
@@ -246,20 +253,9 @@ class _Asked:
 
     leader_id: LeaderId
     pairs: Sequence[_Pair]
-    """Pairs (topic, partition) of the request."""
     answer: asyncio.Future[Buffer] | StaleRouteError
     is_last: bool = False
     """Whether no other leader is asked, whatever this one answers."""
-
-
-def _forward_parts(context: RequestContext, request: ProduceRequest, parts: _Sorted) -> list[_Asked]:
-    sent = []
-    for leader_id, pairs in parts.by_leader.items():
-        uploads = parts.uploads.get(leader_id, ())
-        asked = _forward(context, request, leader_id, pairs, uploads, may_repeat=parts.is_idempotent)
-        _count_linked(context, asked.answer, parts.linked_bytes.get(leader_id, 0))
-        sent.append(asked)
-    return sent
 
 
 def _forward(
@@ -273,7 +269,24 @@ def _forward(
     is_last: bool = False,
 ) -> _Asked:
     timeout_s = _timeout_s(request)
-    forward = _forwarder(context, request, leader_id, pairs, [place for place, _ in uploads], timeout_s, may_repeat)
+    places = [place for place, _ in uploads]
+
+    def forward(references: Sequence[bytes]) -> asyncio.Future[Buffer]:
+        """Send the leader's part, with references in place of the batches at ``places``. References are valid for a limited
+        time, so a request that has any is sent only once."""
+        chosen = list(pairs)
+        for place, reference in zip(places, references, strict=True):
+            topic, part = chosen[place]
+            chosen[place] = topic, replace(part, records=records(reference))
+        return context.router.send_entity(
+            leader_id,
+            replace(request, acks=request.acks or i16(1), topic_data=regrouped(chosen, "partition_data")),
+            client_id=context.client_id,
+            timeout_s=timeout_s,
+            may_repeat=may_repeat and not references,
+            version=context.head.api_version,
+        )
+
     answer: asyncio.Future[Buffer] | StaleRouteError
     try:
         context.router.refuse_stuck(leader_id, Lane.PRODUCE)
@@ -289,50 +302,12 @@ def _forward(
     return _Asked(leader_id, pairs, answer, is_last)
 
 
-def _forwarder(
-    context: RequestContext,
-    request: ProduceRequest,
-    leader_id: LeaderId,
-    pairs: Sequence[_Pair],
-    places: Sequence[int],
-    timeout_s: float,
-    may_repeat: bool,
-) -> Forward:
-    """Return a function that sends the leader's part of the request, with references in place of the batches at ``places``.
-    References are valid for a limited time, so a request that has any is sent only once."""
-
-    def forward(references: Sequence[bytes]) -> asyncio.Future[Buffer]:
-        chosen = list(pairs)
-        for place, reference in zip(places, references, strict=True):
-            topic, part = chosen[place]
-            chosen[place] = topic, replace(part, records=records(reference))
-        asked = replace(request, acks=request.acks or i16(1), topic_data=_topic_data(chosen))
-        return context.router.send_entity(
-            leader_id,
-            asked,
-            client_id=context.client_id,
-            timeout_s=timeout_s,
-            may_repeat=may_repeat and not references,
-            version=context.head.api_version,
-        )
-
-    return forward
-
-
-def _topic_data(pairs: Iterable[_Pair]) -> tuple[TopicProduceData, ...]:
-    """Return the request's topics, each with only those of its partitions that are in ``pairs``."""
-    partitions: dict[int, tuple[TopicProduceData, list[PartitionProduceData]]] = {}
-    for topic, part in pairs:
-        partitions.setdefault(id(topic), (topic, []))[1].append(part)
-    return tuple(replace(topic, partition_data=tuple(chosen)) for topic, chosen in partitions.values())
-
-
 async def _join(
     context: RequestContext,
     request: ProduceRequest,
     sent: Iterable[_Asked],
     refusals: list[_Refusal],
-    topics: dict[Any, list[PartitionProduceResponse]],
+    topics: _Answered,
     *,
     is_answered: bool,
 ) -> ProduceResponse | None:
@@ -367,7 +342,7 @@ async def _late_answers(context: RequestContext, sent: Iterable[_Asked]) -> Coll
     asked = {one.answer: one.leader_id for one in sent if not isinstance(one.answer, StaleRouteError)}
     late = await late_ones(asked) if len(asked) > 1 else ()
     for answer in late:
-        answer.add_done_callback(lambda done: done.cancelled() or done.exception())
+        answer.add_done_callback(ignore_error)
         context.router.note_late(asked[answer], Lane.PRODUCE)
     return late
 
@@ -378,7 +353,7 @@ def _take_in(
     leader_id: LeaderId,
     pairs: Sequence[_Pair],
     response: ProduceResponse,
-    topics: dict[Any, list[PartitionProduceResponse]],
+    topics: _Answered,
 ) -> list[_Asked]:
     """Add a leader's answer for these pairs to ``topics``, except for partitions that it has handed over. Their next leaders have
     been asked when this returns."""
@@ -398,49 +373,41 @@ def _take_in(
     ]
 
 
-def _successor(context: RequestContext, topic: Any, index: int, leader_id: LeaderId) -> LeaderId | None:
-    route = _route(context.router, topic, by_id=not isinstance(topic, str))
+def _successor(context: RequestContext, topic: _Key, index: int, leader_id: LeaderId) -> LeaderId | None:
+    route = _route(context.router, topic)
     return None if isinstance(route, ErrorCode) else context.router.successor(route, index, leader_id)
 
 
-def _close_on_error(refused: list[_Refusal], topics: dict[Any, list[PartitionProduceResponse]]) -> None:
+def _close_on_error(refused: list[_Refusal], topics: _Answered) -> None:
     codes = [refusal.error for refusal in refused]
     codes += (part.error_code for answered in topics.values() for part in answered if part.error_code)
     if codes:
         raise CloseConnection(f"Records sent with acks=0 were not taken: {ErrorCode(codes[0]).name}.")
 
 
-def _response(refusals: Iterable[_Refusal], topics: dict[Any, list[PartitionProduceResponse]]) -> ProduceResponse:
+def _response(refusals: Iterable[_Refusal], topics: _Answered) -> ProduceResponse:
     for one in refusals:
         own = refusal(PartitionProduceResponse, one, one.error, one.message)
         topics.setdefault(_topic_key(one.topic), []).append(own)
-    return ProduceResponse(
-        responses=tuple(
-            [
-                TopicProduceResponse(
-                    name=topic_name(key) if isinstance(key, str) else None,
-                    topic_id=None if isinstance(key, str) else key,
-                    partition_responses=tuple(partitions),
-                )
-                for key, partitions in topics.items()
-            ]
-        ),
-        throttle_time=NO_THROTTLE,
-    )
+    responses = [
+        TopicProduceResponse(name=topic_name(key), partition_responses=tuple(partitions))
+        if isinstance(key, str)
+        else TopicProduceResponse(topic_id=key, partition_responses=tuple(partitions))
+        for key, partitions in topics.items()
+    ]
+    return ProduceResponse(responses=tuple(responses), throttle_time=NO_THROTTLE)
 
 
 def _timeout_s(request: ProduceRequest) -> float:
     return max(_TIMEOUT_S_MIN, to_ms(request.timeout) / 1000)
 
 
-def _topic_key(topic: TopicProduceData | TopicProduceResponse) -> Any:
-    """The topic's name, or its id if the client asks by that."""
+def _topic_key(topic: TopicProduceData | TopicProduceResponse) -> _Key:
     return topic.topic_id if topic.name is None else topic.name
 
 
 def _code_of(error: RetryError | StaleRouteError) -> ErrorCode:
-    is_known = isinstance(error, StaleRouteError) and not isinstance(error, UnansweredError)
-    return ErrorCode.not_leader_or_follower if is_known else ErrorCode.request_timed_out
+    return ErrorCode.request_timed_out if isinstance(error, UnansweredError) else unanswered_code(error)
 
 
 def _count_linked(context: RequestContext, answer: asyncio.Future[Buffer] | StaleRouteError, size_bytes: int) -> None:

@@ -1,6 +1,6 @@
 """How clients move partitions between leaders, or have them moved."""
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 
 from kio.schema.errors import ErrorCode
@@ -27,7 +27,8 @@ from raylog.protocol.kafka.topics import (
     ReassignableTopicResponse,
     ReplicaElectionResult,
 )
-from raylog.protocol.values import NO_THROTTLE, broker_id, broker_ids, i32, topic_name
+from raylog.protocol.refusals import answer_with
+from raylog.protocol.values import NO_THROTTLE, broker_id, i32, topic_name
 
 
 @handles(AlterPartitionReassignmentsRequest, 0, 1)
@@ -52,57 +53,14 @@ async def alter_partition_reassignments(
     }
     moves = [_move(*one) for one in asked if one[:2] not in results]
     code, message = ErrorCode.none, None
-    if moves:
-        try:
-            moved = await context.services.controller.move_partitions(moves)
-        except RetryError as error:
-            return _response(context, request, {}, ErrorCode.request_timed_out, str(error))
+    try:
+        moved = await context.services.controller.move_partitions(moves) if moves else []
         results |= {(result.topic, result.partition): result for result in moved}
-    return _response(context, request, results, code, message)
-
-
-def _fault(
-    context: RequestContext, name: str, number: int, replicas: Sequence[int] | None, *, may_change_factor: bool
-) -> tuple[ErrorCode, str] | None:
-    if replicas is None:
-        return None
-    if not replicas:
-        message = "The manual partition assignment includes an empty replica list."
-        return ErrorCode.invalid_replica_assignment, message
-    if max(replicas) >= LEADER_REPLICAS:
-        alone = len(replicas) == 1
-        return None if alone else (ErrorCode.invalid_replica_assignment, "A leader is named alone, without replicas.")
-    topic = context.table.topics.get(name)
-    if may_change_factor or topic is None or not 0 <= number < len(topic.partitions):
-        return None
-    present = len(partition_view(context.routes.index, topic, number).replicas)
-    if present == len(replicas):
-        return None
-    return (
-        ErrorCode.invalid_replication_factor,
-        f"The replication factor is changed from {present} to {len(replicas)}",
-    )
-
-
-def _move(name: str, number: int, replicas: Sequence[int] | None) -> Move:
-    if replicas is None:
-        return Move(topic=name, partition=number)
-    if replicas[0] >= LEADER_REPLICAS:
-        return Move(topic=name, partition=number, to_leader=LeaderId(replicas[0] - LEADER_REPLICAS))
-    brokers = tuple(own_broker_id(replica) for replica in replicas)
-    return Move(topic=name, partition=number, to_broker=brokers[0], replicas=brokers)
-
-
-def _response(
-    context: RequestContext,
-    request: AlterPartitionReassignmentsRequest,
-    results: dict[tuple[str, int], MoveResult],
-    code: ErrorCode,
-    message: str | None,
-) -> AlterPartitionReassignmentsResponse:
+    except RetryError as error:
+        code, message = ErrorCode.request_timed_out, str(error)
     topics = tuple(
         ReassignableTopicResponse(
-            name=topic_name(topic.name),
+            name=topic.name,
             partitions=tuple(
                 ReassignablePartitionResponse(
                     partition_index=i32(result.partition),
@@ -118,11 +76,38 @@ def _response(
     )
     return AlterPartitionReassignmentsResponse(
         throttle_time=NO_THROTTLE,
-        allow_replication_factor_change=request.allow_replication_factor_change,
+        allow_replication_factor_change=may_change_factor,
         error_code=code,
         error_message=message,
         responses=topics,
     )
+
+
+def _fault(
+    context: RequestContext, name: str, number: int, replicas: Sequence[int] | None, *, may_change_factor: bool
+) -> tuple[ErrorCode, str] | None:
+    if replicas is None:
+        return None
+    if not replicas:
+        message = "The manual partition assignment includes an empty replica list."
+        return ErrorCode.invalid_replica_assignment, message
+    if max(replicas) >= LEADER_REPLICAS:
+        alone = len(replicas) == 1
+        return None if alone else (ErrorCode.invalid_replica_assignment, "A leader is named alone, without replicas.")
+    if may_change_factor or not context.table.has_partition(name, number):
+        return None
+    present = len(partition_view(context.routes.index, context.table.topics[name], number).replica_nodes)
+    message = f"The replication factor is changed from {present} to {len(replicas)}"
+    return None if present == len(replicas) else (ErrorCode.invalid_replication_factor, message)
+
+
+def _move(name: str, number: int, replicas: Sequence[int] | None) -> Move:
+    if replicas is None:
+        return Move(topic=name, partition=number)
+    if replicas[0] >= LEADER_REPLICAS:
+        return Move(topic=name, partition=number, to_leader=LeaderId(replicas[0] - LEADER_REPLICAS))
+    brokers = tuple(own_broker_id(replica) for replica in replicas)
+    return Move(topic=name, partition=number, to_broker=brokers[0], replicas=brokers)
 
 
 @handles(ListPartitionReassignmentsRequest, 0, 0)
@@ -149,9 +134,8 @@ async def list_partition_reassignments(
     )
     found = []
     for name, numbers in asked.items():
-        topic = topics.get(name)
-        moving = () if topic is None else tuple(_moving(context, topic, number) for number in numbers)
-        ongoing = tuple(one for one in moving if one is not None)
+        moving = (_moving(context, topics[name], at) for at in numbers if context.table.has_partition(name, at))
+        ongoing = tuple(filter(None, moving))
         if ongoing:
             found.append(OngoingTopicReassignment(name=topic_name(name), partitions=ongoing))
     return ListPartitionReassignmentsResponse(
@@ -160,9 +144,7 @@ async def list_partition_reassignments(
 
 
 def _moving(context: RequestContext, topic: TopicRoute, number: int) -> OngoingPartitionReassignment | None:
-    """Return the partition's move; None if it does not move, or does not exist."""
-    if not 0 <= number < len(topic.partitions):
-        return None
+    """Return the partition's move; None if it does not move."""
     route = topic.partitions[number]
     if route.moving_to is not None:
         source, target = route.leader_id, route.moving_to
@@ -173,7 +155,7 @@ def _moving(context: RequestContext, topic: TopicRoute, number: int) -> OngoingP
     coming, going = broker_id(LEADER_REPLICAS + target), broker_id(LEADER_REPLICAS + source)
     return OngoingPartitionReassignment(
         partition_index=i32(number),
-        replicas=(*broker_ids(partition_view(context.routes.index, topic, number).replicas), coming, going),
+        replicas=(*partition_view(context.routes.index, topic, number).replica_nodes, coming, going),
         adding_replicas=(coming,),
         removing_replicas=(going,),
     )
@@ -194,48 +176,24 @@ async def elect_leaders(context: RequestContext, request: ElectLeadersRequest) -
     """
     kind = request.election_type
     if kind not in (_PREFERRED, _UNCLEAN):
-        return _elected(ErrorCode.invalid_request, ())
-    if request.topic_partitions is None:
-        return await _balance(context) if kind == _PREFERRED else _elected(ErrorCode.none, ())
+        return answer_with(ElectLeadersResponse, ErrorCode.invalid_request)
+    asked: Iterable[tuple[str, Sequence[int]]] = [(one.topic, one.partitions) for one in request.topic_partitions or ()]
+    is_balance = request.topic_partitions is None and kind == _PREFERRED
+    if is_balance:
+        try:
+            asked = (await context.services.controller.balance_now()).items()
+        except RetryError:
+            return answer_with(ElectLeadersResponse, ErrorCode.request_timed_out)
+
+    def result(name: str, number: int) -> PartitionResult:
+        code, message = (ErrorCode.none, None) if is_balance else _outcome(context, name, number, kind)
+        return PartitionResult(partition_id=i32(number), error_code=code, error_message=message)
+
     results = tuple(
-        ReplicaElectionResult(
-            topic=topic_name(topic.topic),
-            partition_result=tuple(_result(context, topic.topic, number, kind) for number in topic.partitions),
-        )
-        for topic in request.topic_partitions
+        ReplicaElectionResult(topic=topic_name(name), partition_result=tuple(result(name, at) for at in numbers))
+        for name, numbers in asked
     )
-    return _elected(ErrorCode.none, results)
-
-
-async def _balance(context: RequestContext) -> ElectLeadersResponse:
-    try:
-        moved = await context.services.controller.balance_now()
-    except RetryError:
-        return _elected(ErrorCode.request_timed_out, ())
-    results = tuple(
-        ReplicaElectionResult(
-            topic=topic_name(name),
-            partition_result=tuple(
-                PartitionResult(partition_id=i32(number), error_code=ErrorCode.none, error_message=None)
-                for number in numbers
-            ),
-        )
-        for name, numbers in moved.items()
-    )
-    return _elected(ErrorCode.none, results)
-
-
-def _elected(code: ErrorCode, results: tuple[ReplicaElectionResult, ...]) -> ElectLeadersResponse:
-    return ElectLeadersResponse(
-        throttle_time=NO_THROTTLE,
-        error_code=code,
-        replica_election_results=results,
-    )
-
-
-def _result(context: RequestContext, name: str, number: int, kind: int) -> PartitionResult:
-    code, message = _outcome(context, name, number, kind)
-    return PartitionResult(partition_id=i32(number), error_code=code, error_message=message)
+    return ElectLeadersResponse(throttle_time=NO_THROTTLE, error_code=ErrorCode.none, replica_election_results=results)
 
 
 def _outcome(context: RequestContext, name: str, number: int, kind: int) -> tuple[ErrorCode, str]:

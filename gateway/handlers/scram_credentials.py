@@ -10,7 +10,13 @@ from raylog.gateway.handlers.common.topic_creation import shown
 from raylog.gateway.registry import handles
 from raylog.model.admin import AdminResult
 from raylog.model.errors import RetryError
-from raylog.model.security import SCRAM_MECHANISMS, CredentialAlteration, ScramCredential, scram_credential
+from raylog.model.security import (
+    SCRAM_DIGESTS,
+    SCRAM_MECHANISMS,
+    CredentialAlteration,
+    ScramCredential,
+    scram_credential,
+)
 from raylog.protocol.kafka.security import (
     AlterUserScramCredentialsRequest,
     AlterUserScramCredentialsResponse,
@@ -71,67 +77,51 @@ async def alter_user_scram_credentials(
 ) -> AlterUserScramCredentialsResponse:
     """AlterUserScramCredentials (key 51), version 0: KIP-554. If one of a user's changes is invalid, none of them is made."""
     parts: list[_Part] = [*request.deletions, *request.upsertions]
-    results: dict[str, AdminResult] = {}
+    faults: dict[str, tuple[ErrorCode, str | None] | None] = {}
     for part in parts:
-        known = results.get(part.name)
-        if known is None or not known.error_code:
-            results[part.name] = _judged(part)
+        faults[part.name] = faults.get(part.name) or _fault(part)
     alterations = [
         CredentialAlteration(user=part.name, mechanism=SCRAM_MECHANISMS[part.mechanism], credential=_credential(part))
         for part in parts
-        if not results[part.name].error_code
+        if faults[part.name] is None
     ]
     try:
         answers = await context.services.controller.alter_credentials(alterations)
     except RetryError as error:
         answers = [AdminResult(error_code=ErrorCode.request_timed_out, error_message=str(error))] * len(alterations)
+    done = []
     for alteration, answer in zip(alterations, answers, strict=True):
         if answer.error_code:
-            results[alteration.user] = answer
+            faults[alteration.user] = ErrorCode(answer.error_code), answer.error_message
+        else:
+            done.append(alteration)
     await shown(
         context,
-        lambda table: all(
-            table.scram_credentials.get((alteration.user, alteration.mechanism)) == alteration.credential
-            for alteration, answer in zip(alterations, answers, strict=True)
-            if not answer.error_code
-        ),
+        lambda table: all(table.scram_credentials.get((one.user, one.mechanism)) == one.credential for one in done),
     )
-    return AlterUserScramCredentialsResponse(
-        throttle_time=NO_THROTTLE,
-        results=tuple(
-            AlterUserScramCredentialsResult(
-                user=user, error_code=ErrorCode(result.error_code), error_message=result.error_message
-            )
-            for user, result in results.items()
-        ),
-    )
+    results = []
+    for user, fault in faults.items():
+        code, message = fault or (ErrorCode.none, None)
+        results.append(AlterUserScramCredentialsResult(user=user, error_code=code, error_message=message))
+    return AlterUserScramCredentialsResponse(throttle_time=NO_THROTTLE, results=tuple(results))
 
 
-def _judged(part: _Part) -> AdminResult:
-    """Check a single deletion or upsertion."""
+def _fault(part: _Part) -> tuple[ErrorCode, str] | None:
+    """What is wrong with a single deletion or upsertion."""
     if part.mechanism not in SCRAM_MECHANISMS:
         known = ", ".join(SCRAM_MECHANISMS.values())
-        return _refused(ErrorCode.unsupported_sasl_mechanism, f"The mechanism is none of: {known}.")
+        return ErrorCode.unsupported_sasl_mechanism, f"The mechanism is none of: {known}."
+    code = ErrorCode.unacceptable_credential
     if not part.name:
-        return _refused(ErrorCode.unacceptable_credential, "The user has no name.")
+        return code, "The user has no name."
     if isinstance(part, ScramCredentialDeletion):
-        return AdminResult()
+        return None
     if part.iterations not in _ITERATIONS:
-        return _refused(
-            ErrorCode.unacceptable_credential,
-            f"Iterations are {_ITERATIONS[0]} to {_ITERATIONS[-1]}, not {part.iterations}.",
-        )
-    digest_bytes = hashlib.new("sha256" if part.mechanism == 1 else "sha512").digest_size
+        return code, f"Iterations are {_ITERATIONS[0]} to {_ITERATIONS[-1]}, not {part.iterations}."
+    digest_bytes = hashlib.new(SCRAM_DIGESTS[SCRAM_MECHANISMS[part.mechanism]]).digest_size
     if len(part.salt) < _SALT_BYTES_MIN or len(part.salted_password) != digest_bytes:
-        return _refused(
-            ErrorCode.unacceptable_credential,
-            f"The salt has {_SALT_BYTES_MIN} bytes or more, and the salted password {digest_bytes}.",
-        )
-    return AdminResult()
-
-
-def _refused(code: ErrorCode, message: str) -> AdminResult:
-    return AdminResult(error_code=int(code), error_message=message)
+        return code, f"The salt has {_SALT_BYTES_MIN} bytes or more, and the salted password {digest_bytes}."
+    return None
 
 
 def _credential(part: _Part) -> ScramCredential | None:

@@ -1,40 +1,42 @@
 """ShareFetch and ShareAcknowledge. The gateway reads records as for any fetch, and the group's coordinator says which of them a
-member gets."""
+member gets.
+
+A request is sent again to a coordinator that has crashed or moved. If the first one was carried out, the member gets the
+records that it has locked, and its acknowledgements are refused. So a refusal after a missing answer counts as done. At worst a
+record is delivered once more.
+"""
 
 import asyncio
-from collections.abc import Coroutine, Iterable, Sequence
+from collections.abc import Coroutine, Iterable, Mapping, Sequence
+from dataclasses import replace
 from datetime import timedelta
 from functools import partial
 from itertools import groupby
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from kio.schema.errors import ErrorCode
 
-from raylog.coordination.share.partition import Acknowledgement, Span
-from raylog.coordination.share.wire import UNSET, Demand, holder_name
+from raylog.coordination.share.partition import Acknowledgement, Span, Verdict
+from raylog.coordination.share.wire import (
+    UNSET,
+    DeliveryResult,
+    Demand,
+    delivered_of,
+    delivery_request,
+    holder_name,
+    wait_request,
+)
 from raylog.gateway.context import RequestContext
-from raylog.gateway.fetch.context import FetchContext
 from raylog.gateway.fetch.share_sessions import FINAL, NEW, SharedReading, ShareSession
 from raylog.gateway.fetch.shared_records import SharedRecords, Wanted, read_shared
-from raylog.gateway.handlers.common.share_delivery import (
-    EARLIEST,
-    LATEST,
-    Acknowledgements,
-    access_error,
-    acknowledgement_errors,
-    acknowledgements_of,
-    await_free,
-    deliver,
-    delivery_answer,
-    log_offsets,
-    place_of,
-    places_of,
-    release,
-)
-from raylog.gateway.registry import CloseConnection, handles
+from raylog.gateway.handlers.common.coordinator_requests import UNANSWERED, ask, coordinator_code, tell
+from raylog.gateway.handlers.partitions import EARLIEST, LATEST, log_offsets, place_of
+from raylog.gateway.registry import handles
 from raylog.model import group_config
+from raylog.model.acls import Operation, Resource
 from raylog.model.ids import TopicPartition
 from raylog.model.offset_reset import offset_reset
+from raylog.protocol.gather import RecordsParts
 from raylog.protocol.kafka.share_groups import (
     AcknowledgedLeader,
     AcknowledgedPartition,
@@ -48,11 +50,19 @@ from raylog.protocol.kafka.share_groups import (
     ShareFetchRequest,
     ShareFetchResponse,
 )
-from raylog.protocol.values import i16, i32, i64, to_ms
+from raylog.protocol.refusals import answer_with
+from raylog.protocol.values import i16, i32, i64, ms, records, to_ms
 
 _PAUSE_S: Final = 0.1
 """The pause before the next look while the group's coordinator or a partition's leader is away."""
 _STRICT: Final = 1
+_PATIENCE_S: Final = 10.0
+_ANSWER_S: Final = 10.0
+_NOT_THERE: Final = (
+    ErrorCode.not_coordinator,
+    ErrorCode.coordinator_not_available,
+    ErrorCode.coordinator_load_in_progress,
+)
 
 
 @handles(ShareFetchRequest, 1, 2)
@@ -69,23 +79,24 @@ def share_fetch(
     """
     group_id, member_id, epoch = request.group_id or "", request.member_id or "", request.share_session_epoch
     sessions = context.client.shares
-    acknowledged, refused = acknowledgements_of(context, request)
+    acknowledged, refused = _acknowledgements_of(context, request)
     if not member_id or (epoch == NEW and (acknowledged or refused)) or not _is_renewal_alone(request):
-        return delivery_answer(ShareFetchResponse, error=ErrorCode.invalid_request)
+        return answer_with(ShareFetchResponse, ErrorCode.invalid_request)
     if epoch == NEW:
         lasting = RequestContext(context.services, context.client, context.head, b"")
         services = context.services
         broker_id = services.broker.endpoint.broker_id
         holder = holder_name(member_id, broker_id, services.clock.boottime(), services.fetches.rng)
-        session = sessions.begin(group_id, member_id, holder, partial(release, lasting))
+        session = sessions.begin(group_id, member_id, holder, partial(_release, lasting))
     else:
         session = sessions.next(group_id, member_id, epoch)
     if isinstance(session, ErrorCode):
         return _refused(context, request, session)
-    forgotten = [place_of(each, at) for each in request.forgotten_topics_data for at in each.partitions]
-    if not session.change(places_of(request), forgotten):
+    added = [place_of(topic.topic_id, part.partition_index) for topic in request.topics for part in topic.partitions]
+    forgotten = [place_of(each.topic_id, at) for each in request.forgotten_topics_data for at in each.partitions]
+    if not session.change(added, forgotten):
         sessions.end(group_id, member_id)
-        return delivery_answer(ShareFetchResponse, error=ErrorCode.invalid_request)
+        return answer_with(ShareFetchResponse, ErrorCode.invalid_request)
     fetch = _SharedFetch(context, request, session, acknowledged, refused)
     if epoch == FINAL:
         sessions.end(group_id, member_id)
@@ -103,7 +114,15 @@ async def _refused(context: RequestContext, request: ShareFetchRequest, error: E
     if error is ErrorCode.share_session_limit_reached:
         # The client would ask again at once.
         await context.services.clock.sleep(to_ms(request.max_wait) / 1000)
-    return delivery_answer(ShareFetchResponse, error=error)
+    return answer_with(ShareFetchResponse, error)
+
+
+class _Given(NamedTuple):
+    """What a member gets of a partition."""
+
+    error: ErrorCode = ErrorCode.none
+    records: RecordsParts | bytes = b""
+    acquired: Sequence[Span] = ()
 
 
 class _SharedFetch:
@@ -112,7 +131,7 @@ class _SharedFetch:
         context: RequestContext,
         request: ShareFetchRequest,
         session: ShareSession,
-        acknowledged: Acknowledgements,
+        acknowledged: Mapping[TopicPartition, tuple[Acknowledgement, ...]],
         refused: dict[TopicPartition, ErrorCode],
     ) -> None:
         self._context = context
@@ -123,7 +142,7 @@ class _SharedFetch:
         """What the coordinator has not been told yet."""
         self._acknowledgement_errors = dict(refused)
         """Of all partitions with acknowledgements."""
-        self._answers: dict[TopicPartition, dict[str, Any]] = {}
+        self._answers: dict[TopicPartition, _Given] = {}
         """The partitions that have records or an error."""
         self._lock_ms = 0
 
@@ -135,10 +154,7 @@ class _SharedFetch:
     async def run(self) -> ShareFetchResponse:
         client = self._context.client
         async with client.fetch_lock:
-            try:
-                await client.ready_for_records()
-            except ConnectionResetError as error:
-                raise CloseConnection("The client went away before its fetch.") from error
+            await client.ready_for_records()
             await self._fetch()
         return self._answer()
 
@@ -172,11 +188,11 @@ class _SharedFetch:
         """The session's partitions. With each request another one comes first."""
         allowed = []
         for place, reading in self._session.readings.items():
-            error = access_error(self._context, place)
+            error = _access_error(self._context, place)
             if error is ErrorCode.none:
                 allowed.append(reading)
             else:
-                self._answers[place] = {"error_code": error}
+                self._answers[place] = _Given(error)
         first = self._session.epoch % len(allowed) if allowed else 0
         return allowed[first:] + allowed[:first]
 
@@ -191,16 +207,14 @@ class _SharedFetch:
             or (reading.place in read and read[reading.place].scan is not None)
             or reading.next_offset is None
         ]
-        self._answers |= {
-            place: {"error_code": own.error} for place, own in read.items() if own.error is not ErrorCode.none
-        }
+        self._answers |= {place: _Given(own.error) for place, own in read.items() if own.error is not ErrorCode.none}
         demands = self._demands(read, asked, starts)
         if demands:
             await self._ask(demands, read)
 
     async def _read(self, taken: list[SharedReading], wait_s: float) -> dict[TopicPartition, SharedRecords]:
         readable = [reading for reading in taken if reading.next_offset is not None and reading.next_offset >= 0]
-        return await read_shared(self._fetch_context(), readable, self._wanted(), wait_s) if readable else {}
+        return await read_shared(self._context.for_fetch(), readable, self._wanted(), wait_s) if readable else {}
 
     async def _news(
         self, taken: list[SharedReading], others: list[SharedReading], wait_s: float
@@ -210,7 +224,7 @@ class _SharedFetch:
         known = {reading.place: reading.next_offset for reading in taken if reading.next_offset is not None}
         start = asyncio.get_running_loop().create_task
         reading = start(self._read(taken, wait_s)) if any(offset >= 0 for offset in known.values()) else None
-        freed = start(await_free(self._context, self._session, known, wait_s)) if known else None
+        freed = start(_await_free(self._context, self._session, known, wait_s)) if known else None
         given_back = start(SharedReading.any_given_back(others, wait_s)) if others else None
         waits = [task for task in (reading, freed, given_back) if task is not None]
         try:
@@ -225,11 +239,6 @@ class _SharedFetch:
             for one in taken:
                 one.next_offset = freed.result().get(one.place, one.next_offset)
         return {}
-
-    def _fetch_context(self) -> FetchContext:
-        context = self._context
-        bytes_max = context.client.fetch_bytes_max(context.client_id)
-        return FetchContext(context.services.fetches, context.client, context.head, b"", bytes_max)
 
     def _wanted(self) -> Wanted:
         configs = self._context.table.group_configs.get(self._session.group_id, {})
@@ -260,11 +269,10 @@ class _SharedFetch:
         starts: dict[TopicPartition, int] | None = None,
     ) -> list[Demand]:
         acknowledged, self._acknowledged = self._acknowledged, {}
-        none: tuple[Acknowledgement, ...] = ()
         return [
             Demand(
                 place=place,
-                acknowledgements=acknowledged.get(place, none),
+                acknowledgements=acknowledged.get(place, ()),
                 scan=read[place].scan if place in read else None,
                 start=(starts or {}).get(place, UNSET),
             )
@@ -275,20 +283,20 @@ class _SharedFetch:
         self, demands: list[Demand], read: dict[TopicPartition, SharedRecords], *, is_final: bool = False
     ) -> None:
         """Ask the coordinator, and take over its answer."""
-        result = await deliver(self._context, self._session, demands, is_final=is_final)
+        result = await _deliver(self._context, self._session, demands, is_final=is_final)
         if result.error is not ErrorCode.none:
             await self._clock.sleep(_PAUSE_S)
         told = {demand.place for demand in demands if demand.acknowledgements}
-        self._acknowledgement_errors |= acknowledgement_errors(result, told)
+        self._acknowledgement_errors |= _acknowledgement_errors(result, told)
         self._lock_ms = result.lock_ms or self._lock_ms
         for one in result.partitions:
             reading = self._session.readings.get(one.place)
             if reading is not None:
                 reading.next_offset = one.next_offset
             if one.acquired:
-                self._answers[one.place] = {"records": read[one.place].of(one.acquired), "acquired": one.acquired}
+                self._answers[one.place] = _Given(records=read[one.place].of(one.acquired), acquired=one.acquired)
             elif one.error is not ErrorCode.none and one.place not in told:
-                self._answers[one.place] = {"error_code": one.error}
+                self._answers[one.place] = _Given(one.error)
 
     def _answer(self) -> ShareFetchResponse:
         places = sorted({*self._answers, *self._acknowledgement_errors})
@@ -296,25 +304,25 @@ class _SharedFetch:
             ShareFetchableTopicResponse(topic_id=topic_id, partitions=tuple([self._partition(place) for place in own]))
             for topic_id, own in groupby(places, lambda place: place.topic_id)
         ]
-        return delivery_answer(ShareFetchResponse, topics, lock_ms=self._lock_ms)
+        return answer_with(
+            ShareFetchResponse, ErrorCode.none, acquisition_lock_timeout=ms(self._lock_ms), responses=tuple(topics)
+        )
 
     def _partition(self, place: TopicPartition) -> SharedPartition:
-        answer = self._answers.get(place, {})
-        acquired: Sequence[Span] = answer.get("acquired", ())
+        given = self._answers.get(place) or _Given()
+        acquired = [
+            AcquiredRecords(
+                first_offset=i64(span.first), last_offset=i64(span.last), delivery_count=i16(span.deliveries)
+            )
+            for span in given.acquired
+        ]
         return SharedPartition(
             partition_index=i32(place.partition),
-            error_code=answer.get("error_code", ErrorCode.none),
+            error_code=given.error,
             acknowledge_error_code=i16(self._acknowledgement_errors.get(place, ErrorCode.none).value),
             current_leader=SharedLeader(leader_id=i32(-1), leader_epoch=i32(-1)),
-            records=answer.get("records", b""),
-            acquired_records=tuple(
-                [
-                    AcquiredRecords(
-                        first_offset=i64(span.first), last_offset=i64(span.last), delivery_count=i16(span.deliveries)
-                    )
-                    for span in acquired
-                ]
-            ),
+            records=records(given.records),
+            acquired_records=tuple(acquired),
         )
 
 
@@ -325,8 +333,8 @@ async def share_acknowledge(context: RequestContext, request: ShareAcknowledgeRe
     sessions = context.client.shares
     session = ErrorCode.invalid_share_session_epoch if epoch == NEW else sessions.next(group_id, member_id, epoch)
     if isinstance(session, ErrorCode):
-        return delivery_answer(ShareAcknowledgeResponse, error=session)
-    acknowledged, errors = acknowledgements_of(context, request)
+        return answer_with(ShareAcknowledgeResponse, session)
+    acknowledged, errors = _acknowledgements_of(context, request)
     is_final = epoch == FINAL
     if is_final:
         sessions.end(group_id, member_id)
@@ -334,28 +342,140 @@ async def share_acknowledge(context: RequestContext, request: ShareAcknowledgeRe
     demands = [Demand(place=place, acknowledgements=acknowledged.get(place, ())) for place in places]
     lock_ms = 0
     if demands:
-        result = await deliver(context, session, demands, is_final=is_final)
-        errors |= acknowledgement_errors(result, acknowledged)
+        result = await _deliver(context, session, demands, is_final=is_final)
+        errors |= _acknowledgement_errors(result, acknowledged)
         lock_ms = result.lock_ms
         for one in result.partitions:
             if one.place in session.readings:
                 session.readings[one.place].next_offset = one.next_offset
-    return delivery_answer(ShareAcknowledgeResponse, _topics(errors), lock_ms=lock_ms)
+    return answer_with(
+        ShareAcknowledgeResponse, ErrorCode.none, acquisition_lock_timeout=ms(lock_ms), responses=_topics(errors)
+    )
 
 
-def _topics(errors: dict[TopicPartition, ErrorCode]) -> list[ShareAcknowledgeTopicResponse]:
+def _topics(errors: dict[TopicPartition, ErrorCode]) -> tuple[ShareAcknowledgeTopicResponse, ...]:
     no_leader = AcknowledgedLeader(leader_id=i32(-1), leader_epoch=i32(-1))
-    return [
-        ShareAcknowledgeTopicResponse(
-            topic_id=topic_id,
-            partitions=tuple(
-                [
-                    AcknowledgedPartition(
-                        partition_index=i32(place.partition), error_code=errors[place], current_leader=no_leader
-                    )
-                    for place in own
-                ]
-            ),
+
+    def partition(place: TopicPartition) -> AcknowledgedPartition:
+        return AcknowledgedPartition(
+            partition_index=i32(place.partition), error_code=errors[place], current_leader=no_leader
         )
+
+    return tuple(
+        ShareAcknowledgeTopicResponse(topic_id=topic_id, partitions=tuple(map(partition, own)))
         for topic_id, own in groupby(sorted(errors), lambda place: place.topic_id)
-    ]
+    )
+
+
+async def _deliver(
+    context: RequestContext, session: ShareSession, demands: Iterable[Demand], *, is_final: bool = False
+) -> DeliveryResult:
+    """The coordinator's answer, or an error. Only what must not be lost waits for a coordinator that is away."""
+    clock = context.services.clock
+    deadline = clock.monotonic() + _PATIENCE_S
+    ordered = sorted(demands, key=lambda demand: demand.place)
+    may_be_done = False
+    while True:
+        request = delivery_request(
+            session.group_id, session.holder, ordered, is_final=is_final, is_repeated=may_be_done
+        )
+        try:
+            result = delivered_of(await ask(context, session.group_id, request, timeout_s=_ANSWER_S))
+        except UNANSWERED as error:
+            result = DeliveryResult(error=coordinator_code(error))
+            may_be_done = True
+        if result.error not in _NOT_THERE:
+            return _forgiven(result) if may_be_done else result
+        must_be_told = is_final or any(one.acknowledgements or (may_be_done and one.scan) for one in ordered)
+        if not must_be_told or clock.monotonic() > deadline:
+            return result
+        may_be_done = True  # A coordinator that ends says that it is none, also of what it has just written.
+        await clock.sleep(_PAUSE_S)
+
+
+async def _await_free(
+    context: RequestContext, session: ShareSession, known: Mapping[TopicPartition, int], wait_s: float
+) -> dict[TopicPartition, int]:
+    """Wait until records before these offsets are free, as members have released them. Returns where to read on."""
+    clock = context.services.clock
+    deadline = clock.monotonic() + wait_s
+    while (left_s := deadline - clock.monotonic()) > 0:
+        request = wait_request(session.group_id, session.holder, known, left_s)
+        try:
+            result = delivered_of(await ask(context, session.group_id, request, timeout_s=left_s + _ANSWER_S))
+        except UNANSWERED as error:
+            result = DeliveryResult(error=coordinator_code(error))
+        if result.error is ErrorCode.none:
+            return {one.place: one.next_offset for one in result.partitions}
+        await clock.sleep(_PAUSE_S)
+    return {}
+
+
+def _forgiven(result: DeliveryResult) -> DeliveryResult:
+    refused = ErrorCode.invalid_record_state
+    partitions = [replace(one, error=ErrorCode.none) if one.error is refused else one for one in result.partitions]
+    return replace(result, partitions=tuple(partitions))
+
+
+def _acknowledgement_errors(result: DeliveryResult, told: Iterable[TopicPartition]) -> dict[TopicPartition, ErrorCode]:
+    """The errors for the partitions whose acknowledgements the coordinator was told."""
+    if result.error is ErrorCode.none:
+        errors = {one.place: one.error for one in result.partitions}
+    else:
+        # Clients then look for the partition's leader, and try again.
+        error = ErrorCode.not_leader_or_follower if result.error in _NOT_THERE else ErrorCode.invalid_record_state
+        errors = dict.fromkeys(told, error)
+    return {place: errors[place] for place in told}
+
+
+def _release(context: RequestContext, session: ShareSession) -> None:
+    """The member's session is over: others may have what it has not acknowledged."""
+    demands = [Demand(place=place) for place in sorted(session.readings)]
+    tell(context, session.group_id, delivery_request(session.group_id, session.holder, demands, is_final=True))
+
+
+def _acknowledgements_of(
+    context: RequestContext, request: ShareFetchRequest | ShareAcknowledgeRequest
+) -> tuple[dict[TopicPartition, tuple[Acknowledgement, ...]], dict[TopicPartition, ErrorCode]]:
+    """The acknowledgements by partition, and those that are refused at the door."""
+    verdict_max = Verdict.RENEW if request.is_renew_ack else Verdict.REJECT
+    found: dict[TopicPartition, tuple[Acknowledgement, ...]] = {}
+    refused: dict[TopicPartition, ErrorCode] = {}
+    for topic in request.topics:
+        for partition in topic.partitions:
+            batches = partition.acknowledgement_batches
+            if not batches:
+                continue
+            place = place_of(topic.topic_id, partition.partition_index)
+            own = tuple([Acknowledgement(one.first_offset, one.last_offset, one.acknowledge_types) for one in batches])
+            error = _access_error(context, place)
+            if error is ErrorCode.none and not _are_in_order(own, verdict_max):
+                error = ErrorCode.invalid_request
+            if error is ErrorCode.none:
+                found[place] = own
+            else:
+                refused[place] = error
+    return found, refused
+
+
+def _are_in_order(batches: Sequence[Acknowledgement], verdict_max: int) -> bool:
+    """Whether they ascend, do not overlap, and have one verdict or as many as offsets."""
+    at = -1
+    for first, last, verdicts in batches:
+        if not at < first <= last or len(verdicts) not in (1, last - first + 1):
+            return False
+        if not all(Verdict.GAP <= verdict <= verdict_max for verdict in verdicts):
+            return False
+        at = last
+    return True
+
+
+def _access_error(context: RequestContext, place: TopicPartition) -> ErrorCode:
+    """Why the client may not read the partition, or ``ErrorCode.none``."""
+    topic = context.router.topic_by_id(place.topic_id)
+    if topic is None:
+        return ErrorCode.unknown_topic_id
+    if not context.may(Operation.READ, Resource.TOPIC, topic.name):
+        return ErrorCode.topic_authorization_failed
+    is_known = 0 <= place.partition < len(topic.partitions)
+    return ErrorCode.none if is_known else ErrorCode.unknown_topic_or_partition

@@ -2,8 +2,9 @@
 show it, so that the client's next request finds what is there."""
 
 from collections import Counter
-from collections.abc import Sequence
-from typing import Final
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+from functools import partial
+from typing import Final, TypeVar
 
 from kio.schema.errors import ErrorCode
 
@@ -13,7 +14,7 @@ from raylog.gateway.registry import handles
 from raylog.model import broker_config, topic_config
 from raylog.model.admin import NewTopic, TopicResult, TopicSelector
 from raylog.model.errors import RetryError
-from raylog.model.ids import BrokerId, TopicId, own_broker_id
+from raylog.model.ids import TopicId, own_broker_id
 from raylog.protocol.kafka.topics import (
     CreatableTopic,
     CreatableTopicConfigs,
@@ -29,6 +30,7 @@ from raylog.protocol.kafka.topics import (
 )
 from raylog.protocol.values import NO_THROTTLE, i8, i16, i32, to_ms, topic_name
 
+T = TypeVar("T")
 _REPEATED: Final = "The topic is in the request more than once."
 
 
@@ -42,27 +44,22 @@ async def create_topics(context: RequestContext, request: CreateTopicsRequest) -
     Replicas are only what clients are shown. Any replication factor is accepted, and the controller chooses the broker that
     serves a partition.
     """
-    repeated = {name for name, count in Counter(topic.name for topic in request.topics).items() if count > 1}
-    results = [_refused(name, ErrorCode.invalid_request, _REPEATED) for name in sorted(repeated)]
+    repeated = _repeated(topic.name for topic in request.topics)
+    results = [_refused(name, ErrorCode.invalid_request, _REPEATED) for name in repeated]
     new: list[NewTopic] = []
     for topic in request.topics:
         if topic.name in repeated:
             continue
-        message = _message(topic)
-        if message is not None:
+        if _repeated(config.name for config in topic.configs):
+            message = "A setting is in the request more than once."
             results.append(_refused(topic.name, ErrorCode.invalid_request, message))
         else:
             new.append(_new_topic(topic))
-    if new:
-        results += await _create(context, new, request)
+    create = partial(context.services.controller.create_topics, new)
+    results += await _grown(context, request, create, {topic.name: None for topic in new})
     order = {topic.name: place for place, topic in enumerate(request.topics)}
     results.sort(key=lambda result: order.get(topic_name(result.name), len(order)))
     return CreateTopicsResponse(throttle_time=NO_THROTTLE, topics=tuple(_result(context, result) for result in results))
-
-
-def _message(topic: CreatableTopic) -> str | None:
-    names = [config.name for config in topic.configs]
-    return "A setting is in the request more than once." if len(set(names)) < len(names) else None
 
 
 def _new_topic(topic: CreatableTopic) -> NewTopic:
@@ -75,19 +72,30 @@ def _new_topic(topic: CreatableTopic) -> NewTopic:
     )
 
 
-async def _create(context: RequestContext, new: list[NewTopic], request: CreateTopicsRequest) -> list[TopicResult]:
-    services = context.services
+def _repeated(items: Iterable[T]) -> set[T]:
+    return {item for item, count in Counter(items).items() if count > 1}
+
+
+async def _grown(
+    context: RequestContext,
+    request: CreateTopicsRequest | CreatePartitionsRequest,
+    call: Callable[..., Awaitable[list[TopicResult]]],
+    counts: Mapping[str, int | None],
+) -> list[TopicResult]:
+    """Have the controller's ``call`` give these topics so many partitions, and wait for their leaders. None: the result says
+    how many."""
+    if not counts:
+        return []
     timeout_ms = max(0, min(to_ms(request.timeout), LED_MS_MAX))
-    until_s = services.clock.monotonic() + timeout_ms / 1000
+    until_s = context.services.clock.monotonic() + timeout_ms / 1000
     try:
-        results = await context.services.controller.create_topics(
-            new, validate_only=request.validate_only, timeout_ms=timeout_ms
-        )
+        results = await call(validate_only=request.validate_only, timeout_ms=timeout_ms)
     except RetryError as error:
-        return [_refused(topic.name, ErrorCode.request_timed_out, str(error)) for topic in new]
+        return [_refused(name, ErrorCode.request_timed_out, str(error)) for name in counts]
     if not request.validate_only:
-        created = {result.name: result.partitions for result in results if result.error_code == ErrorCode.none}
-        await led(context, created, until_s)
+        await led(
+            context, {one.name: counts[one.name] or one.partitions for one in results if not one.error_code}, until_s
+        )
     return results
 
 
@@ -130,16 +138,17 @@ async def create_partitions(context: RequestContext, request: CreatePartitionsRe
     Assignments only say which replicas are shown. The controller chooses the broker that serves a partition. The answer waits
     until this gateway's routes show the new partitions with their leaders, so that the next Metadata request finds them.
     """
-    repeated = {name for name, count in Counter(topic.name for topic in request.topics).items() if count > 1}
-    results: dict[str, TopicResult] = {}
-    counts: dict[str, int] = {}
-    for topic in request.topics:
-        if topic.name in repeated:
-            results[topic.name] = _refused(topic.name, ErrorCode.invalid_request, _REPEATED)
-        else:
-            counts[topic.name] = topic.count
-    if counts:
-        results |= {result.name: result for result in await _grow(context, counts, request)}
+    repeated = _repeated(topic.name for topic in request.topics)
+    asked = {str(topic.name): topic for topic in request.topics}
+    results = [_refused(name, ErrorCode.invalid_request, _REPEATED) for name in asked if name in repeated]
+    counts = {name: int(topic.count) for name, topic in asked.items() if name not in repeated}
+    assignments = {
+        name: tuple(tuple(map(own_broker_id, each.broker_ids)) for each in topic.assignments)
+        for name, topic in asked.items()
+        if name in counts and topic.assignments is not None
+    }
+    grow = partial(context.services.controller.create_partitions, counts, assignments=assignments)
+    results += await _grown(context, request, grow, counts)
     return CreatePartitionsResponse(
         throttle_time=NO_THROTTLE,
         results=tuple(
@@ -148,30 +157,9 @@ async def create_partitions(context: RequestContext, request: CreatePartitionsRe
                 error_code=ErrorCode(result.error_code),
                 error_message=result.error_message,
             )
-            for result in results.values()
+            for result in results
         ),
     )
-
-
-async def _grow(context: RequestContext, counts: dict[str, int], request: CreatePartitionsRequest) -> list[TopicResult]:
-    assignments: dict[str, tuple[tuple[BrokerId, ...], ...]] = {
-        topic.name: tuple(tuple(map(own_broker_id, each.broker_ids)) for each in topic.assignments)
-        for topic in request.topics
-        if topic.name in counts and topic.assignments is not None
-    }
-    services = context.services
-    timeout_ms = max(0, min(to_ms(request.timeout), LED_MS_MAX))
-    until_s = services.clock.monotonic() + timeout_ms / 1000
-    try:
-        results = await context.services.controller.create_partitions(
-            counts, assignments=assignments, validate_only=request.validate_only, timeout_ms=timeout_ms
-        )
-    except RetryError as error:
-        return [_refused(name, ErrorCode.request_timed_out, str(error)) for name in counts]
-    if not request.validate_only:
-        grown = {result.name: counts[result.name] for result in results if result.error_code == ErrorCode.none}
-        await led(context, grown, until_s)
-    return results
 
 
 @handles(DeleteTopicsRequest, 1, 6)
@@ -184,11 +172,17 @@ async def delete_topics(context: RequestContext, request: DeleteTopicsRequest) -
         TopicSelector(name=topic.name, topic_id=None if topic.topic_id is None else TopicId(topic.topic_id))
         for topic in request.topics
     ]
-    faults = {selector: _fault(context, selectors, selector) for selector in selectors}
+    repeated = _repeated(selectors)
+    faults = {selector: _fault(context, selector, is_repeated=selector in repeated) for selector in selectors}
     good = [selector for selector in selectors if faults[selector] is None]
     results = [fault for fault in faults.values() if fault is not None]
-    if good:
-        results += await _delete(context, good, max(0, to_ms(request.timeout)))
+    timeout_ms = max(0, to_ms(request.timeout))
+    try:
+        results += await context.services.controller.delete_topics(good, timeout_ms=timeout_ms) if good else []
+    except RetryError as error:
+        results += [_refused(each.name or "", ErrorCode.request_timed_out, str(error), each.topic_id) for each in good]
+    gone = {result.topic_id for result in results if result.error_code == ErrorCode.none}
+    await shown(context, lambda table: not any(topic.topic_id in gone for topic in table.topics.values()))
     responses = tuple(
         DeletableTopicResult(
             name=topic_name(result.name) if result.name else None,
@@ -201,31 +195,15 @@ async def delete_topics(context: RequestContext, request: DeleteTopicsRequest) -
     return DeleteTopicsResponse(throttle_time=NO_THROTTLE, responses=responses)
 
 
-def _fault(
-    context: RequestContext, all_of_them: Sequence[TopicSelector], selector: TopicSelector
-) -> TopicResult | None:
+def _fault(context: RequestContext, selector: TopicSelector, *, is_repeated: bool) -> TopicResult | None:
     """Return the error for a deletion that cannot be requested; None if it can."""
     code = ErrorCode.invalid_request
     if (selector.name is None) == (selector.topic_id is None):
         message = "A topic is deleted by its name or by its id."
-    elif Counter(all_of_them)[selector] > 1:
+    elif is_repeated:
         message = _REPEATED
     elif not broker_config.effective(context.table.broker_configs).delete_topic_enable:
         code, message = ErrorCode.topic_deletion_disabled, "The broker setting delete.topic.enable is false."
     else:
         return None
     return _refused(selector.name or "", code, message, selector.topic_id)
-
-
-async def _delete(context: RequestContext, selectors: list[TopicSelector], timeout_ms: int) -> list[TopicResult]:
-    try:
-        results = await context.services.controller.delete_topics(selectors, timeout_ms=timeout_ms)
-    except RetryError as error:
-        code = ErrorCode.request_timed_out
-        return [_refused(each.name or "", code, str(error), each.topic_id) for each in selectors]
-    gone = {result.topic_id for result in results if result.error_code == ErrorCode.none}
-    await shown(
-        context,
-        lambda table: not any(topic.topic_id in gone for topic in table.topics.values()),
-    )
-    return results

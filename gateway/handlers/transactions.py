@@ -5,6 +5,7 @@ from dataclasses import replace
 from typing import Any, Final
 
 from kio.schema.errors import ErrorCode
+from kio.schema.list_transactions.v2.response import TransactionState as ListedTransaction
 from kio.static.protocol import Payload
 
 from raylog.coordination.effects import Place, by_topic
@@ -14,14 +15,16 @@ from raylog.coordination.transactions.responses import added
 from raylog.coordination.transactions.state import LAST_EPOCH
 from raylog.gateway.context import RequestContext
 from raylog.gateway.handlers.common.coordinator_requests import (
-    CoordinatorError,
+    UNANSWERED,
     answer_of,
     ask,
     ask_all_coordinators,
     ask_each,
+    coordinator_code,
     is_own,
     partition_count,
 )
+from raylog.gateway.leaders.router import unanswered_code
 from raylog.gateway.registry import handles
 from raylog.model.acls import Operation, Resource
 from raylog.model.errors import InvalidError, RetryError, StaleRouteError
@@ -57,7 +60,6 @@ from raylog.protocol.kafka.transactions import (
     WriteTxnMarkersRequest,
     WriteTxnMarkersResponse,
 )
-from raylog.protocol.markers import EndMarker
 from raylog.protocol.refusals import answer_with, refused
 from raylog.protocol.values import NO_THROTTLE, i16, i32, producer_id, topic_name
 
@@ -117,8 +119,8 @@ async def add_partitions_to_txn(
         answer: AddPartitionsToTxnResponse = await ask(
             context, transaction.transactional_id, request, coordinators=TransactionsTopic, may_repeat=True
         )
-    except CoordinatorError as error:
-        return added(transaction, error.code)
+    except UNANSWERED as error:
+        return added(transaction, coordinator_code(error))
     return answer
 
 
@@ -126,8 +128,7 @@ def _fault(context: RequestContext, name: str, index: int) -> ErrorCode | None:
     topic = context.router.topic(name)
     if not context.may(Operation.WRITE, Resource.TOPIC, name) or (topic is not None and topic.internal):
         return ErrorCode.topic_authorization_failed
-    is_there = topic is not None and 0 <= index < len(topic.partitions)
-    return None if is_there else ErrorCode.unknown_topic_or_partition
+    return None if context.table.has_partition(name, index) else ErrorCode.unknown_topic_or_partition
 
 
 @handles(AddOffsetsToTxnRequest, 0, 4)
@@ -146,8 +147,8 @@ async def add_offsets_to_txn(context: RequestContext, request: AddOffsetsToTxnRe
         asked = AddPartitionsToTxnRequest(transactions=(transaction,))
         answer = await ask(context, request.transactional_id, asked, coordinators=TransactionsTopic, may_repeat=True)
         code = answer.results_by_transaction[0].topic_results[0].results_by_partition[0].partition_error_code
-    except CoordinatorError as error:
-        code = error.code
+    except UNANSWERED as error:
+        code = coordinator_code(error)
     return AddOffsetsToTxnResponse(throttle_time=NO_THROTTLE, error_code=code)
 
 
@@ -201,7 +202,7 @@ async def list_transactions(context: RequestContext, request: ListTransactionsRe
 
     Patterns use the syntax of RE2, as in Kafka, and must match the whole id.
     """
-    found: dict[str, Any] = {}
+    found: dict[str, ListedTransaction] = {}
     unknown: set[str] = set()
     code = ErrorCode.none
     try:
@@ -251,25 +252,18 @@ async def _producers(
             for name, own in by_topic(places).items()
         )
     )
-    answer = await _ask(context, leader_id, request)
-    if isinstance(answer, ErrorCode):
-        return {
-            place: PartitionResponse(partition_index=i32(place.partition), error_code=answer, active_producers=())
-            for place in places
-        }
+    answer: DescribeProducersResponse = await _ask(context, leader_id, request)
     return {(topic.name, part.partition_index): part for topic in answer.topics for part in topic.partitions}
 
 
 async def _ask(context: RequestContext, leader_id: LeaderId | ErrorCode, request: Payload) -> Any:
-    """The leader's answer, or why there is none."""
+    """The leader's answer, or a refusal if there is none."""
     if isinstance(leader_id, ErrorCode):
-        return leader_id
+        return refused(request, leader_id)
     try:
         return await context.router.send(leader_id, request, timeout_s=_ANSWER_S_MAX)
-    except StaleRouteError:
-        return ErrorCode.not_leader_or_follower
-    except RetryError:
-        return ErrorCode.request_timed_out
+    except (StaleRouteError, RetryError) as error:
+        return refused(request, unanswered_code(error))
 
 
 @handles(WriteTxnMarkersRequest, 1, 2)
@@ -289,8 +283,8 @@ async def _write(context: RequestContext, writable: WritableTxnMarker) -> Writab
     places = sorted(Place(topic.name, index) for topic in writable.topics for index in topic.partition_indexes)
     linked = [place for place in places if _is_linked(context.router.topic(place.topic))]
     by_leader = context.router.leaders_of(place for place in places if place not in linked)
-    answered = await asyncio.gather(*(_mark(context, leader_id, marker, own) for leader_id, own in by_leader))
-    codes = {place: code for found in answered for place, code in found.items()}
+    asked = (_ask(context, leader_id, markers_request(marker, own)) for leader_id, own in by_leader)
+    codes = {place: code for answer in await asyncio.gather(*asked) for place, code in marker_codes(answer)}
     codes |= dict.fromkeys(linked, ErrorCode.policy_violation)
     return WritableTxnMarkerResult(
         producer_id=writable.producer_id,
@@ -298,7 +292,7 @@ async def _write(context: RequestContext, writable: WritableTxnMarker) -> Writab
             WritableTxnMarkerTopicResult(
                 name=topic.name,
                 partitions=tuple(
-                    WritableTxnMarkerPartitionResult(partition_index=index, error_code=codes[topic.name, index])
+                    WritableTxnMarkerPartitionResult(partition_index=index, error_code=codes[Place(topic.name, index)])
                     for index in topic.partition_indexes
                 ),
             )
@@ -309,10 +303,3 @@ async def _write(context: RequestContext, writable: WritableTxnMarker) -> Writab
 
 def _is_linked(topic: TopicRoute | None) -> bool:
     return topic is not None and LINK in topic.configs
-
-
-async def _mark(
-    context: RequestContext, leader_id: LeaderId | ErrorCode, marker: EndMarker, places: list[Place]
-) -> dict[tuple[str, int], ErrorCode]:
-    answer = await _ask(context, leader_id, markers_request(marker, places))
-    return dict.fromkeys(places, answer) if isinstance(answer, ErrorCode) else dict(marker_codes(answer))

@@ -8,6 +8,7 @@
 import asyncio
 import contextlib
 from collections.abc import Callable, Iterable
+from dataclasses import dataclass
 from enum import Enum
 from functools import partial
 
@@ -20,7 +21,7 @@ from raylog.model.routing import LeaderEndpoint
 from raylog.protocol.frame_memory import GREETING_ID, FrameMemory, encode_offer, hang_up
 from raylog.protocol.framing import FrameProtocol
 from raylog.protocol.internal import CORRELATION_ID_MASK, ERROR_BIT
-from raylog.protocol.wire import response_correlation_id, with_correlation_id
+from raylog.protocol.wire import response_correlation_id
 
 _NEVER = float("inf")
 _REPEATS_MAX = 4
@@ -41,26 +42,22 @@ Encode = Callable[[int], list[Buffer]]
 """Encodes a request with the given correlation id."""
 
 
+@dataclass(slots=True)
 class _UnderWay:
     """A request that the leader has not answered. It stays under way after its timeout, as its bytes may still be in memory."""
 
-    __slots__ = ("_is_idempotent", "answer", "deadline", "encode", "sends_before", "size_bytes")
-
-    def __init__(
-        self, answer: asyncio.Future[Buffer], size_bytes: int, deadline: float, encode: Encode, is_idempotent: bool
-    ) -> None:
-        self.answer = answer
-        self.size_bytes = size_bytes
-        self.deadline = deadline
-        self.encode = encode
-        """Encodes the request again. It also keeps the request's memory, which the leader may still read."""
-        self._is_idempotent = is_idempotent
-        self.sends_before = 0
-        """How often other channels have sent it."""
+    answer: asyncio.Future[Buffer]
+    size_bytes: int
+    deadline: float
+    encode: Encode
+    """Encodes the request again. It also keeps the request's memory, which the leader may still read."""
+    is_idempotent: bool
+    sends_before: int = 0
+    """How often other channels have sent it."""
 
     @property
     def may_repeat(self) -> bool:
-        return self._is_idempotent and not self.answer.done() and self.sends_before < _REPEATS_MAX
+        return self.is_idempotent and not self.answer.done() and self.sends_before < _REPEATS_MAX
 
 
 class LeaderChannel(FrameProtocol):
@@ -133,12 +130,6 @@ class LeaderChannel(FrameProtocol):
         self.budget.take(size_bytes)
         self._send_buffers(buffers)
         return answer
-
-    def send_frame(
-        self, frame: Buffer, *, timeout_s: float | None = None, may_repeat: bool = False
-    ) -> asyncio.Future[Buffer]:
-        """Passes a received request on with a correlation id of this channel, without copying it."""
-        return self.send(partial(with_correlation_id, frame, request=True), timeout_s=timeout_s, may_repeat=may_repeat)
 
     def is_waiting(self) -> bool:
         """Whether the oldest request under way was that at the last call, too."""

@@ -18,6 +18,7 @@
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
 from functools import partial
 
 from kio.schema.offset_for_leader_epoch.v4.request import OffsetForLeaderEpochRequest
@@ -317,14 +318,12 @@ def _ask_for_nothing(correlation_id: int) -> list[Buffer]:
     return encode_request(OffsetForLeaderEpochRequest(topics=()), correlation_id=correlation_id, client_id="")
 
 
+@dataclass(slots=True)
 class _BackOff:
     """The number of failed attempts in a row to connect to an endpoint, and the time before which no other is made."""
 
-    __slots__ = ("failures", "until")
-
-    def __init__(self) -> None:
-        self.failures = 0
-        self.until = 0.0
+    failures: int = 0
+    until: float = 0.0
 
     def failed(self, now: float, rng: Random) -> None:
         self.failures += 1

@@ -18,7 +18,10 @@ answered the same client, it has only ``HELD_UP_S_MAX`` more. Then its part gets
 
 import asyncio
 from collections.abc import Collection, Coroutine, Iterable, Mapping
+from dataclasses import replace
+from functools import partial
 from typing import Any, Final, TypeVar
+from uuid import UUID
 
 from kio.schema.errors import ErrorCode
 from kio.static.protocol import Payload
@@ -32,12 +35,12 @@ from raylog.gateway.leaders.zone_traffic import node_zone
 from raylog.model.buffers import Buffer
 from raylog.model.errors import RetryError, StaleRouteError
 from raylog.model.features import UPLOADS_SPREAD_SINCE
-from raylog.model.ids import LeaderId, TopicId
+from raylog.model.ids import LeaderId
 from raylog.model.links import LINK
 from raylog.model.routing import GroupsTopic, TopicRoute
 from raylog.model.topic_config import TopicConfig
 from raylog.protocol.topic_produce import PRODUCE
-from raylog.protocol.wire import RequestHead, encode_request, read_response, with_client_id
+from raylog.protocol.wire import RequestHead, encode_request, read_response, with_client_id, with_correlation_id
 
 
 class Router:
@@ -59,10 +62,14 @@ class Router:
     def topic(self, name: str) -> TopicRoute | None:
         return self._routes.table.topics.get(name)
 
-    def topic_by_id(self, topic_id: TopicId) -> TopicRoute | None:
+    def topic_by_id(self, topic_id: UUID | None) -> TopicRoute | None:
         return self._routes.index.topics_by_id.get(topic_id)
 
-    def leader_of(self, topic: TopicRoute, partition: int) -> tuple[ErrorCode, LeaderId]:
+    def find(self, name: str | None, topic_id: UUID | None) -> TopicRoute | None:
+        """The topic that a request has by its name, or in later versions by its id."""
+        return self.topic_by_id(topic_id) if name is None else self.topic(name)
+
+    def leader_of(self, topic: TopicRoute | None, partition: int) -> tuple[ErrorCode, LeaderId]:
         """The partition's leader, with ``ErrorCode.none``; or the error to answer: UNKNOWN_TOPIC_OR_PARTITION or
         NOT_LEADER_OR_FOLLOWER."""
         return self._routes.index.leader_of(topic, partition)
@@ -71,11 +78,7 @@ class Router:
         """The partitions by leader. Partitions that have no leader to ask are listed by the error to answer."""
         found: dict[tuple[ErrorCode, LeaderId], list[Place]] = {}  # never by one of them, as both are numbers
         for place in places:
-            topic = self.topic(place.topic)
-            error, leader_id = ErrorCode.unknown_topic_or_partition, LeaderId(-1)
-            if topic is not None:
-                error, leader_id = self.leader_of(topic, place.partition)
-            found.setdefault((error, leader_id), []).append(place)
+            found.setdefault(self.leader_of(self.topic(place.topic), place.partition), []).append(place)
         return [(leader_id if error is ErrorCode.none else error, own) for (error, leader_id), own in found.items()]
 
     def successor(self, topic: TopicRoute, partition: int, leader_id: LeaderId) -> LeaderId | None:
@@ -135,10 +138,6 @@ class Router:
         """The leader keeps others' answers."""
         self._channels.note_late(leader_id, lane)
 
-    def leaders_with(self, topics: Iterable[TopicRoute]) -> list[LeaderId]:
-        """The leaders of these topics' partitions. Others may have ended, as nothing is led there."""
-        return sorted({partition.leader_id for topic in topics for partition in topic.partitions})
-
     async def send(
         self,
         leader_id: LeaderId,
@@ -197,7 +196,8 @@ class Router:
 
         The future gives the answer's frame. A handler may return the frame, or the future, as its answer.
         """
-        return self._channels.channel(leader_id, lane).send_frame(frame, timeout_s=timeout_s, may_repeat=may_repeat)
+        encode = partial(with_correlation_id, frame, request=True)
+        return self._channels.channel(leader_id, lane).send(encode, timeout_s=timeout_s, may_repeat=may_repeat)
 
     def budget(self, leader_id: LeaderId) -> Budget:
         """Counts the bytes under way to the leader."""
@@ -212,8 +212,9 @@ class Router:
         timeout_s: float | None = None,
         version: int | None = None,
     ) -> list[tuple[LeaderId, Any]]:
-        """Asks all leaders of these topics, at the same time. Returns each with its answer, StaleRouteError or RetryError."""
-        leaders = self.leaders_with(topics)
+        """Asks all leaders of these topics, at the same time. Returns each with its answer, StaleRouteError or RetryError. Other
+        leaders may have ended, as nothing is led there."""
+        leaders = sorted({partition.leader_id for topic in topics for partition in topic.partitions})
         asked = (
             self.send(leader, request, client_id=client_id, timeout_s=timeout_s, version=version) for leader in leaders
         )
@@ -228,6 +229,25 @@ T = TypeVar("T")
 
 HELD_UP_S_MAX: Final = 4.0
 """Longer than a leader takes that only has much to do."""
+
+
+def regrouped(pairs: Iterable[tuple[T, object]], field: str = "partitions") -> tuple[T, ...]:
+    """The topics of these pairs of a request, each with only those of its partitions that are among them."""
+    chosen: dict[int, tuple[Any, list[object]]] = {}
+    for topic, partition in pairs:
+        chosen.setdefault(id(topic), (topic, []))[1].append(partition)
+    return tuple([replace(topic, **{field: tuple(partitions)}) for topic, partitions in chosen.values()])
+
+
+def unanswered_code(error: StaleRouteError | RetryError) -> ErrorCode:
+    """The error code for partitions whose leader has not answered."""
+    return ErrorCode.not_leader_or_follower if isinstance(error, StaleRouteError) else ErrorCode.request_timed_out
+
+
+def ignore_error(answer: "asyncio.Future[T]") -> None:
+    """Reads the error of an answer that nobody may wait for, as asyncio logs those that are not read."""
+    if not answer.cancelled():
+        answer.exception()
 
 
 async def late_ones(answers: Collection["asyncio.Future[T]"]) -> set["asyncio.Future[T]"]:

@@ -6,9 +6,11 @@ what ``gateway.leaders.reach`` has found out of reach.
 
 import asyncio
 from collections import Counter
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import Final
+from uuid import UUID
 
 from kio.schema.errors import ErrorCode
 
@@ -21,7 +23,6 @@ from raylog.model.clock import Clock, Random
 from raylog.model.errors import RetryError
 from raylog.model.ids import BrokerId, LeaderId, TopicId
 from raylog.model.logs import RoleLogger, fields
-from raylog.model.principal_mapping import PrincipalMapping, principal_mapping
 from raylog.model.routing import (
     EMPTY_ROUTING_TABLE,
     BrokerEndpoint,
@@ -61,7 +62,8 @@ class RouteIndex:
     out_of_reach: OutOfReach = _NOTHING
 
     @cached_property
-    def topics_by_id(self) -> dict[TopicId, TopicRoute]:
+    def topics_by_id(self) -> dict[UUID | None, TopicRoute]:
+        """kio reads the id of zeros, which no topic has, as None."""
         return {topic.topic_id: topic for topic in self.table.topics.values()}
 
     @cached_property
@@ -110,9 +112,9 @@ class RouteIndex:
         leader = self.table.leaders.get(leader_id)
         return leader_id in lost.leaders or (leader is not None and leader.node_id in lost.nodes)
 
-    def leader_of(self, topic: TopicRoute, partition: int) -> tuple[ErrorCode, LeaderId]:
+    def leader_of(self, topic: TopicRoute | None, partition: int) -> tuple[ErrorCode, LeaderId]:
         """The partition's leader, with ``ErrorCode.none``; or the error to answer if there is no leader to ask."""
-        if not 0 <= partition < len(topic.partitions):
+        if topic is None or not 0 <= partition < len(topic.partitions):
             return ErrorCode.unknown_topic_or_partition, LeaderId(-1)
         route = topic.partitions[partition]
         return (ErrorCode.none if self.is_led(route) else ErrorCode.not_leader_or_follower), route.leader_id
@@ -146,33 +148,15 @@ class RouteIndex:
     @cached_property
     def quota_window_s(self) -> int:
         """The length of the quota window. A client may use the quota of a whole window at once."""
-        return self._broker_config.quota_window_num * self._broker_config.quota_window_size_seconds
-
-    @property
-    def producer_brokers(self) -> int:
-        """How many brokers producers see in their zone for topics with an object WAL, if there are fewer."""
-        return self._broker_config.raylog_producer_brokers
-
-    @property
-    def creates_topics(self) -> bool:
-        """Whether a topic is created when a client asks for it."""
-        return self._broker_config.auto_create_topics_enable
-
-    @property
-    def allows_by_default(self) -> bool:
-        """Whether everybody may use resources that have no ACL."""
-        return self._broker_config.allow_everyone_if_no_acl_found
-
-    @property
-    def principal_mapping(self) -> PrincipalMapping:
-        return principal_mapping(self._broker_config.ssl_principal_mapping_rules)
+        return self.config.quota_window_num * self.config.quota_window_size_seconds
 
     @cached_property
     def authorizer(self) -> Authorizer:
-        return self._broker_config.authorizer(self.table.acls)
+        return self.config.authorizer(self.table.acls)
 
     @cached_property
-    def _broker_config(self) -> broker_config.BrokerConfig:
+    def config(self) -> broker_config.BrokerConfig:
+        """The broker settings in force."""
         return broker_config.effective(self.table.broker_configs)
 
     def is_led(self, route: PartitionRoute) -> bool:
@@ -241,12 +225,10 @@ class RouteFollower:
 
     async def newer_than(self, version: int, timeout_s: float) -> RoutingTable:
         """Waits for a table above ``version`` and returns it. After ``timeout_s`` it returns the present one."""
-        try:
+        with suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
                 while self.table.version <= version:
                     await self._changed.wait()
-        except TimeoutError:
-            pass
         return self.table
 
     def _back_off(self, failures: int) -> float:

@@ -12,10 +12,12 @@
 import asyncio
 from collections import Counter, deque
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
 from functools import partial
-from typing import Final
+from itertools import islice
+from typing import Final, NamedTuple
 
-from raylog.gateway.leaders.router import Router
+from raylog.gateway.leaders.router import Router, ignore_error
 from raylog.model.buffers import Buffer
 from raylog.model.clock import Clock, Random
 from raylog.model.errors import AlreadyExistsError, RetryError, StaleRouteError
@@ -37,36 +39,24 @@ Forward = Callable[[Sequence[bytes]], asyncio.Future[Buffer]]
 """Sends a request with these references in place of its batches. Raises StaleRouteError."""
 
 
-class _Entry:
+class _Entry(NamedTuple):
     """A request to one leader."""
 
-    __slots__ = ("answer", "batches", "forward", "leader_id", "size_bytes", "timer")
-
-    def __init__(
-        self,
-        leader_id: LeaderId,
-        batches: Sequence[UploadBatch],
-        forward: Forward,
-        answer: asyncio.Future[Buffer],
-        timer: asyncio.TimerHandle,
-    ) -> None:
-        self.leader_id = leader_id
-        self.batches = batches
-        self.forward = forward
-        self.answer = answer
-        self.timer = timer
-        self.size_bytes = sum(batch.header.size_bytes for batch in batches)
+    leader_id: LeaderId
+    batches: Sequence[UploadBatch]
+    size_bytes: int
+    forward: Forward
+    answer: asyncio.Future[Buffer]
+    timer: asyncio.TimerHandle
 
 
+@dataclass(slots=True)
 class _Upload:
     """The requests whose batches go into one object, and the references to the batches once the object is in the bucket."""
 
-    __slots__ = ("entries", "references", "size_bytes")
-
-    def __init__(self) -> None:
-        self.entries: list[_Entry] = []
-        self.size_bytes = 0
-        self.references: list[bytes] | None = None
+    entries: list[_Entry] = field(default_factory=list)
+    size_bytes: int = 0
+    references: list[bytes] | None = None
 
 
 class Uploader:
@@ -116,8 +106,11 @@ class Uploader:
         The future gives the frame of the leader's answer, or raises StaleRouteError or RetryError.
         """
         answer: asyncio.Future[Buffer] = self._loop.create_future()
-        answer.add_done_callback(_mark_retrieved)
-        entry = _Entry(leader_id, batches, forward, answer, self._loop.call_later(timeout_s, _give_up, answer))
+        answer.add_done_callback(ignore_error)
+        timer = self._loop.call_later(
+            timeout_s, _fail, answer, RetryError("The bucket did not take the records in time.")
+        )
+        entry = _Entry(leader_id, batches, sum(batch.header.size_bytes for batch in batches), forward, answer, timer)
         self._waiting[leader_id] += 1
         self._router.budget(leader_id).take(entry.size_bytes)
         if not self._current.entries:
@@ -197,12 +190,9 @@ class Uploader:
 
     def _send_references(self) -> None:
         while self._under_way and (references := self._under_way[0].references) is not None:
-            upload = self._under_way.popleft()
-            start = 0
-            for entry in upload.entries:
-                end = start + len(entry.batches)
-                self._send(entry, references[start:end])
-                start = end
+            left = iter(references)
+            for entry in self._under_way.popleft().entries:
+                self._send(entry, list(islice(left, len(entry.batches))))
         self._tick()  # with fewer under way, the next one may be due earlier
 
     def _send(self, entry: _Entry, references: Sequence[bytes]) -> None:
@@ -227,11 +217,7 @@ class Uploader:
             self._on_fatal(error)
 
 
-def _give_up(answer: asyncio.Future[Buffer]) -> None:
-    _fail(answer, RetryError("The bucket did not take the records in time."))
-
-
-def _fail(answer: asyncio.Future[Buffer], error: Exception) -> None:
+def _fail(answer: asyncio.Future[Buffer], error: BaseException) -> None:
     if not answer.done():
         answer.set_exception(error)
 
@@ -240,16 +226,7 @@ def _pass_on(answer: asyncio.Future[Buffer], answered: asyncio.Future[Buffer]) -
     """Passes the leader's answer or error on. An error is always read, as asyncio logs those that are not."""
     if answered.cancelled():
         return
-    error = answered.exception()
-    if answer.done():
-        return
-    if error is not None:
-        answer.set_exception(error)
-    else:
+    if (error := answered.exception()) is not None:
+        _fail(answer, error)
+    elif not answer.done():
         answer.set_result(answered.result())
-
-
-def _mark_retrieved(answer: asyncio.Future[Buffer]) -> None:
-    """Reads the error, so that asyncio does not log it if the client is gone."""
-    if not answer.cancelled():
-        answer.exception()

@@ -8,6 +8,7 @@ labels.
 """
 
 import re
+from collections import defaultdict
 from collections.abc import Iterable
 from dataclasses import dataclass
 from enum import StrEnum
@@ -42,10 +43,6 @@ def node_zone(routes: RouteIndex, node_id: str) -> str | None:
 
 def _with_a_broker(routes: RouteIndex, zone: str | None) -> str | None:
     return zone if zone in routes.brokers_by_zone else None
-
-
-_SENT: Final = "sent"
-_RECEIVED: Final = "received"
 
 
 class Link(StrEnum):
@@ -94,18 +91,18 @@ class ZoneTraffic:
         """``counter`` has the labels link, direction, zone, peer_zone and crosses."""
         self._zone = zone
         self._counter = counter
-        self._links: dict[tuple[Link, str], _Shared] = {}
+        self._links: defaultdict[tuple[Link, str], Traffic] = defaultdict(Traffic)
+        """The bytes on all connections of one kind to one zone."""
+        self._published: dict[tuple[Link, str, str], int] = {}
 
     def count(self, connection: FrameProtocol, link: Link, peer_zone: str) -> None:
         """Counts all bytes of the connection, earlier and later ones. Must be called only once for each connection."""
         if self._zone is None:
             return
-        shared = self._links.get((link, peer_zone))
-        if shared is None:
-            shared = self._links[link, peer_zone] = _Shared()
-        own, connection.traffic = connection.traffic, shared.traffic
-        shared.traffic.sent_bytes += own.sent_bytes
-        shared.traffic.received_bytes += own.received_bytes
+        shared = self._links[link, peer_zone]
+        shared.sent_bytes += connection.traffic.sent_bytes
+        shared.received_bytes += connection.traffic.received_bytes
+        connection.traffic = shared
 
     def totals(self) -> list[ZoneBytes]:
         """The bytes by link and peer's zone. May be called from any thread."""
@@ -114,8 +111,8 @@ class ZoneTraffic:
                 link=link.value,
                 zone=self._zone or "",
                 peer_zone=peer_zone,
-                sent_bytes=shared.traffic.sent_bytes,
-                received_bytes=shared.traffic.received_bytes,
+                sent_bytes=shared.sent_bytes,
+                received_bytes=shared.received_bytes,
             )
             for (link, peer_zone), shared in tuple(self._links.items())
         ]
@@ -124,23 +121,7 @@ class ZoneTraffic:
         """Adds the bytes since the last call to the counter."""
         for (link, peer_zone), shared in self._links.items():
             crosses = "no" if peer_zone == self._zone else "yes"
-            traffic = shared.traffic
-            for direction, size_bytes in (
-                (_SENT, traffic.sent_bytes - shared.published_sent_bytes),
-                (_RECEIVED, traffic.received_bytes - shared.published_received_bytes),
-            ):
-                if size_bytes:
-                    self._counter.labels(link.value, direction, self._zone, peer_zone, crosses).inc(size_bytes)
-            shared.published_sent_bytes = traffic.sent_bytes
-            shared.published_received_bytes = traffic.received_bytes
-
-
-class _Shared:
-    """The bytes on all connections of one kind to one zone, and how many of them have been published."""
-
-    __slots__ = ("published_received_bytes", "published_sent_bytes", "traffic")
-
-    def __init__(self) -> None:
-        self.traffic = Traffic()
-        self.published_sent_bytes = 0
-        self.published_received_bytes = 0
+            for direction, total_bytes in (("sent", shared.sent_bytes), ("received", shared.received_bytes)):
+                if new_bytes := total_bytes - self._published.get((link, peer_zone, direction), 0):
+                    self._counter.labels(link.value, direction, self._zone, peer_zone, crosses).inc(new_bytes)
+                    self._published[link, peer_zone, direction] = total_bytes

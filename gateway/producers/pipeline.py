@@ -7,32 +7,36 @@ the last request on.
 """
 
 from collections.abc import Sequence
-from typing import Any, Final, NamedTuple, Protocol
+from dataclasses import dataclass
+from typing import Final, Protocol
+from uuid import UUID
 
 from raylog.model.buffers import Buffer
 from raylog.protocol.batch import CODEC_MASK, CRC_START
+from raylog.protocol.kafka.records import ProduceRequest
 from raylog.protocol.topic_produce import TopicProduce
 
 _CODEC_AT: Final = CRC_START + 1
 """The byte of a batch that names its codec."""
 
 
-class Window(NamedTuple):
+@dataclass(slots=True, kw_only=True)
+class Window:
     """What a connection has produced in some seconds."""
 
-    seconds: float
-    requests: int
-    batches: int
-    size_bytes: int
-    largest_batch_bytes: float
+    seconds: float = 0.0
+    requests: int = 0
+    batches: int = 0
+    size_bytes: int = 0
+    largest_batch_bytes: float = 0.0
     """The mean size of the batches in the request with the largest ones."""
-    depth: int
+    depth: int = 0
     """The most requests that the connection has ever had under way."""
-    full_s: float
+    full_s: float = 0.0
     """The time for which it had that many."""
-    waited_s: float
+    waited_s: float = 0.0
     """The sum of the times of all answers."""
-    was_held: bool
+    was_held: bool = False
     """The gateway did not read the connection for a while."""
 
 
@@ -48,37 +52,19 @@ class Answered(Protocol):
 class Pipeline:
     """Each connection that produces has one. Times are of the monotonic clock."""
 
-    __slots__ = (
-        "_batches",
-        "_begun_s",
-        "_depth",
-        "_full_s",
-        "_largest_batch_bytes",
-        "_requests",
-        "_size_bytes",
-        "_waited_s",
-        "is_compressed",
-        "topic",
-        "was_held",
-    )
+    __slots__ = ("_begun_s", "is_compressed", "topic", "window")
 
     def __init__(self, now_s: float) -> None:
-        self.topic: Any = None
+        self.topic: str | UUID | None = None
         """The name or the id of a topic that it writes to."""
         self.is_compressed = False
-        self._depth = 0
-        self._begin(now_s)
-
-    def _begin(self, now_s: float) -> None:
+        self.window = Window()
         self._begun_s = now_s
-        self._requests = self._batches = self._size_bytes = 0
-        self._largest_batch_bytes = self._full_s = self._waited_s = 0.0
-        self.was_held = False
 
-    def look_at(self, request: Any) -> int:
+    def look_at(self, request: ProduceRequest | TopicProduce) -> int:
         """Remember where a Produce request goes, and return how many batches it has. A connection's first one comes here, and all
         that are not the usual ones."""
-        if type(request) is TopicProduce:
+        if isinstance(request, TopicProduce):
             self._note(request.shape.topic, request.parts[0].records)
             return len(request.parts)
         topics = request.topic_data
@@ -86,40 +72,30 @@ class Pipeline:
             self._note(topics[0].name or topics[0].topic_id, topics[0].partition_data[0].records)
         return sum([len(topic.partition_data) for topic in topics]) or 1
 
-    def _note(self, topic: Any, records: Buffer | None) -> None:
+    def _note(self, topic: str | UUID | None, records: Buffer | None) -> None:
         self.topic = topic
         self.is_compressed = bool(records and len(records) > _CODEC_AT and records[_CODEC_AT] & CODEC_MASK)
 
     def answered(self, answers: Sequence[Answered], left: int, asked_s: float, now_s: float) -> None:
         """Some answers leave, and ``left`` requests stay under way. The last one came at ``asked_s``."""
-        under_way = left + len(answers)
-        if under_way >= self._depth:
-            if under_way > self._depth:
-                self._depth = under_way
-                self._full_s = 0.0
-            self._full_s += now_s - max(asked_s, self._begun_s)
+        window, under_way = self.window, left + len(answers)
+        if under_way >= window.depth:
+            if under_way > window.depth:
+                window.depth = under_way
+                window.full_s = 0.0
+            window.full_s += now_s - max(asked_s, self._begun_s)
         for one in answers:
             if batches := one.batches:
                 size_bytes = one.size_bytes
-                self._requests += 1
-                self._batches += batches
-                self._size_bytes += size_bytes
-                self._waited_s += now_s - one.received_s
-                if size_bytes > batches * self._largest_batch_bytes:
-                    self._largest_batch_bytes = size_bytes / batches
+                window.requests += 1
+                window.batches += batches
+                window.size_bytes += size_bytes
+                window.waited_s += now_s - one.received_s
+                if size_bytes > batches * window.largest_batch_bytes:
+                    window.largest_batch_bytes = size_bytes / batches
 
     def take(self, now_s: float) -> Window:
         """Return what was counted since the last call, and begin anew."""
-        window = Window(
-            seconds=now_s - self._begun_s,
-            requests=self._requests,
-            batches=self._batches,
-            size_bytes=self._size_bytes,
-            largest_batch_bytes=self._largest_batch_bytes,
-            depth=self._depth,
-            full_s=self._full_s,
-            waited_s=self._waited_s,
-            was_held=self.was_held,
-        )
-        self._begin(now_s)
+        window, self.window = self.window, Window(depth=self.window.depth)
+        window.seconds, self._begun_s = now_s - self._begun_s, now_s
         return window

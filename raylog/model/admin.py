@@ -5,10 +5,10 @@ Kafka's error for it. Error codes are Kafka's numbers (0: no error), so that a g
 """
 
 from array import array
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Enum, auto
-from itertools import count
+from itertools import count, groupby
 from typing import Any, Final, NamedTuple, Protocol, TypeVar
 
 from raylog.model.acls import Acl, AclFilter
@@ -154,34 +154,18 @@ class LeaderAssignments:
 
     def __reduce__(self) -> tuple[Any, ...]:
         """Pickle by topic. A leader may have thousands of partitions, and this takes a tenth of the time and of the bytes."""
-        topics = [
-            (*head, bytes(part.adopted for part in parts), array("i", [part.partition.partition for part in parts]))
-            for head, parts in _runs_by_topic(self.partitions)
-        ]
+        topics = []
+        for head, run in groupby(
+            self.partitions, lambda part: (part.partition.topic_id, part.topic_name, part.configs)
+        ):
+            parts = list(run)
+            numbers = array("i", [part.partition.partition for part in parts])
+            topics.append((*head, bytes(part.adopted for part in parts), numbers))
         taken = [(index, part.taken_from) for index, part in enumerate(self.partitions) if part.taken_from is not None]
         rest = self.handing_over, self.broker_configs
         # Raylog 0.1 has no links. Until an upgrade from there is finished, the controller leaves out both.
         for_links = (self.links, self.next_producer_id) if self.links or self.next_producer_id else ()
         return _assignments_from, (self.version, topics, taken, *rest, *for_links)
-
-
-_TopicHead = tuple[TopicId, str, dict[str, str]]
-
-
-def _runs_by_topic(partitions: Sequence[Assignment]) -> Iterator[tuple[_TopicHead, list[Assignment]]]:
-    """Runs of assignments of one topic with the same settings, in order."""
-    run: list[Assignment] = []
-    for part in partitions:
-        if run and (part.partition.topic_id != run[0].partition.topic_id or part.configs != run[0].configs):
-            yield _head(run[0]), run
-            run = []
-        run.append(part)
-    if run:
-        yield _head(run[0]), run
-
-
-def _head(part: Assignment) -> _TopicHead:
-    return part.partition.topic_id, part.topic_name, part.configs
 
 
 def _assignments_from(

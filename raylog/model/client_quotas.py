@@ -53,14 +53,16 @@ class QuotaAlteration:
     """The new values, by key. None removes a quota."""
 
 
+def no_such_entity(type_: str) -> str:
+    return f"There are no quotas for a '{type_}': there are some for a user, a client-id and an ip."
+
+
 def checked_entity(named: Iterable[tuple[str, str | None]]) -> Entity:
     """The entity that a request names. Raises InvalidError."""
     entity = dict(named)
     for type_, name in entity.items():
         if type_ not in ENTITY_TYPES:
-            raise InvalidError(
-                f"There are no quotas for a '{type_}': there are some for a user, a client-id and an ip."
-            )
+            raise InvalidError(no_such_entity(type_))
         if name == "":
             raise InvalidError(f"The name of the {type_} is empty; the default one has no name at all.")
     if not entity:

@@ -84,7 +84,7 @@ class ConfigKey:
 
     @property
     def documentation(self) -> str:
-        return f"{self.doc} {self.effect.value}" if self.effect is not Effect.MEANINGLESS else self._reason()
+        return f"{self.doc} {self.effect.value}" if self.effect is Effect.ACTS else f"{self.effect.value}: {self.doc}"
 
     def parse(self, text: str) -> Value:
         """The value that ``text`` stands for. Raises InvalidError with one sentence, worded as Kafka's."""
@@ -102,9 +102,6 @@ class ConfigKey:
         if len(text) > _VALUE_CHARS_MAX:
             raise InvalidError(f"The value of {self.name} exceeds the maximum value size of {_VALUE_CHARS_MAX} bytes.")
         self.parse(text)
-
-    def _reason(self) -> str:
-        return f"{Effect.MEANINGLESS.value}: {self.doc}"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -236,20 +233,16 @@ def _list(text: str) -> Value:
     return tuple(element.strip() for element in text.split(",")) if text else ()
 
 
-def _string(text: str) -> Value:
-    return text
-
-
 _PARSERS: Final[Mapping[ConfigType, Callable[[str], Value]]] = {
     ConfigType.BOOLEAN: _boolean,
-    ConfigType.STRING: _string,
+    ConfigType.STRING: str,
     ConfigType.INT: _whole(32, "INT"),
     ConfigType.SHORT: _whole(16, "SHORT"),
     ConfigType.LONG: _whole(64, "LONG"),
     ConfigType.DOUBLE: _double,
     ConfigType.LIST: _list,
-    ConfigType.CLASS: _string,
-    ConfigType.PASSWORD: _string,
+    ConfigType.CLASS: str,
+    ConfigType.PASSWORD: str,
 }
 
 

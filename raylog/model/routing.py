@@ -185,6 +185,10 @@ class RoutingTable:
             gone=None,
         )
 
+    def has_partition(self, name: str, number: int) -> bool:
+        topic = self.topics.get(name)
+        return topic is not None and 0 <= number < len(topic.partitions)
+
     def leader_epoch(self, route: PartitionRoute) -> LeaderEpoch:
         """The partition's leader epoch, or -1 while its leader is not up or has not adopted it."""
         leader = self.leaders.get(route.leader_id)

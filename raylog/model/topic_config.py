@@ -8,7 +8,6 @@ import json
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from functools import cache
 from typing import Any, Final, Literal, cast
 
 from raylog.model.admin import ConfigChange
@@ -266,15 +265,15 @@ class TopicConfig:
 
 
 _FIELDS: Final = {
-    name.removeprefix("raylog.").replace(".", "_"): name
-    for name in TOPIC_CONFIGS
-    if name.removeprefix("raylog.").replace(".", "_") in TopicConfig.__dataclass_fields__
+    field: key
+    for name, key in TOPIC_CONFIGS.items()
+    if (field := name.removeprefix("raylog.").replace(".", "_")) in TopicConfig.__dataclass_fields__
 }
 
 
 def effective(overrides: Mapping[str, str], broker_overrides: Mapping[str, str] | None = None) -> TopicConfig:
     """The effective settings of a topic, typed. Raises InvalidError for a value that ``validate`` would refuse."""
-    values = {field: _value(TOPIC_CONFIGS[name], overrides, broker_overrides or {}) for field, name in _FIELDS.items()}
+    values = {field: key.parse(_text(key, overrides, broker_overrides or {})) for field, key in _FIELDS.items()}
     return TopicConfig(**cast(dict[str, object], values))  # type: ignore[arg-type]
 
 
@@ -286,12 +285,6 @@ def wants_dedicated_leaders(overrides: Mapping[str, str]) -> bool:
 def has_table(overrides: Mapping[str, str]) -> bool:
     """Whether the topic is to be kept as a table. This is fast for many topics, too."""
     return overrides.get(TABLE, "off") != "off"
-
-
-@cache
-def default_topic_config() -> TopicConfig:
-    """Kafka's defaults."""
-    return effective({})
 
 
 def validate(configs: Mapping[str, str | None]) -> dict[str, str]:
@@ -350,10 +343,6 @@ def _entry(
     places = [(key.name, overrides, ConfigSource.DYNAMIC_TOPIC)]
     places += [(synonym, *values) for synonym in key.synonyms for values in brokers]
     return entry(key, places, value=_text(key, overrides, {**static, **dynamic}), read_only=key.name == LINK)
-
-
-def _value(key: ConfigKey, overrides: Mapping[str, str], broker: Mapping[str, str]) -> Value:
-    return key.parse(_text(key, overrides, broker))
 
 
 def _text(key: ConfigKey, overrides: Mapping[str, str], broker: Mapping[str, str]) -> str:

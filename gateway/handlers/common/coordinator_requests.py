@@ -8,35 +8,45 @@ Rules:
   look for the coordinator again, and go on.
 """
 
+import asyncio
 from collections.abc import Awaitable, Mapping
 from contextlib import suppress
-from typing import Any, Final
+from typing import Any, Final, Protocol, TypeVar
 
 from kio.schema.errors import ErrorCode
 from kio.static.protocol import Payload
 
 from raylog.coordination.internal import INTERNAL_VERSIONS, ClientContext, group_partition
 from raylog.gateway.context import RequestContext
+from raylog.gateway.leaders.router import ignore_error
 from raylog.gateway.registry import Answer
 from raylog.model.buffers import Buffer
-from raylog.model.errors import RaylogError, RetryError, StaleRouteError
+from raylog.model.errors import RetryError, StaleRouteError
 from raylog.model.ids import LeaderId
 from raylog.model.routing import GroupsTopic
 from raylog.protocol.refusals import refused
 from raylog.protocol.wire import is_plain_success, read_response
 
+Name = TypeVar("Name", bound=str)
+
 ANSWER_S_MAX: Final = 30.0
 """The timeout of requests that a coordinator answers as soon as the records that it appended are durable."""
 REBALANCE_S_MAX: Final = 330.0
 """The timeout of SyncGroup, which waits for another client. It is longer than the default of max.poll.interval.ms."""
+UNANSWERED: Final = (StaleRouteError, RetryError)
+"""The errors that stand for a coordinator's missing answer."""
 
 
-class CoordinatorError(RaylogError):
-    """No coordinator has answered. ``code`` is the error code for the client."""
+class OfGroup(Payload, Protocol):
+    """A request about one group."""
 
-    def __init__(self, code: ErrorCode) -> None:
-        super().__init__(f"The coordinator has not answered: {code.name}.")
-        self.code = code
+    @property
+    def group_id(self) -> str: ...
+
+
+def coordinator_code(error: StaleRouteError | RetryError) -> ErrorCode:
+    """The error code for the client."""
+    return ErrorCode.not_coordinator if isinstance(error, StaleRouteError) else ErrorCode.coordinator_not_available
 
 
 def ask(
@@ -53,55 +63,46 @@ def ask(
 ) -> Awaitable[Any]:
     """Sends a request to the coordinator of a group, or of a transactional id (``TransactionsTopic``).
 
-    The awaitable gives the answer, or raises CoordinatorError. ``may_repeat`` says that the
-    request is idempotent, so that it is sent again to a coordinator that comes back in a moment.
+    The awaitable gives the answer, or raises one of ``UNANSWERED``. ``may_repeat`` says that the request is idempotent, so that
+    it is sent again to a coordinator that comes back in a moment.
     """
     try:
         frame = context.router.send_entity(
             _coordinator_leader(context, name, coordinators),
             request,
-            client_id=_client(context, coordinators, retention_ms, fresh_producer_id, user).packed(),
+            client_id=_client(context, coordinators, retention_ms, fresh_producer_id, user),
             timeout_s=timeout_s,
             may_repeat=may_repeat,
-            version=_internal_version(request),
+            version=INTERNAL_VERSIONS[request.__api_key__],
         )
-    except StaleRouteError:
-        return _unanswered(CoordinatorError(ErrorCode.not_coordinator))
-    except CoordinatorError as error:
-        return _unanswered(error)
-    return _answer(request, frame)
+    except UNANSWERED as error:
+        frame = asyncio.get_running_loop().create_future()
+        frame.set_exception(error)
+    return _answer(request.__api_key__, frame)
 
 
-async def _unanswered(error: CoordinatorError) -> Any:
-    raise error
+async def _answer(api_key: int, frame: Awaitable[Buffer]) -> Any:
+    return read_response(api_key, INTERNAL_VERSIONS[api_key], await frame)
 
 
 def tell(context: RequestContext, name: str, request: Payload) -> None:
     """Send a group's coordinator something that it may miss, and that may be repeated."""
-    error, leader_id = context.router.coordinator_leader(name)
-    if error is not ErrorCode.none:
-        return
-    client = _client(context, GroupsTopic)
-    with suppress(StaleRouteError):
-        sent = context.router.send_entity(
-            leader_id,
-            request,
-            client_id=client.packed(),
-            timeout_s=ANSWER_S_MAX,
-            may_repeat=True,
-            version=_internal_version(request),
-        )
-        sent.add_done_callback(lambda done: done.cancelled() or done.exception())
+    with suppress(*UNANSWERED):
+        leader_id, client_id = _coordinator_leader(context, name, GroupsTopic), _client(context, GroupsTopic)
+        version = INTERNAL_VERSIONS[request.__api_key__]
+        context.router.send_entity(
+            leader_id, request, client_id=client_id, timeout_s=ANSWER_S_MAX, may_repeat=True, version=version
+        ).add_done_callback(ignore_error)
 
 
 async def pass_on(
     context: RequestContext,
-    request: Any,
+    request: OfGroup,
     *,
     timeout_s: float = ANSWER_S_MAX,
     user: str | None = None,
     has_parts: bool = False,
-    **otherwise: Any,
+    **otherwise: object,
 ) -> Answer:
     """The answer of the group's coordinator to the client's request. If there is none, it is a refusal, with the values
     ``otherwise``.
@@ -110,54 +111,28 @@ async def pass_on(
     so an answer with one is decoded, and so is any that has errors of its parts (``has_parts``).
     """
     key, version = context.head.api_key, context.head.api_version
+    answer: Payload
     try:
         if version != INTERNAL_VERSIONS[key] or has_parts:
-            answer: Payload = await ask(context, request.group_id, request, timeout_s=timeout_s, user=user)
+            answer = await ask(context, request.group_id, request, timeout_s=timeout_s, user=user)
             return answer
-        frame = await _passed_on(context, request.group_id, timeout_s, user)
-    except CoordinatorError as error:
-        unanswered: Payload = refused(request, error.code, **otherwise)
-        return unanswered
+        leader_id = _coordinator_leader(context, request.group_id, GroupsTopic)
+        client_id = _client(context, GroupsTopic, user=user)
+        frame = await context.router.send_body(
+            leader_id, context.frame, context.head, client_id=client_id, timeout_s=timeout_s
+        )
+    except UNANSWERED as error:
+        answer = refused(request, coordinator_code(error), None, **otherwise)
+        return answer
     return frame if is_plain_success(frame) else read_response(key, version, frame)
 
 
-def _passed_on(context: RequestContext, group_id: str, timeout_s: float, user: str | None) -> Awaitable[Buffer]:
-    """Like ``ask``, for the client's request as it came."""
-    leader_id = _coordinator_leader(context, group_id, GroupsTopic)
-    client_id = _client(context, GroupsTopic, user=user).packed()
-    try:
-        frame = context.router.send_body(
-            leader_id, context.frame, context.head, client_id=client_id, timeout_s=timeout_s
-        )
-    except StaleRouteError:
-        raise CoordinatorError(ErrorCode.not_coordinator) from None
-    return _frame(frame)
-
-
 def _coordinator_leader(context: RequestContext, name: str, coordinators: str) -> LeaderId:
-    """Raises CoordinatorError."""
+    """Raises RetryError."""
     error, leader_id = context.router.coordinator_leader(name, coordinators)
     if error is not ErrorCode.none:
-        raise CoordinatorError(error)
+        raise RetryError("The coordinator is not up.")
     return leader_id
-
-
-async def _answer(asked: Payload, frame: Awaitable[Buffer]) -> Any:
-    return read_response(asked.__api_key__, _internal_version(asked), await _frame(frame))
-
-
-def _internal_version(request: Payload) -> int:
-    return INTERNAL_VERSIONS[request.__api_key__]
-
-
-async def _frame(frame: Awaitable[Buffer]) -> Buffer:
-    """Raises CoordinatorError."""
-    try:
-        return await frame
-    except StaleRouteError:
-        raise CoordinatorError(ErrorCode.not_coordinator) from None
-    except RetryError:
-        raise CoordinatorError(ErrorCode.coordinator_not_available) from None
 
 
 async def answer_of(context: RequestContext, name: str, request: Payload, **how: Any) -> Any:
@@ -166,7 +141,7 @@ async def answer_of(context: RequestContext, name: str, request: Payload, **how:
 
 
 async def ask_each(
-    context: RequestContext, requests: Mapping[Any, Payload], coordinators: str = GroupsTopic
+    context: RequestContext, requests: Mapping[Name, Payload], coordinators: str = GroupsTopic
 ) -> list[Any]:
     """The answers of the coordinators of these names, in this order. One that is missing refuses its request."""
     asked = [ask(context, name, request, coordinators=coordinators) for name, request in requests.items()]
@@ -176,8 +151,9 @@ async def ask_each(
 async def _or_refusal(request: Payload, answer: Awaitable[Any]) -> Any:
     try:
         return await answer
-    except CoordinatorError as error:
-        return refused(request, error.code, str(error))
+    except UNANSWERED as error:
+        code = coordinator_code(error)
+        return refused(request, code, f"The coordinator has not answered: {code.name}.")
 
 
 async def ask_all_coordinators(context: RequestContext, request: Payload, coordinators: str = GroupsTopic) -> list[Any]:
@@ -185,26 +161,19 @@ async def ask_all_coordinators(context: RequestContext, request: Payload, coordi
     topic = context.table.topics.get(coordinators)
     if topic is None:
         return []
+    client_id, version = _client(context, coordinators), INTERNAL_VERSIONS[request.__api_key__]
     answered = await context.router.send_all(
-        request,
-        [topic],
-        client_id=_client(context, coordinators).packed(),
-        timeout_s=ANSWER_S_MAX,
-        version=_internal_version(request),
+        request, [topic], client_id=client_id, timeout_s=ANSWER_S_MAX, version=version
     )
-    return [
-        refused(request, ErrorCode.coordinator_not_available)
-        if isinstance(answer, StaleRouteError | RetryError)
-        else answer
-        for _, answer in answered
-    ]
+    code = ErrorCode.coordinator_not_available
+    return [refused(request, code) if isinstance(answer, UNANSWERED) else answer for _, answer in answered]
 
 
 def partition_count(context: RequestContext, coordinators: str = GroupsTopic) -> int:
-    """The number of partitions of the coordinators' topic. Raises CoordinatorError while the topic does not exist."""
+    """The number of partitions of the coordinators' topic. Raises RetryError while the topic does not exist."""
     topic = context.table.topics.get(coordinators)
     if topic is None:
-        raise CoordinatorError(ErrorCode.coordinator_not_available)
+        raise RetryError(f"There is no topic {coordinators} yet.")
     return len(topic.partitions)
 
 
@@ -222,7 +191,8 @@ def _client(
     retention_ms: int = -1,
     fresh_producer_id: int = -1,
     user: str | None = None,
-) -> ClientContext:
+) -> str:
+    """The client id that tells the coordinator of the client."""
     return ClientContext(
         client_id=context.client_id,
         host=context.client.host,
@@ -231,4 +201,4 @@ def _client(
         retention_ms=None if retention_ms < 0 else retention_ms,
         fresh_producer_id=fresh_producer_id,
         user=user,
-    )
+    ).packed()

@@ -6,14 +6,13 @@ entry, whose value is JSON. An order is a setting. The details of one for a link
 """
 
 import json
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import asdict
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple, TypeVar
 
 from kio.schema.errors import ErrorCode
 
 from raylog.gateway.context import RequestContext
-from raylog.gateway.handlers.common.config_resources import Fault
 from raylog.model.acls import Operation, Resource
 from raylog.model.admin import (
     BALANCE_RESOURCE,
@@ -21,6 +20,7 @@ from raylog.model.admin import (
     NODE_RESOURCE,
     PAST_RESOURCE,
     UPGRADE_RESOURCE,
+    ConfigChange,
     ControllerClient,
 )
 from raylog.model.config_key import ConfigEntry, ConfigSource, ConfigType
@@ -33,6 +33,9 @@ from raylog.storage.branch import list_branches, read_branch
 from raylog.storage.keys import PARENT_KEY
 
 T = TypeVar("T")
+Fault = tuple[ErrorCode, str]
+"""Kafka's error code, and a message for people."""
+_Details = Mapping[str, object]
 
 
 class _Report(NamedTuple):
@@ -42,15 +45,15 @@ class _Report(NamedTuple):
     """Its subject, if it is for those alone who may alter the cluster."""
     name: str
     documentation: str
-    see: Callable[[RequestContext, str], Awaitable[Any]]
+    see: Callable[[RequestContext, str], Awaitable[object]]
 
 
-async def _balance(context: RequestContext, name: str) -> Any:
+async def _balance(context: RequestContext, name: str) -> object:
     topic, _, number = name.rpartition(":")
     return await context.services.controller.balance((topic, int(number)) if name else None)
 
 
-async def _branches(context: RequestContext, _name: str) -> Any:
+async def _branches(context: RequestContext, _name: str) -> object:
     store, now_ms = context.services.store, context.services.clock.wall_ms()
     try:
         parent = (await read_branch(store, PARENT_KEY)).url
@@ -60,28 +63,19 @@ async def _branches(context: RequestContext, _name: str) -> Any:
     return {"parent": parent, "branches": [{"url": url, "age_s": max(0, now_ms - ms) / 1000} for ms, url in found]}
 
 
-async def _links(context: RequestContext, name: str) -> Any:
-    """``name`` may be empty: all links."""
-    return await context.services.controller.links(name)
-
-
-async def _nodes(context: RequestContext, _name: str) -> Any:
+async def _nodes(context: RequestContext, _name: str) -> object:
     return (await context.services.controller.status())["nodes"]
 
 
-async def _past(context: RequestContext, _name: str) -> Any:
+async def _past(context: RequestContext, _name: str) -> object:
     return {"kept_s": await context.services.controller.kept_past_s()}
 
 
-async def _producers(context: RequestContext, _name: str) -> Any:
-    return await context.services.controller.producers()
-
-
-async def _tables(context: RequestContext, _name: str) -> Any:
+async def _tables(context: RequestContext, _name: str) -> object:
     return (await context.services.controller.status()).get("tables", [])
 
 
-async def _upgrade(context: RequestContext, _name: str) -> Any:
+async def _upgrade(context: RequestContext, _name: str) -> object:
     roles = await context.services.controller.role_versions()
     version = context.table.metadata_version
     return {
@@ -105,7 +99,7 @@ REPORTS: Final = {
         "Links",
         "links",
         "Links to other clusters, their topics, and what is in the way of a promotion: see 'raylog link'.",
-        _links,
+        lambda context, name: context.services.controller.links(name),
     ),
     NODE_RESOURCE: _Report(
         "Nodes", "nodes", "The nodes, and how far those that are being drained are: see 'raylog drain'.", _nodes
@@ -117,7 +111,7 @@ REPORTS: Final = {
         "",
         "producers",
         "Producers, how much they write, and which of them are slowed down by their own settings.",
-        _producers,
+        lambda context, _: context.services.controller.producers(),
     ),
     TABLE_RESOURCE: _Report(
         "Tables",
@@ -157,8 +151,7 @@ async def report(context: RequestContext, resource_type: int, name: str) -> tupl
 
 def _is_partition(context: RequestContext, name: str) -> bool:
     topic, _, number = name.rpartition(":")
-    route = context.table.topics.get(topic)
-    return route is not None and number.isdecimal() and int(number) < len(route.partitions)
+    return number.isdecimal() and context.table.has_partition(topic, int(number))
 
 
 async def _ask(context: RequestContext, what: str, call: Callable[[], Awaitable[T]]) -> tuple[Fault | None, T | None]:
@@ -176,49 +169,24 @@ async def _ask(context: RequestContext, what: str, call: Callable[[], Awaitable[
 
 
 async def order(
-    context: RequestContext, resource_type: int, name: str, settings: Any, *, validate_only: bool
+    context: RequestContext, resource_type: int, name: str, settings: Sequence[ConfigChange], *, validate_only: bool
 ) -> Fault | None:
     """Carry out the order in the settings of a request. Returns what is wrong, if anything is."""
-    form, call_of = ORDERS[resource_type]
-    call = None if validate_only else call_of(context.services.controller, name, settings)
-    if call is None:
+    form, calls, values = ORDERS[resource_type]
+    call = calls.get(settings[0].key) if len(settings) == 1 else None
+    if call is None or validate_only or (values and settings[0].value not in values):
         return ErrorCode.invalid_request, form
-    fault, _ = await _ask(context, REPORTS[resource_type].what, call)
+    controller = context.services.controller
+    fault, _ = await _ask(context, REPORTS[resource_type].what, lambda: call(controller, name, settings[0].value))
     return fault
 
 
-_Call = Callable[[], Awaitable[Any]]
-
-
-def _link_order(controller: ControllerClient, name: str, settings: Any) -> _Call | None:
-    if len(settings) != 1 or settings[0].name not in _LINK_ORDERS:
-        return None
-    return lambda: _LINK_ORDERS[settings[0].name](controller, name, _details(settings[0].value))
-
-
-def _node_order(controller: ControllerClient, name: str, settings: Any) -> _Call | None:
-    said = [(setting.name, setting.value) for setting in settings]
-    if said not in ([("drain", "true")], [("drain", "false")]):
-        return None
-    return lambda: controller.drain_node(name, drain=settings[0].value == "true")
-
-
-def _past_order(controller: ControllerClient, name: str, settings: Any) -> _Call | None:
-    if len(settings) != 1 or settings[0].name != "restore":
-        return None
-    return lambda: _restore(controller, name, _details(settings[0].value))
-
-
-async def _restore(controller: ControllerClient, name: str, details: Mapping[str, Any]) -> None:
+async def _restore(controller: ControllerClient, name: str, text: str | None) -> None:
+    details = _details(text)
     await controller.restore_topic(name, _number(details, "at_ms", 0), _text(details, "as", ""))
 
 
-def _upgrade_order(controller: ControllerClient, _name: str, settings: Any) -> _Call | None:
-    is_good = [(setting.name, setting.value) for setting in settings] == [("finish", "true")]
-    return controller.finish_upgrade if is_good else None
-
-
-def _details(text: str | None) -> Mapping[str, Any]:
+def _details(text: str | None) -> _Details:
     try:
         details = json.loads(text or "{}")
     except ValueError:
@@ -228,42 +196,43 @@ def _details(text: str | None) -> Mapping[str, Any]:
     return details
 
 
-def _text(details: Mapping[str, Any], name: str, default: str | None = None) -> str:
+def _text(details: _Details, name: str, default: str | None = None) -> str:
     value = details.get(name, default)
     if not isinstance(value, str):
         raise InvalidError(f"The order needs a text '{name}'.")
     return value
 
 
-def _number(details: Mapping[str, Any], name: str, default: int) -> int:
+def _number(details: _Details, name: str, default: int) -> int:
     value = details.get(name, default)
     if type(value) is not int:
         raise InvalidError(f"'{name}' must be a whole number.")
     return value
 
 
-def _flag(details: Mapping[str, Any], name: str) -> bool:
+def _flag(details: _Details, name: str) -> bool:
     value = details.get(name, False)
     if not isinstance(value, bool):
         raise InvalidError(f"'{name}' must be true or false.")
     return value
 
 
-def _texts(details: Mapping[str, Any], name: str) -> tuple[str, ...]:
+def _texts(details: _Details, name: str) -> tuple[str, ...]:
     value = details.get(name, [])
     if not isinstance(value, list) or not all(isinstance(each, str) for each in value):
         raise InvalidError(f"'{name}' must be a list of texts.")
     return tuple(value)
 
 
-def _pairs(details: Mapping[str, Any], name: str) -> dict[str, str]:
+def _pairs(details: _Details, name: str) -> dict[str, str]:
     value = details.get(name, {})
     if not isinstance(value, dict) or not all(isinstance(each, str) for each in value.values()):
         raise InvalidError(f"'{name}' must be an object of texts.")
     return value
 
 
-def _link(name: str, details: Mapping[str, Any]) -> Link:
+def _link(name: str, text: str | None) -> Link:
+    details = _details(text)
     return Link(
         name=name,
         bootstrap=_text(details, "bootstrap"),
@@ -275,15 +244,8 @@ def _link(name: str, details: Mapping[str, Any]) -> Link:
     )
 
 
-async def _create(controller: ControllerClient, name: str, details: Mapping[str, Any]) -> None:
-    await controller.create_link(_link(name, details))
-
-
-async def _alter(controller: ControllerClient, name: str, details: Mapping[str, Any]) -> None:
-    await controller.alter_link(_link(name, details))
-
-
-async def _promote(controller: ControllerClient, name: str, details: Mapping[str, Any]) -> None:
+async def _promote(controller: ControllerClient, name: str, text: str | None) -> None:
+    details = _details(text)
     when = _text(details, "when", When.NOW)
     if when not in set(When):
         raise InvalidError(f"'when' is one of: {', '.join(When)}.")
@@ -292,11 +254,8 @@ async def _promote(controller: ControllerClient, name: str, details: Mapping[str
     await controller.promote_topics(order)
 
 
-async def _return(controller: ControllerClient, name: str, details: Mapping[str, Any]) -> None:
-    await controller.return_topics(Return(link=name, topics=_texts(details, "topics")))
-
-
-async def _delete(controller: ControllerClient, name: str, details: Mapping[str, Any]) -> None:
+async def _delete(controller: ControllerClient, name: str, text: str | None) -> None:
+    details = _details(text)
     topics = _text(details, "topics", "")
     if topics not in ("", "keep", "delete"):
         raise InvalidError("'topics' is empty, 'keep' or 'delete'.")
@@ -304,17 +263,41 @@ async def _delete(controller: ControllerClient, name: str, details: Mapping[str,
     await controller.delete_link(deletion)
 
 
-_LINK_ORDERS: Final[Mapping[str, Callable[[ControllerClient, str, Mapping[str, Any]], Awaitable[None]]]] = {
-    "create": _create,
-    "alter": _alter,
+_Order = Callable[[ControllerClient, str, str | None], Awaitable[None]]
+
+
+class _Orders(NamedTuple):
+    """The orders that a resource type takes."""
+
+    form: str
+    """What an order looks like."""
+    calls: Mapping[str, _Order]
+    """By the setting's name. Each gets the resource's name and the setting's value."""
+    values: tuple[str, ...] = ()
+    """The values that the setting may have. Empty: it has details."""
+
+
+_OF_LINKS: Final[Mapping[str, _Order]] = {
+    "create": lambda controller, name, text: controller.create_link(_link(name, text)),
+    "alter": lambda controller, name, text: controller.alter_link(_link(name, text)),
     "promote": _promote,
-    "return": _return,
+    "return": lambda controller, name, text: controller.return_topics(
+        Return(link=name, topics=_texts(_details(text), "topics"))
+    ),
     "delete": _delete,
 }
-ORDERS: Final[Mapping[int, tuple[str, Callable[[ControllerClient, str, Any], _Call | None]]]] = {
-    LINK_RESOURCE: (f"A link takes one order at a time, of: {', '.join(_LINK_ORDERS)}.", _link_order),
-    NODE_RESOURCE: ("A node has one setting, 'drain', which is true or false.", _node_order),
-    PAST_RESOURCE: ("A topic of the past has one setting, 'restore'.", _past_order),
-    UPGRADE_RESOURCE: ("An upgrade has one setting, 'finish', which can become true.", _upgrade_order),
+ORDERS: Final = {
+    LINK_RESOURCE: _Orders(f"A link takes one order at a time, of: {', '.join(_OF_LINKS)}.", _OF_LINKS),
+    NODE_RESOURCE: _Orders(
+        "A node has one setting, 'drain', which is true or false.",
+        {"drain": lambda controller, name, value: controller.drain_node(name, drain=value == "true")},
+        ("true", "false"),
+    ),
+    PAST_RESOURCE: _Orders("A topic of the past has one setting, 'restore'.", {"restore": _restore}),
+    UPGRADE_RESOURCE: _Orders(
+        "An upgrade has one setting, 'finish', which can become true.",
+        {"finish": lambda controller, *_: controller.finish_upgrade()},
+        ("true",),
+    ),
 }
-"""By resource type: what an order looks like, and the call that carries one out. None: it is something else."""
+"""By resource type."""

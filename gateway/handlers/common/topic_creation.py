@@ -6,7 +6,7 @@ no leader. If leaders are away for longer, the client is still told that the top
 """
 
 import asyncio
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
 from kio.schema.errors import ErrorCode
@@ -57,38 +57,30 @@ async def led(context: RequestContext, counts: Mapping[str, int], until_s: float
         await shown(context, are_led, until_s - context.services.clock.monotonic())
 
 
-_COMING: Final = frozenset({ErrorCode.none, ErrorCode.topic_already_exists})
+_COMING: Final = ErrorCode.leader_not_available
+_TOLD: Final[Mapping[int, ErrorCode]] = {
+    ErrorCode.none: _COMING,
+    ErrorCode.topic_already_exists: _COMING,
+    ErrorCode.invalid_topic_exception: ErrorCode.invalid_topic_exception,
+}
 
 
 async def create_topics(context: RequestContext, names: Sequence[str]) -> dict[str, ErrorCode]:
-    """Creates topics. Returns, for each name, the error code to answer if the topic is still missing afterwards."""
+    """Creates topics. Returns, for each name, the error code to answer if the topic is still missing afterwards. As in
+    Kafka, it does not say why a topic could not be created."""
     creating, ended = context.services.broker.topics_in_creation, asyncio.Event()
     creating.update(dict.fromkeys(names, ended))
+    until_s = context.services.clock.monotonic() + LED_MS_MAX / 1000
     try:
-        return await _created(context, names)
+        new = [NewTopic(name=name) for name in names]
+        results = await context.services.controller.create_topics(new, timeout_ms=LED_MS_MAX)
+        codes = {one.name: _TOLD.get(one.error_code, ErrorCode.unknown_topic_or_partition) for one in results}
+        await led(context, {name: 1 for name, code in codes.items() if code is _COMING}, until_s)
+        return codes
+    except RetryError:
+        return dict.fromkeys(names, _COMING)
     finally:
         for name in names:
             if creating.get(name) is ended:
                 del creating[name]
         ended.set()
-
-
-async def _created(context: RequestContext, names: Iterable[str]) -> dict[str, ErrorCode]:
-    services = context.services
-    until_s = services.clock.monotonic() + LED_MS_MAX / 1000
-    new = [NewTopic(name=name) for name in names]
-    try:
-        results = await context.services.controller.create_topics(new, timeout_ms=LED_MS_MAX)
-    except RetryError:
-        return {topic.name: ErrorCode.leader_not_available for topic in new}
-    codes = {result.name: ErrorCode(result.error_code) for result in results}
-    coming = {name: 1 for name, code in codes.items() if code in _COMING}
-    await led(context, coming, until_s)
-    return {name: _told(code) for name, code in codes.items()}
-
-
-def _told(code: ErrorCode) -> ErrorCode:
-    """The error code for the client. As in Kafka, Metadata does not say why a topic could not be created."""
-    if code in _COMING:
-        return ErrorCode.leader_not_available
-    return code if code is ErrorCode.invalid_topic_exception else ErrorCode.unknown_topic_or_partition

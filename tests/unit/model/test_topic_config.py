@@ -2,7 +2,6 @@
 
 import pytest
 
-from raylog.model import topic_config
 from raylog.model.admin import ConfigChange
 from raylog.model.config_key import ConfigSource, ConfigType, Effect
 from raylog.model.errors import InvalidError
@@ -171,10 +170,6 @@ def test_tools_are_shown_where_a_value_comes_from() -> None:
     assert entries["max.message.bytes"].source is ConfigSource.DEFAULT
     assert entries["max.message.bytes"].value == "1048588"
     assert [entry.name for entry in entries.values() if entry.read_only or entry.sensitive] == ["raylog.link"]
-
-
-def test_defaults_are_the_same_value_for_all() -> None:
-    assert topic_config.default_topic_config() == effective({})
 
 
 def test_a_table_needs_what_writes_it(monkeypatch: pytest.MonkeyPatch) -> None:

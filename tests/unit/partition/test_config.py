@@ -1,9 +1,9 @@
-from raylog.model.topic_config import default_topic_config, effective
+from raylog.model.topic_config import effective
 from raylog.partition.config import PartitionConfig, partition_config
 
 
 def test_the_defaults_are_kafkas():
-    assert partition_config(default_topic_config(), producer_id_expiration_ms=86_400_000) == PartitionConfig()
+    assert partition_config(effective({}), producer_id_expiration_ms=86_400_000) == PartitionConfig()
 
 
 def test_a_topics_settings_are_taken_over():

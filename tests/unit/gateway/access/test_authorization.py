@@ -41,7 +41,7 @@ def context_of(request, *acls, creates=False):
     authorizer = Authorizer(acls)
     topics = {name: TopicRoute(topic_id=TopicId(id_), name=name, partitions=()) for name, id_ in list(IDS.items())[:2]}
     by_id = {topic.topic_id: topic for topic in topics.values()}
-    index = SimpleNamespace(authorizer=authorizer, creates_topics=creates)
+    index = SimpleNamespace(authorizer=authorizer, config=SimpleNamespace(auto_create_topics_enable=creates))
     routes = SimpleNamespace(index=index, table=SimpleNamespace(topics=topics))
     leaders = SimpleNamespace(routes=routes, router=SimpleNamespace(topic_by_id=by_id.get))
     services = SimpleNamespace(has_acls=True, leaders=leaders)

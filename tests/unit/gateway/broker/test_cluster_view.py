@@ -114,12 +114,12 @@ def test_who_is_alone_has_nobody_to_send_clients_to():
 def test_a_single_replica_is_the_broker_that_its_clients_are_sent_to():
     route = PartitionRoute(leader_id=LeaderId(3), epoch_base=0, adopted=True)
     topic = TopicRoute(topic_id=TopicId(UUID(int=1)), name="t", partitions=(route, route))
-    assert partition_view(RouteIndex(TABLE), topic, 0).replicas == (3,)
+    assert partition_view(RouteIndex(TABLE), topic, 0).replica_nodes == (3,)
     for index in range(2):
         view = partition_view(RouteIndex(TABLE), topic, index, "east")
-        assert view.leader in (1, 2)
-        assert view.replicas == view.in_sync == (view.leader,)
-    assert {partition_view(RouteIndex(TABLE), topic, index, "east").leader for index in range(2)} == {1, 2}
+        assert view.leader_id in (1, 2)
+        assert view.replica_nodes == view.isr_nodes == (view.leader_id,)
+    assert {partition_view(RouteIndex(TABLE), topic, index, "east").leader_id for index in range(2)} == {1, 2}
 
 
 @pytest.mark.parametrize(
@@ -140,9 +140,9 @@ def test_as_many_replicas_are_shown_as_were_asked_for(factor, named, live, shown
     topic = TopicRoute(topic_id=TopicId(UUID(int=1)), name="t", partitions=(route,), replication_factor=factor)
     table = replace(TABLE, brokers=tuple(broker for broker in BROKERS if broker.broker_id in live))
     view = partition_view(RouteIndex(table), topic, 0)
-    assert (view.leader, view.replicas, view.in_sync, view.offline) == (3, shown, shown, ())
+    assert (view.leader_id, view.replica_nodes, view.isr_nodes, view.offline_replicas) == (3, shown, shown, ())
     away = partition_view(RouteIndex(replace(table, leaders={})), topic, 0)
-    assert (away.leader, len(away.replicas), away.in_sync) == (-1, len(shown), ())
+    assert (away.leader_id, len(away.replica_nodes), away.isr_nodes) == (-1, len(shown), ())
 
 
 @pytest.mark.parametrize(("own", "of_all"), [({"min.insync.replicas": "2"}, {}), ({}, {"min.insync.replicas": "2"})])
@@ -151,4 +151,4 @@ def test_a_partition_never_appears_to_have_too_few_in_sync(own, of_all):
     route = PartitionRoute(leader_id=LeaderId(3), epoch_base=0, adopted=True)
     topic = TopicRoute(topic_id=TopicId(UUID(int=1)), name="t", partitions=(route,), configs=own)
     view = partition_view(RouteIndex(replace(TABLE, broker_configs=of_all)), topic, 0)
-    assert (view.replicas, view.in_sync) == ((3,), (3, 4))
+    assert (view.replica_nodes, view.isr_nodes) == ((3,), (3, 4))

@@ -67,11 +67,11 @@ def test_twelve_partitions_use_many_ids_however_many_nodes_there_are(nodes):
     shown = topic(leaders=nodes)
     index = routes(shown, nodes=nodes)
     plain, seen = views(index, shown)
-    used = {view.leader for view in seen}
+    used = {view.leader_id for view in seen}
     assert used <= ids(index)
     assert len(used) >= min(nodes, 12) if nodes > 6 else len(used) >= 10
     assert len(ids(index)) <= max(nodes, 12)
-    assert [own_broker_id(view.leader) for view in seen] == [view.leader for view in plain]
+    assert [own_broker_id(view.leader_id) for view in seen] == [view.leader_id for view in plain]
 
 
 def test_an_id_leads_to_the_address_of_its_broker():
@@ -87,7 +87,7 @@ def test_each_zone_has_enough_ids_for_the_clients_that_stay_in_it():
     assert in_zone == {"east": 12, "west": 12}
     for zone in in_zone:
         racks = {broker.broker_id: broker.rack for broker in brokers_for_producers(index)}
-        assert {racks[view.leader] for view in views(index, shown, zone)[1]} == {zone}
+        assert {racks[view.leader_id] for view in views(index, shown, zone)[1]} == {zone}
 
 
 @pytest.mark.parametrize("partitions", [1, 6, 11, 12, 40, 200])
@@ -95,7 +95,7 @@ def test_an_id_leads_enough_partitions_for_librdkafka(partitions):
     """It spins while it could send, but has a request under way for each partition."""
     shown = topic(partitions=partitions)
     seen = views(routes(shown), shown, producer=Producer.IDEMPOTENT_RDKAFKA)[1]
-    led = Counter(view.leader for view in seen)
+    led = Counter(view.leader_id for view in seen)
     assert len(led) == max(1, min(12, partitions // 6))
     assert min(led.values()) >= min(partitions, 6)
 
@@ -111,26 +111,26 @@ def test_a_partition_keeps_its_id_while_others_move():
             for number, part in enumerate(before.partitions)
         )
         after = replace(before, partitions=partitions)
-        assert views(index, after)[1][stays].leader == views(index, before)[1][stays].leader
+        assert views(index, after)[1][stays].leader_id == views(index, before)[1][stays].leader_id
 
 
 def test_topics_with_one_partition_do_not_all_use_the_same_id():
     topics = [topic(f"t{number}", partitions=1) for number in range(12)]
     index = routes(*topics)
-    assert len({views(index, each)[1][0].leader for each in topics}) >= 10
+    assert len({views(index, each)[1][0].leader_id for each in topics}) >= 10
 
 
 def test_the_leader_is_among_the_replicas_that_producers_see():
     shown = topic(partitions=30, leaders=2, replication_factor=3)
     for view in views(routes(shown, nodes=2), shown)[1]:
-        assert view.leader in view.replicas and view.leader in view.in_sync
-        assert len(view.replicas) == 3
+        assert view.leader_id in view.replica_nodes and view.leader_id in view.isr_nodes
+        assert len(view.replica_nodes) == 3
 
 
 def test_a_partition_that_nobody_leads_has_no_broker():
     shown = topic(partitions=2, leaders=2)
     seen = views(routes(shown, nodes=1), shown)[1]
-    assert [view.leader == BROKER_ID_NONE for view in seen] == [False, True]
+    assert [view.leader_id == BROKER_ID_NONE for view in seen] == [False, True]
 
 
 @pytest.mark.parametrize(

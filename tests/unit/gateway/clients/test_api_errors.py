@@ -72,9 +72,7 @@ class Channel:
         self.budget = None
 
     def send(self, encode, **_):
-        return self.send_frame(b"".join(encode(1))[4:])
-
-    def send_frame(self, frame, **_):
+        frame = b"".join(encode(1))[4:]
         future = asyncio.get_running_loop().create_future()
         if isinstance(self.outcome, E):
             head = request_head(frame)

@@ -1,5 +1,7 @@
 """Who is slowed down by its own settings, and who only looks like it."""
 
+from dataclasses import replace
+
 import pytest
 
 from raylog.gateway.producers.watch import waits
@@ -43,7 +45,7 @@ def test_a_client_with_little_to_send_is_not(kind: str, seed: int) -> None:
 
 
 def test_a_client_whose_connection_the_gateway_does_not_read_waits_for_the_gateway() -> None:
-    assert not waits(Application().window(0)._replace(was_held=True))
+    assert not waits(replace(Application().window(0), was_held=True))
 
 
 def test_a_client_that_tells_how_long_its_records_wait_is_believed() -> None:
