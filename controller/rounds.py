@@ -225,6 +225,7 @@ async def collect_in_rounds(
             await collect(led())
         except RetryError as error:
             log.info("garbage is collected in the next round", extra=fields(reason=error))
+            news.known = {}  # so what was news for this round still is
         except (CorruptError, NotFoundError, InvalidError) as error:
             log.error("garbage cannot be collected: 'raylog store check' says more", extra=fields(error=error))
         await news.wait(interval_s, at_least_s=_REST * (clock.monotonic() - began_s))
@@ -237,7 +238,7 @@ class _News:
         self._floors = floors
         self._clock = clock
         self._look_s = look_s
-        self._known: Mapping[str, int] = {}
+        self.known: Mapping[str, int] = {}
 
     async def wait(self, interval_s: float, *, at_least_s: float = 0.0) -> None:
         """Wait for the interval, or until there is news."""
@@ -254,6 +255,6 @@ class _News:
             floors = await self._floors()
         except RetryError:
             return False  # the round itself would say so
-        is_new = floors != self._known
-        self._known = floors
+        is_new = floors != self.known
+        self.known = floors
         return is_new

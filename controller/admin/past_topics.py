@@ -26,8 +26,9 @@ from raylog.controller.placement.node import waits_for_a_node
 from raylog.controller.placement.rules import ClusterRules
 from raylog.controller.ports import PastTopic
 from raylog.model.errors import InvalidError
+from raylog.model.features import BRANCHES_SINCE
 from raylog.model.ids import LeaderId, TopicId
-from raylog.storage.branch_history import history_signs
+from raylog.storage.branch_history import announce_deletion, history_signs
 from raylog.storage.keys import number_of
 
 _EARLIER_BASE: Final = -(1 << 31)
@@ -47,6 +48,10 @@ class PastTopics:
         topic_id = new_topic_id(self._context.rng)
         past = self._context.ports.past
         assert past is not None
+        if self._metadata.version < BRANCHES_SINCE:
+            raise InvalidError(
+                "An earlier Raylog would delete what the topic needs: run 'raylog upgrade finish' first."
+            )
         try:
             check_writable(self._metadata.planned)
             if new_name in self._metadata.planned.topic_ids:
@@ -64,7 +69,16 @@ class PastTopics:
         return topic is None or topic.adopted
 
     async def kept_past_s(self) -> int:
-        return max((number_of(sign.key) for sign in await history_signs(self._context.store)), default=0)
+        if self._metadata.version < BRANCHES_SINCE:
+            return 0
+        signs = await history_signs(self._context.store)
+        return max([int(self._context.limits.garbage.grace_s), *(number_of(sign.key) for sign in signs)])
+
+
+async def before_deletion(context: Context) -> None:
+    """Topics that are deleted after this can come back for the grace of garbage collection. Raises RetryError."""
+    if context.metadata.version >= BRANCHES_SINCE:
+        await announce_deletion(context.store, context.rng)
 
 
 def bring_back(

@@ -13,6 +13,7 @@ from kio.schema.errors import ErrorCode
 
 from raylog.controller.admin.configs import add_own_partitions, alter_configs, own_changes
 from raylog.controller.admin.moves import move_partitions
+from raylog.controller.admin.past_topics import before_deletion
 from raylog.controller.admin.topics import Decision, Refused, create_topic, delete_topic, repeated
 from raylog.controller.context import Context
 from raylog.controller.metadata.new_ids import new_topic_id
@@ -99,6 +100,9 @@ class Admin:
         return results if validate_only else await self._when_adopted(results, timeout_ms)
 
     async def delete_topics(self, topics: Sequence[TopicSelector], *, timeout_ms: int = 30_000) -> list[TopicResult]:
+        planned = self._metadata.planned
+        if any(one.name in planned.topic_ids or one.topic_id in planned.topics for one in topics):
+            await before_deletion(self._context)
         return await self._answers(
             topics,
             lambda selector: selector,

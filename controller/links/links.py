@@ -7,6 +7,7 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
+from raylog.controller.admin.past_topics import before_deletion
 from raylog.controller.context import Context
 from raylog.controller.leaders.leader_service import registration
 from raylog.controller.links.copies import Copies, LinkedGroups
@@ -125,6 +126,8 @@ class Links:
             await self._bring_up(link)
         if deletion.topics == "keep":
             await self._promotions.order(Promotion(link=link.name, when=When.FORCED))
+        elif deletion.topics == "delete":
+            await before_deletion(self._context)
         linked = self._metadata.planned.linked_by(link.name)
         records: list[Record] = []
         if deletion.topics == "keep":  # some may have come along meanwhile

@@ -3,16 +3,16 @@
 from collections.abc import Collection
 
 from raylog.bucket.branch import references
-from raylog.bucket.source import Source
-from raylog.leader.maintenance.garbage import Collected, collect_garbage
+from raylog.bucket.past_topic import source_at
+from raylog.leader.maintenance.garbage import Collected, collect_garbage, oldest_kept
 from raylog.model.clock import Clock, Random
+from raylog.model.errors import RetryError
 from raylog.model.ids import TopicPartition
 from raylog.model.limits import Limits
 from raylog.model.logs import RoleLogger
-from raylog.storage.branch_history import Past, history_signs, oldest_moment
+from raylog.storage.branch_history import Past
 from raylog.storage.key_set import KeySet
 from raylog.storage.keys import segment_key
-from raylog.storage.stores.moment import Moment
 from raylog.storage.stores.object_store import ObjectStore
 
 
@@ -31,15 +31,16 @@ async def collect_bucket(
 
 
 async def _past(store: ObjectStore, clock: Clock, rng: Random, limits: Limits) -> Past:
-    signs = await history_signs(store)
-    # Half of the grace is for clocks that disagree, as everywhere.
-    oldest_ms = oldest_moment(signs, clock.wall_ms() - int(limits.garbage.grace_s * 500))
+    oldest_ms = await oldest_kept(store, clock, limits)
     if oldest_ms is None:
         return Past()
-    source = Source(Moment(store, oldest_ms), clock=clock, rng=rng, limits=limits.log)
-    await source.refresh()
+    source = await source_at(store, oldest_ms, clock, rng, limits)
+    if source is None:
+        raise RetryError(
+            "The oldest moment that is to stay cannot be read, so nothing is collected until it has passed."
+        )
     needed = set(references(source))
     for log in source.leaders:
         needed |= log.handovers
         needed.update(map(segment_key, log.state.announced))
-    return Past(signs=frozenset(sign.key for sign in signs), oldest_ms=oldest_ms, needed=KeySet.of(needed))
+    return Past(oldest_ms=oldest_ms, needed=KeySet.of(needed))

@@ -3,7 +3,7 @@ back."""
 
 import shlex
 from contextlib import suppress
-from typing import Annotated, Final
+from typing import Annotated
 
 import typer
 
@@ -22,11 +22,6 @@ from raylog.client.topics import (
 )
 from raylog.model.clock import SystemClock
 from raylog.model.errors import InvalidError, RaylogError
-
-_NO_WAY_BACK: Final = (
-    "It does not come back, as the bucket keeps nothing of the past. This changes that:\n"
-    "  raylog branch history STORE --keep 7d"
-)
 
 topics = typer.Typer(help="List, create, describe and delete topics.", no_args_is_help=True)
 
@@ -124,17 +119,18 @@ def delete(cluster: Cluster, names: Topics, yes: Yes = False, json: Json = False
             raise no_topic(name)
     shown = ", ".join(f"'{name}'" for name in names)
     confirm(f"Delete {'topic' if len(names) == 1 else 'topics'} {shown} with all records?", yes=yes)
+    now_ms, until_ms = SystemClock().wall_ms(), None
     delete_topics(cluster, admin, names)
-    if json:
-        return print_json([{"name": name, "deleted": True} for name in names])
-    note(f"Deleted {shown}.")
     with suppress(RaylogError):  # another Kafka, or no right to ask
-        kept_ms = 1000 * kept_past_s(cluster)
-        note(_way_back(names[0], SystemClock().wall_ms() + kept_ms) if kept_ms else _NO_WAY_BACK)
-
-
-def _way_back(name: str, until_ms: int) -> str:
-    return f"Until {time_text(until_ms)} this brings a topic back:\n  raylog topics restore {shlex.quote(name)}"
+        if kept_s := kept_past_s(cluster):
+            until_ms = now_ms + 1000 * kept_s
+    if json:
+        return print_json([{"name": name, "deleted": True, "restorable_until_ms": until_ms} for name in names])
+    note(f"Deleted {shown}.")
+    if until_ms:
+        note(
+            f"At least until {time_text(until_ms)} this brings a topic back:\n  raylog topics restore {shlex.quote(names[0])}"
+        )
 
 
 @topics.command()
@@ -157,7 +153,7 @@ def restore(
 ) -> None:
     """Bring a topic back as it was, with its records and settings. Nothing is copied.
 
-    The cluster's bucket must have kept that: see 'raylog branch history'.
+    A deleted topic stays for an hour, or for a minute in a folder. 'raylog branch history' keeps the past for longer.
     """
     at_ms = 0 if at is None else time_of(at, "--at")
     restore_topic(cluster, name, at_ms, new_name or "")

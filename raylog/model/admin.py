@@ -423,7 +423,7 @@ class ControllerClient(Protocol):
         ...
 
     async def kept_past_s(self) -> int:
-        """For how many seconds the bucket keeps each moment. 0: it keeps none."""
+        """For how many seconds, at least, a topic that is deleted now can come back. 0: it cannot."""
         ...
 
     async def create_partitions(

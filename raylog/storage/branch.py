@@ -23,7 +23,6 @@ import json
 import struct
 import sys
 from array import array
-from collections.abc import Collection
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -36,7 +35,6 @@ from raylog.storage.keys import (
     BRANCHES_PREFIX,
     DETACH_KEY,
     FORCED_DETACH_KEY,
-    HISTORY_PREFIX,
     NEEDED_BY_BRANCHES_PREFIX,
     number_of,
 )
@@ -107,16 +105,13 @@ async def _needed(store: ObjectStore) -> list[tuple[ObjectMeta, Branch]]:
     return branches
 
 
-async def needed_by_branches(store: ObjectStore, *, aged_before_ms: int, signs: Collection[str] = ()) -> list[KeySet]:
+async def needed_by_branches(store: ObjectStore, *, aged_before_ms: int) -> list[KeySet]:
     """The objects that the branches of this bucket read. The logs must have been read before. A creation that began before
-    ``aged_before_ms`` is given up. ``signs`` are those of the history (``branch_history``) that the caller heeds. Raises
-    RetryError while a branch is being created, or if there is another sign, and CorruptError."""
+    ``aged_before_ms`` is given up. Raises RetryError while a branch is being created, and CorruptError."""
     if (begun := await first_object(store, BEGUN_BRANCHES_PREFIX)) is not None:
         if begun.modified_ms <= aged_before_ms:
             await store.delete([begun.key])
         raise RetryError("A branch of the bucket is being created, so nothing is collected now.")
-    if {sign.key async for sign in store.list(HISTORY_PREFIX)} - set(signs):
-        raise RetryError("Moments of the past are to stay from now on, so nothing is collected now.")
     needed = await _needed(store)
     # Later rounds find these objects in the logs, or no leader has had a partition for so long, and nothing is collected.
     await store.delete(

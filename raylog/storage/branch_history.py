@@ -1,7 +1,12 @@
-"""How far back a branch may begin. A bucket keeps each moment for as long as an operator has asked for.
+"""Which moments of its past a bucket keeps, for branches and for topics that come back. Two kinds of signs ask for them:
 
-``branches/history/{seconds}`` says so, from the time on at which the store wrote it. Garbage collection then also keeps what the
-oldest such moment needed. Any later moment needs only that, and objects that are younger than the oldest moment.
+- ``branches/history/{seconds}``, by an operator: each moment of so many seconds, from the time on at which the store wrote it.
+- ``branches/deleted/{number}``, before topics are deleted: each moment from then on, for as long as the sign is there. A
+  collection deletes it after the grace, and only then looks for branches. So whoever has begun a branch and still finds the sign
+  can rely on it, whatever the clocks say.
+
+While there is a sign, logs are not trimmed, and garbage collection also keeps what the oldest moment needed. Any later moment
+needs only that, and objects that are younger than the oldest moment.
 """
 
 import contextlib
@@ -11,9 +16,9 @@ from typing import Final
 
 from raylog.model.clock import Random
 from raylog.model.errors import AlreadyExistsError
-from raylog.storage.branch import Branch, put_branch
+from raylog.storage.branch import NUMBER_BITS, Branch, put_branch
 from raylog.storage.key_set import KeySet
-from raylog.storage.keys import HISTORY_PREFIX, number_of, numbered
+from raylog.storage.keys import DELETIONS_PREFIX, HISTORY_PREFIX, number_of, numbered
 from raylog.storage.stores.object_store import ObjectMeta, ObjectStore
 
 CLOCKS_MS: Final = 1000
@@ -22,12 +27,10 @@ CLOCKS_MS: Final = 1000
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Past:
-    """What garbage collection keeps for branches that begin in the past."""
+    """What garbage collection keeps of the past."""
 
-    signs: frozenset[str] = frozenset()
-    """The keys of the objects that ask for it."""
-    oldest_ms: int = 0
-    """The oldest moment that stays."""
+    oldest_ms: int | None = None
+    """The oldest moment that stays. None: only the present one."""
     needed: KeySet = field(default_factory=lambda: KeySet({}))
     """The objects that were needed then."""
 
@@ -43,6 +46,31 @@ def oldest_moment(signs: Iterable[ObjectMeta], now_ms: int) -> int | None:
         (max(sign.modified_ms + CLOCKS_MS, now_ms - 1000 * number_of(sign.key)) for sign in signs),
         default=None,
     )
+
+
+async def kept_since(store: ObjectStore, now_ms: int, *, aged_before_ms: int = 0) -> int | None:
+    """The oldest moment that any sign asks for, but for deletions no later than ``aged_before_ms``. Raises RetryError."""
+    signs = [sign async for sign in store.list(DELETIONS_PREFIX) if sign.modified_ms > aged_before_ms]
+    moments = [oldest_moment(await history_signs(store), now_ms), *(surely_before(sign) for sign in signs)]
+    return min((moment for moment in moments if moment is not None), default=None)
+
+
+def surely_before(found: ObjectMeta) -> int:
+    """A moment that has nothing of what was written after the object."""
+    return found.modified_ms - CLOCKS_MS - 1
+
+
+async def announce_deletion(store: ObjectStore, rng: Random) -> None:
+    """Keep the present moment for the grace. Raises RetryError."""
+    number = rng.getrandbits(NUMBER_BITS)
+    with contextlib.suppress(AlreadyExistsError):  # the answer to an earlier attempt was lost
+        await put_branch(store, numbered(DELETIONS_PREFIX, number), Branch(number=number, url=""), rng)
+
+
+async def forget_deletions(store: ObjectStore, *, aged_before_ms: int) -> None:
+    """Raises RetryError."""
+    if keys := [sign.key async for sign in store.list(DELETIONS_PREFIX) if sign.modified_ms <= aged_before_ms]:
+        await store.delete(keys)
 
 
 async def keep_history(store: ObjectStore, seconds: int, rng: Random) -> None:

@@ -26,6 +26,9 @@
 ``branches/history/{seconds:020d}``
     The operator's. Put if absent, then immutable. A slot of kind BRANCH without objects: each moment of so many seconds stays,
     from this object's own time on (``branch_history``).
+``branches/deleted/{number:020d}``
+    The controller's, before it deletes topics. Put if absent, then immutable. A slot of kind BRANCH without objects: each moment
+    from just before this object's own time on stays, until a collection deletes it after the grace (``branch_history``).
 ``parent/{1:020d}``
     In a branch. Put by its creation, and deleted once the branch stands alone. A slot of kind BRANCH: the objects that it reads
     in its parent.
@@ -60,6 +63,7 @@ BRANCHES_PREFIX = "branches/"
 BEGUN_BRANCHES_PREFIX = f"{BRANCHES_PREFIX}begun/"
 NEEDED_BY_BRANCHES_PREFIX = f"{BRANCHES_PREFIX}needed/"
 HISTORY_PREFIX = f"{BRANCHES_PREFIX}history/"
+DELETIONS_PREFIX = f"{BRANCHES_PREFIX}deleted/"
 PARENT_KEY = "parent/00000000000000000001"
 DETACH_KEY = "parent/00000000000000000002"
 FORCED_DETACH_KEY = "parent/00000000000000000003"
@@ -72,7 +76,7 @@ _LOG = "log/"
 _CHECKPOINT = "checkpoint/"
 _HANDOVER = "handover/"
 _NUMBER_DIGITS = 20
-_BRANCH_OBJECT = re.compile(r"(branches/(begun|needed|history)|parent)/([0-9]{20})", re.ASCII)
+_BRANCH_OBJECT = re.compile(r"(branches/(begun|needed|history|deleted)|parent)/([0-9]{20})", re.ASCII)
 _SHARED_OBJECT = re.compile(r"(segments|uploads)/([0-9]{20})", re.ASCII)
 _LOG_OBJECT = re.compile(r"(metadata/|leaders/([0-9]{6,})/)(log|checkpoint|handover)/([0-9]{20})", re.ASCII)
 

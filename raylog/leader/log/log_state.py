@@ -4,7 +4,7 @@ A checkpoint is written while the leader goes on, so its partitions may be newer
 slot it is, and older slots do not change it. Rows of a partition that the log has released are skipped.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from types import MappingProxyType
 from typing import TypeVar
@@ -81,6 +81,8 @@ class LogState:
         self.announced: set[int] = set()
         """Segments that were put and not swapped in yet, since the checkpoint: their writer may still do so."""
         self.releases = Releases(checkpoint.releases)
+        self.on_deleted: Callable[[Partition], None] = lambda _: None
+        """It is told of each partition whose topic is deleted, with all that it had."""
         for snapshot in checkpoint.partitions:
             self._add(
                 snapshot.partition,
@@ -131,7 +133,7 @@ class LogState:
                 led = self.partitions.get(event.partition)
                 # A checkpoint's partition that is newer than this was led again since.
                 if led is not None and slot > led.as_of_slot:
-                    del self.partitions[event.partition]
+                    self.on_deleted(self.partitions.pop(event.partition).core)
             case LogStart():
                 led = self.partitions.get(event.partition)
                 if led is not None and slot > led.as_of_slot:

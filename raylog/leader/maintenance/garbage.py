@@ -27,7 +27,7 @@ from raylog.model.ids import LeaderId, TopicPartition
 from raylog.model.limits import Limits
 from raylog.model.logs import RoleLogger, fields
 from raylog.storage.branch import needed_by_branches
-from raylog.storage.branch_history import Past
+from raylog.storage.branch_history import Past, forget_deletions, kept_since
 from raylog.storage.checkpoint import latest_checkpoint
 from raylog.storage.garbage import Doomed, LogMark, Reason, covered_slots, plan_sweep
 from raylog.storage.in_parallel import in_parallel
@@ -190,18 +190,23 @@ async def collect_garbage(
     past: Past = _NO_PAST,
 ) -> Collected:
     """One round. ``led``: the partitions whose adoptions the controller knew to be durable before it asked for this. ``past``:
-    what stays for branches that begin in the past.
+    what stays of ``oldest_kept`` and later moments.
 
     Raises RetryError (the bucket is away, or the logs do not lead all of ``led``) and CorruptError; then nothing, or not all
     that is due, has been deleted.
     """
     now_ms = clock.wall_ms()
     grace_ms = _grace_ms(limits)
-    if past.signs:
+    aged_before_ms = now_ms - grace_ms
+    await forget_deletions(store, aged_before_ms=aged_before_ms)
+    if past.oldest_ms is not None:
         grace_ms += now_ms - past.oldest_ms
     candidates = await list_candidates(store, aged_before_ms=now_ms - grace_ms)
     marks = await _mark(store, candidates.leaders, led, clock=clock, rng=rng, limits=limits)
-    needed = await needed_by_branches(store, aged_before_ms=now_ms - _grace_ms(limits), signs=past.signs)
+    kept_ms = await kept_since(store, now_ms)
+    if kept_ms is not None and (past.oldest_ms is None or kept_ms < past.oldest_ms):
+        raise RetryError("Moments of the past are to stay from now on, so nothing is collected now.")
+    needed = await needed_by_branches(store, aged_before_ms=aged_before_ms)
     unmarked = plan_sweep(candidates.objects, marks, now_ms=now_ms, grace_ms=grace_ms)
     doomed = [one for one in unmarked if not any(one.key in keys for keys in (*needed, past.needed))]
     await _sweep(store, doomed, limits.garbage.delete_keys_max)
@@ -225,7 +230,15 @@ async def collect_garbage(
 
 async def collectable(store: ObjectStore, *, clock: Clock, limits: Limits) -> Mapping[str, int]:
     """Up to which slot each log may be collected now. Raises RetryError."""
-    return await floors(store, aged_before_ms=clock.wall_ms() - _grace_ms(limits))
+    oldest_ms = await oldest_kept(store, clock, limits) or clock.wall_ms()
+    return await floors(store, aged_before_ms=oldest_ms - _grace_ms(limits))
+
+
+async def oldest_kept(store: ObjectStore, clock: Clock, limits: Limits) -> int | None:
+    """The oldest moment that a round keeps if it begins now. None: only the present one. Raises RetryError."""
+    now_ms, grace_ms = clock.wall_ms(), _grace_ms(limits)
+    # Half of the grace is for clocks that disagree, as everywhere.
+    return await kept_since(store, now_ms - grace_ms // 2, aged_before_ms=now_ms - grace_ms)
 
 
 def _grace_ms(limits: Limits) -> int:

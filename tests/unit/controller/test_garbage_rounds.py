@@ -105,3 +105,22 @@ async def test_on_a_disk_a_round_begins_as_soon_as_there_may_be_something_to_col
         )
     # By the news; the next look is ten times as far away as a round took. Then by the interval, without any.
     assert collected[:4] == [12, 33, 234]
+
+
+async def test_on_a_disk_a_round_that_had_to_wait_follows_without_further_news():
+    clock = StopAfter(20)
+    collected: list[float] = []
+
+    async def collect(_) -> None:
+        collected.append(clock.monotonic())
+        if len(collected) == 1:
+            raise RetryError("A topic has just been deleted.")
+
+    async def floors() -> dict[str, int]:
+        return {"metadata/": 5}
+
+    with pytest.raises(asyncio.CancelledError):
+        await collect_in_rounds(
+            collect, lambda: LED, clock=clock, interval_s=200, log=role_logger("controller"), floors=floors, look_s=3
+        )
+    assert collected == [3, 6]

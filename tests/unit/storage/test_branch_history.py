@@ -2,9 +2,21 @@ from random import Random
 
 import pytest
 
+from raylog.leader.maintenance.garbage import collect_garbage, collectable
 from raylog.model.errors import RetryError
-from raylog.storage.branch import needed_by_branches
-from raylog.storage.branch_history import CLOCKS_MS, history_signs, keep_history, oldest_moment
+from raylog.model.limits import Limits
+from raylog.model.logs import role_logger
+from raylog.storage.branch_history import (
+    CLOCKS_MS,
+    Past,
+    announce_deletion,
+    forget_deletions,
+    history_signs,
+    keep_history,
+    kept_since,
+    oldest_moment,
+)
+from raylog.storage.keys import METADATA_PREFIX, checkpoint_key, segment_key
 from raylog.storage.stores.memory_store import MemoryStore
 from tests.harness.clocks import ManualClock
 
@@ -37,10 +49,46 @@ async def test_moments_stay_for_as_long_as_was_asked_and_no_longer_than_since_th
     assert await oldest() is None
 
 
-async def test_a_collection_that_has_not_heard_of_it_deletes_nothing():
-    store = MemoryStore(ManualClock())
-    await keep_history(store, DAY_S, Random(1))
-    with pytest.raises(RetryError, match="to stay"):
-        await needed_by_branches(store, aged_before_ms=0)
-    signs = [sign.key for sign in await history_signs(store)]
-    assert await needed_by_branches(store, aged_before_ms=0, signs=signs) == []
+async def test_a_deletion_keeps_its_moment_until_it_is_forgotten():
+    clock, rng = ManualClock(), Random(1)
+    store = MemoryStore(clock)
+    first_ms = clock.wall_ms()
+    await announce_deletion(store, rng)
+    clock.now_s += 60
+    await announce_deletion(store, rng)
+    await keep_history(store, DAY_S, rng)
+    assert await kept_since(store, clock.wall_ms()) == first_ms - CLOCKS_MS - 1
+    second_ms = await kept_since(store, clock.wall_ms(), aged_before_ms=first_ms)
+    assert second_ms == clock.wall_ms() - CLOCKS_MS - 1
+    await forget_deletions(store, aged_before_ms=first_ms)
+    assert await kept_since(store, clock.wall_ms()) == second_ms
+    await forget_deletions(store, aged_before_ms=clock.wall_ms())
+    assert await kept_since(store, clock.wall_ms()) == clock.wall_ms() + CLOCKS_MS
+
+
+@pytest.mark.parametrize("put_sign", [announce_deletion, lambda store, rng: keep_history(store, DAY_S, rng)])
+async def test_a_collection_that_has_not_heard_of_it_deletes_nothing(put_sign):
+    clock = ManualClock()
+    store = MemoryStore(clock)
+    await store.put(segment_key(1), [b"nothing needs it"])
+    clock.now_s += DAY_S
+    await put_sign(store, Random(1))
+    tools = {"led": (), "clock": clock, "rng": Random(1), "limits": Limits(), "logger": role_logger("test")}
+    kept_ms = await kept_since(store, clock.wall_ms())
+    for past in (Past(), Past(oldest_ms=kept_ms + 1)):
+        with pytest.raises(RetryError, match="to stay"):
+            await collect_garbage(store, past=past, **tools)
+    assert (await collect_garbage(store, past=Past(oldest_ms=kept_ms), **tools)).deleted == 1
+
+
+async def test_a_deletion_holds_the_floors_for_the_grace_and_no_longer():
+    """On a disk a round begins when they rise."""
+    clock, limits = ManualClock(), Limits()
+    store = MemoryStore(clock)
+    await store.put(checkpoint_key(METADATA_PREFIX, 7), [b"state"])
+    clock.now_s += limits.garbage.grace_s - 10
+    await announce_deletion(store, Random(1))
+    clock.now_s += limits.garbage.grace_s - 1
+    assert await collectable(store, clock=clock, limits=limits) == {}
+    clock.now_s += 1
+    assert await collectable(store, clock=clock, limits=limits) == {METADATA_PREFIX: 7}

@@ -1,0 +1,186 @@
+"""``raylog topics restore`` on a bucket that keeps no history: a topic comes back whole, or not at all."""
+
+import asyncio
+import json
+import os
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from datetime import UTC, datetime
+from random import Random
+
+import pytest
+from confluent_kafka import TopicPartition
+from confluent_kafka.admin import AdminClient
+
+from raylog.bucket.collection import collect_bucket
+from raylog.cli.main import run
+from raylog.model.clock import SystemClock
+from raylog.model.errors import RetryError
+from raylog.model.limits import LeaderLimits, Limits
+from raylog.model.logs import role_logger
+from raylog.storage.keys import DELETIONS_PREFIX, LEADERS_PREFIX
+from raylog.storage.stores.store_url import open_store
+from tests.harness.steady_producer import PARTITIONS, SteadyProducer, read_all
+from tests.wire.test_branches import Later, a_second_passes, collected, with_a_topic
+
+PATIENCE_S = 120
+OPTIONS = {"default_wal": "object", "leaders_per_class": 1, "limits": Limits(leader=LeaderLimits(checkpoint_slots=1))}
+"""Each slot has a checkpoint above it, and a trim follows."""
+
+
+def topics(cluster, *words):
+    return run(["topics", *words, "--bootstrap-server", cluster.bootstrap])
+
+
+def size_of(written):
+    return sum(len(value) for values in written.values() for value in values)
+
+
+def grow_old(folder):
+    """The age of the bucket's objects does not keep them any more. Returns a moment after all of them."""
+    for path in (folder / "bucket").rglob("0*"):
+        os.utime(path, (0, 0))
+    return "2020-01-01T00:00:00Z"
+
+
+@contextmanager
+def collection(cluster, clock, *, stops_before):
+    """A round that stands still during the block, before it lists or deletes something whose key begins in that way. Gives the
+    future of its result."""
+    stands, goes_on = threading.Event(), threading.Event()
+
+    async def collect():
+        store = await open_store(cluster.store_url, clock=clock, rng=Random(1))
+        listing, deleting = store.list, store.delete
+
+        def before(what, key):
+            if f"{what} {key}".startswith(stops_before):
+                stands.set()
+                assert goes_on.wait(PATIENCE_S)
+
+        store.list = lambda prefix, **options: before("list", prefix) or listing(prefix, **options)
+        store.delete = lambda keys: (keys and before("delete", keys[-1])) or deleting(keys)
+        try:
+            tools = {"clock": clock, "rng": Random(1), "limits": cluster.limits, "logger": role_logger("test")}
+            return await collect_bucket(store, led=frozenset(), **tools)
+        finally:
+            await store.close()
+
+    with ThreadPoolExecutor(1) as pool:
+        result = pool.submit(asyncio.run, collect())
+        try:
+            assert stands.wait(PATIENCE_S)
+            yield result
+        finally:
+            goes_on.set()
+
+
+def test_with_default_settings_a_topic_comes_back_with_what_only_a_file_wal_had(make_cluster, tmp_path, capsys):
+    wal = {"file": f"file://{tmp_path / 'wal'}?capacity=1GiB&segment=16MiB&flush_interval_ms=3600000"}
+    cluster = make_cluster(wal=wal)
+    _, written = with_a_topic(cluster)
+    before_ms = SystemClock().wall_ms()
+    assert topics(cluster, "delete", "old", "--yes", "--json") == 0
+    (told,) = json.loads(capsys.readouterr().out)
+    assert before_ms <= told.pop("restorable_until_ms") - 3_600_000 <= SystemClock().wall_ms()
+    assert told == {"name": "old", "deleted": True}
+    cluster.stop()
+
+    cluster = make_cluster(wal=wal)
+    assert topics(cluster, "restore", "old") == 0
+    assert read_all(cluster.bootstrap, "old") == written
+    cluster.stop()
+    for _ in range(2):  # the first round finds out that the topic is back for good
+        collected(cluster)
+    assert read_all(make_cluster(wal=wal).bootstrap, "old") == written
+
+
+@pytest.mark.long
+def test_an_earlier_state_comes_back_beside_the_present_one_and_after_the_deletion(make_cluster, capsys):
+    cluster = make_cluster(default_wal="object")
+    _, written = with_a_topic(cluster)
+    a_second_passes(cluster)
+    then = datetime.now(UTC).isoformat()
+    a_second_passes(cluster)
+    producer = SteadyProducer(cluster.bootstrap, "old")
+    producer.advance()
+    producer.finish()
+    assert topics(cluster, "restore", "old", "--at", then, "--as", "older") == 0
+    assert read_all(cluster.bootstrap, "older") == written
+    assert topics(cluster, "delete", "old", "--yes") == 0
+    assert "raylog topics restore old" in capsys.readouterr().err
+    assert topics(cluster, "restore", "old", "--at", then) == 0
+    assert read_all(cluster.bootstrap, "old") == written
+    assert topics(cluster, "restore", "old", "--at", "2999-01-01T00:00Z", "--as", "later") == 1
+    assert "has not come yet" in capsys.readouterr().err
+
+
+@pytest.mark.long
+def test_a_deletion_keeps_old_objects_from_trims_and_from_a_collection_that_began_before(make_cluster, tmp_path):
+    cluster = make_cluster(**OPTIONS)
+    _, written = with_a_topic(cluster)
+    then = grow_old(tmp_path)
+    with collection(cluster, SystemClock(), stops_before=f"list {LEADERS_PREFIX}") as earlier:
+        assert topics(cluster, "delete", "old", "--yes") == 0
+        assert topics(cluster, "create", "other") == 0  # so its leader has released the first one
+    with pytest.raises(RetryError, match="to stay"):
+        earlier.result()
+    with collection(cluster, SystemClock(), stops_before="list") as later:
+        pass
+    assert later.result().deleted, "other garbage goes"
+    assert topics(cluster, "restore", "old") == 0
+    assert topics(cluster, "restore", "old", "--at", then, "--as", "older") == 0
+    cluster.stop()
+    cluster = make_cluster(**OPTIONS)
+    assert read_all(cluster.bootstrap, "old") == read_all(cluster.bootstrap, "older") == written
+
+
+@pytest.mark.long
+def test_a_restore_that_is_ahead_of_the_collection_stays_whole(make_cluster):
+    cluster = make_cluster(**OPTIONS)
+    _, written = with_a_topic(cluster)
+    assert topics(cluster, "delete", "old", "--yes") == 0
+    with collection(cluster, Later(), stops_before=f"delete {DELETIONS_PREFIX}") as round_:
+        assert topics(cluster, "restore", "old") == 0
+    assert round_.result().deleted
+    cluster.stop()
+    assert read_all(make_cluster(**OPTIONS).bootstrap, "old") == written
+
+
+@pytest.mark.long
+def test_a_restore_is_refused_once_a_collection_is_about_to_take_the_topic(make_cluster, tmp_path, capsys):
+    cluster = make_cluster(**OPTIONS)
+    _, written = with_a_topic(cluster)
+    then = grow_old(tmp_path)
+    assert topics(cluster, "delete", "old", "--yes") == 0
+    cluster.stop()
+    cluster = make_cluster(**OPTIONS)
+    with collection(cluster, Later(), stops_before=f"delete {LEADERS_PREFIX}") as round_:
+        for options in ((), ("--at", then)):
+            capsys.readouterr()
+            assert topics(cluster, "restore", "old", *options) == 1
+            assert "raylog branch history STORE --keep" in " ".join(capsys.readouterr().err.split())
+    assert round_.result().deleted_bytes > size_of(written)
+    assert "old" not in AdminClient({"bootstrap.servers": cluster.bootstrap}).list_topics(timeout=20).topics
+
+
+@pytest.mark.long
+def test_a_moment_is_refused_whose_records_or_logs_are_gone(make_cluster, tmp_path, capsys):
+    cluster = make_cluster(**OPTIONS)
+    admin, _ = with_a_topic(cluster)
+    a_second_passes(cluster)
+    then = datetime.now(UTC).isoformat()
+    a_second_passes(cluster)
+    for done in admin.delete_records([TopicPartition("old", number, -1) for number in range(PARTITIONS)]).values():
+        done.result(20)
+    assert topics(cluster, "create", "other") == 0
+    (leader,) = (tmp_path / "bucket" / LEADERS_PREFIX).iterdir()
+    largest = max((leader / "log").iterdir(), key=lambda slot: slot.stat().st_size)
+    largest.rename(tmp_path / "aside")
+    assert topics(cluster, "restore", "old", "--at", then, "--as", "older") == 1
+    assert "has not kept" in capsys.readouterr().err
+    (tmp_path / "aside").rename(largest)
+    collected(cluster)
+    assert topics(cluster, "restore", "old", "--at", then, "--as", "older") == 1
+    assert "has not kept" in capsys.readouterr().err
