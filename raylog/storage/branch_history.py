@@ -18,7 +18,7 @@ from raylog.model.clock import Random
 from raylog.model.errors import AlreadyExistsError
 from raylog.storage.branch import NUMBER_BITS, Branch, put_branch
 from raylog.storage.key_set import KeySet
-from raylog.storage.keys import DELETIONS_PREFIX, HISTORY_PREFIX, number_of, numbered
+from raylog.storage.keys import BEGUN_BRANCHES_PREFIX, DELETIONS_PREFIX, HISTORY_PREFIX, number_of, numbered
 from raylog.storage.stores.object_store import ObjectMeta, ObjectStore
 
 CLOCKS_MS: Final = 1000
@@ -68,8 +68,9 @@ async def announce_deletion(store: ObjectStore, rng: Random) -> None:
 
 
 async def forget_deletions(store: ObjectStore, *, aged_before_ms: int) -> None:
-    """Raises RetryError."""
-    if keys := [sign.key async for sign in store.list(DELETIONS_PREFIX) if sign.modified_ms <= aged_before_ms]:
+    """Delete the old signs, unless a younger branch is begun: a topic may be coming back. Raises RetryError."""
+    keys = [sign.key async for sign in store.list(DELETIONS_PREFIX) if sign.modified_ms <= aged_before_ms]
+    if keys and all([sign.modified_ms <= aged_before_ms async for sign in store.list(BEGUN_BRANCHES_PREFIX)]):
         await store.delete(keys)
 
 

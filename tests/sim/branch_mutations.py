@@ -5,6 +5,7 @@ from typing import Any
 from unittest.mock import patch
 
 from raylog.bucket import branch
+from raylog.controller.admin import past_topics
 from raylog.leader.flush.moments import Moments
 from raylog.leader.maintenance import garbage
 from raylog.storage import fenced_log
@@ -18,6 +19,7 @@ SCENARIO_OF = {
     "a_creation_looks_whether_it_was_waited_for": "branched",
     "logs_with_branches_are_not_trimmed": "branched",
     "answers_wait_for_slots_around_a_moment": "branched_file_wals",
+    "a_deletion_leaves_a_sign": "restored",
 }
 """The directed trouble that notices each."""
 
@@ -62,4 +64,11 @@ def a_creation_looks_whether_it_was_waited_for() -> Iterator[None]:
 def logs_with_branches_are_not_trimmed() -> Iterator[None]:
     """A leader trims its log as far as it needs it itself."""
     with patch.object(fenced_log, "has_branches", _none):
+        yield
+
+
+@mutation
+def a_deletion_leaves_a_sign() -> Iterator[None]:
+    """Nothing keeps a deleted topic."""
+    with patch.object(past_topics, "announce_deletion", _none):
         yield

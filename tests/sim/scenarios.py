@@ -21,6 +21,7 @@ from tests.sim.disk_scenarios import FULL_DISK_SHAPE, full_disk
 from tests.sim.garbage import ROLE
 from tests.sim.loop import Process
 from tests.sim.nemesis import Nemesis
+from tests.sim.restore_scenarios import RESTORED_SHAPE, restored
 from tests.sim.run import Run, amid_random_trouble, random_trouble
 from tests.sim.shape import SPILLING_BYTES, Shape, limits
 from tests.sim.transactions import TIMEOUT_MS
@@ -436,6 +437,7 @@ SCENARIOS = {
     "late_references": (LATE_REFERENCES_SHAPE, late_references),
     "branched": (BRANCHED_SHAPE, branched),
     "branched_file_wals": (FLUSHED_SHAPE, branched_file_wals),
+    "restored": (RESTORED_SHAPE, restored),
     "cut_off": (CUT_OFF_SHAPE, cut_off),
     "cut_off_zones": (CUT_OFF_ZONES_SHAPE, cut_off),
     "without_bucket": (CUT_OFF_SHAPE, without_bucket),

@@ -36,6 +36,7 @@ HAPPENED = {
     "transactions": {"tx-ended": 30, "kill": 6},
     "branched": {"branch": 3, "collected": 6},
     "branched_file_wals": {"branch": 1},
+    "restored": {"restored": 2, "collected": 6},
     "zone_wals": {"outage": 4, "fenced": 4},
     "zone_takeovers": {"outage": 4, "fenced": 4},
     "zones": {"orphan": 4, "kill": 8},

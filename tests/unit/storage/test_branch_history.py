@@ -16,7 +16,7 @@ from raylog.storage.branch_history import (
     kept_since,
     oldest_moment,
 )
-from raylog.storage.keys import METADATA_PREFIX, checkpoint_key, segment_key
+from raylog.storage.keys import METADATA_PREFIX, begun_branch_key, checkpoint_key, segment_key
 from raylog.storage.stores.memory_store import MemoryStore
 from tests.harness.clocks import ManualClock
 
@@ -60,6 +60,10 @@ async def test_a_deletion_keeps_its_moment_until_it_is_forgotten():
     assert await kept_since(store, clock.wall_ms()) == first_ms - CLOCKS_MS - 1
     second_ms = await kept_since(store, clock.wall_ms(), aged_before_ms=first_ms)
     assert second_ms == clock.wall_ms() - CLOCKS_MS - 1
+    await store.put(begun_branch_key(1), [b""])
+    await forget_deletions(store, aged_before_ms=first_ms)
+    assert await kept_since(store, clock.wall_ms()) < first_ms, "a restore may be under way"
+    await store.delete([begun_branch_key(1)])
     await forget_deletions(store, aged_before_ms=first_ms)
     assert await kept_since(store, clock.wall_ms()) == second_ms
     await forget_deletions(store, aged_before_ms=clock.wall_ms())
