@@ -113,10 +113,8 @@ class Beginning:
     number: int
     """The number of the branch that begins."""
     moment_ms: int
-    moment: Moment
-    """The bucket as it was then."""
     source: Source
-    """It reads there."""
+    """It reads the bucket as it was then."""
     unsure: frozenset[LeaderId]
     """The leaders that may have had more in their WALs then."""
     needs: Callable[[KeySet], Awaitable[None]]
@@ -157,7 +155,7 @@ async def beginning(
         await source.refresh()
         await in_parallel(lambda log: _check_whole(moment, *log), _ends(source), at_once=_LOGS_AT_ONCE)
         unsure = present.unsure(source.metadata)
-        yield Beginning(number=number, moment_ms=moment_ms, moment=moment, source=source, unsure=unsure, needs=needs)
+        yield Beginning(number=number, moment_ms=moment_ms, source=source, unsure=unsure, needs=needs)
     except BaseException:
         await asyncio.shield(parent.delete([needed, begun]))
         raise

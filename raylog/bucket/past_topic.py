@@ -130,14 +130,12 @@ class _Past:
 
     async def whole(self, name: str, at_ms: int) -> _Found:
         """The topic, if all its objects are there and stay."""
-        not_kept = InvalidError(
-            f"The bucket has not kept all that '{name}' had then: try {'a later moment, or none' if at_ms else 'a backup'}; "
-            f"{_REMEDY}."
-        )
+        not_kept = InvalidError(f"The bucket has not kept all that '{name}' had then: try without --at; {_REMEDY}.")
+        if not at_ms:
+            not_kept = InvalidError(f"The bucket keeps no deleted topic '{name}', or not any more: {_REMEDY}.")
         found = await (self._as_it_was(name, at_ms) if at_ms else self._as_it_ended(lambda topic: topic.name == name))
         if found is None:
-            gone = InvalidError(f"No topic '{name}' was deleted as far back as the bucket's past is kept: {_REMEDY}.")
-            raise not_kept if at_ms else gone
+            raise not_kept
         topic, cores = found
         try:
             objects = await in_parallel(self.store.head, _keys(cores), at_once=_HEADS_AT_ONCE)
