@@ -4,24 +4,17 @@ transaction's offsets (KIP-98) are kept apart until it ends. Each kind of group 
 
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
-from typing import Any
+from typing import Any, cast
 
 from kio.schema.errors import ErrorCode
 
-from raylog.coordination.effects import EffectCollector, Place, TimerKey, TimerKind
+from raylog.coordination.effects import EffectCollector, Place, TimerKind
 from raylog.coordination.group import CommitRequest, Group
 from raylog.coordination.internal import ClientRequest
 from raylog.coordination.messages import NO_OFFSET, Refused
 from raylog.coordination.offsets import GroupOffsets, KnownTopic
-from raylog.coordination.records import (
-    CommittedOffset,
-    OffsetKey,
-    PendingKey,
-    encode_key,
-    encode_offset,
-    encode_pending,
-)
-from raylog.model.ids import ProducerId
+from raylog.coordination.records import CommittedOffset, OffsetKey, PendingKey, encode_offset, encode_pending
+from raylog.model.ids import ProducerId, TopicId
 from raylog.protocol.kafka.offsets import (
     OffsetCommitRequest,
     OffsetCommitResponse,
@@ -47,11 +40,6 @@ _I64_MAX = (1 << 63) - 1
 CommitResponse = OffsetCommitResponse | TxnOffsetCommitResponse
 
 
-def commit_error_without_group(request: CommitRequest) -> ErrorCode:
-    """A commit creates a missing group, unless it claims to be of a generation."""
-    return ErrorCode.none if request.generation_id_or_member_epoch < 0 else ErrorCode.group_id_not_found
-
-
 def commit(
     collector: EffectCollector, group: Group, offsets: GroupOffsets, event: ClientRequest[CommitRequest]
 ) -> CommitResponse:
@@ -60,26 +48,17 @@ def commit(
     error = group.commit_error(event)
     if error is not ErrorCode.none:
         raise Refused(error, "The sender may not commit offsets of the group now.")
-    session_ms = None
-    if isinstance(request, OffsetCommitRequest):
-        session_ms = group.session_ms_after_commit(request.member_id)
-    if session_ms is not None:
-        collector.set_timer(TimerKey(TimerKind.SESSION, group.group_id, request.member_id), session_ms)
+    session_ms = group.session_ms_after_commit(request.member_id)
+    if session_ms is not None and isinstance(request, OffsetCommitRequest):
+        collector.set_timer(TimerKind.SESSION, session_ms, request.member_id)
     codes = [
-        _commit_one(collector, group, offsets, event, topic, part)
-        for topic in request.topics
-        for part in topic.partitions
+        _commit_one(collector, offsets, event, topic, part) for topic in request.topics for part in topic.partitions
     ]
     return commit_response(request, codes)
 
 
 def _commit_one(
-    collector: EffectCollector,
-    group: Group,
-    offsets: GroupOffsets,
-    event: ClientRequest[CommitRequest],
-    topic: Any,
-    part: Any,
+    collector: EffectCollector, offsets: GroupOffsets, event: ClientRequest[CommitRequest], topic: Any, part: Any
 ) -> ErrorCode:
     request, name, partition = event.request, topic.name, part.partition_index
     metadata = part.committed_metadata or ""
@@ -96,14 +75,13 @@ def _commit_one(
     if isinstance(request, TxnOffsetCommitRequest):
         producer_id, epoch = ProducerId(request.producer_id), request.producer_epoch
         offsets.stage(producer_id, epoch, name, partition, value)
-        key = PendingKey(group.group_id, producer_id, name, partition)
-        collector.append(encode_key(key), encode_pending(epoch, value))
+        collector.append(PendingKey(collector.group_id, producer_id, name, partition), encode_pending(epoch, value))
         return ErrorCode.none
     if event.client.retention_ms is not None:
         # Clients that ask for a retention do not know leader epochs.
         expiry_ms = min(collector.now_ms + event.client.retention_ms, _I64_MAX)
         value = replace(value, leader_epoch=-1, expire_timestamp_ms=expiry_ms)
-    _put(collector, group, offsets, name, partition, value)
+    put(collector, offsets, name, partition, value)
     return ErrorCode.none
 
 
@@ -122,19 +100,12 @@ def committed_as(request: CommitRequest, codes: Mapping[Place, ErrorCode]) -> Co
     return commit_response(request, [codes[place] for place in places])
 
 
-def _put(
-    collector: EffectCollector,
-    group: Group,
-    offsets: GroupOffsets,
-    topic: str,
-    partition: int,
-    value: CommittedOffset,
-) -> None:
+def put(collector: EffectCollector, offsets: GroupOffsets, topic: str, partition: int, value: CommittedOffset) -> None:
     offsets.put(topic, partition, value)
-    collector.append(encode_key(OffsetKey(group.group_id, topic, partition)), encode_offset(value))
+    collector.append(OffsetKey(collector.group_id, topic, partition), encode_offset(value))
 
 
-def end_transaction(collector: EffectCollector, group: Group, offsets: GroupOffsets, marker: EndMarker) -> None:
+def end_transaction(collector: EffectCollector, offsets: GroupOffsets, marker: EndMarker) -> None:
     """Commit or drop the offsets that the producer's transaction has staged. If the marker is late, those of a later transaction
     stay."""
     producer_id = ProducerId(marker.producer_id)
@@ -142,24 +113,33 @@ def end_transaction(collector: EffectCollector, group: Group, offsets: GroupOffs
         if not marker.ends(epoch):
             continue
         if marker.is_commit and not offsets.is_outdated(topic, partition, value):
-            _put(collector, group, offsets, topic, partition, value)
+            put(collector, offsets, topic, partition, value)
         offsets.unstage(producer_id, topic, partition)
-        collector.append(encode_key(PendingKey(group.group_id, producer_id, topic, partition)), None)
+        collector.append(PendingKey(collector.group_id, producer_id, topic, partition), None)
 
 
 def fetch(offsets: GroupOffsets, request: OffsetFetchRequest) -> OffsetFetchResponse:
     """The offsets of the one group that the request is about: those of its topics, or all."""
+
+    def answer(
+        name: str, topic_id: Any, found: Iterable[tuple[int, CommittedOffset | None]]
+    ) -> OffsetFetchResponseTopics:
+        partitions = [
+            fetched_offset(number, offset, is_unstable=request.require_stable and offsets.is_unstable(name, number))
+            for number, offset in found
+        ]
+        return OffsetFetchResponseTopics(name=topic_name(name), topic_id=topic_id, partitions=tuple(partitions))
+
     (asked,) = request.groups
-    if asked.topics is None:
+    if asked.topics is None:  # then offsets of an earlier topic with the same name count, too
         topics = [
-            _fetch_topic(offsets, name, next((one.topic_id for one in at.values()), None), at, request, is_any=True)
-            for name, at in offsets.committed.items()
+            answer(name, next(iter(own.values())).topic_id, own.items()) for name, own in offsets.committed.items()
         ]
-    else:
-        topics = [
-            _fetch_topic(offsets, topic.name or "", topic.topic_id, topic.partition_indexes, request)
-            for topic in asked.topics
-        ]
+        return fetched(asked.group_id, topics)
+    topics = []
+    for topic in asked.topics:
+        name, topic_id = topic.name or "", cast("TopicId | None", topic.topic_id)
+        topics.append(answer(name, topic_id, [(at, offsets.get(name, at, topic_id)) for at in topic.partition_indexes]))
     return fetched(asked.group_id, topics)
 
 
@@ -168,27 +148,6 @@ def fetched(
 ) -> OffsetFetchResponse:
     answer = OffsetFetchResponseGroup(group_id=group_id(group), topics=tuple(topics), error_code=error)
     return OffsetFetchResponse(throttle_time=NO_THROTTLE, groups=(answer,))
-
-
-def _fetch_topic(
-    offsets: GroupOffsets,
-    name: str,
-    topic_id: Any,
-    partitions: Iterable[int],
-    request: OffsetFetchRequest,
-    *,
-    is_any: bool = False,
-) -> OffsetFetchResponseTopics:
-    """``is_any``: offsets of an earlier topic with this name count, too."""
-    found = [
-        fetched_offset(
-            partition,
-            offsets.get(name, partition, None if is_any else topic_id),
-            is_unstable=request.require_stable and offsets.is_unstable(name, partition),
-        )
-        for partition in partitions
-    ]
-    return OffsetFetchResponseTopics(name=topic_name(name), topic_id=topic_id, partitions=tuple(found))
 
 
 def fetched_offset(
@@ -216,7 +175,7 @@ def delete(
     for topic in request.topics:
         is_used = group.is_subscribed_to(topic.name)
         for part in () if is_used else topic.partitions:
-            _forget(collector, group, offsets, topic.name, part.partition_index)
+            forget(collector, offsets, topic.name, part.partition_index)
         code = ErrorCode.group_subscribed_to_topic if is_used else ErrorCode.none
         deleted = [
             OffsetDeleteResponsePartition(partition_index=part.partition_index, error_code=code)
@@ -226,9 +185,9 @@ def delete(
     return OffsetDeleteResponse(error_code=ErrorCode.none, throttle_time=NO_THROTTLE, topics=tuple(topics))
 
 
-def delete_all(collector: EffectCollector, group: Group, offsets: GroupOffsets) -> None:
+def delete_all(collector: EffectCollector, offsets: GroupOffsets) -> None:
     for topic, partition in offsets.places():
-        _forget(collector, group, offsets, topic, partition)
+        forget(collector, offsets, topic, partition)
 
 
 def expire(collector: EffectCollector, group: Group, offsets: GroupOffsets) -> None:
@@ -237,7 +196,7 @@ def expire(collector: EffectCollector, group: Group, offsets: GroupOffsets) -> N
         if offsets.is_unstable(topic, partition) or group.is_subscribed_to(topic):
             continue
         if _is_expired(collector, group, offset):
-            _forget(collector, group, offsets, topic, partition)
+            forget(collector, offsets, topic, partition)
 
 
 def _is_expired(collector: EffectCollector, group: Group, offset: CommittedOffset) -> bool:
@@ -249,17 +208,15 @@ def _is_expired(collector: EffectCollector, group: Group, offset: CommittedOffse
     return collector.now_ms - unused_since_ms >= collector.settings.offsets_retention_ms
 
 
-def drop_topics(
-    collector: EffectCollector, group: Group, offsets: GroupOffsets, deleted: Collection[KnownTopic]
-) -> None:
+def drop_topics(collector: EffectCollector, offsets: GroupOffsets, deleted: Collection[KnownTopic]) -> None:
     """Drop the offsets of deleted topics, but not those of new topics with the same names."""
     for topic, partition in offsets.places({topic for topic, _ in deleted}):
         if all((topic, topic_id) in deleted for topic_id in offsets.topic_ids(topic, partition)):
-            _forget(collector, group, offsets, topic, partition)
+            forget(collector, offsets, topic, partition)
 
 
-def _forget(collector: EffectCollector, group: Group, offsets: GroupOffsets, topic: str, partition: int) -> None:
+def forget(collector: EffectCollector, offsets: GroupOffsets, topic: str, partition: int) -> None:
     """Drop the committed offset, and those that open transactions are to commit. In a replay the tombstone also stands for
     both."""
     if offsets.forget(topic, partition):
-        collector.append(encode_key(OffsetKey(group.group_id, topic, partition)), None)
+        collector.append(OffsetKey(collector.group_id, topic, partition), None)

@@ -8,7 +8,7 @@ then is durable. That includes errors and reads. If an append fails, the shell d
 it has told nobody, and loads a new one from the log.
 """
 
-from collections.abc import Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -26,43 +26,29 @@ from raylog.coordination.effects import (
     EffectCollector,
     Reply,
     TimerFired,
-    TimerKey,
     TopicsCreated,
 )
 from raylog.coordination.group import Group
 from raylog.coordination.internal import ClientRequest
 from raylog.coordination.known_cluster import KnownCluster
 from raylog.coordination.live_groups import LiveGroups
-from raylog.coordination.messages import (
-    JOINING,
-    NO_MEMBER_ID,
-    Answer,
-    EndTransaction,
-    Refused,
-)
+from raylog.coordination.messages import JOINING, NO_MEMBER_ID, Answer, EndTransaction, Refused, Token
 from raylog.coordination.offsets import KnownTopic
-from raylog.coordination.refusals import (
-    ONLY_KINDS,
-    answer_without_group,
-    check_kind,
-    is_converted,
-    may_lack_name,
-    refusal,
-)
+from raylog.coordination.refusals import answer_without_group, refusal, wrong_kind
 from raylog.coordination.settings import GroupSettings
 from raylog.coordination.share import delivery, requests
 from raylog.coordination.share import membership as share_membership
-from raylog.coordination.share import requests as share_offsets
 from raylog.coordination.share.group import ShareGroup
 from raylog.coordination.state_log import LogSize, StateLog
+from raylog.coordination.streams import descriptions as streams_descriptions
 from raylog.coordination.streams import membership as streams_membership
-from raylog.coordination.streams import requests as streams_requests
+from raylog.coordination.streams import responses as streams_responses
 from raylog.coordination.streams import sessions as streams_sessions
 from raylog.coordination.streams.group import StreamsGroup
+from raylog.protocol.kafka import share_groups, streams_groups
 from raylog.protocol.kafka.consumer_groups import ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest
 from raylog.protocol.kafka.groups import (
     DeleteGroupsRequest,
-    DeleteGroupsResponse,
     DescribeGroupsRequest,
     HeartbeatRequest,
     JoinGroupRequest,
@@ -76,7 +62,7 @@ from raylog.protocol.kafka.offsets import (
     OffsetFetchRequest,
     TxnOffsetCommitRequest,
 )
-from raylog.protocol.kafka.share_groups import AlterShareGroupOffsetsRequest, ShareGroupHeartbeatRequest
+from raylog.protocol.kafka.share_groups import ShareGroupHeartbeatRequest
 from raylog.protocol.kafka.streams_groups import StreamsGroupHeartbeatRequest
 from raylog.protocol.layouts import is_writable
 
@@ -120,6 +106,63 @@ _SESSIONS: Final[Mapping[type[Group], Any]] = {
 }
 """The modules that begin the sessions of a group that has been loaded, and handle its timers."""
 
+_Handler = Callable[[EffectCollector, Any, Any], Answer | None]
+_HANDLERS: Final[Mapping[type[Group], Mapping[type, _Handler]]] = {
+    ClassicGroup: {
+        JoinGroupRequest: membership.join,
+        SyncGroupRequest: membership.sync,
+        HeartbeatRequest: membership.heartbeat,
+        LeaveGroupRequest: membership.leave,
+        DescribeGroupsRequest: descriptions.described,
+    },
+    ConsumerGroup: {
+        JoinGroupRequest: classic_members.join,
+        SyncGroupRequest: classic_members.sync,
+        HeartbeatRequest: classic_members.heartbeat,
+        LeaveGroupRequest: classic_members.leave,
+        ConsumerGroupHeartbeatRequest: heartbeat.heartbeat,
+        ConsumerGroupDescribeRequest: heartbeat.described,
+    },
+    ShareGroup: {
+        ShareGroupHeartbeatRequest: share_membership.heartbeat,
+        share_groups.ShareGroupDescribeRequest: share_membership.described,
+        share_groups.ShareFetchRequest: delivery.fetch,
+        share_groups.DescribeShareGroupOffsetsRequest: requests.describe,
+        share_groups.AlterShareGroupOffsetsRequest: requests.alter,
+        share_groups.DeleteShareGroupOffsetsRequest: requests.delete,
+    },
+    StreamsGroup: {
+        StreamsGroupHeartbeatRequest: streams_membership.heartbeat,
+        streams_groups.StreamsGroupDescribeRequest: streams_responses.described,
+        streams_groups.StreamsGroupTopologyDescriptionUpdateRequest: streams_descriptions.learn,
+    },
+}
+"""The requests that not every kind of group has, by their ``__class__``, as their types may be those of earlier versions. A
+handler gets the event, and gives the response, or None if that comes later. It raises Refused before anything has changed."""
+
+_KIND_OF: Final = {request: kind for kind in reversed([*_HANDLERS]) for request in _HANDLERS[kind]}
+"""The first kind that has each of these requests."""
+
+_CHECKS: Final[Mapping[type, Callable[[Any, GroupSettings], None]]] = {
+    JoinGroupRequest: membership.check_join,
+    ConsumerGroupHeartbeatRequest: heartbeat.check,
+    ShareGroupHeartbeatRequest: share_membership.check,
+    StreamsGroupHeartbeatRequest: streams_membership.check,
+    streams_groups.StreamsGroupTopologyDescriptionUpdateRequest: streams_descriptions.check,
+}
+"""They raise Refused if a request is not acceptable at all, whatever the group."""
+
+_WITHOUT_NAME: Final = (
+    homes.SettleGroup,
+    homes.StartGroup,
+    OffsetCommitRequest,
+    TxnOffsetCommitRequest,
+    OffsetFetchRequest,
+    DescribeGroupsRequest,
+    DeleteGroupsRequest,
+)
+"""What may be asked of the group with the empty name. That only keeps offsets, for old clients."""
+
 
 class GroupCoordinator:
     def __init__(self, settings: GroupSettings) -> None:
@@ -145,226 +188,156 @@ class GroupCoordinator:
 
     def loaded(self, now_ms: int, size: LogSize) -> list[Effect]:
         """The log has been read. The sessions of all members begin anew."""
-        effects: list[Effect] = []
         self._live.loaded()
         self._log.loaded(size)
-        for group in list(self.groups.values()):
-            collector = self._collector(now_ms)
-            _SESSIONS[type(group)].begin(collector, group)
-            effects += self._finish(collector, group)
-        return effects
+        return self._change(
+            self.groups.values(), now_ms, lambda collector, group: _SESSIONS[type(group)].begin(collector, group)
+        )
 
     # Events
 
     def handle(self, event: Event, now_ms: int) -> list[Effect]:
         match event:
             case ClientRequest(request=ListGroupsRequest()):
-                here = [group for group in self.groups.values() if homes.lives_here(self.homes, group.group_id)]
-                return self._log.hold(Reply(event.token, descriptions.listed(here, event.request)), self._log.last_ref)
+                return self._reply(event.token, descriptions.listed(self._living_here(), event.request))
             case ClientRequest():
                 return self._request(event, now_ms)
             case Appended():
                 return self._log.appended(event)
-            case TimerFired():
-                return self._timer_fired(event.key, now_ms)
+            case TimerFired() if group := self.groups.get(event.key.group_id):
+                return self._change([group], now_ms, _SESSIONS[type(group)].on_timer, event.key)
             case ExpireOffsets():
-                return self._expire(now_ms)
+                return self._change(self._living_here(), now_ms, self._expire)
             case DropTopics():
-                return self._drop_topics(event, now_ms)
+                with_offsets = [self.groups[group_id] for group_id in self.offsets]
+                effects = self._change(with_offsets, now_ms, self._drop_offsets, event.deleted)
+                return effects + self._change(self.share_groups(), now_ms, requests.drop_topics, event.deleted)
             case SeeCluster():
-                return self._see_cluster(event.cluster, now_ms)
-            case DeadRecordsCopied():
-                return self._copied(event, now_ms)
+                is_first, self._cluster = self._cluster is None, event.cluster
+                return self._change(self.share_groups() if is_first else (), now_ms, delivery.look_for_dead)
+            case DeadRecordsCopied() if isinstance(group := self.groups.get(event.asked.group_id), ShareGroup):
+                return self._change([group], now_ms, delivery.copied, event)
             case TopicsCreated():
                 streams_membership.topics_created(self.groups.get(event.group_id), event.fault)
-                return []
             case EndTransaction():
                 return self._end_transaction(event, now_ms)
+        return []
 
-    def _collector(self, now_ms: int) -> EffectCollector:
-        return EffectCollector(now_ms, self.settings, self._cluster)
+    def _change(
+        self, groups: Iterable[Group], now_ms: int, change: Callable[..., None], *values: object
+    ) -> list[Effect]:
+        """The effects of ``change(collector, group, *values)`` for each of the groups."""
+        effects: list[Effect] = []
+        for group in list(groups):
+            collector = EffectCollector(group.group_id, now_ms, self.settings, self._cluster)
+            change(collector, group, *values)
+            effects += self._finish(collector, group)
+        return effects
+
+    def _living_here(self) -> list[Group]:
+        return [group for group in self.groups.values() if homes.lives_here(self.homes, group.group_id)]
+
+    def _reply(self, token: Token, answer: Answer) -> list[Effect]:
+        """An answer that is of no single group. It waits for the appends of all."""
+        return self._log.hold(Reply(token, answer), self._log.last_ref)
 
     def _request(self, event: ClientRequest[Any], now_ms: int) -> list[Effect]:
-        collector = self._collector(now_ms)
-        request = event.request
+        request, collector = event.request, EffectCollector(event.name, now_ms, self.settings, self._cluster)
         is_good = event.name in self.groups or is_writable(event.name)
-        if not is_good or not (event.name or may_lack_name(request)):
+        if not is_good or not (event.name or isinstance(request, _WITHOUT_NAME)):
             return [Reply(event.token, refusal(request, ErrorCode.invalid_group_id))]
         try:
-            self._check(collector, event)
+            if check := _CHECKS.get(request.__class__):
+                check(event, self.settings)
             group = self._group_for(collector, event.name, request)
             if group is None:
-                return self._log.hold(Reply(event.token, answer_without_group(event.name, request)), self._log.last_ref)
-            response = self._respond(collector, group, event)
-            if response is not None:
-                collector.reply(event.token, response)
+                return self._reply(event.token, answer_without_group(event.name, request))
+            respond: _Handler = _HANDLERS[type(group)].get(request.__class__, self._respond)
+            response = respond(collector, group, event)
         except Refused as refused:
             # Nothing has changed, but what has led to the refusal may not be durable yet.
-            collector.reply(event.token, refusal(request, refused.code, refused.message))
-            group = self.groups.get(event.name)
+            group, response = self.groups.get(event.name), refusal(request, refused.code, refused.message)
             if group is None:
-                return self._log.hold(collector.replies[0], self._log.last_ref)
+                return self._reply(event.token, response)
+        if response is not None:
+            collector.reply(event.token, response)
         return self._finish(collector, group)
 
-    def _check(self, collector: EffectCollector, event: ClientRequest[Any]) -> None:
-        """Whether the request is acceptable at all, whatever the group. Raises Refused."""
-        if isinstance(event.request, JoinGroupRequest):
-            membership.check_join(collector, event)
-        elif isinstance(event.request, ConsumerGroupHeartbeatRequest):
-            heartbeat.check(event, self.settings)
-        elif isinstance(event.request, ShareGroupHeartbeatRequest):
-            share_membership.check(event.request, self.settings)
-        else:
-            streams_requests.check(event.request, self.settings)
-
     def _group_for(self, collector: EffectCollector, group_id: str, request: Any) -> Group | None:
-        """The request's group, made if the request makes one, and of the kind that the request needs. Raises Refused."""
+        """The request's group. The request may make it, or change its kind. Raises Refused."""
         group = self.groups.get(group_id)
-        if group is None and not _makes_group(request):
-            return None
-        if group is not None and is_converted(group, request):
+        if group is not None and _is_replaced(group, request):
             self._remove(collector, group)
             group = None
-        elif group is not None:
-            check_kind(group, request)
-        only_kind = ONLY_KINDS.get(request.__class__)
-        if only_kind is ShareGroup:
-            group = group or ShareGroup(group_id, self.topics, last_ref=self._log.last_ref)
-        elif only_kind is StreamsGroup:
-            group = group or StreamsGroup(group_id, last_ref=self._log.last_ref)
-        elif isinstance(request, ConsumerGroupHeartbeatRequest):
-            if group is None:
-                group = ConsumerGroup(group_id, last_ref=self._log.last_ref)
-            elif isinstance(group, ClassicGroup):
-                group = migration.consumer_group_for(collector, group, request)
-        elif group is None:
-            group = ClassicGroup(group_id, last_ref=self._log.last_ref)
+        if group is None:
+            if _makes_group(request):
+                group = self._live.new_group(_KIND_OF.get(request.__class__, ClassicGroup).type, group_id)
+                group.last_ref = self._log.last_ref
+        elif isinstance(request, ConsumerGroupHeartbeatRequest) and isinstance(group, ClassicGroup):
+            group = self.groups[group_id] = migration.consumer_group_for(collector, group, request)
         elif isinstance(request, JoinGroupRequest) and isinstance(group, ConsumerGroup) and group.is_empty:
-            group = migration.classic_group_for(collector, group) or group
-        self.groups[group_id] = group
+            group = self.groups[group_id] = migration.classic_group_for(collector, group) or group
         return group
 
-    def _respond(self, collector: EffectCollector, group: Group, event: ClientRequest[Any]) -> Answer | None:
-        """The response. None: it comes later. Raises Refused."""
-        match event.request:
-            case HeartbeatRequest() | JoinGroupRequest() | SyncGroupRequest() | LeaveGroupRequest():
-                if isinstance(group, ClassicGroup):
-                    return membership.handle(collector, group, event)
-                assert isinstance(group, ConsumerGroup), group
-                return classic_members.handle(collector, group, event)
-            case ConsumerGroupHeartbeatRequest():
-                assert isinstance(group, ConsumerGroup), group
-                return heartbeat.heartbeat(collector, group, event)
-            case ConsumerGroupDescribeRequest():
-                if not isinstance(group, ConsumerGroup):
-                    message = f"Group {group.group_id} is not a consumer group."
-                    raise Refused(ErrorCode.group_id_not_found, message)
-                return heartbeat.described(collector, group)
+    def _respond(self, collector: EffectCollector, group: Group, event: ClientRequest[Any]) -> Answer:
+        """The response to a request that all kinds of groups have. Raises Refused."""
+        offsets = self._live.offsets_of(group.group_id)
+        match request := event.request:
             case OffsetCommitRequest():
-                return commits.commit(collector, group, self._live.offsets_of(group.group_id), event)
-            case TxnOffsetCommitRequest() as request:
+                return commits.commit(collector, group, offsets, event)
+            case TxnOffsetCommitRequest():
                 self._live.groups_of.setdefault(request.producer_id, {})[group.group_id] = None
-                return commits.commit(collector, group, self._live.offsets_of(group.group_id), event)
-            case OffsetFetchRequest() as request:
+                return commits.commit(collector, group, offsets, event)
+            case OffsetFetchRequest():
                 error = group.fetch_error(request.groups[0])
                 if error is not ErrorCode.none:
                     raise Refused(error, "The sender may not see the offsets of the group now.")
-                return commits.fetch(self._live.offsets_of(group.group_id), request)
-            case OffsetDeleteRequest() as request:
-                return commits.delete(collector, group, self._live.offsets_of(group.group_id), request)
-            case DescribeGroupsRequest():
-                return descriptions.described(group)
+                return commits.fetch(offsets, request)
+            case OffsetDeleteRequest():
+                if isinstance(group, ShareGroup):
+                    raise wrong_kind(group, request, ConsumerGroup)
+                return commits.delete(collector, group, offsets, request)
             case DeleteGroupsRequest():
-                return self._delete(collector, group)
-            case homes.SettleGroup() as request:
-                own = self._live.offsets_of(group.group_id)
-                return homes.settle(collector, self.homes, own, group.group_id, request)
+                if not group.is_empty:
+                    raise Refused(ErrorCode.non_empty_group, f"Group {group.group_id} has members.")
+                commits.delete_all(collector, offsets)
+                self._remove(collector, group)
+                return descriptions.deleted(group)
+            case homes.SettleGroup():
+                return homes.settle(collector, self.homes, offsets, request)
             case homes.StartGroup():
                 if isinstance(group, ClassicGroup) and group.initial_delay is not None:
                     rebalance.complete_join(collector, group)
                 return ErrorCode.none
             case _:
-                if isinstance(group, ShareGroup):
-                    return requests.handle(collector, group, event)
-                assert isinstance(group, StreamsGroup), group
-                return streams_requests.handle(collector, group, event)
-
-    def _timer_fired(self, key: TimerKey, now_ms: int) -> list[Effect]:
-        group = self.groups.get(key.group_id)
-        if group is None:
-            return []
-        collector = self._collector(now_ms)
-        _SESSIONS[type(group)].on_timer(collector, group, key)
-        return self._finish(collector, group)
+                raise wrong_kind(group, request, _KIND_OF[request.__class__])
 
     def _end_transaction(self, event: EndTransaction, now_ms: int) -> list[Effect]:
-        effects: list[Effect] = []
-        producer_id = event.marker.producer_id
-        for group_id in self._live.groups_of.pop(producer_id, ()):
-            offsets = self.offsets.get(group_id)
-            if offsets is None or producer_id not in offsets.pending:
-                continue
-            collector, group = self._collector(now_ms), self.groups[group_id]
-            commits.end_transaction(collector, group, offsets, event.marker)
-            if producer_id in offsets.pending:
-                self._live.groups_of.setdefault(producer_id, {})[group_id] = None
-            effects += self._finish(collector, group)
-        # Changes by an earlier marker of the same transaction may not be durable yet.
-        return effects + self._log.hold(Reply(event.token, ErrorCode.none), self._log.last_ref)
+        producer_id, groups_of = event.marker.producer_id, self._live.groups_of
 
-    def _drop_topics(self, event: DropTopics, now_ms: int) -> list[Effect]:
-        effects: list[Effect] = []
-        for group_id, offsets in list(self.offsets.items()):
-            collector, group = self._collector(now_ms), self.groups[group_id]
-            commits.drop_topics(collector, group, offsets, event.deleted)
-            if collector.records:
-                effects += self._finish(collector, group)
-        for shared in self.share_groups():
-            collector = self._collector(now_ms)
-            share_offsets.drop_topics(collector, shared, event.deleted)
-            effects += self._finish(collector, shared)
-        return effects
+        def has_staged(group_id: str) -> bool:
+            return group_id in self.offsets and producer_id in self.offsets[group_id].pending
+
+        def end(collector: EffectCollector, group: Group) -> None:
+            commits.end_transaction(collector, self.offsets[group.group_id], event.marker)
+            if has_staged(group.group_id):
+                groups_of.setdefault(producer_id, {})[group.group_id] = None
+
+        groups = [self.groups[group_id] for group_id in groups_of.pop(producer_id, ()) if has_staged(group_id)]
+        # Changes by an earlier marker of the same transaction may not be durable yet.
+        return self._change(groups, now_ms, end) + self._reply(event.token, ErrorCode.none)
+
+    def _drop_offsets(self, collector: EffectCollector, group: Group, deleted: frozenset[KnownTopic]) -> None:
+        commits.drop_topics(collector, self.offsets[group.group_id], deleted)
 
     def share_groups(self) -> list[ShareGroup]:
         return [group for group in self.groups.values() if isinstance(group, ShareGroup)]
 
-    def _see_cluster(self, cluster: KnownCluster, now_ms: int) -> list[Effect]:
-        is_first, self._cluster = self._cluster is None, cluster
-        effects: list[Effect] = []
-        for shared in self.share_groups() if is_first else ():
-            collector = self._collector(now_ms)
-            delivery.look_for_dead(collector, shared)
-            effects += self._finish(collector, shared)
-        return effects
-
-    def _copied(self, event: DeadRecordsCopied, now_ms: int) -> list[Effect]:
-        group = self.groups.get(event.asked.group_id)
-        if not isinstance(group, ShareGroup):
-            return []
-        collector = self._collector(now_ms)
-        delivery.copied(collector, group, event)
-        return self._finish(collector, group)
-
-    def _expire(self, now_ms: int) -> list[Effect]:
-        effects: list[Effect] = []
-        for group in list(self.groups.values()):
-            if not homes.lives_here(self.homes, group.group_id):
-                continue
-            collector = self._collector(now_ms)
-            offsets = self._live.offsets_of(group.group_id)
-            commits.expire(collector, group, offsets)
-            if group.is_unused and not offsets:
-                self._remove(collector, group)
-            effects += self._finish(collector, group)
-        return effects
-
-    def _delete(self, collector: EffectCollector, group: Group) -> DeleteGroupsResponse:
-        """Raises Refused."""
-        if not group.is_empty:
-            raise Refused(ErrorCode.non_empty_group, f"Group {group.group_id} has members.")
-        commits.delete_all(collector, group, self._live.offsets_of(group.group_id))
-        self._remove(collector, group)
-        return descriptions.deleted(group)
+    def _expire(self, collector: EffectCollector, group: Group) -> None:
+        offsets = self._live.offsets_of(group.group_id)
+        commits.expire(collector, group, offsets)
+        if group.is_unused and not offsets:
+            self._remove(collector, group)
 
     def _remove(self, collector: EffectCollector, group: Group) -> None:
         """Forget an empty group, also in the log."""
@@ -413,11 +386,20 @@ def _makes_group(request: Any) -> bool:
     match request:
         case JoinGroupRequest():
             return request.member_id == NO_MEMBER_ID
-        case homes.SettleGroup() | homes.StartGroup() | AlterShareGroupOffsetsRequest():
+        case homes.SettleGroup() | homes.StartGroup() | share_groups.AlterShareGroupOffsetsRequest():
             return True
         case ConsumerGroupHeartbeatRequest() | ShareGroupHeartbeatRequest() | StreamsGroupHeartbeatRequest():
             return request.member_epoch == JOINING
         case OffsetCommitRequest() | TxnOffsetCommitRequest():
-            return commits.commit_error_without_group(request) is ErrorCode.none
+            return request.generation_id_or_member_epoch < 0  # it does not claim to be of a generation
         case _:
             return False
+
+
+def _is_replaced(group: Group, request: Any) -> bool:
+    """Whether the request replaces a group without members by one of another kind. Its offsets stay. So an application of Kafka
+    Streams may change its protocol between two runs."""
+    if isinstance(request, JoinGroupRequest):
+        return request.member_id == NO_MEMBER_ID and isinstance(group, StreamsGroup) and group.is_unused
+    is_joining = isinstance(request, StreamsGroupHeartbeatRequest) and request.member_epoch == JOINING
+    return is_joining and isinstance(group, ClassicGroup) and group.is_unused

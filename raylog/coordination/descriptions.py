@@ -5,12 +5,13 @@ from collections.abc import Iterable
 from kio.schema.errors import ErrorCode
 
 from raylog.coordination.classic.group import STABLE, ClassicGroup
+from raylog.coordination.effects import EffectCollector
 from raylog.coordination.group import Group
-from raylog.coordination.messages import Refused
 from raylog.protocol.kafka.groups import (
     DeletableGroupResult,
     DeleteGroupsResponse,
     DescribedGroup,
+    DescribedGroupMember,
     DescribeGroupsResponse,
     ListedGroup,
     ListGroupsRequest,
@@ -36,19 +37,27 @@ def listed(groups: Iterable[Group], request: ListGroupsRequest) -> ListGroupsRes
     return ListGroupsResponse(throttle_time=NO_THROTTLE, error_code=ErrorCode.none, groups=tuple(shown))
 
 
-def described(group: Group) -> DescribeGroupsResponse:
-    """Only classic groups are described here. Raises Refused."""
-    if not isinstance(group, ClassicGroup):
-        raise Refused(ErrorCode.group_id_not_found, f"Group {group.group_id} is not a classic group.")
+def described(_collector: EffectCollector, group: ClassicGroup, _event: object) -> DescribeGroupsResponse:
     # The metadata of members count once the group has agreed on a protocol.
     protocol = group.protocol_name if group.state is STABLE else None
+    members = [
+        DescribedGroupMember(
+            member_id=member.member_id,
+            group_instance_id=member.group_instance_id,
+            client_id=member.client_id,
+            client_host=member.client_host,
+            member_metadata=member.metadata(protocol),
+            member_assignment=member.assignment,
+        )
+        for member in group.members.values()
+    ]
     shown = DescribedGroup(
         error_code=ErrorCode.none,
         group_id=group_id(group.group_id),
         group_state=group.state_name,
         protocol_type=group.protocol,
         protocol_data=protocol or "",
-        members=tuple([member.as_described(protocol) for member in group.members.values()]),
+        members=tuple(members),
     )
     return DescribeGroupsResponse(throttle_time=NO_THROTTLE, groups=(shown,))
 

@@ -13,9 +13,9 @@ from dataclasses import dataclass, field
 from enum import Enum
 from typing import Any, NamedTuple, Protocol
 
-from raylog.coordination.known_cluster import KnownCluster
+from raylog.coordination.known_cluster import KnownCluster, KnownTopics
 from raylog.coordination.messages import Answer, Token
-from raylog.coordination.records import GroupKey, Part
+from raylog.coordination.records import GroupKey, Part, RecordKey, encode_key
 from raylog.coordination.settings import GroupSettings
 from raylog.coordination.share.partition import Span
 from raylog.model.admin import NewTopic
@@ -162,10 +162,6 @@ class CopyDeadRecords:
     failures: int
     """How often in a row nothing could be copied."""
 
-    @property
-    def record_count(self) -> int:
-        return sum([span.last - span.first + 1 for span in self.spans])
-
 
 @dataclass(frozen=True, slots=True)
 class DeadRecordsCopied:
@@ -223,6 +219,7 @@ class Recorded(Protocol):
 class EffectCollector:
     """Gathers what the handling of one event wants done, for one group."""
 
+    group_id: str
     now_ms: int
     """The wall time, for commit timestamps and retention, never for time-outs."""
     settings: GroupSettings
@@ -236,19 +233,26 @@ class EffectCollector:
     later: list[Effect] = field(default_factory=list)
     """What is done once the records are durable."""
 
-    def configs_of(self, group_id: str) -> Mapping[str, str]:
-        """A group's own settings."""
-        return {} if self.cluster is None else self.cluster.group_configs.get(group_id, {})
+    @property
+    def topics(self) -> KnownTopics:
+        """Those of the cluster, for callers that have made sure that it is known."""
+        assert self.cluster is not None
+        return self.cluster.topics
 
-    def setting(self, group_id: str, name: str, default: int) -> int:
-        """A group's own setting, or the cluster's."""
-        return int(self.configs_of(group_id).get(name, default))
+    @property
+    def configs(self) -> Mapping[str, str]:
+        """The group's own settings."""
+        return {} if self.cluster is None else self.cluster.group_configs.get(self.group_id, {})
+
+    def setting(self, name: str, default: int) -> int:
+        """The group's own setting, or the cluster's."""
+        return int(self.configs.get(name, default))
 
     def reply(self, token: Token, answer: Answer) -> None:
         self.replies.append(Reply(token, answer))
 
-    def append(self, key: bytes, value: bytes | None) -> None:
-        self.records.append(KeyValue(key, value))
+    def append(self, key: RecordKey, value: bytes | None) -> None:
+        self.records.append(KeyValue(encode_key(key), value))
 
     def write(self, group: Recorded, *parts: Part, of: Any = "") -> None:
         """Append these records of a group as they have to be now. ``of``: of which member, pattern or partition they are."""
@@ -257,8 +261,8 @@ class EffectCollector:
     def write_all(self, group: Recorded, keys: Iterable[GroupKey]) -> None:
         self.records += [group.record(key) for key in keys]
 
-    def set_timer(self, key: TimerKey, delay_ms: int) -> None:
-        self.timers.append(SetTimer(key, delay_ms))
+    def set_timer(self, kind: TimerKind, delay_ms: int, member_id: str = "") -> None:
+        self.timers.append(SetTimer(TimerKey(kind, self.group_id, member_id), delay_ms))
 
-    def cancel_timer(self, key: TimerKey) -> None:
-        self.timers.append(CancelTimer(key))
+    def cancel_timer(self, kind: TimerKind, member_id: str = "") -> None:
+        self.timers.append(CancelTimer(TimerKey(kind, self.group_id, member_id)))

@@ -2,8 +2,9 @@
 ``streams`` have the kinds."""
 
 from abc import ABC, abstractmethod
-from collections.abc import Sequence
-from typing import Any, ClassVar
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any, ClassVar, Generic, TypeVar
 
 from kio.schema.errors import ErrorCode
 
@@ -12,17 +13,18 @@ from raylog.coordination.internal import ClientRequest
 from raylog.coordination.known_cluster import KnownCluster, KnownTopics
 from raylog.coordination.records import CommittedOffset, GroupKey, Part, encode_key
 from raylog.protocol.kafka.offsets import OffsetCommitRequest, OffsetFetchRequestGroup, TxnOffsetCommitRequest
+from raylog.protocol.layouts import Record
 
 CommitRequest = OffsetCommitRequest | TxnOffsetCommitRequest
+M = TypeVar("M")
 
 
+@dataclass(slots=True, eq=False)
 class Group(ABC):
-    __slots__ = ("group_id", "last_ref")
-
     type: ClassVar[str]
     """As ListGroups names it."""
     group_id: str
-    last_ref: int
+    last_ref: int = field(default=0, kw_only=True)
     """The last append of this group. Its answers wait for that."""
 
     @property
@@ -54,18 +56,18 @@ class Group(ABC):
     def commit_error(self, event: ClientRequest[CommitRequest]) -> ErrorCode:
         """Whether the sender may commit offsets now."""
 
-    @abstractmethod
     def fetch_error(self, request: OffsetFetchRequestGroup) -> ErrorCode:
         """Whether the sender may see the offsets now."""
+        return ErrorCode.none
 
-    @abstractmethod
     def session_ms_after_commit(self, member_id: str) -> int | None:
         """The member's session timeout, if a commit is as good as a heartbeat."""
+        return None
 
     @property
-    @abstractmethod
     def knows_topics(self) -> bool:
         """Whether it is known which topics the members use."""
+        return True
 
     @abstractmethod
     def is_subscribed_to(self, topic: str) -> bool:
@@ -100,28 +102,59 @@ class Group(ABC):
         """Assert what must hold between two events."""
 
 
-class EpochGroup(Group):
+@dataclass(slots=True, eq=False, kw_only=True)
+class EpochGroup(Group, Generic[M]):
     """A consumer group, a share group or a streams group. The coordinator assigns its partitions, for one epoch after the
     other."""
 
-    __slots__ = ("assignment_epoch", "epoch", "metadata_hash", "seen_topics")
-
-    epoch: int
+    records: ClassVar[Mapping[Part, Record[Any]]]
+    members: dict[str, M] = field(default_factory=dict)
+    epoch: int = 0
     """It rises when members, their subscriptions or their topics change. 0: the group is new."""
-    metadata_hash: int
+    metadata_hash: int = 0
     """The fingerprint of the group's topics in this epoch."""
-    assignment_epoch: int
+    assignment_epoch: int = 0
     """The epoch for which the partitions have been assigned. It is the group's own, or an earlier one."""
-    seen_topics: int
+    assigned_ms: int = 0
+    """When the partitions were assigned last. It has no record."""
+    seen_topics: int = -1
     """The version of the topics with which ``metadata_hash`` has been compared. It has no record."""
 
     @abstractmethod
     def subscribed(self) -> set[str]:
         """The names of the members' topics, whether they exist or not."""
 
+    @property
+    def protocol(self) -> str:
+        return self.type
+
+    @property
+    def is_empty(self) -> bool:
+        return not self.members
+
+    @property
+    def is_unused(self) -> bool:
+        return not self.members
+
+    @property
+    def has_content(self) -> bool:
+        return bool(self.epoch) or not self.is_unused
+
     @abstractmethod
+    def _content(self, part: Part, of: Any) -> Any:
+        """What a record is written from. None: the group has nothing for it."""
+
+    @abstractmethod
+    def _restore(self, part: Part, of: Any, said: Any) -> None:
+        """Take over what a record says. None: it is a tombstone."""
+
+    def _value(self, part: Part, of: Any) -> bytes | None:
+        content = self._content(part, of)
+        return None if content is None else self.records[part].encode(content)
+
     def replay(self, part: Part, of: Any, value: bytes | None) -> None:
         """Apply a record of the log. Raises CorruptError."""
+        self._restore(part, of, None if value is None else self.records[part].decode(value))
 
     def raise_epoch(self, cluster: KnownCluster | None) -> None:
         """A new epoch begins. ``cluster`` is None if the coordinator has not heard of the topics yet."""
@@ -136,10 +169,3 @@ class EpochGroup(Group):
             return False
         self.seen_topics = topics.version
         return topics.fingerprint(self.subscribed()) != self.metadata_hash
-
-    def session_ms_after_commit(self, member_id: str) -> int | None:
-        return None
-
-    @property
-    def knows_topics(self) -> bool:
-        return True

@@ -9,18 +9,11 @@ from dataclasses import dataclass
 
 from kio.schema.errors import ErrorCode
 
+from raylog.coordination import commits
 from raylog.coordination.effects import EffectCollector
 from raylog.coordination.messages import OffsetToCommit
 from raylog.coordination.offsets import GroupOffsets
-from raylog.coordination.records import (
-    HOME,
-    CommittedOffset,
-    Home,
-    HomeKey,
-    OffsetKey,
-    encode_key,
-    encode_offset,
-)
+from raylog.coordination.records import HOME, CommittedOffset, Home, HomeKey
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -50,9 +43,8 @@ def lives_here(homes: dict[str, Home], group_id: str) -> bool:
     return home is None or home.has_moved
 
 
-def settle(
-    collector: EffectCollector, homes: dict[str, Home], own: GroupOffsets, group_id: str, request: SettleGroup
-) -> ErrorCode:
+def settle(collector: EffectCollector, homes: dict[str, Home], own: GroupOffsets, request: SettleGroup) -> ErrorCode:
+    group_id = collector.group_id
     known = homes.get(group_id)
     is_from_there = request.home is not None and not request.home.has_moved and not request.goes_back
     if known is not None and known.has_moved and is_from_there:
@@ -62,13 +54,11 @@ def settle(
         value = CommittedOffset(
             offset=one.offset, metadata=one.metadata, commit_timestamp_ms=collector.now_ms, topic_id=one.topic_id
         )
-        own.put(one.topic, one.partition, value)
-        collector.append(encode_key(OffsetKey(group_id, one.topic, one.partition)), encode_offset(value))
+        commits.put(collector, own, one.topic, one.partition, value)
     for topic, partition in request.gone:
-        if own.forget(topic, partition):
-            collector.append(encode_key(OffsetKey(group_id, topic, partition)), None)
-    if homes.get(group_id) != request.home:
-        collector.append(encode_key(HomeKey(group_id)), None if request.home is None else HOME.encode(request.home))
+        commits.forget(collector, own, topic, partition)
+    if known != request.home:
+        collector.append(HomeKey(group_id), None if request.home is None else HOME.encode(request.home))
         replay(homes, group_id, request.home)
     return ErrorCode.none
 

@@ -31,6 +31,15 @@ class KnownTopics:
     def by_id(self) -> Mapping[TopicId, TopicRoute]:
         return {topic.topic_id: topic for topic in self.by_name.values()}
 
+    def ids_of(self, names: Iterable[str]) -> frozenset[TopicId]:
+        """Topics that do not exist are left out."""
+        return frozenset([self.by_name[name].topic_id for name in names if name in self.by_name])
+
+    def sizes_of(self, subscriptions: Iterable[frozenset[TopicId]]) -> dict[TopicId, int]:
+        """The number of partitions of each of these topics, in the order of their ids."""
+        topic_ids = sorted(frozenset().union(*subscriptions))
+        return {topic_id: len(self.by_id[topic_id].partitions) for topic_id in topic_ids}
+
     def matching(self, pattern: str) -> frozenset[str]:
         """The names that a pattern (RE2) matches as a whole. Internal topics are left out, as consumers that look for topics
         themselves leave them out. Raises InvalidError."""

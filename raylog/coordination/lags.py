@@ -13,6 +13,7 @@ from typing import NamedTuple
 from raylog.coordination.effects import Place
 from raylog.coordination.offsets import GroupOffsets
 from raylog.coordination.share.group import ShareGroup
+from raylog.coordination.share.partition import record_count
 
 
 class Position(NamedTuple):
@@ -35,8 +36,8 @@ def positions(of: GroupOffsets | ShareGroup) -> Iterator[Position]:
             yield Position(Place(topic, partition), committed.offset, committed.offset)
         return
     for at, own in sorted(of.partitions.items(), key=lambda each: each[1].topic):
-        held = own.held()
-        yield Position(Place(own.topic, at.partition), own.start, own.end - own.unfinished, held.locked, held.dead)
+        locked, dead = record_count(own.locked()), record_count(own.dead())
+        yield Position(Place(own.topic, at.partition), own.start, own.end - own.unfinished, locked, dead)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -32,6 +32,7 @@ from raylog.coordination.share.group import ShareGroup
 from raylog.coordination.streams.group import StreamsGroup
 
 _NO_OFFSETS = GroupOffsets()
+_KINDS: dict[str, type[Group]] = {kind.type: kind for kind in (ClassicGroup, ConsumerGroup, StreamsGroup)}
 
 
 class LiveGroups:
@@ -52,6 +53,12 @@ class LiveGroups:
         if found is None:
             found = self.offsets[group_id] = GroupOffsets(topics=self.topics)
         return found
+
+    def new_group(self, group_type: str, group_id: str) -> Group:
+        """An empty one, in place of any other with this id."""
+        group = ShareGroup(group_id, self.topics) if group_type == ShareGroup.type else _KINDS[group_type](group_id)
+        self.groups[group_id] = group
+        return group
 
     # Reading the log
 
@@ -82,17 +89,12 @@ class LiveGroups:
 
     def _replay_epochs(self, key: GroupKey, value: bytes | None) -> None:
         group = self.groups.get(key.group_id)
-        if not isinstance(group, EpochGroup) or group.type != key.group_type:
+        if group is None or group.type != key.group_type:
             if value is None:
                 return
-            group = self.groups[key.group_id] = self._new_group(key)
+            group = self.new_group(key.group_type, key.group_id)
+        assert isinstance(group, EpochGroup), key
         group.replay(key.part, key.of, value)
-
-    def _new_group(self, key: GroupKey) -> EpochGroup:
-        """The group that has such a record."""
-        if key.group_type == ShareGroup.type:
-            return ShareGroup(key.group_id, self.topics)
-        return (StreamsGroup if key.group_type == StreamsGroup.type else ConsumerGroup)(key.group_id)
 
     def _replay_pending(self, key: PendingKey, value: bytes | None) -> None:
         offsets = self.offsets_of(key.group_id)

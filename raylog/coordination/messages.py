@@ -53,7 +53,11 @@ class EndTransaction:
 class Refused(Exception):
     """How a group refuses a request. It is raised before anything has changed."""
 
-    def __init__(self, code: ErrorCode, message: str) -> None:
+    def __init__(self, code: ErrorCode, message: str | None = None) -> None:
         super().__init__(message)
         self.code = code
         self.message = message
+
+
+def no_member(group_id: str, member_id: str) -> Refused:
+    return Refused(ErrorCode.unknown_member_id, f"Member {member_id} is not a member of group {group_id}.")

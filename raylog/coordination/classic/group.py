@@ -1,6 +1,6 @@
 """A classic group: its state, its members, and the protocol that they agree on. This module has only the data and their
-invariants, with tables of what each state allows and answers (Kafka's ClassicGroupState, GroupMetadataManager). ``rebalance.py``
-changes them. Members are kept in the order in which they joined, so that no choice among them depends on hashes.
+invariants, with the table of its states (Kafka's ClassicGroupState). ``rebalance.py`` changes them. Members are kept in the order
+in which they joined, so that no choice among them depends on hashes.
 
 
 Empty ──join──▶ PreparingRebalance ──all joined, or time is over──▶ CompletingRebalance ──leader's sync──▶ Stable
@@ -9,9 +9,8 @@ Empty ──join──▶ PreparingRebalance ──all joined, or time is over�
                         └───────────────── a member joins, leaves or fails ──────────────────────────────────┘
 """
 
-from collections.abc import Collection
 from dataclasses import dataclass, field, replace
-from enum import Enum, auto
+from enum import Enum
 from typing import Any, ClassVar
 
 from kio.schema.errors import ErrorCode
@@ -19,22 +18,11 @@ from kio.schema.errors import ErrorCode
 from raylog.coordination.consumer_protocol import CONSUMER_PROTOCOL_TYPE, subscribed_topics
 from raylog.coordination.group import CommitRequest, Group
 from raylog.coordination.internal import ClientRequest
-from raylog.coordination.messages import (
-    NO_GENERATION,
-    NO_MEMBER_ID,
-    Protocols,
-    Token,
-)
-from raylog.coordination.records import (
-    GENERATION,
-    CommittedOffset,
-    GroupKey,
-    Part,
-    PersistedGroup,
-    PersistedMember,
-)
-from raylog.protocol.kafka.groups import DescribedGroupMember, JoinGroupRequest, JoinGroupResponseMember
-from raylog.protocol.kafka.offsets import OffsetFetchRequestGroup, TxnOffsetCommitRequest
+from raylog.coordination.messages import NO_GENERATION, NO_MEMBER_ID, Protocols, Token
+from raylog.coordination.records import GENERATION, CommittedOffset, GroupKey, Part, PersistedGroup, PersistedMember
+from raylog.protocol.kafka.groups import JoinGroupRequest
+from raylog.protocol.kafka.offsets import TxnOffsetCommitRequest
+from raylog.protocol.values import to_ms
 
 
 class GroupState(Enum):
@@ -58,69 +46,6 @@ TRANSITIONS: dict[GroupState, frozenset[GroupState]] = {
     COMPLETING: frozenset({STABLE, PREPARING, DEAD}),
     STABLE: frozenset({PREPARING, DEAD}),
     DEAD: frozenset(),
-}
-
-HEARTBEAT_ANSWER: dict[GroupState, ErrorCode] = {
-    EMPTY: ErrorCode.unknown_member_id,
-    PREPARING: ErrorCode.rebalance_in_progress,
-    COMPLETING: ErrorCode.none,
-    STABLE: ErrorCode.none,
-    DEAD: ErrorCode.coordinator_not_available,
-}
-"""The answers to heartbeats of a known member of the present generation. Each heartbeat extends its session."""
-
-COMMIT_ANSWER: dict[GroupState, ErrorCode] = {
-    EMPTY: ErrorCode.none,
-    # Commits go on while a rebalance is prepared. The answer to a heartbeat tells the member of it.
-    PREPARING: ErrorCode.none,
-    # The member has the new generation, but no assignment yet, so it cannot have consumed anything in it.
-    COMPLETING: ErrorCode.rebalance_in_progress,
-    STABLE: ErrorCode.none,
-    DEAD: ErrorCode.coordinator_not_available,
-}
-"""To a known member of the present generation."""
-
-EXTENDS_SESSION_BY_COMMIT = frozenset({PREPARING, STABLE})
-
-
-class SyncAction(Enum):
-    REFUSE_UNKNOWN = auto()
-    REFUSE_REBALANCE = auto()
-    WAIT_OR_ASSIGN = auto()
-    """The leader's request brings the assignment, the others' wait for it."""
-    ANSWER_ASSIGNMENT = auto()
-
-
-ON_SYNC: dict[GroupState, SyncAction] = {
-    EMPTY: SyncAction.REFUSE_UNKNOWN,
-    PREPARING: SyncAction.REFUSE_REBALANCE,
-    COMPLETING: SyncAction.WAIT_OR_ASSIGN,
-    STABLE: SyncAction.ANSWER_ASSIGNMENT,
-    DEAD: SyncAction.REFUSE_UNKNOWN,
-}
-
-
-class RejoinAction(Enum):
-    REFUSE_UNKNOWN = auto()
-    REBALANCE = auto()
-    """Take over the member's new metadata. Begin a rebalance, or go on with the present one."""
-    REBALANCE_IF_CHANGED = auto()
-    """Only new metadata begins a rebalance. The same metadata again mean that the answer was lost, so it is repeated."""
-
-
-ON_REJOIN: dict[tuple[GroupState, bool], RejoinAction] = {
-    # (state, the member is the leader)
-    (EMPTY, False): RejoinAction.REFUSE_UNKNOWN,
-    (EMPTY, True): RejoinAction.REFUSE_UNKNOWN,
-    (PREPARING, False): RejoinAction.REBALANCE,
-    (PREPARING, True): RejoinAction.REBALANCE,
-    (COMPLETING, False): RejoinAction.REBALANCE_IF_CHANGED,
-    (COMPLETING, True): RejoinAction.REBALANCE_IF_CHANGED,
-    (STABLE, False): RejoinAction.REBALANCE_IF_CHANGED,
-    # The leader of a stable group joins again if the basis of its assignment has changed, such as a topic's partitions.
-    (STABLE, True): RejoinAction.REBALANCE,
-    (DEAD, False): RejoinAction.REFUSE_UNKNOWN,
-    (DEAD, True): RejoinAction.REFUSE_UNKNOWN,
 }
 
 
@@ -166,31 +91,27 @@ class Member:
         """The member's metadata for a protocol. Empty if the member does not speak it."""
         return next((metadata for name, metadata in self.protocols if name == protocol), b"")
 
-    def vote(self, candidates: Collection[str]) -> str | None:
-        """The member's preferred protocol among those that all members speak."""
-        return next((name for name, _ in self.protocols if name in candidates), None)
 
-    def as_joined(self, protocol: str | None) -> JoinGroupResponseMember:
-        return JoinGroupResponseMember(
-            member_id=self.member_id, group_instance_id=self.group_instance_id, metadata=self.metadata(protocol)
-        )
-
-    def as_described(self, protocol: str | None) -> DescribedGroupMember:
-        return DescribedGroupMember(
-            member_id=self.member_id,
-            group_instance_id=self.group_instance_id,
-            client_id=self.client_id,
-            client_host=self.client_host,
-            member_metadata=self.metadata(protocol),
-            member_assignment=self.assignment,
-        )
+def joining_member(event: ClientRequest[JoinGroupRequest], member_id: str) -> Member:
+    """The sender, who waits for the answer."""
+    request = event.request
+    return Member(
+        member_id=member_id,
+        group_instance_id=request.group_instance_id,
+        client_id=event.client.client_id,
+        client_host=event.client.shown_host,
+        session_timeout_ms=to_ms(request.session_timeout),
+        rebalance_timeout_ms=to_ms(request.rebalance_timeout),
+        protocols=protocols_of(request),
+        is_new=True,
+        join_token=event.token,
+    )
 
 
 @dataclass(slots=True, eq=False)
 class ClassicGroup(Group):
     type: ClassVar[str] = "classic"
 
-    group_id: str
     state: GroupState = EMPTY
     state_timestamp_ms: int = -1
     """When the group entered its state. -1: unknown, as in old records."""
@@ -216,7 +137,6 @@ class ClassicGroup(Group):
     """The group's last record, as appended. A rewrite of the log repeats it. None: there is none."""
     has_to_rebalance: bool = False
     """The group comes from another protocol, and nobody has assigned its partitions yet. Its record has no leader then."""
-    last_ref: int = 0
 
     def become(self, state: GroupState, now_ms: int) -> None:
         assert state in TRANSITIONS[self.state], f"group {self.group_id} goes from {self.state} to {state}"
@@ -224,17 +144,8 @@ class ClassicGroup(Group):
         self.state_timestamp_ms = now_ms
 
     @property
-    def can_rebalance(self) -> bool:
-        return PREPARING in TRANSITIONS[self.state]
-
-    @property
     def is_consumer_group(self) -> bool:
         return self.protocol_type == CONSUMER_PROTOCOL_TYPE
-
-    @property
-    def waiting_count(self) -> int:
-        """Members that wait for the answer to their join."""
-        return sum(member.awaits_join for member in self.members.values())
 
     @property
     def has_all_joined(self) -> bool:
@@ -258,18 +169,19 @@ class ClassicGroup(Group):
                 return ErrorCode.fenced_instance_id
         return ErrorCode.none if member_id in self.members else ErrorCode.unknown_member_id
 
+    def generation_error(self, member_id: str, group_instance_id: str | None, generation: int) -> ErrorCode:
+        """The same, or ILLEGAL_GENERATION if the member names another generation than the present one."""
+        error = self.member_error(member_id, group_instance_id)
+        return ErrorCode.illegal_generation if error is ErrorCode.none and generation != self.generation else error
+
     def accepts(self, member_id: str, size_max: int) -> bool:
         """Whether there is room for a joining member (group.max.size)."""
-        match self.state:
-            case GroupState.EMPTY | GroupState.DEAD:
-                return True
-            case GroupState.PREPARING:
-                # Members that wait to join count, not all members. If the limit was lowered below the group's size, the
-                # last ones to rejoin are refused.
-                member = self.members.get(member_id)
-                return (member is not None and member.awaits_join) or self.waiting_count < size_max
-            case GroupState.COMPLETING | GroupState.STABLE:
-                return member_id in self.members or len(self.members) < size_max
+        if self.state is not PREPARING:
+            return self.state is EMPTY or member_id in self.members or len(self.members) < size_max
+        # Members that wait to join count, not all members. If the limit was lowered below the group's size, the last ones to
+        # rejoin are refused.
+        waiting = [member.member_id for member in self.members.values() if member.awaits_join]
+        return len(waiting) < size_max or member_id in waiting
 
     def add(self, member: Member) -> None:
         if member.group_instance_id is not None:
@@ -329,7 +241,7 @@ class ClassicGroup(Group):
         ]
         votes = dict.fromkeys(candidates, 0)
         for member in self.members.values():
-            choice = member.vote(candidates)
+            choice = next((name for name, _ in member.protocols if name in votes), None)
             assert choice is not None, f"group {self.group_id} has no protocol that all its members speak"
             votes[choice] += 1
         return max(votes, key=lambda name: votes[name])
@@ -344,9 +256,6 @@ class ClassicGroup(Group):
         self.pending_sync.clear()
         self.has_to_rebalance = False
         self.become(COMPLETING if self.members else EMPTY, now_ms)
-
-    def joined_members(self) -> tuple[JoinGroupResponseMember, ...]:
-        return tuple([member.as_joined(self.protocol_name) for member in self.members.values()])
 
     # What any group is asked
 
@@ -383,17 +292,16 @@ class ClassicGroup(Group):
         )
         if is_anonymous:
             return ErrorCode.none if is_staged else ErrorCode.unknown_member_id
-        error = self.member_error(request.member_id, request.group_instance_id)
-        if error is ErrorCode.none and generation != self.generation:
-            error = ErrorCode.illegal_generation
-        return COMMIT_ANSWER[self.state] if error is ErrorCode.none and not is_staged else error
-
-    def fetch_error(self, request: OffsetFetchRequestGroup) -> ErrorCode:
-        return ErrorCode.none
+        error = self.generation_error(request.member_id, request.group_instance_id, generation)
+        if error is ErrorCode.none and self.state is COMPLETING and not is_staged:
+            # The member has the new generation, but no assignment yet, so it cannot have consumed anything in it. While a
+            # rebalance is only prepared, commits go on.
+            return ErrorCode.rebalance_in_progress
+        return error
 
     def session_ms_after_commit(self, member_id: str) -> int | None:
         member = self.members.get(member_id)
-        return None if member is None or self.state not in EXTENDS_SESSION_BY_COMMIT else member.session_timeout_ms
+        return None if member is None or self.state is COMPLETING else member.session_timeout_ms
 
     @property
     def knows_topics(self) -> bool:

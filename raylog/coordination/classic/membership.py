@@ -5,35 +5,25 @@ must first be told (KIP-394), and removal by an administrator (the batched Leave
 """
 
 from dataclasses import replace
-from typing import Any, Final
+from typing import Final
 
 from kio.schema.errors import ErrorCode
-from kio.static.protocol import Payload
 
 from raylog.coordination.classic import rebalance
 from raylog.coordination.classic.group import (
     COMPLETING,
-    HEARTBEAT_ANSWER,
-    ON_REJOIN,
-    ON_SYNC,
     PREPARING,
     STABLE,
     ClassicGroup,
     Member,
-    RejoinAction,
-    SyncAction,
+    joining_member,
     protocols_of,
 )
-from raylog.coordination.classic.responses import (
-    heartbeat_response,
-    join_refusal,
-    join_response,
-    leave_response,
-    sync_refusal,
-)
-from raylog.coordination.effects import EffectCollector
+from raylog.coordination.classic.responses import heartbeat_response, join_refusal, leave_response, sync_refusal
+from raylog.coordination.effects import EffectCollector, TimerKind
 from raylog.coordination.internal import ClientRequest
-from raylog.coordination.messages import NO_MEMBER_ID, Refused, Token
+from raylog.coordination.messages import NO_MEMBER_ID, Refused
+from raylog.coordination.settings import GroupSettings
 from raylog.protocol.kafka.groups import (
     HeartbeatRequest,
     HeartbeatResponse,
@@ -71,9 +61,9 @@ def joins_anew(event: JoinEvent, new_member_uuid: str) -> JoinEvent:
     return event._replace(client=client, request=request, new_member_uuid=new_member_uuid)
 
 
-def check_join(collector: EffectCollector, event: JoinEvent) -> None:
+def check_join(event: JoinEvent, settings: GroupSettings) -> None:
     """Check whether the request is acceptable at all, whatever the group. Raises Refused."""
-    request, client, settings = event.request, event.client, collector.settings
+    request, client = event.request, event.client
     if not settings.session_timeout_ms_min <= to_ms(request.session_timeout) <= settings.session_timeout_ms_max:
         raise Refused(ErrorCode.invalid_session_timeout, "The session timeout is out of bounds.")
     names = [protocol.name for protocol in request.protocols]
@@ -81,21 +71,6 @@ def check_join(collector: EffectCollector, event: JoinEvent) -> None:
     ids = [f"{prefix or ''}-{event.new_member_uuid}" for prefix in (client.client_id, request.group_instance_id)]
     if not is_writable(client.shown_host, request.protocol_type, *names, *ids):
         raise Refused(ErrorCode.invalid_request, "A name in the request is too long.")
-
-
-def handle(collector: EffectCollector, group: ClassicGroup, event: ClientRequest[Any]) -> Payload | None:
-    """The response. None: it comes later."""
-    match event.request:
-        case HeartbeatRequest() as request:
-            return heartbeat(collector, group, request)
-        case JoinGroupRequest():
-            return join(collector, group, event)
-        case SyncGroupRequest() as request:
-            return sync(collector, group, request, event.token)
-        case LeaveGroupRequest() as request:
-            return leave(collector, group, request)
-        case _:
-            raise AssertionError(f"{type(event.request).__name__} is no request of a classic member")
 
 
 def join(collector: EffectCollector, group: ClassicGroup, event: JoinEvent) -> JoinGroupResponse | None:
@@ -138,43 +113,32 @@ def _give_id(
     if len(group.pending_join) >= collector.settings.pending_members_max:
         return join_refusal(NO_MEMBER_ID, ErrorCode.group_max_size_reached)
     group.pending_join[member_id] = None
-    rebalance.watch_pending(collector, group, member_id, to_ms(request.session_timeout))
+    collector.set_timer(
+        TimerKind.SESSION, to_ms(request.session_timeout), member_id
+    )  # it must join with the id in time
     return join_refusal(member_id, ErrorCode.member_id_required)
 
 
 def _join_new(collector: EffectCollector, group: ClassicGroup, event: JoinEvent, member_id: str) -> None:
-    request, client = event.request, event.client
-    member = Member(
-        member_id=member_id,
-        group_instance_id=request.group_instance_id,
-        client_id=client.client_id,
-        client_host=client.shown_host,
-        session_timeout_ms=to_ms(request.session_timeout),
-        rebalance_timeout_ms=to_ms(request.rebalance_timeout),
-        protocols=protocols_of(request),
-        is_new=True,
-        join_token=event.token,
-    )
     if not group.members:
-        group.protocol_type = request.protocol_type
+        group.protocol_type = event.request.protocol_type
     group.member_added = group.initial_delay is not None
-    group.add(member)
-    rebalance.watch_new(collector, group, member)
+    group.add(joining_member(event, member_id))
+    collector.set_timer(TimerKind.SESSION, collector.settings.new_member_join_timeout_ms, member_id)
     rebalance.prepare_or_complete(collector, group)
 
 
 def _join_again(collector: EffectCollector, group: ClassicGroup, event: JoinEvent) -> JoinGroupResponse | None:
     request = event.request
     error = group.member_error(request.member_id, request.group_instance_id)
-    action = ON_REJOIN[group.state, group.is_leader(request.member_id)]
-    if error is ErrorCode.none and action is RejoinAction.REFUSE_UNKNOWN:
-        error = ErrorCode.unknown_member_id
     if error is not ErrorCode.none:
         return join_refusal(request.member_id, error)
-    member = group.members[request.member_id]
-    if action is RejoinAction.REBALANCE_IF_CHANGED and member.protocols == protocols_of(request):
-        is_assigning = group.state is COMPLETING and group.is_leader(member.member_id)
-        return _present_generation(group, member, with_members=is_assigning)
+    member, is_leader = group.members[request.member_id], group.is_leader(request.member_id)
+    # The same metadata again mean that the answer was lost, so it is repeated. But the leader of a stable group joins again if
+    # the basis of its assignment has changed, such as a topic's partitions.
+    may_have_lost_answer = group.state is COMPLETING or (group.state is STABLE and not is_leader)
+    if may_have_lost_answer and member.protocols == protocols_of(request):
+        return rebalance.generation_of(group, member, with_members=is_leader)
     _update(collector, member, event)
     rebalance.prepare_or_complete(collector, group)
     return None
@@ -185,34 +149,29 @@ def _replace_static(
 ) -> JoinGroupResponse | None:
     """A static member has restarted. It takes over its old state, and in a stable group nobody else notices."""
     leader_before = group.leader or ""
-    fenced = ErrorCode.fenced_instance_id
-    rebalance.answer_join(collector, old, join_refusal(old.member_id, fenced))
-    rebalance.answer_sync(collector, old, sync_refusal(fenced))
-    rebalance.end_session(collector, group, old.member_id)
+    rebalance.refuse_waiting(collector, old, ErrorCode.fenced_instance_id, old.member_id)
+    collector.cancel_timer(TimerKind.SESSION, old.member_id)
     member = group.replace_static(old, member_id)
     _update(collector, member, event)
-    rebalance.extend_session(collector, group, member)
+    rebalance.extend_session(collector, member)
     keeps_protocol = group.state is STABLE and group.select_protocol() == group.protocol_name
     if keeps_protocol and rebalance.fits(collector, record := group.to_record()):
         member.join_token = None
         # The next coordinator must know the new id, so this is in the log before the member learns it.
         rebalance.persist(collector, group, record)
         return _replaced(group, event, member, leader_before)
-    if group.state in (STABLE, COMPLETING):
-        # Completing: the leader may be assigning to the old id at this moment.
-        rebalance.prepare(collector, group)
-    else:
-        rebalance.complete_if_all_joined(collector, group)
+    # Also while the group is completing a rebalance: the leader may be assigning to the old id at this moment.
+    rebalance.prepare_or_complete(collector, group)
     return None
 
 
 def _replaced(group: ClassicGroup, event: JoinEvent, member: Member, leader_before: str) -> JoinGroupResponse:
     if event.client.api_version >= _FIRST_VERSION_WITH_SKIP_ASSIGNMENT:
         is_leader = group.is_leader(member.member_id)
-        return _present_generation(group, member, with_members=is_leader, skip_assignment=is_leader)
+        return replace(rebalance.generation_of(group, member, with_members=is_leader), skip_assignment=is_leader)
     # An older client that sees itself as the leader would send an assignment, which a stable group does not accept. So
     # it is told the leader's old id, which no longer exists.
-    return _present_generation(group, member, leader=leader_before)
+    return replace(rebalance.generation_of(group, member), leader=leader_before)
 
 
 def _update(collector: EffectCollector, member: Member, event: JoinEvent) -> None:
@@ -224,74 +183,50 @@ def _update(collector: EffectCollector, member: Member, event: JoinEvent) -> Non
     member.join_token = event.token
 
 
-def _present_generation(
-    group: ClassicGroup,
-    member: Member,
-    *,
-    with_members: bool = False,
-    skip_assignment: bool = False,
-    leader: str | None = None,
-) -> JoinGroupResponse:
-    return join_response(
-        member.member_id,
-        group.generation,
-        protocol_type=group.protocol_type,
-        protocol_name=group.protocol_name,
-        leader=(group.leader or "") if leader is None else leader,
-        skip_assignment=skip_assignment,
-        members=group.joined_members() if with_members else (),
-    )
-
-
 def sync(
-    collector: EffectCollector, group: ClassicGroup, request: SyncGroupRequest, token: Token
+    collector: EffectCollector, group: ClassicGroup, event: ClientRequest[SyncGroupRequest]
 ) -> SyncGroupResponse | None:
     """None: the response comes with the leader's assignment."""
+    request = event.request
     error = _sync_error(group, request)
     if error is not ErrorCode.none:
         return sync_refusal(error)
     member = group.members[request.member_id]
-    match ON_SYNC[group.state]:
-        case SyncAction.REFUSE_UNKNOWN:
-            return sync_refusal(ErrorCode.unknown_member_id)
-        case SyncAction.REFUSE_REBALANCE:
-            return sync_refusal(ErrorCode.rebalance_in_progress)
-        case SyncAction.ANSWER_ASSIGNMENT:
-            rebalance.synced(collector, group, member.member_id)
-            return rebalance.assignment_of(group, member)
-        case SyncAction.WAIT_OR_ASSIGN:
-            rebalance.answer_sync(collector, member, sync_refusal(ErrorCode.rebalance_in_progress))
-            member.sync_token = token
-            rebalance.synced(collector, group, member.member_id)
-            if group.is_leader(member.member_id):
-                rebalance.assign(collector, group, {each.member_id: each.assignment for each in request.assignments})
-            return None
+    rebalance.synced(collector, group, member.member_id)
+    if group.state is STABLE:
+        return rebalance.assignment_of(group, member)
+    rebalance.answer_sync(collector, member, sync_refusal(ErrorCode.rebalance_in_progress))
+    member.sync_token = event.token
+    if group.is_leader(member.member_id):
+        rebalance.assign(collector, group, {each.member_id: each.assignment for each in request.assignments})
+    return None
 
 
 def _sync_error(group: ClassicGroup, request: SyncGroupRequest) -> ErrorCode:
-    error = group.member_error(request.member_id, request.group_instance_id)
+    error = group.generation_error(request.member_id, request.group_instance_id, request.generation_id)
     if error is not ErrorCode.none:
         return error
-    if request.generation_id != group.generation:
-        return ErrorCode.illegal_generation
     named = ((request.protocol_type, group.protocol_type), (request.protocol_name, group.protocol_name))
     if any(said is not None and said != is_so for said, is_so in named):
         return ErrorCode.inconsistent_group_protocol
-    return ErrorCode.none
+    return ErrorCode.rebalance_in_progress if group.state is PREPARING else ErrorCode.none
 
 
-def heartbeat(collector: EffectCollector, group: ClassicGroup, request: HeartbeatRequest) -> HeartbeatResponse:
-    error = group.member_error(request.member_id, request.group_instance_id)
-    if error is ErrorCode.none and request.generation_id != group.generation:
-        error = ErrorCode.illegal_generation
-    if error is ErrorCode.none:
-        rebalance.extend_session(collector, group, group.members[request.member_id])
-        error = HEARTBEAT_ANSWER[group.state]
-    return heartbeat_response(error)
+def heartbeat(
+    collector: EffectCollector, group: ClassicGroup, event: ClientRequest[HeartbeatRequest]
+) -> HeartbeatResponse:
+    request = event.request
+    error = group.generation_error(request.member_id, request.group_instance_id, request.generation_id)
+    if error is not ErrorCode.none:
+        return heartbeat_response(error)
+    rebalance.extend_session(collector, group.members[request.member_id])
+    return heartbeat_response(ErrorCode.rebalance_in_progress if group.state is PREPARING else ErrorCode.none)
 
 
-def leave(collector: EffectCollector, group: ClassicGroup, request: LeaveGroupRequest) -> LeaveGroupResponse:
-    size_before = len(group.members)
+def leave(
+    collector: EffectCollector, group: ClassicGroup, event: ClientRequest[LeaveGroupRequest]
+) -> LeaveGroupResponse:
+    request, size_before = event.request, len(group.members)
     errors = [_leave_one(collector, group, leaving) for leaving in request.members]
     if group.state is PREPARING:
         rebalance.complete_if_all_joined(collector, group)
@@ -301,18 +236,15 @@ def leave(collector: EffectCollector, group: ClassicGroup, request: LeaveGroupRe
 
 
 def _leave_one(collector: EffectCollector, group: ClassicGroup, leaving: MemberIdentity) -> ErrorCode:
-    member_id: str | None = leaving.member_id
+    member_id, instance_id = leaving.member_id, leaving.group_instance_id
     if member_id in group.pending_join:
-        rebalance.end_session(collector, group, leaving.member_id)
-        group.pending_join.pop(leaving.member_id)
+        collector.cancel_timer(TimerKind.SESSION, member_id)
+        del group.pending_join[member_id]
         return ErrorCode.none
-    if member_id == NO_MEMBER_ID:
+    if member_id == NO_MEMBER_ID and instance_id is not None:
         # An administrator removes a static member by its instance id.
-        instance_id = leaving.group_instance_id
-        member_id = None if instance_id is None else group.static_members.get(instance_id)
-        error = ErrorCode.unknown_member_id if member_id is None else ErrorCode.none
-    else:
-        error = group.member_error(leaving.member_id, leaving.group_instance_id)
-    if error is ErrorCode.none and member_id is not None:
+        member_id = group.static_members.get(instance_id, NO_MEMBER_ID)
+    error = group.member_error(member_id, instance_id)
+    if error is ErrorCode.none:
         rebalance.drop_member(collector, group, group.members[member_id])
     return error

@@ -13,7 +13,7 @@ from raylog.coordination.classic.responses import join_refusal, join_response, s
 from raylog.coordination.effects import EffectCollector, TimerKey, TimerKind
 from raylog.coordination.messages import NO_MEMBER_ID
 from raylog.coordination.records import Part
-from raylog.protocol.kafka.groups import JoinGroupResponse, SyncGroupResponse
+from raylog.protocol.kafka.groups import JoinGroupResponse, JoinGroupResponseMember, SyncGroupResponse
 
 _WAIT_ON_MS_MIN = 1_000
 """The shortest wait for members to join. A member may name a rebalance time-out of 0, but the group must not be checked all the
@@ -31,36 +31,22 @@ def fits(collector: EffectCollector, record: bytes) -> bool:
     return len(record) <= collector.settings.group_record_bytes_max
 
 
-def extend_session(collector: EffectCollector, group: ClassicGroup, member: Member) -> None:
-    collector.set_timer(_session(group, member.member_id), member.session_timeout_ms)
-
-
-def watch_new(collector: EffectCollector, group: ClassicGroup, member: Member) -> None:
-    """Limit how long a new member may wait for its first answer. It does not know its id yet, so it cannot send heartbeats."""
-    collector.set_timer(_session(group, member.member_id), collector.settings.new_member_join_timeout_ms)
-
-
-def watch_pending(collector: EffectCollector, group: ClassicGroup, member_id: str, timeout_ms: int) -> None:
-    """An id has been given out. Its member must join with it in time."""
-    collector.set_timer(_session(group, member_id), timeout_ms)
-
-
-def end_session(collector: EffectCollector, group: ClassicGroup, member_id: str) -> None:
-    collector.cancel_timer(_session(group, member_id))
+def extend_session(collector: EffectCollector, member: Member) -> None:
+    collector.set_timer(TimerKind.SESSION, member.session_timeout_ms, member.member_id)
 
 
 def end_timers(collector: EffectCollector, group: ClassicGroup) -> None:
     """Nothing is due in this group any more."""
-    collector.cancel_timer(_join(group))
-    collector.cancel_timer(_sync(group))
+    collector.cancel_timer(TimerKind.JOIN)
+    collector.cancel_timer(TimerKind.SYNC)
     for member_id in (*group.members, *group.pending_join):
-        end_session(collector, group, member_id)
+        collector.cancel_timer(TimerKind.SESSION, member_id)
 
 
 def begin(collector: EffectCollector, group: ClassicGroup) -> None:
     """The coordinator has just loaded the group."""
     for member in group.members.values():
-        extend_session(collector, group, member)
+        extend_session(collector, member)
     if group.has_to_rebalance or len(group.members) > collector.settings.group_size_max:
         prepare(collector, group)
 
@@ -78,12 +64,18 @@ def answer_sync(collector: EffectCollector, member: Member, response: SyncGroupR
         member.sync_token = None
 
 
+def refuse_waiting(collector: EffectCollector, member: Member, error: ErrorCode, member_id: str) -> None:
+    """Refuse whichever of the two is waiting. The answer to JoinGroup has this id."""
+    answer_join(collector, member, join_refusal(member_id, error))
+    answer_sync(collector, member, sync_refusal(error))
+
+
 def prepare_or_complete(collector: EffectCollector, group: ClassicGroup) -> None:
     """Members have changed. Begin a rebalance, or check whether the present one can complete."""
-    if group.can_rebalance:
-        prepare(collector, group)
-    else:
+    if group.state is PREPARING:
         complete_if_all_joined(collector, group)
+    else:
+        prepare(collector, group)
 
 
 def prepare(collector: EffectCollector, group: ClassicGroup) -> None:
@@ -92,20 +84,20 @@ def prepare(collector: EffectCollector, group: ClassicGroup) -> None:
             member.assignment = b""
             if member.sync_token is not None:
                 # Its session was not watched while its SyncGroup waited.
-                extend_session(collector, group, member)
+                extend_session(collector, member)
             answer_sync(collector, member, sync_refusal(ErrorCode.rebalance_in_progress))
     group.pending_sync.clear()
-    collector.cancel_timer(_sync(group))
+    collector.cancel_timer(TimerKind.SYNC)
     is_first = group.state is EMPTY
     group.become(PREPARING, collector.now_ms)
     if is_first:
         delay_ms = collector.settings.initial_rebalance_delay_ms
         group.initial_delay = (delay_ms, max(group.rebalance_timeout_ms - delay_ms, 0))
-        collector.set_timer(_join(group), delay_ms)
+        collector.set_timer(TimerKind.JOIN, delay_ms)
     elif group.has_all_joined:
         complete_join(collector, group)
     else:
-        collector.set_timer(_join(group), group.rebalance_timeout_ms)
+        collector.set_timer(TimerKind.JOIN, group.rebalance_timeout_ms)
 
 
 def complete_if_all_joined(collector: EffectCollector, group: ClassicGroup) -> None:
@@ -117,38 +109,46 @@ def complete_if_all_joined(collector: EffectCollector, group: ClassicGroup) -> N
 
 def complete_join(collector: EffectCollector, group: ClassicGroup) -> None:
     """Begin the next generation with the members that have joined."""
-    collector.cancel_timer(_join(group))
+    collector.cancel_timer(TimerKind.JOIN)
     group.initial_delay = None
     group.member_added = False
     for member in list(group.members.values()):
         if not member.awaits_join and not member.is_static:
-            end_session(collector, group, member.member_id)
+            collector.cancel_timer(TimerKind.SESSION, member.member_id)
             group.remove(member.member_id)
     if group.members and not group.elect_joined_leader():
         # Only static members are left, and none has come back. Keep waiting until they do, or until their sessions end.
-        collector.set_timer(_join(group), max(group.rebalance_timeout_ms, _WAIT_ON_MS_MIN))
+        collector.set_timer(TimerKind.JOIN, max(group.rebalance_timeout_ms, _WAIT_ON_MS_MIN))
         return
     group.begin_generation(collector.now_ms)
     if group.state is EMPTY:
         persist(collector, group, group.to_record())
         return
     for member in group.members.values():
-        answer_join(
-            collector,
-            member,
-            join_response(
-                member.member_id,
-                group.generation,
-                protocol_type=group.protocol_type,
-                protocol_name=group.protocol_name,
-                leader=group.leader or "",
-                members=group.joined_members() if group.is_leader(member.member_id) else (),
-            ),
-        )
+        answer_join(collector, member, generation_of(group, member, with_members=group.is_leader(member.member_id)))
         member.is_new = False
-        extend_session(collector, group, member)
+        extend_session(collector, member)
         group.pending_sync[member.member_id] = None
-    collector.set_timer(_sync(group), group.rebalance_timeout_ms)
+    collector.set_timer(TimerKind.SYNC, group.rebalance_timeout_ms)
+
+
+def generation_of(group: ClassicGroup, member: Member, *, with_members: bool = False) -> JoinGroupResponse:
+    """The present generation, as a member is told of it. Only a leader gets the members."""
+    protocol = group.protocol_name
+    members = [
+        JoinGroupResponseMember(
+            member_id=each.member_id, group_instance_id=each.group_instance_id, metadata=each.metadata(protocol)
+        )
+        for each in (group.members.values() if with_members else ())
+    ]
+    return join_response(
+        member.member_id,
+        group.generation,
+        protocol_type=group.protocol_type,
+        protocol_name=protocol,
+        leader=group.leader or "",
+        members=tuple(members),
+    )
 
 
 def assign(collector: EffectCollector, group: ClassicGroup, assignments: dict[str, bytes]) -> None:
@@ -166,7 +166,7 @@ def assign(collector: EffectCollector, group: ClassicGroup, assignments: dict[st
     persist(collector, group, record)
     for member in group.members.values():
         if member.sync_token is not None:
-            extend_session(collector, group, member)
+            extend_session(collector, member)
         answer_sync(collector, member, assignment_of(group, member))
 
 
@@ -178,15 +178,14 @@ def synced(collector: EffectCollector, group: ClassicGroup, member_id: str) -> N
     """The member has asked for its assignment."""
     group.pending_sync.pop(member_id, None)
     if not group.pending_sync:
-        collector.cancel_timer(_sync(group))
+        collector.cancel_timer(TimerKind.SYNC)
 
 
 def drop_member(collector: EffectCollector, group: ClassicGroup, member: Member) -> None:
     """Remove a member. The caller decides whether that begins a rebalance."""
-    end_session(collector, group, member.member_id)
+    collector.cancel_timer(TimerKind.SESSION, member.member_id)
     # The member may still be there and may only have waited too long. This answer makes it join again.
-    answer_join(collector, member, join_refusal(NO_MEMBER_ID, ErrorCode.unknown_member_id))
-    answer_sync(collector, member, sync_refusal(ErrorCode.unknown_member_id))
+    refuse_waiting(collector, member, ErrorCode.unknown_member_id, NO_MEMBER_ID)
     group.remove(member.member_id)
 
 
@@ -223,7 +222,7 @@ def _join_time_over(collector: EffectCollector, group: ClassicGroup) -> None:
         delay_ms = min(collector.settings.initial_rebalance_delay_ms, left_ms)
         group.member_added = False
         group.initial_delay = (delay_ms, max(left_ms - past_ms, 0))
-        collector.set_timer(_join(group), delay_ms)
+        collector.set_timer(TimerKind.JOIN, delay_ms)
         return
     complete_join(collector, group)
 
@@ -234,15 +233,3 @@ def _sync_time_over(collector: EffectCollector, group: ClassicGroup) -> None:
     for member_id in list(group.pending_sync):
         drop_member(collector, group, group.members[member_id])
     prepare(collector, group)
-
-
-def _session(group: ClassicGroup, member_id: str) -> TimerKey:
-    return TimerKey(TimerKind.SESSION, group.group_id, member_id)
-
-
-def _join(group: ClassicGroup) -> TimerKey:
-    return TimerKey(TimerKind.JOIN, group.group_id)
-
-
-def _sync(group: ClassicGroup) -> TimerKey:
-    return TimerKey(TimerKind.SYNC, group.group_id)

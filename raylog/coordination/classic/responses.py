@@ -24,7 +24,6 @@ def join_response(
     protocol_type: str | None,
     protocol_name: str | None,
     leader: str = "",
-    skip_assignment: bool = False,
     members: tuple[JoinGroupResponseMember, ...] = (),
 ) -> JoinGroupResponse:
     """``members``: all of them for the leader, and none for the others."""
@@ -35,7 +34,6 @@ def join_response(
         protocol_type=protocol_type,
         protocol_name=protocol_name,
         leader=leader,
-        skip_assignment=skip_assignment,
         member_id=member_id,
         members=members,
     )

@@ -4,12 +4,9 @@ Such a member never leads. The coordinator assigns its partitions like everybody
 the member has to give up or to get partitions, the answer to its heartbeat calls it to join again. Its generation is its epoch.
 """
 
-from typing import Any
-
 from kio.schema.errors import ErrorCode
-from kio.static.protocol import Payload
 
-from raylog.coordination.classic.group import protocols_of
+from raylog.coordination.classic.group import Member, joining_member, protocols_of
 from raylog.coordination.classic.membership import JoinEvent, has_to_be_told_its_id
 from raylog.coordination.classic.responses import (
     heartbeat_response,
@@ -22,7 +19,7 @@ from raylog.coordination.consumer import participation
 from raylog.coordination.consumer.group import ConsumerGroup
 from raylog.coordination.consumer.members import ClassicSide, ConsumerMember, MemberMetadata, MemberState
 from raylog.coordination.consumer.participation import check_room, replace_static, take_part
-from raylog.coordination.consumer.reconciliation import is_waiting_for_others, set_own_timer, static_member
+from raylog.coordination.consumer.reconciliation import begin_epoch, is_waiting_for_others, set_own_timer, static_member
 from raylog.coordination.consumer_protocol import (
     CONSUMER_PROTOCOL_TYPE,
     NamedPartitions,
@@ -30,7 +27,7 @@ from raylog.coordination.consumer_protocol import (
     read_subscription,
     write_assignment,
 )
-from raylog.coordination.effects import EffectCollector, TimerKey, TimerKind
+from raylog.coordination.effects import EffectCollector, TimerKind
 from raylog.coordination.internal import ClientRequest
 from raylog.coordination.known_cluster import KnownTopics
 from raylog.coordination.messages import NO_MEMBER_ID, Assignment, Refused
@@ -45,29 +42,13 @@ from raylog.protocol.kafka.groups import (
     SyncGroupRequest,
     SyncGroupResponse,
 )
-from raylog.protocol.values import to_ms
-
-
-def handle(collector: EffectCollector, group: ConsumerGroup, event: ClientRequest[Any]) -> Payload | None:
-    """The response. None: it comes later. Raises Refused, before anything has changed."""
-    match event.request:
-        case HeartbeatRequest() as request:
-            return heartbeat(collector, group, request)
-        case JoinGroupRequest():
-            return join(collector, group, event)
-        case SyncGroupRequest() as request:
-            return sync(collector, group, request)
-        case LeaveGroupRequest() as request:
-            return leave(collector, group, request)
-        case _:
-            raise AssertionError(f"{type(event.request).__name__} is no request of a classic member")
 
 
 def join(collector: EffectCollector, group: ConsumerGroup, event: JoinEvent) -> JoinGroupResponse:
     """Raises Refused, before anything has changed."""
     request, client = event.request, event.client
     if collector.cluster is None:
-        raise Refused(ErrorCode.coordinator_load_in_progress, "The coordinator has not heard of the topics yet.")
+        raise Refused(ErrorCode.coordinator_load_in_progress)
     member_id = request.member_id or f"{request.group_instance_id or client.client_id}-{event.new_member_uuid}"
     if request.group_instance_id not in group.static_members:
         check_room(group.members, member_id, collector.settings.consumer_group_size_max)
@@ -75,22 +56,27 @@ def join(collector: EffectCollector, group: ConsumerGroup, event: JoinEvent) -> 
     if has_to_be_told_its_id(event):
         return join_refusal(member_id, ErrorCode.member_id_required)
     member = _joining(collector, group, request, member_id)
-    protocols = protocols_of(request)
-    metadata = MemberMetadata(
-        instance_id=request.group_instance_id,
-        rack_id=subscription.rack_id,
-        client_id=client.client_id,
-        client_host=client.shown_host,
-        topic_names=group.shared_names(tuple(sorted(subscription.topics))),
-        rebalance_timeout_ms=to_ms(request.rebalance_timeout),
-        classic=ClassicSide(session_timeout_ms=to_ms(request.session_timeout), protocols=protocols),
-    )
-    owned = with_ids(subscription.owned, collector.cluster.topics)
+    metadata = metadata_of(group, joining_member(event, member_id), subscription)
+    owned = with_ids(subscription.owned, collector.topics)
     take_part(collector, group, member, metadata, owned=owned, user=None)
     member.is_called = False
-    collector.cancel_timer(TimerKey(TimerKind.JOIN, group.group_id, member_id))
-    set_own_timer(collector, group, member, TimerKind.SYNC)
-    return join_response(member_id, member.epoch, protocol_type=CONSUMER_PROTOCOL_TYPE, protocol_name=protocols[0][0])
+    collector.cancel_timer(TimerKind.JOIN, member_id)
+    set_own_timer(collector, member, TimerKind.SYNC)
+    protocol = request.protocols[0].name
+    return join_response(member_id, member.epoch, protocol_type=CONSUMER_PROTOCOL_TYPE, protocol_name=protocol)
+
+
+def metadata_of(group: ConsumerGroup, member: Member, subscription: Subscription) -> MemberMetadata:
+    """A member of a classic group, as a consumer group knows it."""
+    return MemberMetadata(
+        instance_id=member.group_instance_id,
+        rack_id=subscription.rack_id,
+        client_id=member.client_id,
+        client_host=member.client_host,
+        topic_names=group.shared_names(tuple(sorted(subscription.topics))),
+        rebalance_timeout_ms=member.rebalance_timeout_ms,
+        classic=ClassicSide(session_timeout_ms=member.session_timeout_ms, protocols=member.protocols),
+    )
 
 
 def _subscription(group: ConsumerGroup, request: JoinGroupRequest) -> Subscription:
@@ -118,50 +104,50 @@ def _joining(
     if request.member_id != NO_MEMBER_ID:
         return static_member(group, member_id, request.group_instance_id)
     holder = group.static_members.get(request.group_instance_id)
-    return (
-        group.member(member_id)
-        if holder is None
-        else replace_static(collector, group, group.members[holder], member_id)
-    )
+    if holder is None:
+        return group.member(member_id)
+    return replace_static(collector, group, group.members[holder], member_id)
 
 
-def sync(collector: EffectCollector, group: ConsumerGroup, request: SyncGroupRequest) -> SyncGroupResponse:
+def sync(collector: EffectCollector, group: ConsumerGroup, event: ClientRequest[SyncGroupRequest]) -> SyncGroupResponse:
     """Raises Refused."""
+    request = event.request
     member, classic = _member(group, request)
-    protocol, metadata = classic.protocols[0]
+    protocol, _ = classic.protocols[0]
     if request.protocol_type not in (None, CONSUMER_PROTOCOL_TYPE) or request.protocol_name not in (None, protocol):
         raise Refused(ErrorCode.inconsistent_group_protocol, f"The member was told to use the protocol {protocol}.")
     if collector.cluster is None or (member.epoch < group.epoch and member.current.state is not MemberState.UNREVOKED):
-        _call(collector, group, member)
+        _call(collector, member)
         raise Refused(ErrorCode.rebalance_in_progress, "The member should join again.")
-    collector.cancel_timer(TimerKey(TimerKind.SYNC, group.group_id, member.member_id))
-    participation.extend(collector, group, member)
-    subscription = read_subscription(metadata)
-    partitions = with_names(member.current.assigned, collector.cluster.topics)
-    assignment = write_assignment(partitions, 0 if subscription is None else subscription.version)
-    return sync_response(CONSUMER_PROTOCOL_TYPE, protocol, assignment)
+    collector.cancel_timer(TimerKind.SYNC, member.member_id)
+    participation.extend(collector, member)
+    return sync_response(
+        CONSUMER_PROTOCOL_TYPE, protocol, assignment_for(classic, member.current.assigned, collector.topics)
+    )
 
 
-def heartbeat(collector: EffectCollector, group: ConsumerGroup, request: HeartbeatRequest) -> HeartbeatResponse:
+def heartbeat(
+    collector: EffectCollector, group: ConsumerGroup, event: ClientRequest[HeartbeatRequest]
+) -> HeartbeatResponse:
     """Raises Refused."""
-    member, _ = _member(group, request)
-    participation.extend(collector, group, member)
-    if collector.cluster is not None and group.have_topics_changed(collector.cluster.topics):
+    member, _ = _member(group, event.request)
+    participation.extend(collector, member)
+    if collector.cluster is not None and group.have_topics_changed(collector.topics):
         # There may be no member of the consumer protocol that notices.
-        participation.begin_epoch(collector, group)
+        begin_epoch(collector, group)
     state = member.current.state
     has_news = member.epoch < group.epoch or state is MemberState.UNREVOKED
     if has_news or (state is MemberState.UNRELEASED and not is_waiting_for_others(group, member)):
-        _call(collector, group, member)
+        _call(collector, member)
         return heartbeat_response(ErrorCode.rebalance_in_progress)
     return heartbeat_response()
 
 
-def _call(collector: EffectCollector, group: ConsumerGroup, member: ConsumerMember) -> None:
+def _call(collector: EffectCollector, member: ConsumerMember) -> None:
     """The member has to join again, within its rebalance timeout from the first time that it is told."""
     if not member.is_called:
         member.is_called = True
-        set_own_timer(collector, group, member, TimerKind.JOIN)
+        set_own_timer(collector, member, TimerKind.JOIN)
 
 
 def _member(group: ConsumerGroup, request: SyncGroupRequest | HeartbeatRequest) -> tuple[ConsumerMember, ClassicSide]:
@@ -177,17 +163,14 @@ def _member(group: ConsumerGroup, request: SyncGroupRequest | HeartbeatRequest) 
     return member, member.metadata.classic
 
 
-def leave(collector: EffectCollector, group: ConsumerGroup, request: LeaveGroupRequest) -> LeaveGroupResponse:
-    leaving: dict[str, ConsumerMember] = {}
-    errors = []
-    for each in request.members:
-        member = _leaving(group, each)
-        if isinstance(member, ConsumerMember):
-            leaving[member.member_id] = member
-        errors.append(member if isinstance(member, ErrorCode) else ErrorCode.none)
+def leave(
+    collector: EffectCollector, group: ConsumerGroup, event: ClientRequest[LeaveGroupRequest]
+) -> LeaveGroupResponse:
+    found = [_leaving(group, each) for each in event.request.members]
+    leaving = dict.fromkeys([each for each in found if isinstance(each, ConsumerMember)])
     if leaving:
-        participation.drop(collector, group, leaving.values())
-    return leave_response(request, errors)
+        participation.drop(collector, group, leaving)
+    return leave_response(event.request, [each if isinstance(each, ErrorCode) else ErrorCode.none for each in found])
 
 
 def _leaving(group: ConsumerGroup, leaving: MemberIdentity) -> ConsumerMember | ErrorCode:
@@ -206,6 +189,8 @@ def with_ids(partitions: NamedPartitions, topics: KnownTopics) -> Assignment:
     return {topics.by_name[name].topic_id: numbers for name, numbers in partitions.items() if name in topics.by_name}
 
 
-def with_names(partitions: Assignment, topics: KnownTopics) -> NamedPartitions:
-    by_id = topics.by_id
-    return {by_id[topic_id].name: numbers for topic_id, numbers in partitions.items() if topic_id in by_id}
+def assignment_for(classic: ClassicSide, partitions: Assignment, topics: KnownTopics) -> bytes:
+    """The partitions as a leader would send them, in the version of the member's subscription."""
+    by_id, subscription = topics.by_id, read_subscription(classic.protocols[0][1])
+    named = {by_id[topic_id].name: numbers for topic_id, numbers in partitions.items() if topic_id in by_id}
+    return write_assignment(named, 0 if subscription is None else subscription.version)

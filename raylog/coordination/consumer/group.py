@@ -8,15 +8,9 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any, ClassVar, Final
 
-from raylog.coordination.consumer.members import (
-    ConsumerMember,
-    CurrentAssignment,
-    MemberMetadata,
-    Subscription,
-)
+from raylog.coordination.consumer.members import ConsumerMember, CurrentAssignment, MemberMetadata, Subscription
 from raylog.coordination.consumer.reconciled_group import ReconciledGroup
 from raylog.coordination.consumer.records import RECORDS, FoundTopics
-from raylog.coordination.consumer_protocol import CONSUMER_PROTOCOL_TYPE
 from raylog.coordination.group import CommitRequest
 from raylog.coordination.messages import Assignment
 from raylog.coordination.records import GroupKey, Part
@@ -31,14 +25,6 @@ class ConsumerGroup(ReconciledGroup[ConsumerMember]):
     type: ClassVar[str] = "consumer"
     records: ClassVar[Mapping[Part, Record[Any]]] = RECORDS
 
-    group_id: str
-    epoch: int = 0
-    metadata_hash: int = 0
-    assignment_epoch: int = 0
-    seen_topics: int = -1
-    emptied_ms: int = -1
-    members: dict[str, ConsumerMember] = field(default_factory=dict)
-    static_members: dict[str, str] = field(default_factory=dict)
     found: dict[str, FoundTopics] = field(default_factory=dict)
     """The topics of each pattern that members subscribe to."""
     looked: dict[str, tuple[int, int]] = field(default_factory=dict)
@@ -47,11 +33,8 @@ class ConsumerGroup(ReconciledGroup[ConsumerMember]):
     """The number of members that have each subscription."""
     classic_count: int = 0
     """The number of members that speak the classic protocol."""
-    assigned_ms: int = 0
-    """When the partitions were assigned last. It has no record."""
     unfit_epoch: int = -1
     """The epoch in which the group was too large to become a classic group. It has no record."""
-    last_ref: int = 0
     _owners: dict[TopicId, dict[int, str]] = field(default_factory=dict)
     """Who has a partition, or has not given it up yet."""
 
@@ -129,10 +112,6 @@ class ConsumerGroup(ReconciledGroup[ConsumerMember]):
 
     # What any group is asked
 
-    @property
-    def protocol(self) -> str:
-        return CONSUMER_PROTOCOL_TYPE
-
     def _has_all(self, member: ConsumerMember, request: CommitRequest) -> bool:
         return all(
             topic.topic_id is not None
@@ -149,18 +128,16 @@ class ConsumerGroup(ReconciledGroup[ConsumerMember]):
     def record_keys(self) -> list[GroupKey]:
         return [*ReconciledGroup.record_keys(self), *(self.key(Part.PATTERN, regex) for regex in self.found)]
 
-    def _value(self, part: Part, of: Any) -> bytes | None:
-        if part is Part.PATTERN:
-            return self.records[part].encode(self.found[of]) if of in self.found else None
-        return ReconciledGroup._value(self, part, of)
+    def _content(self, part: Part, of: Any) -> Any:
+        return self.found.get(of) if part is Part.PATTERN else ReconciledGroup._content(self, part, of)
 
-    def replay(self, part: Part, of: Any, value: bytes | None) -> None:
+    def _restore(self, part: Part, of: Any, said: Any) -> None:
         if part is not Part.PATTERN:
-            ReconciledGroup.replay(self, part, of, value)
-        elif value is None:
+            ReconciledGroup._restore(self, part, of, said)
+        elif said is None:
             self.found.pop(of, None)
         else:
-            self.found[of] = self.records[part].decode(value)
+            self.found[of] = said
 
     def erase(self) -> None:
         self.epoch = self.assignment_epoch = self.metadata_hash = 0

@@ -18,11 +18,12 @@ from raylog.coordination.consumer import participation
 from raylog.coordination.consumer.group import ConsumerGroup
 from raylog.coordination.consumer.members import ConsumerMember, MemberMetadata
 from raylog.coordination.consumer.participation import check_room, replace_static, take_part
-from raylog.coordination.consumer.reconciliation import go_for_a_while, predecessor, sender, sender_in_epoch
+from raylog.coordination.consumer.reconciliation import go_for_a_while, news_of, predecessor, sender, sender_in_epoch
 from raylog.coordination.effects import EffectCollector
 from raylog.coordination.internal import ClientRequest
 from raylog.coordination.messages import JOINING, LEAVING, LEAVING_FOR_A_WHILE, Assignment, Refused
 from raylog.coordination.settings import GroupSettings
+from raylog.model import group_config
 from raylog.model.errors import InvalidError
 from raylog.model.ids import TopicId
 from raylog.model.patterns import compiled
@@ -39,7 +40,6 @@ from raylog.protocol.kafka.consumer_groups import (
     OwnedPartitions,
 )
 from raylog.protocol.layouts import is_writable
-from raylog.protocol.refusals import refused
 from raylog.protocol.values import NO_THROTTLE, group_id, i8, i32, ms, to_ms, topic_name
 
 CLASSIC: Final = i8(0)
@@ -85,7 +85,7 @@ def partitions_in(topics: Iterable[OwnedPartitions | AssignedPartitions]) -> Ass
     return found
 
 
-def described(collector: EffectCollector, group: ConsumerGroup) -> ConsumerGroupDescribeResponse:
+def described(collector: EffectCollector, group: ConsumerGroup, _event: object) -> ConsumerGroupDescribeResponse:
     shown = DescribedConsumerGroup(
         error_code=ErrorCode.none,
         group_id=group_id(group.group_id),
@@ -117,7 +117,7 @@ def _member(collector: EffectCollector, member: ConsumerMember) -> DescribedCons
 
 def described_topics(collector: EffectCollector, partitions: Assignment) -> Any:
     """As descriptions of groups show it. Topics that have been deleted are left out."""
-    by_id = {} if collector.cluster is None else collector.cluster.topics.by_id
+    by_id = {} if collector.cluster is None else collector.topics.by_id
     topics = [
         DescribedPartitions(
             topic_id=topic_id, topic_name=topic_name(by_id[topic_id].name), partitions=tuple(map(i32, sorted(numbers)))
@@ -188,8 +188,8 @@ def heartbeat(
     if collector.cluster is None:
         known = group.members.get(request.member_id)
         if known is not None:
-            participation.extend(collector, group, known)
-        return refused(request, ErrorCode.coordinator_load_in_progress)  # type: ignore[no-any-return]
+            participation.extend(collector, known)
+        raise Refused(ErrorCode.coordinator_load_in_progress)
     member_id = request.member_id or event.new_member_uuid
     if request.instance_id not in group.static_members:
         check_room(group.members, member_id, collector.settings.consumer_group_size_max)
@@ -198,7 +198,8 @@ def heartbeat(
     member = _joining(collector, group, request, member_id) if is_joining else sender_in_epoch(group, request, owned)
     before = member.current.assigned
     take_part(collector, group, member, _metadata(group, member, event), owned=owned, user=event.client.user)
-    interval_ms, assigned = participation.heartbeat_interval_ms(collector, group), member.current.assigned
+    interval_ms = collector.setting(group_config.HEARTBEAT_INTERVAL, collector.settings.consumer_heartbeat_interval_ms)
+    assigned = member.current.assigned
     if is_joining or assigned is not before or _is_full(request):
         return heartbeat_response(member.member_id, member.epoch, interval_ms, assigned)
     return steady_response(member.member_id, member.epoch, interval_ms)
@@ -235,18 +236,14 @@ def _metadata(group: ConsumerGroup, member: ConsumerMember, event: HeartbeatEven
     is_same_client = client.client_id == known.client_id and client.shown_host == known.client_host
     if is_same_client and known.classic is None and _is_steady(request):
         return known
-    names, timeout_ms = request.subscribed_topic_names, to_ms(request.rebalance_timeout)
-    said: dict[str, Any] = {
-        "instance_id": request.instance_id,
-        "rack_id": request.rack_id,
-        "rebalance_timeout_ms": None if timeout_ms < 0 else timeout_ms,
-        "topic_names": None if names is None else group.shared_names(tuple(sorted(set(names)))),
-        "topic_regex": request.subscribed_topic_regex,
-        "assignor": request.server_assignor,
-        "client_id": client.client_id,
-        "client_host": client.shown_host,
-    }
-    changes = {name: value for name, value in said.items() if value is not None and value != getattr(known, name)}
+    names = request.subscribed_topic_names
+    changes = news_of(
+        known,
+        event,
+        topic_names=None if names is None else group.shared_names(tuple(sorted(set(names)))),
+        topic_regex=request.subscribed_topic_regex,
+        assignor=request.server_assignor,
+    )
     if not changes and known.classic is None:
         return known
     return replace(known, **changes, classic=None)

@@ -5,12 +5,11 @@ that it is to have (``target``), and how far it has come (``CurrentAssignment``)
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import IntEnum
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Generic, TypeVar
 
-from raylog.coordination.messages import Assignment, Protocols
+from raylog.coordination.messages import Protocols
 from raylog.model.ids import TopicId
 
-NOTHING: Final[Assignment] = {}
 K = TypeVar("K")
 
 

@@ -12,11 +12,10 @@ from kio.schema.errors import ErrorCode
 
 from raylog.coordination.classic import rebalance
 from raylog.coordination.classic.group import EMPTY, STABLE, ClassicGroup, Member
-from raylog.coordination.classic.responses import join_refusal, sync_refusal
 from raylog.coordination.consumer import participation
-from raylog.coordination.consumer.classic_members import with_ids, with_names
+from raylog.coordination.consumer.classic_members import assignment_for, metadata_of, with_ids
 from raylog.coordination.consumer.group import ConsumerGroup
-from raylog.coordination.consumer.members import ClassicSide, CurrentAssignment, MemberMetadata
+from raylog.coordination.consumer.members import CurrentAssignment
 from raylog.coordination.consumer.participation import check_room
 from raylog.coordination.consumer.reconciliation import remove
 from raylog.coordination.consumer_protocol import (
@@ -25,10 +24,9 @@ from raylog.coordination.consumer_protocol import (
     Subscription,
     read_assignment,
     read_subscription,
-    write_assignment,
 )
 from raylog.coordination.effects import EffectCollector
-from raylog.coordination.messages import JOINING, Refused
+from raylog.coordination.messages import JOINING, Refused, no_member
 from raylog.protocol.kafka.consumer_groups import ConsumerGroupHeartbeatRequest
 
 
@@ -37,8 +35,7 @@ def consumer_group_for(
 ) -> ConsumerGroup:
     """The group that ``group`` becomes, as a member joins it with the consumer protocol. Raises Refused."""
     if request.member_epoch != JOINING:
-        message = f"Member {request.member_id} is not a member of group {group.group_id}."
-        raise Refused(ErrorCode.unknown_member_id, message)
+        raise no_member(group.group_id, request.member_id)
     if collector.cluster is None:
         raise Refused(ErrorCode.coordinator_load_in_progress, "The coordinator has not heard of the topics yet.")
     if request.instance_id not in group.static_members:
@@ -50,7 +47,7 @@ def consumer_group_for(
         converted.epoch = converted.assignment_epoch = group.generation
         for member, subscription, partitions in members:
             _add(collector, converted, member, subscription, partitions)
-        converted.metadata_hash = collector.cluster.topics.fingerprint(converted.subscribed())
+        converted.metadata_hash = collector.topics.fingerprint(converted.subscribed())
     collector.write_all(converted, converted.record_keys())
     return converted
 
@@ -85,9 +82,7 @@ def _end(collector: EffectCollector, group: ClassicGroup) -> None:
     """Nobody waits for the classic group any more, and it has no record."""
     rebalance.end_timers(collector, group)
     for member in group.members.values():
-        again = ErrorCode.rebalance_in_progress
-        rebalance.answer_join(collector, member, join_refusal(member.member_id, again))
-        rebalance.answer_sync(collector, member, sync_refusal(again))
+        rebalance.refuse_waiting(collector, member, ErrorCode.rebalance_in_progress, member.member_id)
     keys = group.record_keys()
     group.erase()
     collector.write_all(group, keys)
@@ -101,27 +96,17 @@ def _add(
     subscription: Subscription,
     partitions: NamedPartitions,
 ) -> None:
-    assert collector.cluster is not None
     member = group.member(old.member_id)
-    metadata = MemberMetadata(
-        instance_id=old.group_instance_id,
-        rack_id=subscription.rack_id,
-        client_id=old.client_id,
-        client_host=old.client_host,
-        topic_names=tuple(sorted(subscription.topics)),
-        rebalance_timeout_ms=old.rebalance_timeout_ms,
-        classic=ClassicSide(session_timeout_ms=old.session_timeout_ms, protocols=old.protocols),
-    )
-    group.set_metadata(member, metadata)
+    group.set_metadata(member, metadata_of(group, old, subscription))
     # A classic leader may have given a partition to two members. Then the first one has it.
     assigned = {
         topic_id: free
-        for topic_id, numbers in with_ids(partitions, collector.cluster.topics).items()
+        for topic_id, numbers in with_ids(partitions, collector.topics).items()
         if (free := group.free(member.member_id, topic_id, numbers))
     }
     member.target = assigned
     group.set_current(member, CurrentAssignment(epoch=group.epoch, previous_epoch=group.epoch, assigned=assigned))
-    participation.extend(collector, group, member)
+    participation.extend(collector, member)
 
 
 def is_due_back(collector: EffectCollector, group: ConsumerGroup) -> bool:
@@ -153,15 +138,11 @@ def classic_group_for(collector: EffectCollector, group: ConsumerGroup) -> Class
     collector.write_all(group, keys)
     collector.is_atomic = True
     rebalance.persist(collector, converted, record)
-    if converted.members:
-        for joined in converted.members.values():
-            rebalance.extend_session(collector, converted, joined)
-        rebalance.prepare(collector, converted)
+    rebalance.begin(collector, converted)
     return converted
 
 
 def _fill(collector: EffectCollector, converted: ClassicGroup, group: ConsumerGroup) -> None:
-    assert collector.cluster is not None
     # Members of this epoch are called to join again, and commit before. The group's own may be later: nobody has come to it yet.
     converted.generation = max(member.epoch for member in group.members.values())
     converted.state, converted.has_to_rebalance = STABLE, True
@@ -169,8 +150,6 @@ def _fill(collector: EffectCollector, converted: ClassicGroup, group: ConsumerGr
     for member in group.members.values():
         metadata = member.metadata
         assert metadata.classic is not None
-        subscription = read_subscription(metadata.classic.protocols[0][1])
-        partitions = with_names(member.target, collector.cluster.topics)
         converted.add(
             Member(
                 member_id=member.member_id,
@@ -180,7 +159,7 @@ def _fill(collector: EffectCollector, converted: ClassicGroup, group: ConsumerGr
                 session_timeout_ms=metadata.classic.session_timeout_ms,
                 rebalance_timeout_ms=metadata.rebalance_timeout_ms,
                 protocols=metadata.classic.protocols,
-                assignment=write_assignment(partitions, 0 if subscription is None else subscription.version),
+                assignment=assignment_for(metadata.classic, member.target, collector.topics),
             )
         )
     converted.agree_on_protocol()

@@ -9,26 +9,27 @@
 
 from collections import Counter
 from collections.abc import Collection, Iterable
+from typing import Any
 
 from kio.schema.errors import ErrorCode
 
 from raylog.coordination.consumer.assignors import ASSIGNORS, Candidate
 from raylog.coordination.consumer.group import ConsumerGroup
-from raylog.coordination.consumer.members import NOTHING, ConsumerMember, MemberMetadata, MemberState, Subscription
+from raylog.coordination.consumer.members import ConsumerMember, MemberMetadata, MemberState
 from raylog.coordination.consumer.reconciliation import (
-    change_current,
+    begin_epoch,
     forget,
-    next_assignment,
+    reconcile,
+    set_targets,
     take_over,
     watch_revocation,
 )
 from raylog.coordination.consumer.records import FoundTopics
 from raylog.coordination.effects import EffectCollector, TimerKey, TimerKind
-from raylog.coordination.known_cluster import KnownTopics
+from raylog.coordination.group import EpochGroup
 from raylog.coordination.messages import Assignment, Refused
 from raylog.coordination.records import Part
 from raylog.model import group_config
-from raylog.model.ids import TopicId
 
 _LOOK_INTERVAL_MS_MIN = 10_000
 """A pattern is not tried more often than this, however many topics come."""
@@ -43,7 +44,7 @@ def look_for_topics(collector: EffectCollector, group: ConsumerGroup, regex: str
     """Find the topics of a member's pattern, as far as the member may describe them, if that is due. Returns whether they have
     changed."""
     assert collector.cluster is not None
-    topics, now_ms = collector.cluster.topics, collector.now_ms
+    topics, now_ms = collector.topics, collector.now_ms
     version, looked_ms = group.looked.get(regex, (-1, 0))
     age_ms = abs(now_ms - looked_ms)
     has_news = version != topics.version and age_ms >= _LOOK_INTERVAL_MS_MIN
@@ -67,43 +68,21 @@ def forget_patterns(collector: EffectCollector, group: ConsumerGroup) -> None:
         collector.write(group, Part.PATTERN, of=regex)
 
 
-def begin_epoch(collector: EffectCollector, group: ConsumerGroup) -> None:
-    group.raise_epoch(collector.cluster)
-    group.emptied_ms = -1 if group.members else collector.now_ms
-    collector.write(group, Part.EPOCH)
-
-
-def is_due(collector: EffectCollector, members: Collection[str], assigned_ms: int) -> bool:
-    """Whether the partitions of a group with these members may be assigned now. ``assigned_ms``: when they were last."""
-    size = len(members)
+def is_due(collector: EffectCollector, group: EpochGroup[Any]) -> bool:
+    """Whether the group's partitions may be assigned now."""
+    size = len(group.members)
     # The wall clock may have been set back.
-    return size <= _SMALL or abs(collector.now_ms - assigned_ms) >= size * _INTERVAL_MS_PER_MEMBER
+    return size <= _SMALL or abs(collector.now_ms - group.assigned_ms) >= size * _INTERVAL_MS_PER_MEMBER
 
 
 def assign(collector: EffectCollector, group: ConsumerGroup) -> None:
-    """Assign the partitions for the group's epoch. Only what has changed is written, and in one batch, as half of an assignment
-    would have partitions twice."""
-    assert collector.cluster is not None
-    topics_of = {
-        subscription: _existing(group, subscription, collector.cluster.topics) for subscription in group.subscriptions
-    }
-    by_id = collector.cluster.topics.by_id
-    sizes = {topic_id: len(by_id[topic_id].partitions) for topic_id in sorted(frozenset().union(*topics_of.values()))}
+    topics_of = {each: collector.topics.ids_of(group.topics_of(each)) for each in group.subscriptions}
     candidates = {
         member_id: Candidate(member.metadata.instance_id, topics_of[member.metadata.subscription], member.target)
         for member_id, member in group.members.items()
     }
-    targets: dict[str, Assignment] = ASSIGNORS[assignor_of(collector, group)](candidates, sizes)
-    changed = []
-    for member_id, member in group.members.items():
-        target = targets.get(member_id, NOTHING)
-        if target is not member.target and target != member.target:
-            member.target = target
-            changed.append(group.key(Part.TARGET, member_id))
-    group.assignment_epoch, group.assigned_ms = group.epoch, collector.now_ms
-    collector.write_all(group, changed)
-    collector.write(group, Part.TARGET_EPOCH)
-    collector.is_atomic = True
+    assignor = ASSIGNORS[assignor_of(collector, group)]
+    set_targets(collector, group, assignor(candidates, collector.topics.sizes_of(topics_of.values())))
 
 
 def assignor_of(collector: EffectCollector, group: ConsumerGroup) -> str:
@@ -114,49 +93,29 @@ def assignor_of(collector: EffectCollector, group: ConsumerGroup) -> str:
     return wanted[0] if wanted else offered[0]
 
 
-def _existing(group: ConsumerGroup, subscription: Subscription, topics: KnownTopics) -> frozenset[TopicId]:
-    names = group.topics_of(subscription)
-    return frozenset([topics.by_name[name].topic_id for name in names if name in topics.by_name])
-
-
-def extend(collector: EffectCollector, group: ConsumerGroup, member: ConsumerMember) -> None:
+def extend(collector: EffectCollector, member: ConsumerMember) -> None:
     classic = member.metadata.classic
     if classic is None:
-        timeout_ms = collector.setting(
-            group.group_id, group_config.SESSION_TIMEOUT, collector.settings.consumer_session_timeout_ms
-        )
+        timeout_ms = collector.setting(group_config.SESSION_TIMEOUT, collector.settings.consumer_session_timeout_ms)
     else:
         timeout_ms = classic.session_timeout_ms
-    collector.set_timer(TimerKey(TimerKind.SESSION, group.group_id, member.member_id), timeout_ms)
-
-
-def heartbeat_interval_ms(collector: EffectCollector, group: ConsumerGroup) -> int:
-    default_ms = collector.settings.consumer_heartbeat_interval_ms
-    return collector.setting(group.group_id, group_config.HEARTBEAT_INTERVAL, default_ms)
+    collector.set_timer(TimerKind.SESSION, timeout_ms, member.member_id)
 
 
 def begin(collector: EffectCollector, group: ConsumerGroup) -> None:
     """The coordinator has just loaded the group."""
     for member in group.members.values():
-        extend(collector, group, member)
-        watch_revocation(collector, group, member)
+        extend(collector, member)
+        watch_revocation(collector, member)
 
 
 def on_timer(collector: EffectCollector, group: ConsumerGroup, key: TimerKey) -> None:
-    """The member has not done in time what the timer was about."""
+    """The member has not done in time what the timer was about, unless it no longer has to."""
     member = group.members.get(key.member_id)
-    if member is not None and _is_about(member, key.kind):
+    if member is None or (key.kind is TimerKind.REVOCATION and member.current.state is not MemberState.UNREVOKED):
+        return
+    if member.is_classic or key.kind not in (TimerKind.JOIN, TimerKind.SYNC):
         drop(collector, group, [member])
-
-
-def _is_about(member: ConsumerMember, kind: TimerKind) -> bool:
-    match kind:
-        case TimerKind.REVOCATION:
-            return member.current.state is MemberState.UNREVOKED
-        case TimerKind.JOIN | TimerKind.SYNC:
-            return member.is_classic
-        case _:
-            return True
 
 
 def drop(collector: EffectCollector, group: ConsumerGroup, members: Iterable[ConsumerMember]) -> None:
@@ -194,7 +153,6 @@ def take_part(
     user: str | None,
 ) -> None:
     """``owned`` are the partitions that the member says it has, if it says so. ``user`` is whose rights count for its pattern."""
-    assert collector.cluster is not None
     has_changed = group.epoch == 0 or group.emptied_ms >= 0
     if metadata is not member.metadata and metadata != member.metadata:
         has_changed |= metadata.subscription != member.metadata.subscription
@@ -204,13 +162,9 @@ def take_part(
     if metadata.topic_regex:
         host = metadata.client_host.removeprefix("/")
         has_changed |= look_for_topics(collector, group, metadata.topic_regex, user, host)
-    if has_changed or group.have_topics_changed(collector.cluster.topics):
+    if has_changed or group.have_topics_changed(collector.topics):
         begin_epoch(collector, group)
-    if group.assignment_epoch < group.epoch and (
-        member.is_classic or is_due(collector, group.members, group.assigned_ms)
-    ):
+    if group.assignment_epoch < group.epoch and (member.is_classic or is_due(collector, group)):
         assign(collector, group)
-    current = next_assignment(group, member, owned)
-    if current is not member.current:
-        change_current(collector, group, member, current)
-    extend(collector, group, member)
+    reconcile(collector, group, member, owned)
+    extend(collector, member)

@@ -4,8 +4,9 @@ and a member's epoch says how far it has come.
 
 from abc import abstractmethod
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
 from operator import attrgetter
-from typing import Any, ClassVar, Final, Generic, TypeVar
+from typing import Any, Final, TypeVar
 
 from kio.schema.errors import ErrorCode
 
@@ -15,7 +16,6 @@ from raylog.coordination.internal import ClientRequest
 from raylog.coordination.messages import NO_GENERATION, NO_MEMBER_ID
 from raylog.coordination.records import CommittedOffset, GroupKey, Part
 from raylog.protocol.kafka.offsets import OffsetFetchRequestGroup, TxnOffsetCommitRequest
-from raylog.protocol.layouts import Record
 
 _FIRST_VERSION_WITH_EPOCHS: Final = 9
 """The first version of OffsetCommit in which the member of a consumer group names its epoch."""
@@ -31,14 +31,11 @@ _OF_A_MEMBER: Final[Mapping[Part, Callable[[Any], Any]]] = {
 """The records of each member, and what they are about."""
 
 
-class ReconciledGroup(EpochGroup, Generic[M]):
-    __slots__ = ("emptied_ms", "members", "static_members")
-
-    records: ClassVar[Mapping[Part, Record[Any]]]
-    members: dict[str, M]
-    static_members: dict[str, str]
+@dataclass(slots=True, eq=False, kw_only=True)
+class ReconciledGroup(EpochGroup[M]):
+    static_members: dict[str, str] = field(default_factory=dict)
     """The member ids, by group instance id."""
-    emptied_ms: int
+    emptied_ms: int = -1
     """When the last member went. -1: the group has members."""
 
     @abstractmethod
@@ -92,18 +89,6 @@ class ReconciledGroup(EpochGroup, Generic[M]):
         )
         return "Stable" if is_stable else "Reconciling"
 
-    @property
-    def is_empty(self) -> bool:
-        return not self.members
-
-    @property
-    def is_unused(self) -> bool:
-        return not self.members
-
-    @property
-    def has_content(self) -> bool:
-        return bool(self.members or self.epoch)
-
     def unused_since_ms(self, offset: CommittedOffset) -> int:
         return max(offset.commit_timestamp_ms, self.emptied_ms)
 
@@ -150,14 +135,12 @@ class ReconciledGroup(EpochGroup, Generic[M]):
         keys = [self.key(part) for part in (Part.EPOCH, Part.TARGET_EPOCH) if self.epoch]
         return keys + [self.key(part, member_id) for member_id in self.members for part in _OF_A_MEMBER]
 
-    def _value(self, part: Part, of: Any) -> bytes | None:
+    def _content(self, part: Part, of: Any) -> Any:
         if part not in _OF_A_MEMBER:
-            return self.records[part].encode(self) if self.epoch else None
-        member = self.members.get(of)
-        return None if member is None else self.records[part].encode(_OF_A_MEMBER[part](member))
+            return self if self.epoch else None
+        return _OF_A_MEMBER[part](self.members[of]) if of in self.members else None
 
-    def replay(self, part: Part, of: Any, value: bytes | None) -> None:
-        said = None if value is None else self.records[part].decode(value)
+    def _restore(self, part: Part, of: Any, said: Any) -> None:
         match part:
             case Part.EPOCH if said is None:
                 self.erase()

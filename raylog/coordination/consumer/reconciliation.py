@@ -9,29 +9,27 @@ an epoch which is not its own is refused. It then gives up what it has, and join
 
 from collections.abc import Mapping
 from dataclasses import replace
-from typing import Any, Final, Protocol
+from typing import Any, Final
 
 from kio.schema.errors import ErrorCode
 
-from raylog.coordination.consumer.members import CurrentAssignment, MemberState
+from raylog.coordination.consumer.members import CurrentAssignment, EpochMember, MemberState
 from raylog.coordination.consumer.reconciled_group import M, ReconciledGroup
-from raylog.coordination.effects import EffectCollector, TimerKey, TimerKind
-from raylog.coordination.group import EpochGroup
-from raylog.coordination.messages import LEAVING_FOR_A_WHILE, Refused
+from raylog.coordination.effects import EffectCollector, TimerKind
+from raylog.coordination.group import Group
+from raylog.coordination.internal import ClientRequest
+from raylog.coordination.messages import LEAVING_FOR_A_WHILE, Refused, no_member
 from raylog.coordination.records import Part
+from raylog.protocol.kafka.consumer_groups import ConsumerGroupHeartbeatRequest
+from raylog.protocol.kafka.streams_groups import StreamsGroupHeartbeatRequest
+from raylog.protocol.values import to_ms
 
 _OF_A_MEMBER: Final = (TimerKind.SESSION, TimerKind.REVOCATION, TimerKind.JOIN, TimerKind.SYNC)
 
 
-class MemberHeartbeat(Protocol):
-    """ConsumerGroupHeartbeat or StreamsGroupHeartbeat."""
-
-    @property
-    def member_id(self) -> str: ...
-    @property
-    def instance_id(self) -> str | None: ...
-    @property
-    def member_epoch(self) -> int: ...
+MemberHeartbeat = ConsumerGroupHeartbeatRequest | StreamsGroupHeartbeatRequest
+Owned = Mapping[Any, frozenset[int]] | None
+"""The partitions that a member says it has. None: it says nothing."""
 
 
 def static_member(group: ReconciledGroup[M], member_id: str, instance_id: str) -> M:
@@ -51,15 +49,12 @@ def sender(group: ReconciledGroup[M], request: MemberHeartbeat) -> M:
         return static_member(group, request.member_id, request.instance_id)
     member = group.members.get(request.member_id)
     if member is None:
-        message = f"Member {request.member_id} is not a member of group {group.group_id}."
-        raise Refused(ErrorCode.unknown_member_id, message)
+        raise no_member(group.group_id, request.member_id)
     return member
 
 
-def sender_in_epoch(
-    group: ReconciledGroup[M], request: MemberHeartbeat, owned: Mapping[Any, frozenset[int]] | None
-) -> M:
-    """Raises Refused if the sender is no member, or names an epoch that is not its own. ``owned``: what it says it has."""
+def sender_in_epoch(group: ReconciledGroup[M], request: MemberHeartbeat, owned: Owned) -> M:
+    """Raises Refused if the sender is no member, or names an epoch that is not its own."""
     member, epoch = sender(group, request), request.member_epoch
     if epoch == member.epoch:
         return member
@@ -68,7 +63,7 @@ def sender_in_epoch(
     raise wrong_epoch(group, epoch, member.epoch)
 
 
-def _is_part(owned: Mapping[Any, frozenset[int]] | None, current: CurrentAssignment[Any]) -> bool:
+def _is_part(owned: Owned, current: CurrentAssignment[Any]) -> bool:
     """Whether all of that is still the member's. What it is to give up is, too: the lost answer may have said so. Kafka would
     refuse the member then."""
     none: frozenset[int] = frozenset()
@@ -77,7 +72,7 @@ def _is_part(owned: Mapping[Any, frozenset[int]] | None, current: CurrentAssignm
     )
 
 
-def wrong_epoch(group: EpochGroup, named: int, known: int) -> Refused:
+def wrong_epoch(group: Group, named: int, known: int) -> Refused:
     how = "greater" if named > known else "smaller"
     message = (
         f"The {group.type} group member has a {how} member epoch ({named}) than the one known by the group coordinator "
@@ -101,27 +96,56 @@ def predecessor(group: ReconciledGroup[M], member_id: str, instance_id: str | No
     return old
 
 
-def next_assignment(
-    group: ReconciledGroup[M], member: M, owned: Mapping[Any, frozenset[int]] | None
-) -> CurrentAssignment[Any]:
-    """How far the member can come now. It is the present object if that is no further. ``owned`` are the partitions that the
-    member says it has; None if it says nothing."""
-    current = member.current
-    match current.state:
-        case MemberState.STABLE if current.epoch == group.assignment_epoch:
-            return current
-        case MemberState.UNREVOKED:
-            if _has_any(owned, current.revoking):
-                return current
-            # A further step within the same rebalance. The epoch still stays below the group's.
-            return _advanced(group, member, owned, current.epoch + 1)
-        case _:
-            return _advanced(group, member, owned, current.epoch)
+def news_of(known: Any, event: ClientRequest[Any], **said: object) -> dict[str, Any]:
+    """The fields of a member's metadata that a heartbeat changes. ``said`` has those of its kind. None: as it was."""
+    request, client = event.request, event.client
+    timeout_ms = to_ms(request.rebalance_timeout)
+    said |= {
+        "instance_id": request.instance_id,
+        "rack_id": request.rack_id,
+        "rebalance_timeout_ms": None if timeout_ms < 0 else timeout_ms,
+        "client_id": client.client_id,
+        "client_host": client.shown_host,
+    }
+    return {name: value for name, value in said.items() if value is not None and value != getattr(known, name)}
 
 
-def _advanced(
-    group: ReconciledGroup[M], member: M, owned: Mapping[Any, frozenset[int]] | None, epoch: int
-) -> CurrentAssignment[Any]:
+def begin_epoch(collector: EffectCollector, group: ReconciledGroup[M]) -> None:
+    group.raise_epoch(collector.cluster)
+    group.emptied_ms = -1 if group.members else collector.now_ms
+    collector.write(group, Part.EPOCH)
+
+
+def set_targets(
+    collector: EffectCollector, group: ReconciledGroup[M], targets: Mapping[str, Mapping[Any, frozenset[int]]]
+) -> None:
+    """This is the assignment for the group's epoch. Only what has changed is written, and in one batch, as half of an assignment
+    would have partitions twice."""
+    for member_id, member in group.members.items():
+        target = targets[member_id]
+        if target is not member.target and target != member.target:
+            member.target = target
+            collector.write(group, Part.TARGET, of=member_id)
+    group.assignment_epoch, group.assigned_ms = group.epoch, collector.now_ms
+    collector.write(group, Part.TARGET_EPOCH)
+    collector.is_atomic = True
+
+
+def reconcile(collector: EffectCollector, group: ReconciledGroup[M], member: M, owned: Owned) -> None:
+    """The member comes as far as it can now."""
+    current, epoch = member.current, member.epoch
+    if current.state is MemberState.STABLE and epoch == group.assignment_epoch:
+        return
+    if current.state is MemberState.UNREVOKED:
+        if _has_any(owned, current.revoking):
+            return
+        epoch += 1  # a further step within the same rebalance, which still stays below the group's epoch
+    further = _advanced(group, member, owned, epoch)
+    if further is not current:
+        _change_current(collector, group, member, further)
+
+
+def _advanced(group: ReconciledGroup[M], member: M, owned: Owned, epoch: int) -> CurrentAssignment[Any]:
     current, target = member.current, member.target
     kept: dict[Any, frozenset[int]] = {}
     revoking: dict[Any, frozenset[int]] = {}
@@ -133,11 +157,7 @@ def _advanced(
             revoking[key] = numbers - wanted
     if _has_any(owned, revoking):
         return CurrentAssignment(
-            epoch=epoch,
-            previous_epoch=current.epoch,
-            state=MemberState.UNREVOKED,
-            assigned=kept,
-            revoking=revoking,
+            epoch=epoch, previous_epoch=current.epoch, state=MemberState.UNREVOKED, assigned=kept, revoking=revoking
         )
     waits = False
     for key, wanted in target.items():
@@ -163,14 +183,14 @@ def is_waiting_for_others(group: ReconciledGroup[M], member: M) -> bool:
     return any(len(group.free(member.member_id, key, numbers)) < len(numbers) for key, numbers in member.target.items())
 
 
-def _has_any(owned: Mapping[Any, frozenset[int]] | None, revoking: Mapping[Any, frozenset[int]]) -> bool:
+def _has_any(owned: Owned, revoking: Mapping[Any, frozenset[int]]) -> bool:
     """Whether the member may still have any of these partitions."""
     if owned is None:
         return bool(revoking)
     return any(not numbers.isdisjoint(owned.get(key, ())) for key, numbers in revoking.items())
 
 
-def change_current(
+def _change_current(
     collector: EffectCollector, group: ReconciledGroup[M], member: M, current: CurrentAssignment[Any]
 ) -> None:
     """The member has come further."""
@@ -178,20 +198,19 @@ def change_current(
     group.set_current(member, current)
     collector.write(group, Part.CURRENT, of=member.member_id)
     if was_revoking and current.state is not MemberState.UNREVOKED:
-        collector.cancel_timer(TimerKey(TimerKind.REVOCATION, group.group_id, member.member_id))
-    watch_revocation(collector, group, member)
+        collector.cancel_timer(TimerKind.REVOCATION, member.member_id)
+    watch_revocation(collector, member)
 
 
-def watch_revocation(collector: EffectCollector, group: ReconciledGroup[M], member: M) -> None:
+def watch_revocation(collector: EffectCollector, member: EpochMember[Any]) -> None:
     """A member that is to give up something has its rebalance timeout for that. Classic members have timers of their own."""
     if member.current.state is MemberState.UNREVOKED and not member.is_classic:
-        set_own_timer(collector, group, member, TimerKind.REVOCATION)
+        set_own_timer(collector, member, TimerKind.REVOCATION)
 
 
-def set_own_timer(collector: EffectCollector, group: ReconciledGroup[M], member: M, kind: TimerKind) -> None:
+def set_own_timer(collector: EffectCollector, member: EpochMember[Any], kind: TimerKind) -> None:
     """Give the member its rebalance timeout for something."""
-    key = TimerKey(kind, group.group_id, member.member_id)
-    collector.set_timer(key, max(member.metadata.rebalance_timeout_ms, 0))
+    collector.set_timer(kind, max(member.metadata.rebalance_timeout_ms, 0), member.member_id)
 
 
 def forget(collector: EffectCollector, group: ReconciledGroup[M], member: M) -> None:
@@ -204,7 +223,7 @@ def remove(collector: EffectCollector, group: ReconciledGroup[M], member: M) -> 
     """The same, but the caller takes care of the member's records."""
     group.remove(member)
     for kind in _OF_A_MEMBER:
-        collector.cancel_timer(TimerKey(kind, group.group_id, member.member_id))
+        collector.cancel_timer(kind, member.member_id)
 
 
 def take_over(collector: EffectCollector, group: ReconciledGroup[M], old: M, member_id: str) -> M:
@@ -223,4 +242,4 @@ def go_for_a_while(collector: EffectCollector, group: ReconciledGroup[M], member
     """A static member keeps what it has until it is back, or its session ends."""
     assigned = member.current.assigned
     away = CurrentAssignment(epoch=LEAVING_FOR_A_WHILE, previous_epoch=member.epoch, assigned=assigned)
-    change_current(collector, group, member, away)
+    _change_current(collector, group, member, away)

@@ -20,6 +20,7 @@ from kio.schema.errors import ErrorCode
 
 from raylog.coordination.effects import CopyDeadRecords, DeadRecordsCopied, EffectCollector, TimerKey, TimerKind
 from raylog.coordination.internal import ClientRequest
+from raylog.coordination.messages import Refused
 from raylog.coordination.records import Part
 from raylog.coordination.share.group import ShareGroup, Waiting
 from raylog.coordination.share.partition import Rules, SharePartition, Span
@@ -38,7 +39,6 @@ from raylog.coordination.share.wire import (
 from raylog.model import group_config
 from raylog.model.ids import TopicId, TopicPartition
 from raylog.protocol.kafka.share_groups import ShareFetchRequest, ShareFetchResponse
-from raylog.protocol.refusals import refused
 from raylog.protocol.values import to_ms
 
 _TRUE: Final = "true"
@@ -46,17 +46,21 @@ _TAKEN_TOGETHER_MAX: Final = 500
 """Kafka's consumers take as many records at once, unless they are told otherwise."""
 
 
-def deliver(collector: EffectCollector, group: ShareGroup, request: ShareFetchRequest) -> ShareFetchResponse:
-    """Raises Refused."""
+def fetch(
+    collector: EffectCollector, group: ShareGroup, event: ClientRequest[ShareFetchRequest]
+) -> ShareFetchResponse | None:
+    """None: the response comes later. Raises Refused."""
+    request = event.request
+    if to_ms(request.max_wait) > 0:
+        return _wait(collector, group, event)
     if collector.cluster is None:
-        return refused(request, ErrorCode.coordinator_load_in_progress)  # type: ignore[no-any-return]
+        raise Refused(ErrorCode.coordinator_load_in_progress)
     demands = demands_of(request)
-    chosen = _delivered_now(group, request, demands, rules_of(collector, group))
-    delivered = [
-        _deliver(collector, group, request, demand if chosen is None or demand.place in chosen else _unread(demand))
-        for demand in demands
-    ]
-    return delivery_response(delivered, _lock_ms(collector, group))
+    chosen = _delivered_now(group, request, demands, _rules(collector))
+    if chosen is not None:
+        demands = [demand if demand.place in chosen else replace(demand, scan=None) for demand in demands]
+    delivered = [_deliver(collector, group, request, demand) for demand in demands]
+    return delivery_response(delivered, _lock_ms(collector))
 
 
 def _delivered_now(
@@ -95,10 +99,6 @@ def _fail_all(partitions: Iterable[SharePartition], rules: Rules) -> bool:
     return False
 
 
-def _unread(demand: Demand) -> Demand:
-    return replace(demand, scan=None)
-
-
 def _holder(request: ShareFetchRequest) -> str:
     """The member's session (``holders``)."""
     return request.member_id or ""
@@ -107,10 +107,10 @@ def _holder(request: ShareFetchRequest) -> str:
 def _deliver(collector: EffectCollector, group: ShareGroup, request: ShareFetchRequest, demand: Demand) -> Delivered:
     place, holder = demand.place, _holder(request)
     if place not in group.partitions and not _begin(collector, group, demand):
-        is_known = collector.cluster is not None and place.topic_id in collector.cluster.topics.by_id
+        is_known = place.topic_id in collector.topics.by_id
         unknown = ErrorCode.invalid_record_state if demand.acknowledgements else ErrorCode.none
         return Delivered(place=place, error=unknown if is_known else ErrorCode.unknown_topic_id)
-    rules = rules_of(collector, group)
+    rules = _rules(collector)
     with changing(collector, group, place) as partition:
         for ended in ended_sessions(partition.holders.values(), holder):
             partition.give_back(ended, rules)
@@ -131,7 +131,7 @@ def _deliver(collector: EffectCollector, group: ShareGroup, request: ShareFetchR
 
 def _begin(collector: EffectCollector, group: ShareGroup, demand: Demand) -> bool:
     """Whether the group begins with the partition now."""
-    topic = None if collector.cluster is None else collector.cluster.topics.by_id.get(demand.place.topic_id)
+    topic = collector.topics.by_id.get(demand.place.topic_id)
     if topic is None or demand.start == UNSET or not 0 <= demand.place.partition < len(topic.partitions):
         return False
     group.put(demand.place, SharePartition(topic=topic.name, end=demand.start))
@@ -150,25 +150,25 @@ def changing(collector: EffectCollector, group: ShareGroup, place: TopicPartitio
         return
     collector.write(group, Part.PARTITION, of=place)
     if group.waiting:
-        _tell(collector, group, place, rules_of(collector, group))
+        _tell(collector, group, place, _rules(collector))
     for lock in holders.keys() - partition.holders.keys():
-        collector.cancel_timer(_timer(group, place, lock))
+        collector.cancel_timer(TimerKind.LOCK, _lock_name(place, lock))
     for lock in partition.holders.keys() - holders.keys():
-        collector.set_timer(_timer(group, place, lock), _lock_ms(collector, group))
+        collector.set_timer(TimerKind.LOCK, _lock_ms(collector), _lock_name(place, lock))
 
 
-def wait(
+def _wait(
     collector: EffectCollector, group: ShareGroup, event: ClientRequest[ShareFetchRequest]
 ) -> ShareFetchResponse | None:
     """Where the member can go on reading. None: the response comes once there is such an offset, or when the time is over."""
-    member_id, known, rules = _holder(event.request), known_of(event.request), rules_of(collector, group)
+    member_id, known, rules = _holder(event.request), known_of(event.request), _rules(collector)
     if member_id in group.waiting:
         end_wait(collector, group, member_id)
     found = [one for place in known if (one := _freed(group, known, place, rules)) is not None]
     if found:
         return delivery_response(found)
     group.waiting[member_id] = Waiting(event.token, known)
-    collector.set_timer(_wait_timer(group, member_id), to_ms(event.request.max_wait))
+    collector.set_timer(TimerKind.RECORDS, to_ms(event.request.max_wait), member_id)
     return None
 
 
@@ -180,7 +180,7 @@ def _tell(collector: EffectCollector, group: ShareGroup, place: TopicPartition, 
 
 
 def end_wait(collector: EffectCollector, group: ShareGroup, member_id: str, *freed: Delivered) -> None:
-    collector.cancel_timer(_wait_timer(group, member_id))
+    collector.cancel_timer(TimerKind.RECORDS, member_id)
     collector.reply(group.waiting.pop(member_id).token, delivery_response(freed))
 
 
@@ -195,17 +195,13 @@ def _freed(
     return Delivered(place=place, next_offset=offset)
 
 
-def _wait_timer(group: ShareGroup, member_id: str) -> TimerKey:
-    return TimerKey(TimerKind.RECORDS, group.group_id, member_id)
-
-
 def _bury(collector: EffectCollector, group: ShareGroup, place: TopicPartition, partition: SharePartition) -> None:
     """Have dead records copied, some at a time, until all are. If the group has no dead-letter queue any more, they are
     finished."""
     dead = () if partition.is_burying else partition.dead()
     if not dead:
         return
-    configs = collector.configs_of(group.group_id)
+    configs = collector.configs
     queue = configs.get(group_config.DEAD_LETTER_TOPIC, "")
     if not queue:
         partition.buried(dead)
@@ -226,25 +222,25 @@ def _bury(collector: EffectCollector, group: ShareGroup, place: TopicPartition, 
     )
 
 
-def rules_of(collector: EffectCollector, group: ShareGroup) -> Rules:
-    name, settings = group.group_id, collector.settings
+def _rules(collector: EffectCollector) -> Rules:
+    settings = collector.settings
     return Rules(
-        deliveries_max=collector.setting(name, group_config.SHARE_DELIVERIES, settings.share_deliveries_max),
-        locks_max=collector.setting(name, group_config.SHARE_LOCKS, settings.share_locks_max),
-        keeps_dead=bool(collector.configs_of(name).get(group_config.DEAD_LETTER_TOPIC)),
-        may_renew=collector.configs_of(name).get(group_config.SHARE_RENEWAL, _TRUE).lower() == _TRUE,
+        deliveries_max=collector.setting(group_config.SHARE_DELIVERIES, settings.share_deliveries_max),
+        locks_max=collector.setting(group_config.SHARE_LOCKS, settings.share_locks_max),
+        keeps_dead=bool(collector.configs.get(group_config.DEAD_LETTER_TOPIC)),
+        may_renew=collector.configs.get(group_config.SHARE_RENEWAL, _TRUE).lower() == _TRUE,
     )
 
 
-def _lock_ms(collector: EffectCollector, group: ShareGroup) -> int:
-    return collector.setting(group.group_id, group_config.SHARE_LOCK, collector.settings.share_lock_ms)
+def _lock_ms(collector: EffectCollector) -> int:
+    return collector.setting(group_config.SHARE_LOCK, collector.settings.share_lock_ms)
 
 
 def begin(collector: EffectCollector, group: ShareGroup) -> None:
     """The coordinator has just loaded the group."""
     for place, partition in group.partitions.items():
         for lock in partition.holders:
-            collector.set_timer(_timer(group, place, lock), _lock_ms(collector, group))
+            collector.set_timer(TimerKind.LOCK, _lock_ms(collector), _lock_name(place, lock))
 
 
 def look_for_dead(collector: EffectCollector, group: ShareGroup) -> None:
@@ -264,18 +260,19 @@ def copied(collector: EffectCollector, group: ShareGroup, done: DeadRecordsCopie
             partition.buried(done.spans)
 
 
-def _timer(group: ShareGroup, place: TopicPartition, lock: int) -> TimerKey:
-    return TimerKey(TimerKind.LOCK, group.group_id, f"{place.topic_id.hex}/{place.partition}/{lock}")
+def _lock_name(place: TopicPartition, lock: int) -> str:
+    """What its timer has in place of a member's id."""
+    return f"{place.topic_id.hex}/{place.partition}/{lock}"
 
 
 def on_timer(collector: EffectCollector, group: ShareGroup, key: TimerKey) -> None:
     """The time of a lock is over."""
     if collector.cluster is None:
         # Without the group's settings, nobody knows whether what is given up now has to be copied.
-        collector.set_timer(key, collector.settings.share_lock_ms)
+        collector.set_timer(TimerKind.LOCK, collector.settings.share_lock_ms, key.member_id)
         return
     topic_id, number, lock = key.member_id.split("/")
     place = TopicPartition(TopicId(UUID(hex=topic_id)), int(number))
     if place in group.partitions:
         with changing(collector, group, place) as partition:
-            partition.time_out(int(lock), rules_of(collector, group))
+            partition.time_out(int(lock), _rules(collector))

@@ -18,6 +18,7 @@ from raylog.coordination.share.partition import SharePartition
 from raylog.coordination.share.records import RECORDS
 from raylog.model.ids import TopicPartition
 from raylog.protocol.kafka.offsets import OffsetFetchRequestGroup
+from raylog.protocol.layouts import Record
 
 
 class Waiting(NamedTuple):
@@ -28,24 +29,16 @@ class Waiting(NamedTuple):
 
 
 @dataclass(slots=True, eq=False)
-class ShareGroup(EpochGroup):
-    type: ClassVar[str] = "share"
+class ShareGroup(EpochGroup[ShareMember]):
+    """``assignment_epoch`` has no record, as the partitions can be assigned anew at any time."""
 
-    group_id: str
+    type: ClassVar[str] = "share"
+    records: ClassVar[Mapping[Part, Record[Any]]] = RECORDS
     topics: Counter[KnownTopic]
     """The number of partitions that are kept of each topic, here and in all other groups that share the counter."""
-    epoch: int = 0
-    metadata_hash: int = 0
-    assignment_epoch: int = 0
-    """It has no record, as the partitions can be assigned anew at any time."""
-    assigned_ms: int = 0
-    """When the partitions were assigned last. It has no record."""
-    seen_topics: int = -1
-    members: dict[str, ShareMember] = field(default_factory=dict)
     partitions: dict[TopicPartition, SharePartition] = field(default_factory=dict)
     waiting: dict[str, Waiting] = field(default_factory=dict)
     """The members that wait for free records, by their ids."""
-    last_ref: int = 0
     answers_with_failing: int = 0
     """Answers since the start for which records were read that keep failing. It has no record."""
 
@@ -73,20 +66,8 @@ class ShareGroup(EpochGroup):
         return "Stable" if self.members else "Empty"
 
     @property
-    def protocol(self) -> str:
-        return self.type
-
-    @property
-    def is_empty(self) -> bool:
-        return not self.members
-
-    @property
     def is_unused(self) -> bool:
         return not (self.members or self.partitions)
-
-    @property
-    def has_content(self) -> bool:
-        return bool(self.members or self.partitions or self.epoch)
 
     def commit_error(self, event: ClientRequest[CommitRequest]) -> ErrorCode:
         return ErrorCode.group_id_not_found
@@ -107,15 +88,14 @@ class ShareGroup(EpochGroup):
         keys += [self.key(Part.MEMBER, member_id) for member_id in self.members]
         return keys + [self.key(Part.PARTITION, place) for place in self.partitions]
 
-    def _value(self, part: Part, of: Any) -> bytes | None:
+    def _content(self, part: Part, of: Any) -> Any:
         if part is Part.EPOCH:
-            return RECORDS[part].encode(self) if self.epoch else None
+            return self if self.epoch else None
         if part is Part.PARTITION:
-            return RECORDS[part].encode(self.partitions[of]) if of in self.partitions else None
-        return RECORDS[part].encode(self.members[of].metadata) if of in self.members else None
+            return self.partitions.get(of)
+        return self.members[of].metadata if of in self.members else None
 
-    def replay(self, part: Part, of: Any, value: bytes | None) -> None:
-        said: Any = None if value is None else RECORDS[part].decode(value)
+    def _restore(self, part: Part, of: Any, said: Any) -> None:
         match part:
             case Part.EPOCH:
                 said = said or {"epoch": 0, "metadata_hash": 0}

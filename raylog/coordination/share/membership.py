@@ -19,10 +19,10 @@ from raylog.coordination.consumer.assignors import Candidate, Sizes, assign_unif
 from raylog.coordination.consumer.heartbeat import assigned_topics, described_topics
 from raylog.coordination.consumer.participation import check_room, is_due
 from raylog.coordination.consumer.reconciliation import wrong_epoch
-from raylog.coordination.effects import EffectCollector, TimerKey, TimerKind
+from raylog.coordination.effects import EffectCollector, TimerKind
 from raylog.coordination.internal import ClientRequest
 from raylog.coordination.known_cluster import KnownTopics
-from raylog.coordination.messages import JOINING, LEAVING, Assignment, Refused
+from raylog.coordination.messages import JOINING, LEAVING, Assignment, Refused, no_member
 from raylog.coordination.records import Part
 from raylog.coordination.settings import GroupSettings
 from raylog.coordination.share.group import ShareGroup
@@ -37,7 +37,6 @@ from raylog.protocol.kafka.share_groups import (
     ShareGroupHeartbeatResponse,
 )
 from raylog.protocol.layouts import is_writable
-from raylog.protocol.refusals import refused
 from raylog.protocol.values import NO_THROTTLE, group_id, i32, ms, topic_name
 
 NAME = "simple"
@@ -86,9 +85,9 @@ class _LeastRead:
         return {place.topic_id: frozenset([place.partition])}
 
 
-def check(request: ShareGroupHeartbeatRequest, settings: GroupSettings) -> None:
+def check(event: ClientRequest[ShareGroupHeartbeatRequest], settings: GroupSettings) -> None:
     """Whether the request is acceptable at all, whatever the group. Raises Refused."""
-    complaint = _complaint(request, settings)
+    complaint = _complaint(event.request, settings)
     if complaint is not None:
         raise Refused(ErrorCode.invalid_request, complaint)
 
@@ -121,19 +120,19 @@ def heartbeat(
         return _response(member_id, LEAVING, 0)
     if collector.cluster is None:
         if member_id in group.members:
-            extend(collector, group, member_id)
-        return refused(request, ErrorCode.coordinator_load_in_progress)  # type: ignore[no-any-return]
+            extend(collector, member_id)
+        raise Refused(ErrorCode.coordinator_load_in_progress)
     if epoch == JOINING:
         check_room(group.members, member_id, collector.settings.share_group_size_max)
         member = group.members.setdefault(member_id, ShareMember(member_id=member_id))
     else:
         member = _known(group, request)
-    _take_part(collector, group, member, event, collector.cluster.topics)
-    extend(collector, group, member_id)
+    _take_part(collector, group, member, _metadata(member.metadata, event))
+    extend(collector, member_id)
     shows_all = epoch != group.epoch or request.subscribed_topic_names is not None or member.told is not member.assigned
     member.epoch, member.told = group.epoch, member.assigned
     interval_ms = collector.setting(
-        group.group_id, group_config.SHARE_HEARTBEAT_INTERVAL, collector.settings.share_heartbeat_interval_ms
+        group_config.SHARE_HEARTBEAT_INTERVAL, collector.settings.share_heartbeat_interval_ms
     )
     response = _response(member_id, group.epoch, interval_ms)
     return replace(response, assignment=assigned_topics(member.assigned)) if shows_all else response
@@ -154,30 +153,22 @@ def _response(member_id: str, epoch: int, interval_ms: int) -> ShareGroupHeartbe
 def _known(group: ShareGroup, request: ShareGroupHeartbeatRequest) -> ShareMember:
     member = group.members.get(request.member_id)
     if member is None:
-        message = f"Member {request.member_id} is not a member of group {group.group_id}."
-        raise Refused(ErrorCode.unknown_member_id, message)
+        raise no_member(group.group_id, request.member_id)
     if request.member_epoch > group.epoch:
         raise wrong_epoch(group, request.member_epoch, group.epoch)
     return member
 
 
-def _take_part(
-    collector: EffectCollector,
-    group: ShareGroup,
-    member: ShareMember,
-    event: ClientRequest[ShareGroupHeartbeatRequest],
-    topics: KnownTopics,
-) -> None:
-    metadata = _metadata(member.metadata, event)
+def _take_part(collector: EffectCollector, group: ShareGroup, member: ShareMember, metadata: ShareMetadata) -> None:
     is_new = metadata.topic_names != member.metadata.topic_names
     if metadata != member.metadata:
         member.metadata = metadata
         collector.write(group, Part.MEMBER, of=member.member_id)
-    if is_new or group.have_topics_changed(topics):
+    if is_new or group.have_topics_changed(collector.topics):
         begin_epoch(collector, group)
-    if group.assignment_epoch < group.epoch and is_due(collector, group.members, group.assigned_ms):
-        _assign(group, topics)
-        group.assigned_ms = collector.now_ms
+    if group.assignment_epoch < group.epoch and is_due(collector, group):
+        _assign(group, collector.topics)
+        group.assignment_epoch, group.assigned_ms = group.epoch, collector.now_ms
 
 
 def _metadata(known: ShareMetadata, event: ClientRequest[ShareGroupHeartbeatRequest]) -> ShareMetadata:
@@ -200,35 +191,29 @@ def begin_epoch(collector: EffectCollector, group: ShareGroup) -> None:
 
 
 def _assign(group: ShareGroup, topics: KnownTopics) -> None:
-    by_name, by_id = topics.by_name, topics.by_id
-    subscriptions = {member.metadata.topic_names for member in group.members.values()}
     existing = {
-        names: frozenset([by_name[name].topic_id for name in names if name in by_name]) for names in subscriptions
+        names: topics.ids_of(names) for names in {member.metadata.topic_names for member in group.members.values()}
     }
     topics_of = {member_id: existing[member.metadata.topic_names] for member_id, member in group.members.items()}
-    known = sorted(frozenset().union(*existing.values()))
-    assign(group.members, topics_of, {topic_id: len(by_id[topic_id].partitions) for topic_id in known})
-    group.assignment_epoch = group.epoch
+    assign(group.members, topics_of, topics.sizes_of(existing.values()))
 
 
-def extend(collector: EffectCollector, group: ShareGroup, member_id: str) -> None:
+def extend(collector: EffectCollector, member_id: str) -> None:
     """The member is alive, and has its session timeout until the next heartbeat."""
-    timeout_ms = collector.setting(
-        group.group_id, group_config.SHARE_SESSION_TIMEOUT, collector.settings.share_session_timeout_ms
-    )
-    collector.set_timer(TimerKey(TimerKind.SESSION, group.group_id, member_id), timeout_ms)
+    timeout_ms = collector.setting(group_config.SHARE_SESSION_TIMEOUT, collector.settings.share_session_timeout_ms)
+    collector.set_timer(TimerKind.SESSION, timeout_ms, member_id)
 
 
 def drop(collector: EffectCollector, group: ShareGroup, member_id: str) -> None:
     """The member has left, or is taken for dead. Its locks stay: it may still acknowledge what it has."""
     if group.members.pop(member_id, None) is None:
         return
-    collector.cancel_timer(TimerKey(TimerKind.SESSION, group.group_id, member_id))
+    collector.cancel_timer(TimerKind.SESSION, member_id)
     collector.write(group, Part.MEMBER, of=member_id)
     begin_epoch(collector, group)
 
 
-def described(collector: EffectCollector, group: ShareGroup) -> ShareGroupDescribeResponse:
+def described(collector: EffectCollector, group: ShareGroup, _event: object) -> ShareGroupDescribeResponse:
     shown = DescribedShareGroup(
         error_code=ErrorCode.none,
         group_id=group_id(group.group_id),

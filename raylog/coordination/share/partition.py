@@ -40,6 +40,10 @@ class Span(NamedTuple):
         return self.state < FREE
 
 
+def record_count(spans: Iterable[Span]) -> int:
+    return sum([span.last - span.first + 1 for span in spans])
+
+
 class Scan(NamedTuple):
     """What somebody has read of the partition: all offsets from ``first`` to ``last``."""
 
@@ -97,13 +101,6 @@ class Acknowledgement(NamedTuple):
             first = last + 1
 
 
-class Held(NamedTuple):
-    """How many records are not free, and not finished either."""
-
-    locked: int
-    dead: int
-
-
 class Rules(NamedTuple):
     """The group's settings."""
 
@@ -137,11 +134,10 @@ class SharePartition:
 
     @property
     def unfinished(self) -> int:
-        return sum([span.last - span.first + 1 for span in self.spans])
+        return record_count(self.spans)
 
-    def held(self) -> Held:
-        locked = sum([span.last - span.first + 1 for span in self.spans if span.state > FREE])
-        return Held(locked, sum([span.last - span.first + 1 for span in self.spans if span.is_dead]))
+    def locked(self) -> list[Span]:
+        return [span for span in self.spans if span.state > FREE]
 
     def next_offset(self, rules: Rules) -> int | None:
         """From where on records may be acquired. None: there are enough on their way."""
@@ -183,7 +179,7 @@ class SharePartition:
     def failing(self, rules: Rules) -> int:
         """The number of free records that are delivered in small numbers."""
         few_from = _few_from(rules)
-        return sum([span.last - span.first + 1 for span in self.spans if span[2] >= few_from and span.state == FREE])
+        return record_count([span for span in self.spans if span.deliveries >= few_from and span.state == FREE])
 
     def _begin(self, scan: Scan, lock: int, room: int) -> Iterator[Span]:
         """Lock records that have never been delivered, as many as there is room for."""
@@ -246,16 +242,12 @@ class SharePartition:
 
     def time_out(self, lock: int, rules: Rules) -> None:
         """The lock's time is over."""
-        self.spans = self._each(lambda span: _released(span, rules) if span.state == lock else span)
-        self._forget_unused_locks()
+        self._release({lock}, rules)
 
     def give_back(self, member_id: str, rules: Rules) -> None:
         """The member's session is over. What it has not acknowledged counts as delivered: that may be what has ended the
         member."""
-        self.spans = self._each(
-            lambda span: _released(span, rules) if self.holders.get(span.state) == member_id else span
-        )
-        self._forget_unused_locks()
+        self._release({lock for lock, holder in self.holders.items() if holder == member_id}, rules)
 
     # Dead records
 
@@ -308,9 +300,10 @@ class SharePartition:
             left, right = self.spans[max(0, start - 1) : start], self.spans[end : end + 1]
             self.spans[start - len(left) : end + len(right)] = _joined([*left, *changed, *right])
 
-    def _each(self, change: Callable[[Span], Span | None]) -> list[Span]:
-        changed = [change(span) for span in self.spans]
-        return _joined([span for span in changed if span is not None])
+    def _release(self, locks: set[int], rules: Rules) -> None:
+        changed = [_released(span, rules) if span.state in locks else span for span in self.spans]
+        self.spans = _joined([span for span in changed if span is not None])
+        self._forget_unused_locks()
 
     def _new_lock(self, member_id: str) -> int:
         self.last_lock += 1
@@ -355,7 +348,7 @@ def _delivered_together(free: Sequence[Span], rules: Rules) -> Iterator[Span]:
         yield from takewhile(lambda span: span.deliveries < few_from, free)
         return
     alike = [*takewhile(lambda span: span.deliveries == deliveries, free)]
-    count = sum([span.last - span.first + 1 for span in alike])
+    count = record_count(alike)
     left = 1 if deliveries >= rules.deliveries_max - 1 else max(1, count >> (deliveries - few_from + 1))
     for span in alike:
         yield span._replace(last=min(span.last, span.first + left - 1))

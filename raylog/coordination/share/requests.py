@@ -5,10 +5,9 @@ acknowledge what they have. Responses have topics by name, and partitions by num
 
 from itertools import groupby
 from operator import itemgetter
-from typing import Any, Final
+from typing import Final
 
 from kio.schema.errors import ErrorCode
-from kio.static.protocol import Payload
 
 from raylog.coordination.effects import EffectCollector, TimerKey, TimerKind
 from raylog.coordination.internal import ClientRequest
@@ -28,23 +27,18 @@ from raylog.protocol.kafka.share_groups import (
     DeleteShareGroupOffsetsRequest,
     DeleteShareGroupOffsetsResponse,
     DeleteShareGroupOffsetsResponseTopic,
-    DescribeShareGroupOffsetsRequest,
     DescribeShareGroupOffsetsResponse,
     DescribeShareGroupOffsetsResponseGroup,
     DescribeShareGroupOffsetsResponsePartition,
     DescribeShareGroupOffsetsResponseTopic,
-    ShareFetchRequest,
-    ShareGroupDescribeRequest,
-    ShareGroupHeartbeatRequest,
 )
-from raylog.protocol.refusals import refused
-from raylog.protocol.values import NO_THROTTLE, group_id, i32, i64, to_ms, topic_name
+from raylog.protocol.values import NO_THROTTLE, group_id, i32, i64, topic_name
 
 _NO_PARTITION: Final = "There is no such partition."
 _NO_OFFSETS: Final = "The group has no offsets of this topic."
 
 
-def describe(group: ShareGroup) -> DescribeShareGroupOffsetsResponse:
+def describe(_collector: EffectCollector, group: ShareGroup, _event: object) -> DescribeShareGroupOffsetsResponse:
     """All offsets of the group. The lags still lack the ends of the partitions' logs, which the gateway adds."""
     known = sorted((own.topic, place.partition, place) for place, own in group.partitions.items())
     topics = []
@@ -74,16 +68,16 @@ def _shown(number: int, partition: SharePartition) -> DescribeShareGroupOffsetsR
 
 
 def alter(
-    collector: EffectCollector, group: ShareGroup, request: AlterShareGroupOffsetsRequest
+    collector: EffectCollector, group: ShareGroup, event: ClientRequest[AlterShareGroupOffsetsRequest]
 ) -> AlterShareGroupOffsetsResponse:
     """Raises Refused."""
     _check_empty(group)
     if collector.cluster is None:
-        return refused(request, ErrorCode.coordinator_load_in_progress)  # type: ignore[no-any-return]
-    by_name = collector.cluster.topics.by_name
+        raise Refused(ErrorCode.coordinator_load_in_progress)
+    by_name = collector.topics.by_name
     offsets = [
         (topic.topic_name, part.partition_index, part.start_offset)
-        for topic in request.topics
+        for topic in event.request.topics
         for part in topic.partitions
     ]
     topics = []
@@ -113,11 +107,11 @@ def _alter(
 
 
 def delete(
-    collector: EffectCollector, group: ShareGroup, request: DeleteShareGroupOffsetsRequest
+    collector: EffectCollector, group: ShareGroup, event: ClientRequest[DeleteShareGroupOffsetsRequest]
 ) -> DeleteShareGroupOffsetsResponse:
     """Raises Refused."""
     _check_empty(group)
-    names = {topic.topic_name for topic in request.topics}
+    names = {topic.topic_name for topic in event.request.topics}
     ids = {own.topic: place.topic_id for place, own in group.partitions.items() if own.topic in names}
     _drop(collector, group, [place for place, own in group.partitions.items() if own.topic in names])
     topics = [_deleted(name, ids.get(name)) for name in sorted(names)]
@@ -153,40 +147,10 @@ def _check_empty(group: ShareGroup) -> None:
         raise Refused(ErrorCode.non_empty_group, f"Group {group.group_id} is not empty.")
 
 
-SHARE_REQUESTS: Final = (
-    AlterShareGroupOffsetsRequest,
-    DeleteShareGroupOffsetsRequest,
-    DescribeShareGroupOffsetsRequest,
-    ShareFetchRequest,
-    ShareGroupDescribeRequest,
-    ShareGroupHeartbeatRequest,
-)
-
-
-def handle(collector: EffectCollector, group: ShareGroup, event: ClientRequest[Any]) -> Payload | None:
-    """The response. None: it comes later. Raises Refused."""
-    match event.request:
-        case ShareGroupHeartbeatRequest():
-            return membership.heartbeat(collector, group, event)
-        case ShareFetchRequest() as request:
-            is_wait = to_ms(request.max_wait) > 0
-            return delivery.wait(collector, group, event) if is_wait else delivery.deliver(collector, group, request)
-        case ShareGroupDescribeRequest():
-            return membership.described(collector, group)
-        case DescribeShareGroupOffsetsRequest():
-            return describe(group)
-        case AlterShareGroupOffsetsRequest() as request:
-            return alter(collector, group, request)
-        case DeleteShareGroupOffsetsRequest() as request:
-            return delete(collector, group, request)
-        case request:
-            raise AssertionError(f"{type(request).__name__} is no request of a share group")
-
-
 def begin(collector: EffectCollector, group: ShareGroup) -> None:
     """The coordinator has just loaded the group. All sessions and locks begin anew."""
     for member_id in group.members:
-        membership.extend(collector, group, member_id)
+        membership.extend(collector, member_id)
     delivery.begin(collector, group)
 
 

@@ -18,7 +18,7 @@ All gateways of a broker run on one machine, and the machine's clock says which 
 brokers are never compared. If a broker's machine starts again, its new sessions seem to be older, and end nothing.
 """
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import groupby
 from typing import Any, Final
@@ -115,6 +115,10 @@ def delivery_request(
 
     ``is_final``: the member's session ends, and all that it has not acknowledged is free. ``is_repeated``: the same request has
     had no answer before. It may have been carried out."""
+    topics = [
+        FetchTopic(topic_id=topic_id, partitions=tuple(map(_asked, own)))
+        for topic_id, own in groupby(demands, lambda demand: demand.place.topic_id)
+    ]
     return ShareFetchRequest(
         group_id=group_id(group),
         member_id=member_id,
@@ -123,23 +127,7 @@ def delivery_request(
         min_bytes=i32(0),
         max_records=i32(0),
         batch_size=i32(is_repeated),
-        topics=tuple(
-            [
-                FetchTopic(
-                    topic_id=topic_id,
-                    partitions=tuple(
-                        [
-                            FetchPartition(
-                                partition_index=i32(demand.place.partition),
-                                acknowledgement_batches=(*_batches(demand),),
-                            )
-                            for demand in own
-                        ]
-                    ),
-                )
-                for topic_id, own in groupby(demands, lambda demand: demand.place.topic_id)
-            ]
-        ),
+        topics=tuple(topics),
         forgotten_topics_data=(),
     )
 
@@ -172,15 +160,14 @@ def known_of(request: ShareFetchRequest) -> dict[TopicPartition, int]:
     }
 
 
-def _batches(demand: Demand) -> Iterator[AcknowledgementBatch]:
-    for first, last, verdicts in demand.acknowledgements:
-        yield _batch(first, last, verdicts)
+def _asked(demand: Demand) -> FetchPartition:
+    batches = [_batch(*acknowledgement) for acknowledgement in demand.acknowledgements]
     if demand.scan is not None:
-        yield _batch(demand.scan.first, demand.scan.last, (_SCANNED,))
-        for first, last in demand.scan.runs:
-            yield _batch(first, last, (_HAVE_RECORDS,))
+        batches.append(_batch(demand.scan.first, demand.scan.last, (_SCANNED,)))
+        batches += [_batch(first, last, (_HAVE_RECORDS,)) for first, last in demand.scan.runs]
     if demand.start != UNSET:
-        yield _batch(demand.start, demand.start, (_BEGIN,))
+        batches.append(_batch(demand.start, demand.start, (_BEGIN,)))
+    return FetchPartition(partition_index=i32(demand.place.partition), acknowledgement_batches=tuple(batches))
 
 
 def _batch(first: int, last: int, types: Sequence[int]) -> AcknowledgementBatch:
@@ -221,16 +208,15 @@ def _demand(place: TopicPartition, batches: Iterable[AcknowledgementBatch]) -> D
 
 def delivery_response(delivered: Iterable[Delivered], lock_ms: int = 0) -> ShareFetchResponse:
     """``delivered``: in the order of the demands."""
+    topics = [
+        ShareFetchableTopicResponse(topic_id=topic_id, partitions=tuple(map(_partition, own)))
+        for topic_id, own in groupby(delivered, lambda one: one.place.topic_id)
+    ]
     return ShareFetchResponse(
         throttle_time=NO_THROTTLE,
         error_code=ErrorCode.none,
         acquisition_lock_timeout=ms(lock_ms),
-        responses=tuple(
-            [
-                ShareFetchableTopicResponse(topic_id=topic_id, partitions=tuple([_partition(one) for one in own]))
-                for topic_id, own in groupby(delivered, lambda one: one.place.topic_id)
-            ]
-        ),
+        responses=tuple(topics),
         node_endpoints=(),
     )
 

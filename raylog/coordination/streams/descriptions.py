@@ -14,8 +14,10 @@ from typing import Final
 from kio.schema.errors import ErrorCode
 
 from raylog.coordination.effects import EffectCollector
-from raylog.coordination.messages import Refused
+from raylog.coordination.internal import ClientRequest
+from raylog.coordination.messages import Refused, no_member
 from raylog.coordination.records import Part
+from raylog.coordination.settings import GroupSettings
 from raylog.coordination.streams.group import Asked, StreamsGroup
 from raylog.coordination.streams.members import StreamsMember
 from raylog.coordination.streams.records import Description
@@ -27,14 +29,16 @@ from raylog.protocol.schemas.streams_group_describe_v1 import TopologyDescriptio
 from raylog.protocol.structures import encode_structure
 from raylog.protocol.values import NO_THROTTLE
 
+UpdateEvent = ClientRequest[StreamsGroupTopologyDescriptionUpdateRequest]
+
 _PAUSE_MS_MIN: Final = 30_000
 _PAUSE_MS_MAX: Final = 3_600_000
 _NODE_TYPES: Final = frozenset((1, 2, 3))
 
 
-def check(request: StreamsGroupTopologyDescriptionUpdateRequest) -> None:
+def check(event: UpdateEvent, _settings: GroupSettings) -> None:
     """Whether it can be a description, whatever the group. Raises Refused."""
-    for kind in _node_types(request.topology_description):
+    for kind in _node_types(event.request.topology_description):
         if kind not in _NODE_TYPES:
             raise Refused(ErrorCode.invalid_request, f"Unknown topology node type: {kind}")
 
@@ -63,12 +67,12 @@ def is_wanted(collector: EffectCollector, group: StreamsGroup, member: StreamsMe
 
 
 def learn(
-    collector: EffectCollector, group: StreamsGroup, request: StreamsGroupTopologyDescriptionUpdateRequest
+    collector: EffectCollector, group: StreamsGroup, event: UpdateEvent
 ) -> StreamsGroupTopologyDescriptionUpdateResponse:
     """A member gives the description. Raises Refused."""
+    request = event.request
     if request.member_id not in group.members or group.topology is None:
-        message = f"Member {request.member_id} is not a member of group {group.group_id}."
-        raise Refused(ErrorCode.unknown_member_id, message)
+        raise no_member(group.group_id, request.member_id)
     epoch = group.topology.epoch
     if request.topology_epoch != epoch:
         message = f"Topology epoch {request.topology_epoch} does not match the group's current topology epoch {epoch}."

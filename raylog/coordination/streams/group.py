@@ -5,7 +5,7 @@ Each part has its own record (``records``). Whoever changes a part also writes i
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Any, ClassVar, Final, NamedTuple
+from typing import Any, ClassVar, NamedTuple
 
 from raylog.coordination.consumer.members import CurrentAssignment
 from raylog.coordination.consumer.reconciled_group import ReconciledGroup
@@ -16,8 +16,6 @@ from raylog.coordination.streams.records import RECORDS, Description
 from raylog.coordination.streams.topology import Plan, inputs, topics_of
 from raylog.protocol.layouts import Record
 from raylog.protocol.schemas.streams_group_heartbeat_v1 import Topology
-
-_OWN: Final = (Part.TOPOLOGY, Part.DESCRIPTION)
 
 
 class Asked(NamedTuple):
@@ -34,12 +32,6 @@ class StreamsGroup(ReconciledGroup[StreamsMember]):
     type: ClassVar[str] = "streams"
     records: ClassVar[Mapping[Part, Record[Any]]] = RECORDS
 
-    group_id: str
-    epoch: int = 0
-    metadata_hash: int = 0
-    assignment_epoch: int = 0
-    seen_topics: int = -1
-    emptied_ms: int = -1
     validated_epoch: int = -1
     """The epoch of the topology, if its topics are all there. Otherwise -1."""
     standbys: int | None = None
@@ -49,8 +41,6 @@ class StreamsGroup(ReconciledGroup[StreamsMember]):
     topology: Topology | None = None
     description: Description | None = None
     """That of the topology."""
-    members: dict[str, StreamsMember] = field(default_factory=dict)
-    static_members: dict[str, str] = field(default_factory=dict)
     plan: Plan | None = None
     """What the topology means for the topics as they are. It has no record, nor have the others."""
     is_delayed: bool = False
@@ -63,7 +53,6 @@ class StreamsGroup(ReconciledGroup[StreamsMember]):
     """When a member was last asked for the description."""
     endpoint_epoch: int = 0
     """It rises when something changes about who answers queries for what."""
-    last_ref: int = 0
     _holders: dict[tuple[str, int], dict[str, Role]] = field(default_factory=dict)
     """Who has a task in which role, or has not given it up yet."""
 
@@ -125,10 +114,6 @@ class StreamsGroup(ReconciledGroup[StreamsMember]):
     def is_ready(self) -> bool:
         return self.topology is not None and self.topology.epoch == self.validated_epoch
 
-    @property
-    def protocol(self) -> str:
-        return self.type
-
     def _has_all(self, member: StreamsMember, request: CommitRequest) -> bool:
         parts = () if self.topology is None else self.topology.subtopologies
         active = {
@@ -149,26 +134,21 @@ class StreamsGroup(ReconciledGroup[StreamsMember]):
     # Records
 
     def record_keys(self) -> list[GroupKey]:
-        return [*ReconciledGroup.record_keys(self), *(self.key(part) for part in _OWN if self._own(part) is not None)]
+        own = [self.key(part) for part in (Part.TOPOLOGY, Part.DESCRIPTION) if self._content(part, "") is not None]
+        return ReconciledGroup.record_keys(self) + own
 
-    def _own(self, part: Part) -> Topology | Description | None:
-        return self.topology if part is Part.TOPOLOGY else self.description
+    def _content(self, part: Part, of: Any) -> Any:
+        if part is Part.TOPOLOGY:
+            return self.topology
+        return self.description if part is Part.DESCRIPTION else ReconciledGroup._content(self, part, of)
 
-    def _value(self, part: Part, of: Any) -> bytes | None:
-        if part not in _OWN:
-            return ReconciledGroup._value(self, part, of)
-        own = self._own(part)
-        return None if own is None else self.records[part].encode(own)
-
-    def replay(self, part: Part, of: Any, value: bytes | None) -> None:
-        if part not in _OWN:
-            ReconciledGroup.replay(self, part, of, value)
-            return
-        said = None if value is None else self.records[part].decode(value)
+    def _restore(self, part: Part, of: Any, said: Any) -> None:
         if part is Part.TOPOLOGY:
             self.topology = said
-        else:
+        elif part is Part.DESCRIPTION:
             self.description = said
+        else:
+            ReconciledGroup._restore(self, part, of, said)
 
     def erase(self) -> None:
         self.epoch = self.assignment_epoch = self.metadata_hash = 0

@@ -5,16 +5,16 @@ and one with a later epoch is taken at any time.
 """
 
 from dataclasses import replace
-from typing import Any, Final
+from typing import Final
 
 from kio.schema.errors import ErrorCode
 
 from raylog.coordination.consumer.participation import check_room
 from raylog.coordination.consumer.reconciliation import (
-    change_current,
     go_for_a_while,
-    next_assignment,
+    news_of,
     predecessor,
+    reconcile,
     sender,
     sender_in_epoch,
     take_over,
@@ -22,12 +22,13 @@ from raylog.coordination.consumer.reconciliation import (
 from raylog.coordination.effects import CreateTopics, EffectCollector
 from raylog.coordination.group import Group
 from raylog.coordination.internal import ClientContext, ClientRequest
-from raylog.coordination.known_cluster import KnownTopics
-from raylog.coordination.messages import JOINING, LEAVING, Refused
+from raylog.coordination.messages import JOINING, LEAVING, LEAVING_FOR_A_WHILE, Refused
 from raylog.coordination.records import Part
-from raylog.coordination.streams import descriptions, sessions
+from raylog.coordination.settings import GroupSettings
+from raylog.coordination.streams import descriptions, sessions, topology
 from raylog.coordination.streams.group import StreamsGroup
 from raylog.coordination.streams.members import StreamsMember, Tasks, tasks_in
+from raylog.coordination.streams.records import RECORDS
 from raylog.coordination.streams.responses import (
     TASK_OFFSET_INTERVAL,
     heartbeat_response,
@@ -37,9 +38,11 @@ from raylog.coordination.streams.responses import (
 from raylog.coordination.streams.topology import Status, StatusCode
 from raylog.model import group_config
 from raylog.model.admin import NewTopic
+from raylog.model.errors import InvalidError
 from raylog.protocol.kafka.streams_groups import StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse
+from raylog.protocol.layouts import is_writable
 from raylog.protocol.refusals import refused
-from raylog.protocol.schemas.streams_group_heartbeat_v1 import TopicInfo
+from raylog.protocol.schemas.streams_group_heartbeat_v1 import TopicInfo, Topology
 from raylog.protocol.values import to_ms
 
 
@@ -82,6 +85,53 @@ _FIRST_VERSION_WITH_DESCRIPTIONS: Final = 1
 """From this version of StreamsGroupHeartbeat on, a member may be asked to describe the topology."""
 
 
+def check(event: HeartbeatEvent, settings: GroupSettings) -> None:
+    """Whether the request is acceptable at all, whatever the group. Raises Refused."""
+    complaint = _complaint(event.request)
+    if complaint is not None:
+        raise Refused(ErrorCode.invalid_request, complaint)
+    if event.request.topology is not None:
+        _check_topology(event.request.topology, settings)
+
+
+def _complaint(request: StreamsGroupHeartbeatRequest) -> str | None:
+    epoch, told = request.member_epoch, request.topology
+    if not request.member_id:
+        return "MemberId can't be empty."
+    if "" in (request.instance_id, request.rack_id):
+        return "InstanceId and RackId can't be empty."
+    if not is_writable(request.member_id):
+        return "MemberId is too long."
+    if told is not None and any(part.source_topic_regex for part in told.subtopologies):
+        return "Regular expressions for source topics are not supported yet."
+    if epoch < LEAVING_FOR_A_WHILE:
+        return f"MemberEpoch is {epoch}, but must be greater than or equal to -2."
+    if epoch == LEAVING_FOR_A_WHILE and request.instance_id is None:
+        return "InstanceId can't be null."
+    if epoch != JOINING:
+        return None if told is None else "Topology can only be provided when (re-)joining."
+    if to_ms(request.rebalance_timeout) < 0:
+        return "RebalanceTimeoutMs must be provided in first request."
+    if tasks_in(request):
+        return "ActiveTasks, StandbyTasks and WarmupTasks must be empty when (re-)joining."
+    if told is None:
+        return "Topology must be non-null when (re-)joining."
+    return None
+
+
+def _check_topology(told: Topology, settings: GroupSettings) -> None:
+    try:
+        topology.check(told)
+        # Whether the counts can be found out does not depend on the topics.
+        topology.repartition_sizes(
+            told, dict.fromkeys([name for part in told.subtopologies for name in part.source_topics], 1)
+        )
+    except InvalidError as error:
+        raise Refused(ErrorCode.streams_invalid_topology, str(error)) from None
+    if len(RECORDS[Part.TOPOLOGY].encode(told)) > settings.group_record_bytes_max:
+        raise Refused(ErrorCode.streams_invalid_topology, "The topology is too large.")
+
+
 def heartbeat(collector: EffectCollector, group: StreamsGroup, event: HeartbeatEvent) -> StreamsGroupHeartbeatResponse:
     """Raises Refused, before anything has changed."""
     request = event.request
@@ -89,7 +139,7 @@ def heartbeat(collector: EffectCollector, group: StreamsGroup, event: HeartbeatE
         return _leave(collector, group, request)
     if collector.cluster is None:
         if request.member_id in group.members:
-            sessions.extend(collector, group, request.member_id)
+            sessions.extend(collector, request.member_id)
         return refusal(request, ErrorCode.coordinator_load_in_progress)
     owned, is_joining = tasks_in(request), request.member_epoch == JOINING
     if is_joining:
@@ -98,10 +148,14 @@ def heartbeat(collector: EffectCollector, group: StreamsGroup, event: HeartbeatE
         member, has_news = sender_in_epoch(group, request, owned), False
     has_news |= _learn_metadata(collector, group, member, event)
     before = member.current.assigned
-    _take_part(collector, group, member, owned, collector.cluster.topics, has_news=has_news)
+    if sessions.have_plans_changed(collector, group) or has_news:
+        sessions.begin_epoch(collector, group)
+    if group.assignment_epoch < group.epoch and not group.is_delayed:
+        sessions.assign(collector, group)
+    reconcile(collector, group, member, owned)
     if request.shutdown_application:
         _shut_down(collector, group, member.member_id)
-    sessions.extend(collector, group, member.member_id)
+    sessions.extend(collector, member.member_id)
     assigned = member.current.assigned
     # A member says what it has when that has changed, and when an answer was lost. It gets its tasks again if it lacks any.
     is_told = not is_joining and assigned is before and owned in (None, assigned)
@@ -153,20 +207,15 @@ def _learn_metadata(
     collector: EffectCollector, group: StreamsGroup, member: StreamsMember, event: HeartbeatEvent
 ) -> bool:
     """Returns whether the tasks have to be assigned anew."""
-    known, request, client = member.metadata, event.request, event.client
-    timeout_ms = to_ms(request.rebalance_timeout)
-    said: dict[str, Any] = {
-        "instance_id": request.instance_id,
-        "rack_id": request.rack_id,
-        "rebalance_timeout_ms": None if timeout_ms < 0 else timeout_ms,
-        "topology_epoch": None if request.topology is None else request.topology.epoch,
-        "process_id": request.process_id,
-        "endpoint": request.user_endpoint,
-        "tags": request.client_tags,
-        "client_id": client.client_id,
-        "client_host": client.shown_host,
-    }
-    changes = {name: value for name, value in said.items() if value is not None and value != getattr(known, name)}
+    known, request = member.metadata, event.request
+    changes = news_of(
+        known,
+        event,
+        topology_epoch=None if request.topology is None else request.topology.epoch,
+        process_id=request.process_id,
+        endpoint=request.user_endpoint,
+        tags=request.client_tags,
+    )
     if not changes:
         return False
     now = replace(known, **changes)
@@ -176,25 +225,6 @@ def _learn_metadata(
     return now.process_id != known.process_id
 
 
-def _take_part(
-    collector: EffectCollector,
-    group: StreamsGroup,
-    member: StreamsMember,
-    owned: Tasks | None,
-    topics: KnownTopics,
-    *,
-    has_news: bool,
-) -> None:
-    """The group gets a new epoch if there is a reason, and the member comes as far as it can."""
-    if sessions.have_plans_changed(collector, group, topics) or has_news:
-        sessions.begin_epoch(collector, group)
-    if group.assignment_epoch < group.epoch and not group.is_delayed:
-        sessions.assign(collector, group)
-    current = next_assignment(group, member, owned)
-    if current is not member.current:
-        change_current(collector, group, member, current)
-
-
 def _answer(
     collector: EffectCollector,
     group: StreamsGroup,
@@ -202,9 +232,8 @@ def _answer(
     event: HeartbeatEvent,
     assigned: Tasks | None,
 ) -> StreamsGroupHeartbeatResponse:
-    assert collector.cluster is not None
     interval_ms = collector.setting(
-        group.group_id, group_config.STREAMS_HEARTBEAT_INTERVAL, collector.settings.streams_heartbeat_interval_ms
+        group_config.STREAMS_HEARTBEAT_INTERVAL, collector.settings.streams_heartbeat_interval_ms
     )
     statuses = _statuses(collector, group, member, event)
     can_describe = event.client.api_version >= _FIRST_VERSION_WITH_DESCRIPTIONS
@@ -219,7 +248,7 @@ def _answer(
         statuses=statuses,
         assigned=assigned,
         endpoint_epoch=group.endpoint_epoch,
-        endpoints=None if has_seen else partitions_by_endpoint(group, collector.cluster.topics),
+        endpoints=None if has_seen else partitions_by_endpoint(group, collector.topics),
         wants_description=wants_description,
     )
 

@@ -6,6 +6,8 @@ from typing import Any, Final, cast
 
 from kio.schema.errors import ErrorCode
 
+from raylog.coordination.effects import EffectCollector
+from raylog.coordination.internal import ClientRequest
 from raylog.coordination.known_cluster import KnownTopics
 from raylog.coordination.streams import assignor
 from raylog.coordination.streams.group import StreamsGroup
@@ -73,15 +75,13 @@ def _task_ids(types: Any, tasks: Tasks, role: Role) -> tuple[Any, ...]:
 def partitions_by_endpoint(group: StreamsGroup, topics: KnownTopics) -> tuple[answered_by.EndpointToPartitions, ...]:
     """Each member's partitions, for those members that answer queries of the application's state (KIP-67)."""
     return tuple(
-        [
-            answered_by.EndpointToPartitions(
-                user_endpoint=endpoint,
-                active_partitions=_partitions(group, member, topics, is_active=True),
-                standby_partitions=_partitions(group, member, topics, is_active=False),
-            )
-            for member in group.members.values()
-            if (endpoint := member.metadata.endpoint) is not None
-        ]
+        answered_by.EndpointToPartitions(
+            user_endpoint=endpoint,
+            active_partitions=_partitions(group, member, topics, is_active=True),
+            standby_partitions=_partitions(group, member, topics, is_active=False),
+        )
+        for member in group.members.values()
+        if (endpoint := member.metadata.endpoint) is not None
     )
 
 
@@ -99,18 +99,16 @@ def _partitions(
         if name in topics.by_name
     }
     return tuple(
-        [
-            answered_by.TopicPartition(topic=topic_name(name), partitions=tuple(map(i32, numbers)))
-            for name, numbers in found.items()
-        ]
+        answered_by.TopicPartition(topic=topic_name(name), partitions=tuple(map(i32, numbers)))
+        for name, numbers in found.items()
     )
 
 
 def described(
-    group: StreamsGroup, request: described_by.StreamsGroupDescribeRequest
+    _collector: EffectCollector, group: StreamsGroup, event: ClientRequest[described_by.StreamsGroupDescribeRequest]
 ) -> described_by.StreamsGroupDescribeResponse:
     description, status = None, _NOT_REQUESTED
-    if request.include_topology_description:
+    if event.request.include_topology_description:
         status = _NOT_STORED
         if group.description is not None:
             content = group.description.content

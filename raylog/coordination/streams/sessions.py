@@ -5,10 +5,10 @@ assigned at the next heartbeat of any member. A new group waits a little for mor
 its state along. All other timers are the members' own.
 """
 
+from raylog.coordination.consumer import reconciliation
 from raylog.coordination.consumer.members import MemberState
-from raylog.coordination.consumer.reconciliation import forget, watch_revocation
+from raylog.coordination.consumer.reconciliation import forget, set_targets, watch_revocation
 from raylog.coordination.effects import EffectCollector, TimerKey, TimerKind
-from raylog.coordination.known_cluster import KnownTopics
 from raylog.coordination.records import Part
 from raylog.coordination.streams import assignor
 from raylog.coordination.streams.assignor import Candidate
@@ -18,9 +18,10 @@ from raylog.coordination.streams.topology import plan
 from raylog.model import group_config
 
 
-def have_plans_changed(collector: EffectCollector, group: StreamsGroup, topics: KnownTopics) -> bool:
+def have_plans_changed(collector: EffectCollector, group: StreamsGroup) -> bool:
     """Look what the topology means for the topics, if either is new. Returns whether the tasks have to be assigned anew."""
     assert group.topology is not None
+    topics = collector.topics
     has_changed = group.have_topics_changed(topics)
     if has_changed or group.plan is None:
         sizes = {name: len(topics.by_name[name].partitions) for name in group.subscribed() if name in topics.by_name}
@@ -28,7 +29,7 @@ def have_plans_changed(collector: EffectCollector, group: StreamsGroup, topics: 
         validated_epoch = group.topology.epoch if group.plan.status is None else -1
         has_changed |= validated_epoch != group.validated_epoch
         group.validated_epoch = validated_epoch
-    standbys = collector.setting(group.group_id, group_config.STREAMS_STANDBYS, collector.settings.streams_standbys)
+    standbys = collector.setting(group_config.STREAMS_STANDBYS, collector.settings.streams_standbys)
     has_changed |= standbys != group.standbys
     group.standbys = standbys
     return has_changed
@@ -39,30 +40,18 @@ def begin_epoch(collector: EffectCollector, group: StreamsGroup) -> None:
         # Members of a new group need an epoch before the first assignment, as one that names epoch 0 joins again.
         group.epoch = group.assignment_epoch = 1
         collector.write(group, Part.TARGET_EPOCH)
-    group.raise_epoch(collector.cluster)
-    group.emptied_ms = -1 if group.members else collector.now_ms
-    collector.write(group, Part.EPOCH)
+    reconciliation.begin_epoch(collector, group)
 
 
 def assign(collector: EffectCollector, group: StreamsGroup) -> None:
-    """Assign the tasks for the group's epoch: none if topics are missing or wrong. Only what has changed is written, and in one
-    batch, as half of an assignment would have tasks twice."""
+    """Assign the tasks for the group's epoch: none if topics are missing or wrong."""
     assert group.topology is not None
     assert group.plan is not None
     candidates = {
         member_id: Candidate(member.metadata.process_id, member.target) for member_id, member in group.members.items()
     }
     stateful = [part.subtopology_id for part in group.topology.subtopologies if part.state_changelog_topics]
-    targets = assignor.assign(candidates, group.plan.tasks, stateful, group.standbys or 0)
-    changed = []
-    for member_id, member in group.members.items():
-        if targets[member_id] != member.target:
-            member.target = targets[member_id]
-            changed.append(group.key(Part.TARGET, member_id))
-    group.assignment_epoch = group.epoch
-    collector.write_all(group, changed)
-    collector.write(group, Part.TARGET_EPOCH)
-    collector.is_atomic = True
+    set_targets(collector, group, assignor.assign(candidates, group.plan.tasks, stateful, group.standbys or 0))
 
 
 def begin(collector: EffectCollector, group: StreamsGroup) -> None:
@@ -70,25 +59,21 @@ def begin(collector: EffectCollector, group: StreamsGroup) -> None:
     # The members know endpoints of an earlier coordinator, whose count is not known.
     group.endpoint_epoch = collector.now_ms // 1000 % (1 << 30)
     for member in group.members.values():
-        extend(collector, group, member.member_id)
-        watch_revocation(collector, group, member)
+        extend(collector, member.member_id)
+        watch_revocation(collector, member)
 
 
-def extend(collector: EffectCollector, group: StreamsGroup, member_id: str) -> None:
+def extend(collector: EffectCollector, member_id: str) -> None:
     """The member is alive, and has its session timeout until the next heartbeat."""
-    timeout_ms = collector.setting(
-        group.group_id, group_config.STREAMS_SESSION_TIMEOUT, collector.settings.streams_session_timeout_ms
-    )
-    collector.set_timer(TimerKey(TimerKind.SESSION, group.group_id, member_id), timeout_ms)
+    timeout_ms = collector.setting(group_config.STREAMS_SESSION_TIMEOUT, collector.settings.streams_session_timeout_ms)
+    collector.set_timer(TimerKind.SESSION, timeout_ms, member_id)
 
 
 def delay(collector: EffectCollector, group: StreamsGroup) -> None:
-    delay_ms = collector.setting(
-        group.group_id, group_config.STREAMS_INITIAL_DELAY, collector.settings.streams_initial_delay_ms
-    )
+    delay_ms = collector.setting(group_config.STREAMS_INITIAL_DELAY, collector.settings.streams_initial_delay_ms)
     if delay_ms > 0:
         group.is_delayed = True
-        collector.set_timer(TimerKey(TimerKind.JOIN, group.group_id), delay_ms)
+        collector.set_timer(TimerKind.JOIN, delay_ms)
 
 
 def on_timer(collector: EffectCollector, group: StreamsGroup, key: TimerKey) -> None:
@@ -106,6 +91,6 @@ def drop(collector: EffectCollector, group: StreamsGroup, member: StreamsMember)
     if group.is_empty:
         group.shutdown_by = ""
         group.is_delayed = False
-        collector.cancel_timer(TimerKey(TimerKind.JOIN, group.group_id))
+        collector.cancel_timer(TimerKind.JOIN)
     begin_epoch(collector, group)
     group.plan = None  # The epoch is that of the topics as they are now, and the plan may be older.

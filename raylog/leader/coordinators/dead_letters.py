@@ -18,7 +18,7 @@ from kio.schema.fetch.v17.request import FetchPartition, FetchRequest, FetchTopi
 from kio.schema.produce.v13.request import PartitionProduceData, ProduceRequest, TopicProduceData
 
 from raylog.coordination.effects import CopyDeadRecords, Place
-from raylog.coordination.share.partition import REJECTED, Span
+from raylog.coordination.share.partition import REJECTED, Span, record_count
 from raylog.leader.backoff import pause_s
 from raylog.leader.coordinators.topic_coordinators import CoordinatorContext
 from raylog.leader.peers import ANSWER_S_MAX, ask_leader
@@ -160,7 +160,7 @@ class DeadLetters:
                         group=asked.group_id,
                         topic=asked.topic,
                         queue=asked.queue,
-                        records=asked.record_count,
+                        records=record_count(asked.spans),
                         error=error,
                     ),
                 )
@@ -182,8 +182,7 @@ class DeadLetters:
         producer.unanswered = batch
         await self._produce(asked, producer, batch)
         producer.sequence, producer.unanswered = batch.next_sequence, None
-        count = sum([span.last - span.first + 1 for span in batch.spans])
-        self._context.metrics.dead_letters("written", count - batch.bare)
+        self._context.metrics.dead_letters("written", record_count(batch.spans) - batch.bare)
         self._context.metrics.dead_letters("bare", batch.bare)
         return batch.spans
 

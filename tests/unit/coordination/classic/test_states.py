@@ -1,23 +1,12 @@
-"""The tables say something for every state, and the groups that the other tests drive go by them."""
+"""The table says something for every state, and the groups that the other tests drive go by it."""
 
-from raylog.coordination.classic.group import (
-    COMMIT_ANSWER,
-    DEAD,
-    EMPTY,
-    HEARTBEAT_ANSWER,
-    ON_REJOIN,
-    ON_SYNC,
-    TRANSITIONS,
-    GroupState,
-)
+from raylog.coordination.classic.group import DEAD, EMPTY, TRANSITIONS, GroupState
 
 STATES = set(GroupState)
 
 
 def test_no_state_is_left_out() -> None:
-    for table in (TRANSITIONS, HEARTBEAT_ANSWER, COMMIT_ANSWER, ON_SYNC):
-        assert table.keys() == STATES
-    assert ON_REJOIN.keys() == {(state, is_leader) for state in STATES for is_leader in (False, True)}
+    assert TRANSITIONS.keys() == STATES
 
 
 def test_every_state_is_reached_from_an_empty_group_and_can_end() -> None:
