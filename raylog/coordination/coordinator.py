@@ -177,8 +177,7 @@ class GroupCoordinator:
 
     def configure(self, settings: GroupSettings) -> None:
         """Use other settings, from the next event on."""
-        self.settings = settings
-        self._log.configure(settings)
+        self.settings = self._log.settings = settings
 
     # Loading
 
@@ -189,7 +188,7 @@ class GroupCoordinator:
     def loaded(self, now_ms: int, size: LogSize) -> list[Effect]:
         """The log has been read. The sessions of all members begin anew."""
         self._live.loaded()
-        self._log.loaded(size)
+        self._log.set_size(size)
         return self._change(
             self.groups.values(), now_ms, lambda collector, group: _SESSIONS[type(group)].begin(collector, group)
         )

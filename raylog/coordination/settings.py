@@ -5,9 +5,9 @@ members, which saves a rebalance for each of them. Set it to 0 if a single consu
 own quickstart does.
 """
 
-from collections.abc import Mapping
-from dataclasses import dataclass
-from typing import Any, Final
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, fields
+from typing import Any, Final, Self
 
 from raylog.model.broker_config_keys import DEAD_LETTER_CREATION
 from raylog.model.errors import InvalidError
@@ -27,6 +27,20 @@ class LogSettings:
     rewrite_factor: int = 4
     rewrite_chunk_bytes: int = 64 * KIB
     """One step of a rewrite appends about this much, so that other work can go on in between."""
+
+    @classmethod
+    def from_broker_configs(cls, configs: Mapping[str, str]) -> Self:
+        """The settings that a cluster's broker configuration names. Raises InvalidError for one that is no number."""
+        own = {field.name for field in fields(cls)}
+        values: dict[str, Any] = {
+            field: _number(name, configs[name])
+            for name, field in _NUMBERS.items()
+            if field in own and configs.get(name) is not None
+        }
+        values |= {
+            field: read(configs[name]) for name, (field, read) in _TEXTS.items() if field in own and configs.get(name)
+        }
+        return cls(**values)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -88,69 +102,6 @@ class GroupSettings(LogSettings):
     def may_downgrade(self) -> bool:
         return self.migration in ("bidirectional", "downgrade")
 
-    @classmethod
-    def from_broker_configs(cls, configs: Mapping[str, str]) -> "GroupSettings":
-        """The settings that a cluster's broker configuration names. Raises InvalidError for one that is no number."""
-        values: dict[str, Any] = {**numbers(configs, _KAFKA_NAMES)}
-        if configs.get(_ASSIGNORS):
-            values["consumer_assignors"] = tuple(name.strip() for name in configs[_ASSIGNORS].split(","))
-        if configs.get(_MIGRATION):
-            values["migration"] = configs[_MIGRATION].lower()
-        if configs.get(DEAD_LETTER_CREATION):
-            values["creates_dead_letter_topics"] = configs[DEAD_LETTER_CREATION].lower() == "true"
-        return cls(**values)
-
-
-_ASSIGNORS: Final = "group.consumer.assignors"
-_MIGRATION: Final = "group.consumer.migration.policy"
-_KAFKA_NAMES: dict[str, tuple[str, int]] = {
-    "group.min.session.timeout.ms": ("session_timeout_ms_min", 1),
-    "group.max.session.timeout.ms": ("session_timeout_ms_max", 1),
-    "group.initial.rebalance.delay.ms": ("initial_rebalance_delay_ms", 1),
-    "group.max.size": ("group_size_max", 1),
-    "group.consumer.session.timeout.ms": ("consumer_session_timeout_ms", 1),
-    "group.consumer.heartbeat.interval.ms": ("consumer_heartbeat_interval_ms", 1),
-    "group.consumer.max.size": ("consumer_group_size_max", 1),
-    "group.consumer.regex.refresh.interval.ms": ("regex_refresh_interval_ms", 1),
-    "group.share.session.timeout.ms": ("share_session_timeout_ms", 1),
-    "group.share.heartbeat.interval.ms": ("share_heartbeat_interval_ms", 1),
-    "group.share.max.size": ("share_group_size_max", 1),
-    "group.share.record.lock.duration.ms": ("share_lock_ms", 1),
-    "group.share.delivery.count.limit": ("share_deliveries_max", 1),
-    "group.share.partition.max.record.locks": ("share_locks_max", 1),
-    "group.streams.session.timeout.ms": ("streams_session_timeout_ms", 1),
-    "group.streams.heartbeat.interval.ms": ("streams_heartbeat_interval_ms", 1),
-    "group.streams.max.size": ("streams_group_size_max", 1),
-    "group.streams.num.standby.replicas": ("streams_standbys", 1),
-    "group.streams.initial.rebalance.delay.ms": ("streams_initial_delay_ms", 1),
-    "offset.metadata.max.bytes": ("offset_metadata_bytes_max", 1),
-    "offsets.retention.minutes": ("offsets_retention_ms", 60_000),
-    "offsets.retention.check.interval.ms": ("offsets_retention_check_interval_ms", 1),
-}
-
-
-def numbers(configs: Mapping[str, str], names: Mapping[str, tuple[str, int]]) -> dict[str, int]:
-    """The values of the given Kafka settings, by field. ``names`` has the field and unit of each setting. Raises
-    InvalidError."""
-    return {
-        field: _number(name, configs[name]) * unit
-        for name, (field, unit) in names.items()
-        if configs.get(name) is not None
-    }
-
-
-def _number(name: str, text: str) -> int:
-    try:
-        return max(0, int(text))
-    except ValueError:
-        raise InvalidError(f"The broker setting {name} is '{text}', which is not a whole number.") from None
-
-
-_TRANSACTION_NAMES: Final[dict[str, tuple[str, int]]] = {
-    "transaction.max.timeout.ms": ("timeout_ms_max", 1),
-    "transactional.id.expiration.ms": ("expiration_ms", 1),
-}
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TransactionSettings(LogSettings):
@@ -162,7 +113,44 @@ class TransactionSettings(LogSettings):
     patience_ms: int = 5_000
     """How long a request waits for the end of the previous transaction. Then the client is told to try again."""
 
-    @classmethod
-    def from_broker_configs(cls, configs: Mapping[str, str]) -> "TransactionSettings":
-        """The settings that a cluster's broker configuration names. Raises InvalidError for one that is no number."""
-        return cls(**numbers(configs, _TRANSACTION_NAMES))
+
+_NUMBERS: Final = {
+    "group.min.session.timeout.ms": "session_timeout_ms_min",
+    "group.max.session.timeout.ms": "session_timeout_ms_max",
+    "group.initial.rebalance.delay.ms": "initial_rebalance_delay_ms",
+    "group.max.size": "group_size_max",
+    "group.consumer.session.timeout.ms": "consumer_session_timeout_ms",
+    "group.consumer.heartbeat.interval.ms": "consumer_heartbeat_interval_ms",
+    "group.consumer.max.size": "consumer_group_size_max",
+    "group.consumer.regex.refresh.interval.ms": "regex_refresh_interval_ms",
+    "group.share.session.timeout.ms": "share_session_timeout_ms",
+    "group.share.heartbeat.interval.ms": "share_heartbeat_interval_ms",
+    "group.share.max.size": "share_group_size_max",
+    "group.share.record.lock.duration.ms": "share_lock_ms",
+    "group.share.delivery.count.limit": "share_deliveries_max",
+    "group.share.partition.max.record.locks": "share_locks_max",
+    "group.streams.session.timeout.ms": "streams_session_timeout_ms",
+    "group.streams.heartbeat.interval.ms": "streams_heartbeat_interval_ms",
+    "group.streams.max.size": "streams_group_size_max",
+    "group.streams.num.standby.replicas": "streams_standbys",
+    "group.streams.initial.rebalance.delay.ms": "streams_initial_delay_ms",
+    "offset.metadata.max.bytes": "offset_metadata_bytes_max",
+    "offsets.retention.minutes": "offsets_retention_ms",
+    "offsets.retention.check.interval.ms": "offsets_retention_check_interval_ms",
+    "transaction.max.timeout.ms": "timeout_ms_max",
+    "transactional.id.expiration.ms": "expiration_ms",
+}
+"""The fields, by Kafka's names."""
+_TEXTS: Final[Mapping[str, tuple[str, Callable[[str], object]]]] = {
+    "group.consumer.assignors": ("consumer_assignors", lambda text: tuple(name.strip() for name in text.split(","))),
+    "group.consumer.migration.policy": ("migration", str.lower),
+    DEAD_LETTER_CREATION: ("creates_dead_letter_topics", lambda text: text.lower() == "true"),
+}
+
+
+def _number(name: str, text: str) -> int:
+    """Times are in milliseconds."""
+    try:
+        return max(0, int(text)) * (60_000 if name.endswith(".minutes") else 1)
+    except ValueError:
+        raise InvalidError(f"The broker setting {name} is '{text}', which is not a whole number.") from None

@@ -17,8 +17,8 @@ before that is deleted. A crash at any point is harmless, as no step changes the
 - The log's start moves only when the last record is durable.
 """
 
-from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
 from typing import Any, NamedTuple, Protocol
 
 from raylog.coordination.effects import Append, Appended, Effect, KeyValue, TrimLog
@@ -74,122 +74,59 @@ class LiveState(Protocol):
 
     def names(self) -> Iterable[str]:
         """Groups, or transactional ids."""
-        ...
 
     def keys(self, name: str) -> Sequence[Any]:
         """The keys of its records. Empty if it no longer exists."""
-        ...
 
     def record(self, name: str, key: Any) -> KeyValue | None:
         """None if it no longer exists."""
-        ...
 
 
-class LogBound:
-    """It decides when to rewrite, and what comes next."""
+@dataclass(slots=True, kw_only=True)
+class _Rewrite:
+    """A rewrite that is under way."""
 
-    def __init__(self, settings: LogSettings) -> None:
-        self.settings = settings
-        self._log_bytes = 0
-        """The size of the log, from its start to its end."""
-        self._limit_bytes = settings.rewrite_bytes_min
-        self._todo: deque[str] | None = None
-        """The names that are still to be written again. None: no rewrite is under way."""
-        self._keys_todo: deque[Any] = deque()
-        """The remaining keys of the first name, which has been begun."""
-        self._rewrite_bytes = 0
-        self._bytes_since_start = 0
-        self._first_ref = 0
-        self._first_offset = 0
-        self._last_ref = 0
+    records: Iterator[KeyValue]
+    """Those that are still to be written. Each is made when its turn comes."""
+    old_bytes: int
+    """The size of the log before it."""
+    first_ref: int
+    first_offset: int = 0
+    """It is known once the first chunk is durable."""
+    last_ref: int = 0
+    written_bytes: int = 0
 
-    def loaded(self, size: LogSize) -> None:
-        """The log has been read."""
-        self._log_bytes = size.log_bytes
-        self._set_limit(size.live_bytes)
 
-    def appended(self, records: Sequence[KeyValue]) -> None:
-        size = sum([record_bytes(key, value) for key, value in records])
-        self._log_bytes += size
-        self._bytes_since_start += size
-
-    def durable(self, ref: int, base_offset: int) -> None:
-        if ref == self._first_ref:
-            self._first_offset = base_offset
-
-    def step(self, live: LiveState, *, durable_ref: int, next_ref: int) -> tuple[list[KeyValue], int | None]:
-        """The next records to append, the first with the ref ``next_ref``, or the offset before which the log may be deleted, or
-        neither. After an append, call ``chunk_appended``."""
-        if self._todo is None and not self._start(live, next_ref):
-            return [], None
-        if self._last_ref > durable_ref:
-            return [], None
-        chunk = self._next_chunk(live)
-        if chunk:
-            return chunk, None
-        self._todo = None
-        self._log_bytes = self._bytes_since_start
-        self._set_limit(self._rewrite_bytes)
-        return [], self._first_offset
-
-    def chunk_appended(self, last_ref: int) -> None:
-        """A chunk was appended. The next step waits until it is durable."""
-        self._last_ref = last_ref
-
-    def _start(self, live: LiveState, next_ref: int) -> bool:
-        # Without any state there is no record to begin with. The next append makes one.
-        if self._log_bytes <= self._limit_bytes or not any(live.keys(name) for name in live.names()):
-            return False
-        self._todo = deque(live.names())
-        self._keys_todo.clear()
-        self._first_ref, self._last_ref = next_ref, 0
-        self._rewrite_bytes = self._bytes_since_start = 0
-        return True
-
-    def _next_chunk(self, live: LiveState) -> list[KeyValue]:
-        assert self._todo is not None
-        chunk: list[KeyValue] = []
-        size = 0
-        while self._todo and size < self.settings.rewrite_chunk_bytes:
-            name = self._todo[0]
-            if not self._keys_todo:
-                self._keys_todo.extend(live.keys(name))
-            while self._keys_todo and size < self.settings.rewrite_chunk_bytes:
-                record = live.record(name, self._keys_todo.popleft())
-                if record is not None:
-                    chunk.append(record)
-                    size += record_bytes(*record)
-            if not self._keys_todo:
-                self._todo.popleft()
-        self._rewrite_bytes += size
-        return chunk
-
-    def _set_limit(self, live_bytes: int) -> None:
-        self._limit_bytes = max(self.settings.rewrite_bytes_min, self.settings.rewrite_factor * live_bytes)
+def _records(live: LiveState) -> Iterator[KeyValue]:
+    for name in list(live.names()):
+        for key in live.keys(name):
+            if (record := live.record(name, key)) is not None:
+                yield record
 
 
 class StateLog:
     def __init__(self, settings: LogSettings, live: LiveState) -> None:
-        self._settings = settings
+        self.settings = settings
         self._live = live
-        self._bound = LogBound(settings)
+        self._log_bytes = 0
+        """The size of the log, from its start to its end."""
+        self._limit_bytes = settings.rewrite_bytes_min
+        self._rewrite: _Rewrite | None = None
         self._durable_ref = 0
         self._held: dict[int, list[Effect]] = {}
         self.last_ref = 0
         """The ref of the newest append."""
 
-    def configure(self, settings: LogSettings) -> None:
-        self._settings = self._bound.settings = settings
-
-    def loaded(self, size: LogSize) -> None:
-        """The log has been replayed."""
-        self._bound.loaded(size)
+    def set_size(self, size: LogSize) -> None:
+        """The log has been replayed, or rewritten."""
+        self._log_bytes = size.log_bytes
+        self._limit_bytes = max(self.settings.rewrite_bytes_min, self.settings.rewrite_factor * size.live_bytes)
 
     def append(self, effects: list[Effect], records: Sequence[KeyValue], *, is_atomic: bool = False) -> int:
         """The ref of the last append that it takes. ``is_atomic``: it takes only one, so that all records become durable or
         none."""
-        self._bound.appended(records)
-        for batch in [tuple(records)] if is_atomic else _batches(records, self._settings.append_bytes_max):
+        self._log_bytes += sum([record_bytes(key, value) for key, value in records])
+        for batch in [tuple(records)] if is_atomic else _batches(records, self.settings.append_bytes_max):
             self.last_ref += 1
             effects.append(Append(self.last_ref, batch))
         return self.last_ref
@@ -204,18 +141,32 @@ class StateLog:
     def appended(self, event: Appended) -> list[Effect]:
         assert event.ref == self._durable_ref + 1, f"append {event.ref} is durable before {self._durable_ref + 1}"
         self._durable_ref = event.ref
-        self._bound.durable(event.ref, event.base_offset)
+        if self._rewrite is not None and event.ref == self._rewrite.first_ref:
+            self._rewrite.first_offset = event.base_offset
         effects = self._held.pop(event.ref, [])
         self.rewrite_if_due(effects)
         return effects
 
     def rewrite_if_due(self, effects: list[Effect]) -> None:
-        """Call it after the effects of each event that has appended anything."""
-        records, trim_before = self._bound.step(self._live, durable_ref=self._durable_ref, next_ref=self.last_ref + 1)
-        if records:
-            self._bound.chunk_appended(self.append(effects, records))
-        if trim_before is not None:
-            effects.append(TrimLog(trim_before))
+        """Call it after the effects of each event that has appended anything. A step waits until the one before it is durable."""
+        live, rewrite = self._live, self._rewrite
+        # Without any state there is no record to begin with. The next append makes one.
+        if rewrite is None and self._log_bytes > self._limit_bytes and any(live.keys(name) for name in live.names()):
+            rewrite = self._rewrite = _Rewrite(
+                records=_records(live), old_bytes=self._log_bytes, first_ref=self.last_ref + 1
+            )
+        if rewrite is None or rewrite.last_ref > self._durable_ref:
+            return
+        chunk, end_bytes = [], rewrite.written_bytes + self.settings.rewrite_chunk_bytes
+        while rewrite.written_bytes < end_bytes and (record := next(rewrite.records, None)):
+            chunk.append(record)
+            rewrite.written_bytes += record_bytes(*record)
+        if chunk:
+            rewrite.last_ref = self.append(effects, chunk)
+        else:
+            self._rewrite = None
+            self.set_size(LogSize(self._log_bytes - rewrite.old_bytes, rewrite.written_bytes))
+            effects.append(TrimLog(rewrite.first_offset))
 
     def validate(self) -> None:
         assert all(self._durable_ref < ref <= self.last_ref for ref in self._held), "something is held back for nothing"

@@ -95,10 +95,9 @@ def plan_cleaning(
     is_dirty = dirty_bytes > config.dirty_ratio_min * (clean_bytes + dirty_bytes)
     if not (is_enough and is_dirty) and age_ms <= config.max_lag_ms:
         return None
-    rows = zip(*(column[:end] for column in index.columns), strict=True)
     plan = CleaningPlan(
         partition=partition,
-        rows=tuple(map(IndexEntry._make, rows)),
+        rows=index.rows(0, end),
         clean_rows=clean,
         now_ms=now_ms,
         delete_retention_ms=config.delete_retention_ms,

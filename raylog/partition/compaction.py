@@ -103,7 +103,9 @@ def plan_compaction(
     for level in sorted(levels, reverse=True):
         jobs = _of_segments(levels[level], limits) if level else _of_slots(levels[level], limits)
         for chosen in jobs:
-            pieces = [piece for partition, runs in chosen.items() for piece in _pieces(partition, runs, indexes)]
+            pieces = [
+                piece for partition, runs in chosen.items() for piece in _pieces(partition, runs, indexes[partition])
+            ]
             # Short ones first, as they will be read again.
             pieces.sort(key=lambda piece: piece.size_bytes >= limits.run_bytes_min)
             plans.append(CompactionPlan(level=level + 1, pieces=tuple(pieces)))
@@ -180,17 +182,12 @@ def _of_segments(short: _Chosen, limits: CompactionLimits) -> Iterator[_Chosen]:
         yield chosen
 
 
-def _pieces(
-    partition: TopicPartition, runs: Iterable[_Run], indexes: Mapping[TopicPartition, IndexSnapshot]
-) -> Iterator[Piece]:
+def _pieces(partition: TopicPartition, runs: Iterable[_Run], index: IndexSnapshot) -> list[Piece]:
     """Joins runs that follow one another in the index."""
-    columns = indexes[partition].columns
     spans: list[tuple[int, int]] = []
     for run in runs:
         if spans and spans[-1][1] == run.start:
             spans[-1] = (spans[-1][0], run.end)
         else:
             spans.append((run.start, run.end))
-    for start, end in spans:
-        rows = zip(*(column[start:end] for column in columns), strict=True)
-        yield Piece(partition=partition, rows=tuple(map(IndexEntry._make, rows)))
+    return [Piece(partition=partition, rows=index.rows(start, end)) for start, end in spans]

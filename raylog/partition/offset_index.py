@@ -50,6 +50,9 @@ class IndexSnapshot:
 
     columns: tuple[Sequence[int], ...] = tuple(array(code) for code in _COLUMN_TYPES)
 
+    def rows(self, start: int, end: int) -> tuple[IndexEntry, ...]:
+        return tuple(map(IndexEntry._make, zip(*(column[start:end] for column in self.columns), strict=True)))
+
 
 class OffsetIndex:
     __slots__ = ("_columns", "_lasts", "_newest", "_size_bytes")
@@ -170,7 +173,7 @@ class OffsetIndex:
         Offsets that no entry has any more are gaps, as in a cleaned log. No row may reach beyond the range.
         """
         start, end = self.row_of(first_offset), self.row_of(last_offset + 1)
-        gone = list(map(IndexEntry._make, zip(*(column[start:end] for column in self._columns), strict=True)))
+        gone = list(IndexSnapshot(columns=self._columns).rows(start, end))
         assert not gone or (first_offset <= gone[0].first_offset and gone[-1].last_offset <= last_offset), gone
         assert not entries or (first_offset <= entries[0].first_offset and entries[-1].last_offset <= last_offset)
         fresh = zip(*entries, strict=True) if entries else ((),) * len(self._columns)

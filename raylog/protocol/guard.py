@@ -21,7 +21,7 @@ from kio.static.protocol import Entity
 from raylog.model.buffers import Buffer
 from raylog.model.errors import InvalidError
 from raylog.protocol.gather import append_uvarint
-from raylog.protocol.schema import FieldShape, shapes
+from raylog.protocol.schema import NUMBERS, FieldShape, shapes
 
 MAX_ELEMENTS: Final = 1 << 18
 """The most array elements of all levels in one request. This is enough to ask about each of 100,000 partitions."""
@@ -82,18 +82,8 @@ _NO_LEGACY_RECORDS: Final = bytes(4)
 """None, but not null."""
 
 _FIXED_BYTES: Final = {
-    "bool": 1,
-    "int8": 1,
-    "uint8": 1,
-    "int16": 2,
-    "uint16": 2,
-    "error_code": 2,
-    "int32": 4,
-    "uint32": 4,
+    **{kind: struct.calcsize(f">{code}") for kind, code in NUMBERS.items()},
     "timedelta_i32": 4,
-    "int64": 8,
-    "uint64": 8,
-    "float64": 8,
     "timedelta_i64": 8,
     "datetime_i64": 8,
     "uuid": 16,

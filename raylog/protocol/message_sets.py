@@ -10,22 +10,14 @@ the last one.
 import struct
 import zlib
 from collections.abc import Iterator
+from dataclasses import replace
 from typing import Final, NamedTuple
 
 from raylog.model.buffers import Buffer
 from raylog.model.errors import CorruptError
-from raylog.protocol.batch import (
-    CODEC_MASK,
-    HEADER_BYTES,
-    LENGTH_END,
-    LOG_APPEND_TIME,
-    MAGIC,
-    MAGIC_POSITION,
-    read_header,
-    with_records,
-)
-from raylog.protocol.compression import compress, decompress
-from raylog.protocol.records import MAX_UNCOMPRESSED_BYTES, Record, encode_batch
+from raylog.protocol.batch import CODEC_MASK, LENGTH_END, LOG_APPEND_TIME, MAGIC, MAGIC_POSITION
+from raylog.protocol.compression import decompress
+from raylog.protocol.records import MAX_UNCOMPRESSED_BYTES, Record, compressed, encode_batch
 
 _PREFIX: Final = struct.Struct(">qiIbb")
 _I64: Final = struct.Struct(">q")
@@ -48,13 +40,13 @@ def as_batches(records: Buffer) -> Buffer:
         return records
     made = bytearray()
     plain: list[Record] = []
-    for offset, message in _messages(records):
+    for message in _messages(records):
         codec, stamp = message.attributes & CODEC_MASK, message.attributes & LOG_APPEND_TIME
         if codec or stamp or len(plain) == _BATCH_RECORDS:
             made += _batch(plain)
             plain = []
         if codec:
-            made += _batch(_unpacked(offset, message, codec), codec=codec, stamp=stamp)
+            made += _batch(_unpacked(message, codec), codec=codec, stamp=stamp)
         elif stamp:
             made += _batch([message.record], stamp=stamp)
         else:
@@ -62,8 +54,8 @@ def as_batches(records: Buffer) -> Buffer:
     return bytes(made + _batch(plain))
 
 
-def _messages(data: Buffer) -> Iterator[tuple[int, _Message]]:
-    """The whole messages up to the first batch, and the offset of each."""
+def _messages(data: Buffer) -> Iterator[_Message]:
+    """The whole messages up to the first batch."""
     position, end = 0, len(data)
     while position + _PREFIX.size <= end:
         offset, size, crc, magic, attributes = _PREFIX.unpack_from(data, position)
@@ -80,7 +72,7 @@ def _messages(data: Buffer) -> Iterator[tuple[int, _Message]]:
             value, at = _nullable(data, at)
         except struct.error as error:
             raise CorruptError(f"The message at offset {offset} ends too early.") from error
-        yield offset, _Message(Record(key=key, value=value, timestamp_ms=timestamp_ms, offset=offset), attributes)
+        yield _Message(Record(key=key, value=value, timestamp_ms=timestamp_ms, offset=offset), attributes)
         position = after
 
 
@@ -90,30 +82,19 @@ def _nullable(data: Buffer, at: int) -> tuple[bytes | None, int]:
     return (None, at) if size < 0 else (bytes(data[at : at + size]), at + size)
 
 
-def _unpacked(last_offset: int, outer: _Message, codec: int) -> list[Record]:
+def _unpacked(outer: _Message, codec: int) -> list[Record]:
     """The messages in a compressed one."""
+    last_offset = outer.record.offset
     inner = list(_messages(bytes(decompress(codec, outer.record.value or b"", max_bytes=MAX_UNCOMPRESSED_BYTES))))
-    if not inner or any(message.attributes & CODEC_MASK for _, message in inner):
+    if not inner or any(message.attributes & CODEC_MASK for message in inner):
         raise CorruptError(f"The compressed message at offset {last_offset} has no messages in it.")
     # The offsets count from 0 in v1. In v0 the last one is that of the outer message already.
-    shift = last_offset - inner[-1][0]
-    return [
-        Record(
-            key=message.record.key,
-            value=message.record.value,
-            timestamp_ms=message.record.timestamp_ms,
-            offset=offset + shift,
-        )
-        for offset, message in inner
-    ]
+    shift = last_offset - inner[-1].record.offset
+    return [replace(message.record, offset=message.record.offset + shift) for message in inner]
 
 
 def _batch(records: list[Record], *, codec: int = 0, stamp: int = 0) -> bytes:
     if not records:
         return b""
     batch = encode_batch(records, base_offset=records[0].offset, attributes=stamp)
-    if not codec:
-        return batch
-    header = read_header(batch)
-    body = compress(codec, memoryview(batch)[HEADER_BYTES:])
-    return with_records(header._replace(attributes=header.attributes | codec), body)[0]
+    return compressed(batch, codec) if codec else batch

@@ -1,12 +1,13 @@
 """Requests and responses of any version. The classes of a version are found by name, and made from the fields that it has."""
 
-from collections.abc import Iterator, Mapping
-from dataclasses import fields, is_dataclass
+from collections.abc import Mapping
+from dataclasses import fields
 from functools import cache
-from typing import Any, get_args, get_type_hints
+from typing import Any
 
 from kio.static.constants import EntityType
 
+from raylog.protocol.schema import shapes
 from raylog.protocol.schemas import load_types
 from raylog.protocol.wire import request_schema
 
@@ -43,15 +44,7 @@ def _filled(entity_type: Any, values: Mapping[str, Any]) -> Any:
 @cache
 def _structures(entity_type: Any) -> Mapping[str, Any]:
     """The classes of the structures in the entity's fields, by field."""
-    kinds = get_type_hints(entity_type).items()
-    return {name: part for name, kind in kinds for part in _parts(kind) if is_dataclass(part)}
-
-
-def _parts(kind: Any) -> Iterator[Any]:
-    """A type, and all that it is made of."""
-    yield kind
-    for each in get_args(kind):
-        yield from _parts(each)
+    return {shape.name: shape.entity for shape in shapes(entity_type) if shape.entity}
 
 
 def make(entity_type: Any, values: Mapping[str, object]) -> Any:

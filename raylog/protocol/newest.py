@@ -8,44 +8,24 @@ version has are there too, for ``raylog.protocol.other_forms``.
 kio reads messages without their records. ``put_records`` puts them back.
 """
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from copy import copy
 from dataclasses import Field, fields
-from functools import cache
 from typing import Any
 
 from kio.serial import entity_reader
 from kio.static.protocol import Entity
 
 from raylog.model.buffers import Buffer
-from raylog.protocol.schema import FieldShape, shapes
+from raylog.protocol.schema import FieldShape, fields_of_kind, shapes
 
 
 def put_records(entity: Entity, records: Sequence[memoryview]) -> None:
     """Set the entity's records fields that are not null, in order. The entity must be new, as kio's entities must not change."""
     left = iter(records)
-    for owner, name in _fields(entity):
+    for owner, name in fields_of_kind(entity, "records"):
         if getattr(owner, name) is not None:
             object.__setattr__(owner, name, next(left))
-
-
-def _fields(entity: Entity) -> Iterable[tuple[Any, str]]:
-    for name, is_records in _ways(type(entity)):
-        if is_records:
-            yield entity, name
-        else:
-            for inner in getattr(entity, name) or ():  # kio reads null where Kafka has none
-                yield from _fields(inner)
-
-
-@cache
-def _ways(schema: type[Entity]) -> tuple[tuple[str, bool], ...]:
-    """The records fields, and the arrays of structures that lead to them. There is no other way to such a field."""
-    return tuple(
-        (shape.name, shape.kind == "records")
-        for shape in shapes(schema)
-        if shape.kind == "records" or (shape.is_array and shape.entity and _ways(shape.entity))
-    )
 
 
 _OF_THE_VERSION = ("__dataclass_fields__", "__flexible__")

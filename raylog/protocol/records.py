@@ -10,8 +10,8 @@ from typing import Final
 
 from raylog.model.buffers import Buffer
 from raylog.model.errors import CorruptError
-from raylog.protocol.batch import HEADER_BYTES, MAGIC, BatchHeader, read_header, write_header
-from raylog.protocol.compression import decompress
+from raylog.protocol.batch import HEADER_BYTES, MAGIC, BatchHeader, read_header, with_records, write_header
+from raylog.protocol.compression import compress, decompress
 from raylog.protocol.varints import FieldReader, append_varint, read_varint
 
 MAX_UNCOMPRESSED_BYTES: Final = 256 * 1024 * 1024
@@ -70,6 +70,12 @@ def encode_batch(
     )
     write_header(body, header)
     return bytes(body)
+
+
+def compressed(batch: bytes, codec: int) -> bytes:
+    """An uncompressed batch with its records compressed."""
+    header, records = read_header(batch), compress(codec, memoryview(batch)[HEADER_BYTES:])
+    return with_records(header._replace(attributes=header.attributes | codec), records)[0]
 
 
 def decode_records(

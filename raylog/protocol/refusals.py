@@ -114,20 +114,10 @@ def commit_response(request: Any, codes: Iterable[ErrorCode]) -> "OffsetCommitRe
     response_type = response_class(request.__api_key__)
     topic_type = item_type(response_type, "topics")
     partition_type = item_type(topic_type, "partitions")
-    left = iter(codes)
-    topics = [
-        topic_type(
-            name=topic.name,
-            topic_id=topic.topic_id,
-            partitions=tuple(
-                [
-                    partition_type(partition_index=part.partition_index, error_code=next(left))
-                    for part in topic.partitions
-                ]
-            ),
-        )
-        for topic in request.topics
-    ]
+    left, topics = iter(codes), []
+    for topic in request.topics:
+        own = [partition_type(partition_index=part.partition_index, error_code=next(left)) for part in topic.partitions]
+        topics.append(topic_type(name=topic.name, topic_id=topic.topic_id, partitions=tuple(own)))
     response: OffsetCommitResponse | TxnOffsetCommitResponse = response_type(
         throttle_time=NO_THROTTLE, topics=tuple(topics)
     )

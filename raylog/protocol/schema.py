@@ -6,6 +6,7 @@ kio's classes are the schema. The type and metadata of a field say what it is on
 from collections.abc import Mapping
 from dataclasses import MISSING, Field, dataclass, fields, is_dataclass
 from datetime import UTC, datetime, timedelta
+from functools import cache
 from types import NoneType, UnionType
 from typing import Any, Final, Union, get_args, get_origin
 
@@ -28,6 +29,21 @@ _EMPTY: Final[Mapping[str, Any]] = {
     "uuid": None,
 }
 """The default of each of Kafka's types."""
+
+NUMBERS: Final = {
+    "bool": "?",
+    "int8": "b",
+    "uint8": "B",
+    "int16": "h",
+    "uint16": "H",
+    "error_code": "h",
+    "int32": "i",
+    "uint32": "I",
+    "int64": "q",
+    "uint64": "Q",
+    "float64": "d",
+}
+"""Kafka's types of numbers, with their codes for ``struct``."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -55,6 +71,31 @@ class FieldShape:
 def shapes(schema: type[Entity]) -> tuple[FieldShape, ...]:
     """A message's or structure's fields in the order of the wire."""
     return tuple(_shape(field) for field in fields(schema))
+
+
+_Ways = tuple[tuple[str, "_Ways"], ...]
+"""Names of fields. Each is a wanted one, or an array of structures with the ways that go on from there."""
+
+
+def fields_of_kind(message: Any, kind: str) -> list[tuple[Any, str]]:
+    """Each field of Kafka's type ``kind`` in a message and in its arrays of structures: who has it, and its name."""
+    return _along(_ways(message.__class__, kind), message, [])
+
+
+def _along(ways: _Ways, entity: Any, found: list[tuple[Any, str]]) -> list[tuple[Any, str]]:
+    for name, further in ways:
+        if not further:
+            found.append((entity, name))
+            continue
+        for inner in getattr(entity, name) or ():  # kio reads null where Kafka has none
+            _along(further, inner, found)
+    return found
+
+
+@cache
+def _ways(schema: type[Entity], kind: str) -> _Ways:
+    ways = [(shape, _ways(shape.entity, kind) if shape.is_array and shape.entity else ()) for shape in shapes(schema)]
+    return tuple((shape.name, further) for shape, further in ways if further or shape.kind == kind)
 
 
 def _shape(field: Field[Any]) -> FieldShape:

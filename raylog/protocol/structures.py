@@ -7,14 +7,14 @@ from kio.static.protocol import Entity
 
 from raylog.protocol.gather import GatherBuffer
 from raylog.protocol.guard import entity_guard
-from raylog.protocol.writer import structure_writer
+from raylog.protocol.writer import entity_writer
 
 E = TypeVar("E", bound=Entity)
 
 
 def encode_structure(structure: Any) -> bytes:
     gathered = GatherBuffer()
-    structure_writer(type(structure))(gathered, structure)
+    entity_writer(structure.__class__)(gathered, structure)
     return bytes(gathered.small)
 
 

@@ -28,7 +28,7 @@ from raylog.protocol.guard import MAX_ANSWER_ELEMENTS, MAX_ELEMENTS, Guard, enti
 from raylog.protocol.kafka import request_class, response_class
 from raylog.protocol.newest import put_records, reader_as
 from raylog.protocol.schemas import OWN_NAMES, load_request_schema, load_response_schema
-from raylog.protocol.writer import Write, message_writer
+from raylog.protocol.writer import entity_writer
 
 _REQUEST = struct.Struct(">hhih")
 _REQUEST_START = struct.Struct(">hhi")
@@ -196,8 +196,8 @@ def prepare(api_key: int, versions: Iterable[int]) -> None:
     """Load the schemas of an API's messages, and make their readers and writers. Otherwise the first request does that, and its
     client waits some milliseconds for each version."""
     for version in versions:
-        _writer(_request_codec(api_key, version).schema)
-        _writer(_response_codec(api_key, version).schema)
+        entity_writer(_request_codec(api_key, version).schema)
+        entity_writer(_response_codec(api_key, version).schema)
 
 
 def api_name(api_key: int) -> str:
@@ -284,16 +284,11 @@ def _decoded(codec: _Codec, frame: Buffer, position: int) -> Payload:
     return entity
 
 
-@cache
-def _writer(schema: type[Payload]) -> Write:
-    return message_writer(schema)
-
-
 def _framed(head: bytes, schema: type[Payload], entity: Payload) -> list[Part]:
     gathered = GatherBuffer()
     first = gathered.small
     first += _SIZE_PLACE
     first += head
-    _writer(schema)(gathered, entity)
+    entity_writer(schema)(gathered, entity)
     _I32_INTO(first, 0, len(gathered) - _I32.size)
     return gathered.finish()

@@ -13,11 +13,11 @@ from functools import cache
 from operator import attrgetter
 from typing import Any, Final
 
-from kio.static.protocol import Entity, Payload
+from kio.static.protocol import Entity
 
 from raylog.model.buffers import Buffer
 from raylog.protocol.gather import GatherBuffer, RecordsParts, append_uvarint, in_memory
-from raylog.protocol.schema import FieldShape, shapes
+from raylog.protocol.schema import NUMBERS, FieldShape, shapes
 
 
 class Written:
@@ -35,19 +35,6 @@ class Written:
 Write = Callable[[GatherBuffer, Any], None]
 """``write(buffer, entity)``, or ``write(buffer, value)`` for a field's value."""
 
-_NUMBERS: Final = {
-    "bool": "?",
-    "int8": "b",
-    "uint8": "B",
-    "int16": "h",
-    "uint16": "H",
-    "error_code": "h",
-    "int32": "i",
-    "uint32": "I",
-    "int64": "q",
-    "uint64": "Q",
-    "float64": "d",
-}
 _I8, _I16, _I32, _I64 = (struct.Struct(f">{code}").pack for code in "bhiq")
 _MILLISECOND: Final = timedelta(milliseconds=1)
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
@@ -57,24 +44,16 @@ _NOT_NULL: Final = 1
 """KIP-893: the byte before a nullable structure."""
 
 
-def message_writer(schema: type[Payload]) -> Write:
-    """The writer of a message's body. Raises struct.error, TypeError or AttributeError for values that do not fit."""
-    return _entity(schema)
-
-
-def structure_writer(schema: type[Entity]) -> Write:
-    """The same of a structure that is part of a message."""
-    return _entity(schema)
-
-
 @cache
-def _entity(schema: type[Entity]) -> Write:
+def entity_writer(schema: type[Entity]) -> Write:
+    """The writer of a message's body, or of a structure. It raises struct.error, TypeError or AttributeError for values that do
+    not fit."""
     steps: list[Write] = []
     run: list[FieldShape] = []
     for shape in shapes(schema):
         if shape.tag is not None:
             continue
-        if shape.kind in _NUMBERS and not shape.is_array:
+        if shape.kind in NUMBERS and not shape.is_array:
             run.append(shape)
             continue
         _flush_run(run, steps)
@@ -96,7 +75,7 @@ def _flush_run(run: list[FieldShape], steps: list[Write]) -> None:
     """Numbers that follow each other become one step."""
     if not run:
         return
-    pack = struct.Struct(">" + "".join(_NUMBERS[shape.kind] for shape in run)).pack
+    pack = struct.Struct(">" + "".join(NUMBERS[shape.kind] for shape in run)).pack
     values = attrgetter(*(shape.name for shape in run))
 
     def write_many(buffer: GatherBuffer, entity: Any) -> None:
@@ -129,9 +108,9 @@ def _value(shape: FieldShape, *, is_flexible: bool) -> Write:
 
 def _element(shape: FieldShape, *, is_flexible: bool) -> Write:
     if shape.entity:
-        return _entity_or_written(_entity(shape.entity)) if shape.is_array else _entity(shape.entity)
-    if shape.kind in _NUMBERS:
-        pack = struct.Struct(">" + _NUMBERS[shape.kind]).pack
+        return _entity_or_written(entity_writer(shape.entity)) if shape.is_array else entity_writer(shape.entity)
+    if shape.kind in NUMBERS:
+        pack = struct.Struct(">" + NUMBERS[shape.kind]).pack
 
         def write_number(buffer: GatherBuffer, value: Any) -> None:
             buffer.small += pack(value)

@@ -136,11 +136,13 @@ class TransactionCoordinator:
         """The number of transactions that have begun and not ended everywhere."""
         self._entries: dict[str, _Entry] = {}
         self._log = StateLog(settings, _Live(self._entries))
+        self._now_ms = 0
+        self._effects: list[Effect] = []
+        """The time of the event that is being handled, and its effects so far."""
 
     def configure(self, settings: TransactionSettings) -> None:
         """Use other settings, from the next event on."""
-        self.settings = settings
-        self._log.configure(settings)
+        self.settings = self._log.settings = settings
 
     # Loading
 
@@ -156,57 +158,61 @@ class TransactionCoordinator:
 
     def loaded(self, now_ms: int, size: LogSize) -> list[Effect]:
         """The log has been read. Transactions that were ending go on, and open ones have the rest of their time."""
-        self._log.loaded(size)
+        self._now_ms, self._effects = now_ms, []
+        self._log.set_size(size)
         self.open_count = sum(entry.transaction.status.is_open for entry in self._entries.values())
-        effects: list[Effect] = []
         for transactional_id, entry in self._entries.items():
-            effects += self._follow_up(transactional_id, entry, now_ms)
-        return effects
+            self._follow_up(transactional_id, entry.transaction)
+        return self._effects
 
     # Events
 
     def handle(self, event: Event, now_ms: int) -> list[Effect]:
-        effects: list[Effect] = []
+        self._now_ms, self._effects = now_ms, []
         match event:
             case Appended():
                 return self._log.appended(event)
             case TimerFired():
-                self._timer_fired(effects, event.key, now_ms)
+                self._timer_fired(event.key)
             case MarkersAppended():
-                self._write_other_markers(effects, event, now_ms)
+                self._write_other_markers(event)
             case MarkersWritten():
-                self._complete(effects, event.transactional_id, now_ms)
+                self._complete(event.transactional_id)
             case SourceDecided():
-                self._decided(effects, event, now_ms)
+                self._decided(event)
             case ExpireIds():
-                self._expire(effects, now_ms)
+                self._expire()
             case ClientRequest(request=ListTransactionsRequest()):
                 known = [(name, entry.transaction) for name, entry in self._entries.items()]
                 listed = responses.listed(event.request, known, now_ms)
-                effects += self._log.hold(Reply(event.token, listed), self._log.last_ref)
+                self._hold(Reply(event.token, listed), self._log.last_ref)
             case ClientRequest():
-                self._request(effects, event, now_ms)
-        self._log.rewrite_if_due(effects)
-        return effects
+                self._request(event)
+        self._log.rewrite_if_due(self._effects)
+        return self._effects
 
-    def _request(self, effects: list[Effect], event: Request, now_ms: int) -> None:
+    def _hold(self, effect: Effect, ref: int) -> None:
+        """The effect comes once the append ``ref`` is durable."""
+        self._effects += self._log.hold(effect, ref)
+
+    def _request(self, event: Request) -> None:
         if not event.name or not is_writable(event.name):
-            effects.append(Reply(event.token, _refusal(event, ErrorCode.invalid_request)))
+            self._effects.append(Reply(event.token, _refusal(event, ErrorCode.invalid_request)))
             return
-        reply = self._decide(effects, event, now_ms)
+        reply = self._decide(event)
         entry = self._entries.get(event.name)
         if reply is not None:
             last_ref = self._log.last_ref if entry is None else entry.last_ref
             if event.shares_log and not error_codes(reply):
                 last_ref = 0
-            effects += self._log.hold(Reply(event.token, reply), last_ref)
+            self._hold(Reply(event.token, reply), last_ref)
             return
         assert entry is not None, event
         if not entry.waiting:
-            effects.append(SetTimer(TimerKey(TimerKind.ENDING, event.name), self.settings.patience_ms))
+            self._effects.append(SetTimer(TimerKey(TimerKind.ENDING, event.name), self.settings.patience_ms))
         entry.waiting.append(event)
 
-    def _decide(self, effects: list[Effect], event: Request, now_ms: int) -> Any:
+    def _decide(self, event: Request) -> Any:
         """Returns None if the reply waits for the end of the transaction."""
         entry = self._entries.get(event.name)
         transaction = None if entry is None else entry.transaction
@@ -219,39 +225,29 @@ class TransactionCoordinator:
         if entry is not None and entry.asked is not None:
             return None
         if isinstance(request, InitProducerIdRequest):
-            return self._init(effects, event, transaction, now_ms)
+            return self._init(event, transaction)
         if transaction is None:
             return _refusal(event, ErrorCode.invalid_producer_id_mapping)
         if isinstance(request, MeetSource):
-            return self._meet(effects, event, transaction, now_ms)
+            return self._meet(event, transaction)
         if isinstance(request, AddPartitionsToTxnRequest):
-            return self._add(effects, event, transaction, now_ms)
+            return self._add(event, transaction)
         assert isinstance(request, EndTxnRequest), request
-        return self._end(effects, event, transaction, now_ms)
+        return self._end(event, transaction)
 
     def _init(
-        self,
-        effects: list[Effect],
-        event: ClientRequest[InitProducerIdRequest],
-        transaction: Transaction | None,
-        now_ms: int,
+        self, event: ClientRequest[InitProducerIdRequest], transaction: Transaction | None
     ) -> InitProducerIdResponse | None:
         """The request has an id and an epoch if the producer goes on after an error (KIP-360)."""
-        request, fresh_id, timeout_ms = (
-            event.request,
-            event.client.fresh_producer_id,
-            to_ms(event.request.transaction_timeout),
-        )
+        request, fresh_id = event.request, event.client.fresh_producer_id
+        timeout_ms = to_ms(request.transaction_timeout)
         if not 0 < timeout_ms <= self.settings.timeout_ms_max:
             return initialised(error=ErrorCode.invalid_transaction_timeout)
         if transaction is None:
-            transaction = Transaction(producer_id=fresh_id, timeout_ms=timeout_ms, updated_ms=now_ms)
+            transaction = Transaction(producer_id=fresh_id, timeout_ms=timeout_ms, updated_ms=self._now_ms)
         elif transaction.status.is_ending:
             return None
-        is_present = (request.producer_id, request.producer_epoch) == (
-            transaction.producer_id,
-            transaction.producer_epoch,
-        )
+        is_present = fault(request, transaction) is ErrorCode.none
         is_new = request.producer_id == NO_PRODUCER or transaction.producer_epoch < 0
         if not is_new and not is_present:
             if transaction.status is Status.ONGOING or not transaction.was(request.producer_id, request.producer_epoch):
@@ -259,20 +255,16 @@ class TransactionCoordinator:
             if not transaction.is_fenced_for_good:
                 return initialised(transaction)
         if transaction.status is Status.ONGOING:
-            self._abort(effects, event.name, now_ms)
+            self._abort(event.name)
             return None
         transaction = transaction.initialised(
-            timeout_ms=timeout_ms, is_known_to=is_present, fresh_id=fresh_id, now_ms=now_ms
+            timeout_ms=timeout_ms, is_known_to=is_present, fresh_id=fresh_id, now_ms=self._now_ms
         )
-        self._write(effects, event.name, transaction, now_ms)
+        self._write(event.name, transaction)
         return initialised(transaction)
 
     def _add(
-        self,
-        effects: list[Effect],
-        event: ClientRequest[AddPartitionsToTxnRequest],
-        transaction: Transaction,
-        now_ms: int,
+        self, event: ClientRequest[AddPartitionsToTxnRequest], transaction: Transaction
     ) -> AddPartitionsToTxnResponse | None:
         if transaction.status.is_ending:
             return None
@@ -285,13 +277,11 @@ class TransactionCoordinator:
             return responses.added(asked, faults=dict.fromkeys(missing, ErrorCode.transaction_abortable))
         if missing:
             raises_epoch = event.client.api_version >= _FIRST_VERSION_THAT_ADDS
-            transaction = transaction.with_partitions(missing, raises_epoch=raises_epoch, now_ms=now_ms)
-            self._write(effects, event.name, transaction, now_ms)
+            transaction = transaction.with_partitions(missing, raises_epoch=raises_epoch, now_ms=self._now_ms)
+            self._write(event.name, transaction)
         return responses.added(asked)
 
-    def _meet(
-        self, effects: list[Effect], event: ClientRequest[MeetSource], transaction: Transaction, now_ms: int
-    ) -> ErrorCode | None:
+    def _meet(self, event: ClientRequest[MeetSource], transaction: Transaction) -> ErrorCode | None:
         request = event.request
         if transaction.status.is_ending:
             return None
@@ -302,12 +292,10 @@ class TransactionCoordinator:
             return ErrorCode.invalid_txn_state
         changed = transaction.met(request.producer, takes_part=takes_part)
         if changed != transaction:
-            self._write(effects, event.name, changed, now_ms)
+            self._write(event.name, changed)
         return ErrorCode.none
 
-    def _end(
-        self, effects: list[Effect], event: ClientRequest[EndTxnRequest], transaction: Transaction, now_ms: int
-    ) -> EndTxnResponse | None:
+    def _end(self, event: ClientRequest[EndTxnRequest], transaction: Transaction) -> EndTxnResponse | None:
         request, raises_epoch = event.request, event.client.api_version >= _FIRST_VERSION_THAT_RAISES
         if raises_epoch and transaction.was(request.producer_id, request.producer_epoch):
             return ended_already(request, transaction)  # its client has not heard the answer
@@ -315,7 +303,7 @@ class TransactionCoordinator:
             return ended(error=error)
         if raises_epoch and transaction.status.is_ending:
             return None  # of the next transaction, which has no batches yet
-        if not request.committed and self._withdraw(effects, event):
+        if not request.committed and self._withdraw(event):
             return ended(transaction)
         # An abort raises the epoch even without a transaction, so that batches still on their way to a partition come
         # too late.
@@ -324,52 +312,47 @@ class TransactionCoordinator:
             return ended(error=ErrorCode.invalid_txn_state) if raises_epoch else ended_already(request, transaction)
         next_id = event.client.fresh_producer_id if raises_epoch and transaction.is_used_up else NO_PRODUCER
         ending = Ending(request.committed, raises_epoch, next_id)
-        ended_now = self._conclude(effects, event.name, ending, now_ms)
-        return None if ended_now is None else ended(ended_now.complete(now_ms))
+        ended_now = self._conclude(event.name, ending)
+        return None if ended_now is None else ended(ended_now.complete(self._now_ms))
 
-    def _withdraw(self, effects: list[Effect], event: ClientRequest[EndTxnRequest]) -> bool:
+    def _withdraw(self, event: ClientRequest[EndTxnRequest]) -> bool:
         """Refuse partitions that wait to be added to the producer's next transaction, as that is aborted already. Returns
         whether there were any.
 
         Clients older than KIP-890 do not wait for the answer to AddPartitionsToTxn before they abort.
         """
         entry = self._entries[event.name]
-        producer = event.request.producer_id, event.request.producer_epoch
         withdrawn = [
             waiting
             for waiting in entry.waiting
             if isinstance(waiting.request, AddPartitionsToTxnRequest)
-            and (waiting.request.transactions[0].producer_id, waiting.request.transactions[0].producer_epoch)
-            == producer
+            and fault(waiting.request.transactions[0], entry.transaction) is ErrorCode.none
         ]
         entry.waiting = [waiting for waiting in entry.waiting if waiting not in withdrawn]
-        self._refuse_to_wait(effects, entry, withdrawn)
+        self._refuse_to_wait(entry, withdrawn)
         return bool(withdrawn)
 
-    def _refuse_to_wait(self, effects: list[Effect], entry: _Entry, waiting: Iterable[Request]) -> None:
+    def _refuse_to_wait(self, entry: _Entry, waiting: Iterable[Request]) -> None:
         for event in waiting:
-            answer = Reply(event.token, _refusal(event, ErrorCode.concurrent_transactions))
-            effects += self._log.hold(answer, entry.last_ref)
+            self._hold(Reply(event.token, _refusal(event, ErrorCode.concurrent_transactions)), entry.last_ref)
 
-    def _abort(self, effects: list[Effect], transactional_id: str, now_ms: int) -> None:
+    def _abort(self, transactional_id: str) -> None:
         """The transaction's time is over. Its producer is gone or late, and whatever it still sends has an old epoch."""
-        self._conclude(effects, transactional_id, Ending(is_commit=False, raises_epoch=True), now_ms)
+        self._conclude(transactional_id, Ending(is_commit=False, raises_epoch=True))
 
-    def _conclude(
-        self, effects: list[Effect], transactional_id: str, ending: Ending, now_ms: int
-    ) -> Transaction | None:
+    def _conclude(self, transactional_id: str, ending: Ending) -> Transaction | None:
         """End the transaction like this. None: that is up to the source, which is asked."""
         entry = self._entries[transactional_id]
         source = entry.transaction.source
         if source is None or not source.takes_part:
-            ended_now = entry.transaction.ending(ending, now_ms)
-            self._write(effects, transactional_id, ended_now, now_ms)
+            ended_now = entry.transaction.ending(ending, self._now_ms)
+            self._write(transactional_id, ended_now)
             return ended_now
         entry.asked = ending
-        effects += self._log.hold(EndInSource(transactional_id, source.producer, ending.is_commit), entry.last_ref)
+        self._hold(EndInSource(transactional_id, source.producer, ending.is_commit), entry.last_ref)
         return None
 
-    def _decided(self, effects: list[Effect], event: SourceDecided, now_ms: int) -> None:
+    def _decided(self, event: SourceDecided) -> None:
         entry = self._entries[event.transactional_id]
         ending, entry.asked = entry.asked, None
         assert ending is not None, event
@@ -377,65 +360,62 @@ class TransactionCoordinator:
             # Its time was over there, or another producer has come. The client must not believe that it has committed.
             ending = ending._replace(is_commit=False, raises_epoch=True)
         ending = ending._replace(is_commit=event.is_commit)
-        self._write(effects, event.transactional_id, entry.transaction.ending(ending, now_ms), now_ms)
+        self._write(event.transactional_id, entry.transaction.ending(ending, self._now_ms))
 
-    def _write_other_markers(self, effects: list[Effect], event: MarkersAppended, now_ms: int) -> None:
+    def _write_other_markers(self, event: MarkersAppended) -> None:
         entry = self._entries[event.transactional_id]
         if others := entry.transaction.partitions - event.partitions:
-            asked = WriteMarkers(event.transactional_id, _marker(entry.transaction), others)
-            effects += self._log.hold(asked, entry.last_ref)
+            self._hold(WriteMarkers(event.transactional_id, _marker(entry.transaction), others), entry.last_ref)
         else:
-            self._complete(effects, event.transactional_id, now_ms)
+            self._complete(event.transactional_id)
 
-    def _complete(self, effects: list[Effect], transactional_id: str, now_ms: int) -> None:
-        self._write(effects, transactional_id, self._entries[transactional_id].transaction.complete(now_ms), now_ms)
+    def _complete(self, transactional_id: str) -> None:
+        self._write(transactional_id, self._entries[transactional_id].transaction.complete(self._now_ms))
 
-    def _timer_fired(self, effects: list[Effect], key: TimerKey, now_ms: int) -> None:
+    def _timer_fired(self, key: TimerKey) -> None:
         entry = self._entries.get(key.group_id)
         if entry is None:
             return
         if key.kind is TimerKind.TRANSACTION and entry.transaction.status is Status.ONGOING and entry.asked is None:
-            self._abort(effects, key.group_id, now_ms)
+            self._abort(key.group_id)
         elif key.kind is TimerKind.ENDING:
             waiting, entry.waiting = entry.waiting, []
-            self._refuse_to_wait(effects, entry, waiting)
+            self._refuse_to_wait(entry, waiting)
 
-    def _expire(self, effects: list[Effect], now_ms: int) -> None:
+    def _expire(self) -> None:
         for transactional_id, entry in list(self._entries.items()):
             transaction = entry.transaction
-            if not transaction.status.is_open and now_ms - transaction.updated_ms >= self.settings.expiration_ms:
-                self._log.append(effects, [KeyValue(encode_key(transactional_id), None)])
+            if not transaction.status.is_open and self._now_ms - transaction.updated_ms >= self.settings.expiration_ms:
+                self._log.append(self._effects, [KeyValue(encode_key(transactional_id), None)])
                 del self._entries[transactional_id]
 
     # Changes
 
-    def _write(self, effects: list[Effect], transactional_id: str, transaction: Transaction, now_ms: int) -> None:
+    def _write(self, transactional_id: str, transaction: Transaction) -> None:
         if transaction.status.is_ending and not transaction.partitions:
-            transaction = transaction.complete(now_ms)
+            transaction = transaction.complete(self._now_ms)
         entry = self._entries.setdefault(transactional_id, _Entry(transaction))
         was_open = entry.transaction.status is Status.ONGOING
         self.open_count += transaction.status.is_open - entry.transaction.status.is_open
         entry.transaction = transaction
-        entry.last_ref = self._log.append(effects, [_record(transactional_id, transaction)])
+        entry.last_ref = self._log.append(self._effects, [_record(transactional_id, transaction)])
         if was_open and transaction.status is not Status.ONGOING:
-            effects.append(CancelTimer(TimerKey(TimerKind.TRANSACTION, transactional_id)))
+            self._effects.append(CancelTimer(TimerKey(TimerKind.TRANSACTION, transactional_id)))
         if not was_open or transaction.status is not Status.ONGOING:
-            effects += self._follow_up(transactional_id, entry, now_ms)
+            self._follow_up(transactional_id, transaction)
         if entry.waiting and not transaction.status.is_ending:
-            effects.append(CancelTimer(TimerKey(TimerKind.ENDING, transactional_id)))
+            self._effects.append(CancelTimer(TimerKey(TimerKind.ENDING, transactional_id)))
             waiting, entry.waiting = entry.waiting, []
             for event in waiting:
-                self._request(effects, event, now_ms)
+                self._request(event)
 
-    def _follow_up(self, transactional_id: str, entry: _Entry, now_ms: int) -> list[Effect]:
+    def _follow_up(self, transactional_id: str, transaction: Transaction) -> None:
         """Set off what must now happen without a request."""
-        transaction = entry.transaction
         if transaction.status is Status.ONGOING:
-            left_ms = max(0, transaction.started_ms + transaction.timeout_ms - now_ms)
-            return [SetTimer(TimerKey(TimerKind.TRANSACTION, transactional_id), left_ms)]
-        if not transaction.status.is_ending:
-            return []
-        return [AppendMarkers(transactional_id, _marker(transaction), transaction.partitions)]
+            left_ms = max(0, transaction.started_ms + transaction.timeout_ms - self._now_ms)
+            self._effects.append(SetTimer(TimerKey(TimerKind.TRANSACTION, transactional_id), left_ms))
+        elif transaction.status.is_ending:
+            self._effects.append(AppendMarkers(transactional_id, _marker(transaction), transaction.partitions))
 
     def validate(self) -> None:
         """Assert what must hold between two events."""

@@ -89,21 +89,15 @@ def added(
     faults: Mapping[Place, ErrorCode] = MappingProxyType({}),
 ) -> AddPartitionsToTxnResponse:
     """``faults`` has partitions with a code of their own."""
-    topics = [
-        AddPartitionsToTxnTopicResult(
-            name=topic.name,
-            results_by_partition=tuple(
-                [
-                    AddPartitionsToTxnPartitionResult(
-                        partition_index=number,
-                        partition_error_code=faults.get(Place(topic.name, number), others),
-                    )
-                    for number in topic.partitions
-                ]
-            ),
-        )
-        for topic in asked.topics
-    ]
+    topics = []
+    for topic in asked.topics:
+        partitions = [
+            AddPartitionsToTxnPartitionResult(
+                partition_index=number, partition_error_code=faults.get(Place(topic.name, number), others)
+            )
+            for number in topic.partitions
+        ]
+        topics.append(AddPartitionsToTxnTopicResult(name=topic.name, results_by_partition=tuple(partitions)))
     result = AddPartitionsToTxnResult(transactional_id=asked.transactional_id, topic_results=tuple(topics))
     return AddPartitionsToTxnResponse(
         throttle_time=NO_THROTTLE, error_code=ErrorCode.none, results_by_transaction=(result,)
@@ -120,10 +114,8 @@ def described(name: str, found: Transaction | None, error: ErrorCode = ErrorCode
         producer_id=producer_id(found.producer_id if found else NO_PRODUCER),
         producer_epoch=i16(found.producer_epoch if found else NO_EPOCH),
         topics=tuple(
-            [
-                TopicData(topic=topic_name(topic), partitions=tuple(map(i32, own)))
-                for topic, own in by_topic(sorted(found.partitions) if found else ()).items()
-            ]
+            TopicData(topic=topic_name(topic), partitions=tuple(map(i32, own)))
+            for topic, own in by_topic(sorted(found.partitions) if found else ()).items()
         ),
     )
     return DescribeTransactionsResponse(throttle_time=NO_THROTTLE, transaction_states=(state,))

@@ -20,7 +20,7 @@ from kio.schema.produce.v13.request import PartitionProduceData, ProduceRequest,
 from raylog.coordination.effects import CopyDeadRecords, Place
 from raylog.coordination.share.partition import REJECTED, Span, record_count
 from raylog.leader.backoff import pause_s
-from raylog.leader.coordinators.topic_coordinators import CoordinatorContext
+from raylog.leader.coordinators.runtime import CoordinatorContext
 from raylog.leader.peers import ANSWER_S_MAX, ask_leader
 from raylog.model.admin import NewTopic
 from raylog.model.buffers import Buffer
@@ -29,10 +29,10 @@ from raylog.model.ids import TopicId, TopicPartition
 from raylog.model.logs import fields
 from raylog.model.routing import RoutingTable, TopicRoute
 from raylog.model.topic_config import TAKES_DEAD_LETTERS, effective
-from raylog.protocol.batch import HEADER_BYTES, assigned, headers, read_header, with_records
-from raylog.protocol.compression import GZIP, compress
+from raylog.protocol.batch import HEADER_BYTES, assigned, headers
+from raylog.protocol.compression import GZIP
 from raylog.protocol.dead_letters import DeadLetter, letter_record, size_bytes_max
-from raylog.protocol.records import Record, decode_records, encode_batch
+from raylog.protocol.records import Record, compressed, decode_records, encode_batch
 from raylog.protocol.values import i16, i32, i64, ms, records
 from raylog.storage.read_plan import decode_read_plan, is_read_plan
 
@@ -242,7 +242,7 @@ class DeadLetters:
     ) -> _Batch:
         data = self._encoded(letters, producer)
         if len(data) > bytes_max:
-            data = _compressed(data)
+            data = compressed(data, GZIP)  # which clients in any language read without further libraries
         if len(data) > bytes_max:
             letters = [replace(letter, record=None) for letter in letters]
             data = self._encoded(letters, producer)
@@ -302,11 +302,3 @@ class DeadLetters:
 
 def _has(asked: CopyDeadRecords, spans: Sequence[Span]) -> bool:
     return all(any(known.first <= span.first and span.last <= known.last for known in asked.spans) for span in spans)
-
-
-def _compressed(batch: bytes) -> bytes:
-    """With gzip, as clients in any language read that without further libraries."""
-    header = read_header(batch)
-    return with_records(
-        header._replace(attributes=header.attributes | GZIP), compress(GZIP, memoryview(batch)[HEADER_BYTES:])
-    )[0]

@@ -1,8 +1,8 @@
 """The group coordinators of a leader, one for each ``__consumer_offsets`` partition that it leads."""
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Collection, Mapping
-from typing import Any, Final
+from collections.abc import AsyncIterator
+from typing import Final
 from uuid import UUID
 
 from kio.schema.errors import ErrorCode
@@ -14,11 +14,10 @@ from raylog.coordination.offsets import GroupOffsets, KnownTopic
 from raylog.coordination.settings import GroupSettings
 from raylog.coordination.share.group import ShareGroup
 from raylog.leader.coordinators.dead_letters import DeadLetters
-from raylog.leader.coordinators.runtime import CoordinatorRuntime
-from raylog.leader.coordinators.topic_coordinators import CoordinatorContext, TopicCoordinators
+from raylog.leader.coordinators.runtime import CoordinatorContext, CoordinatorRuntime
+from raylog.leader.coordinators.topic_coordinators import TopicCoordinators
 from raylog.leader.partitions.hosted import HostedPartition
 from raylog.leader.peers import Peers
-from raylog.model.admin import ControllerClient
 from raylog.model.clock import Clock
 from raylog.model.errors import RetryError
 from raylog.model.ids import TopicPartition
@@ -28,51 +27,6 @@ from raylog.model.routing import GroupsTopic, RoutingTable
 _LOOK_AGAIN_S: Final = 60.0
 """Between two looks while the table stays the same: a gateway that has not heard of a deletion yet may let something in."""
 _RETRY_S: Final = 1.0
-
-
-class DeletedTopics:
-    """Tells a group coordinator which topics have been deleted, so that it drops their offsets. A coordinator that begins hears
-    of earlier deletions, too.
-
-    The routing table shows that a topic is missing. The topic may also be too new for the table, so the controller is asked: once
-    for each deletion, however many groups there are.
-    """
-
-    def __init__(self, peers: Peers, controller: ControllerClient, clock: Clock) -> None:
-        self._peers = peers
-        self._controller = controller
-        self._clock = clock
-
-    async def among(self, kept: Callable[[], Collection[KnownTopic]]) -> AsyncIterator[frozenset[KnownTopic]]:
-        """Yields topics of ``kept`` when they have been deleted, for ever."""
-        version = 0
-        while True:
-            try:
-                table = await self._peers.routes_after(version, _LOOK_AGAIN_S)
-                deleted = await self._deleted([topic for topic in kept() if not _has(table, topic)])
-            except RetryError:
-                await self._clock.sleep(_RETRY_S)
-                continue
-            version = table.version
-            if deleted:
-                yield deleted
-
-    async def _deleted(self, missing: Collection[KnownTopic]) -> frozenset[KnownTopic]:
-        """Raises RetryError while the controller is away."""
-        if not missing:
-            return frozenset()
-        asked = [TopicPartition(topic_id, 0) for _, topic_id in missing if topic_id is not None]
-        gone = {partition.topic_id for partition in await self._controller.deleted_of(asked)}
-        # What has no id is older than this process, and so is its topic: the table would have it.
-        return frozenset(topic for topic in missing if topic[1] is None or topic[1] in gone)
-
-
-def _has(table: RoutingTable, topic: KnownTopic) -> bool:
-    name, topic_id = topic
-    route = table.topics.get(name)
-    return route is not None and topic_id in (None, route.topic_id)
-
-
 _LOOK_S: Final = 600.0
 _FIRST_S: Final = 1.0
 
@@ -139,17 +93,10 @@ class GroupRuntime(CoordinatorRuntime[GroupSettings]):
     topic = GroupsTopic
 
     def __init__(
-        self,
-        *,
-        context: CoordinatorContext,
-        deleted_topics: DeletedTopics,
-        cluster_watch: ClusterWatch,
-        **parts: Any,
+        self, context: CoordinatorContext, partition: TopicPartition, settings: GroupSettings, watch: ClusterWatch
     ) -> None:
-        super().__init__(**parts)
-        self._context = context
-        self._deleted_topics = deleted_topics
-        self._cluster_watch = cluster_watch
+        super().__init__(context, partition, settings)
+        self._cluster_watch = watch
         self._dead_letters = DeadLetters(context)
 
     def _new_core(self, settings: GroupSettings) -> GroupCoordinator:
@@ -184,11 +131,27 @@ class GroupRuntime(CoordinatorRuntime[GroupSettings]):
             self._handle(SeeCluster(cluster))
 
     async def _drop_topics(self) -> None:
-        async for deleted in self._deleted_topics.among(self._topics):
-            self._handle(DropTopics(deleted))
+        """Tell the core which topics have been deleted, also before it began, so that it drops their offsets.
 
-    def _topics(self) -> Collection[KnownTopic]:
-        return () if self.core is None else self.core.topics
+        The routing table shows that a topic is missing. The topic may also be too new for the table, so the controller is asked:
+        once for each deletion, however many groups there are.
+        """
+        version = 0
+        while True:
+            try:
+                table = await self._context.peers.routes_after(version, _LOOK_AGAIN_S)
+                missing = [topic for topic in (self.core.topics if self.core else ()) if not _has(table, topic)]
+                asked = [TopicPartition(topic_id, 0) for _, topic_id in missing if topic_id is not None]
+                gone = (
+                    {each.topic_id for each in await self._context.controller.deleted_of(asked)} if missing else set()
+                )
+            except RetryError:
+                await self._clock.sleep(_RETRY_S)
+                continue
+            version = table.version
+            # What has no id is older than this process, and so is its topic: the table would have it.
+            if deleted := frozenset(topic for topic in missing if topic[1] is None or topic[1] in gone):
+                self._handle(DropTopics(deleted))
 
     @property
     def core(self) -> GroupCoordinator | None:
@@ -196,12 +159,17 @@ class GroupRuntime(CoordinatorRuntime[GroupSettings]):
         return self._core if isinstance(self._core, GroupCoordinator) else None
 
 
+def _has(table: RoutingTable, topic: KnownTopic) -> bool:
+    name, topic_id = topic
+    route = table.topics.get(name)
+    return route is not None and topic_id in (None, route.topic_id)
+
+
 class GroupCoordinators(TopicCoordinators[GroupSettings]):
     topic = GroupsTopic
 
     def __init__(self, context: CoordinatorContext) -> None:
         super().__init__(context, GroupSettings())
-        self._deleted_topics = DeletedTopics(context.peers, context.controller, context.clock)
         self._cluster_watch = ClusterWatch(context.peers, context.clock)
 
     def core(self, number: int) -> GroupCoordinator | None:
@@ -214,19 +182,7 @@ class GroupCoordinators(TopicCoordinators[GroupSettings]):
         return {number: core for number in self._runtimes if (core := self.core(number)) is not None}
 
     def _new_runtime(self, hosted: HostedPartition) -> GroupRuntime:
-        return GroupRuntime(
-            partition=hosted.partition,
-            log=self._context.log,
-            settings=self._settings,
-            clock=self._context.clock,
-            logger=self._context.logger,
-            context=self._context,
-            deleted_topics=self._deleted_topics,
-            cluster_watch=self._cluster_watch,
-        )
-
-    def _settings_from(self, broker_configs: Mapping[str, str]) -> GroupSettings:
-        return GroupSettings.from_broker_configs(broker_configs)
+        return GroupRuntime(self._context, hosted.partition, self._settings, self._cluster_watch)
 
     def offsets(self) -> list[tuple[str, GroupOffsets | ShareGroup]]:
         """The offsets of each group that is coordinated here, and of no other. They go on changing."""

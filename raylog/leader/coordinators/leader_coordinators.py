@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Mapping
 
 from raylog.leader.coordinators.group_coordinators import GroupCoordinators
-from raylog.leader.coordinators.topic_coordinators import CoordinatorContext
+from raylog.leader.coordinators.runtime import CoordinatorContext
 from raylog.leader.coordinators.transaction_coordinators import AppendHere, TransactionCoordinators
 from raylog.leader.environment import Environment
 from raylog.leader.partitions.hosted import HostedPartition, HostedPartitions

@@ -17,6 +17,7 @@ import asyncio
 from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from typing import Any, Generic, Protocol, TypeVar
 
 from raylog.coordination.effects import (
@@ -34,8 +35,12 @@ from raylog.coordination.effects import (
 from raylog.coordination.settings import LogSettings
 from raylog.coordination.state_log import LogSize, Replay
 from raylog.leader.coordinators.timers import Timers
+from raylog.leader.metrics import LeaderMetrics
+from raylog.leader.peers import Peers
+from raylog.leader.sources import Sources
+from raylog.model.admin import ControllerClient
 from raylog.model.buffers import Buffer
-from raylog.model.clock import Clock
+from raylog.model.clock import Clock, Random
 from raylog.model.errors import (
     CorruptError,
     FencedError,
@@ -49,6 +54,7 @@ from raylog.model.ids import TopicPartition
 from raylog.model.logs import RoleLogger, fields
 from raylog.protocol.batch import headers
 from raylog.protocol.records import Record, encode_batch, read_pairs
+from raylog.storage.stores.object_store import ObjectStore
 
 APPEND_BYTES_MAX = 4 * 1024 * 1024
 """Bytes appended and not yet durable, above which requests wait."""
@@ -81,7 +87,6 @@ class InternalLog(Protocol):
     @property
     def has_room(self) -> bool:
         """Whether the leader has memory for more appends; False while the bucket takes too little of what the WAL has."""
-        ...
 
     def append_internal(self, partition: TopicPartition, batch: Buffer) -> asyncio.Future[int]:
         """Append one record batch (v2, offsets and leader epoch unset) and never wait: the order of calls is that of offsets.
@@ -89,7 +94,6 @@ class InternalLog(Protocol):
         The future gives the batch's base offset once it and all before it is durable. The caller bounds the bytes under
         way.
         """
-        ...
 
     async def read_internal(self, partition: TopicPartition, offset: int, max_bytes: int) -> Buffer:
         """Whole batches from the one that holds ``offset`` on, below the high watermark, as appended; from memory or
@@ -97,35 +101,45 @@ class InternalLog(Protocol):
 
         At least one batch unless ``offset`` is the high watermark (then empty). At most about ``max_bytes``.
         """
-        ...
 
     def bounds_internal(self, partition: TopicPartition) -> tuple[int, int]:
         """Log start offset and high watermark."""
-        ...
 
     async def delete_records_internal(self, partition: TopicPartition, before_offset: int) -> None:
         """Move the log start offset up to ``before_offset``; returns when that is durable."""
-        ...
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CoordinatorContext:
+    """The things that all coordinators need."""
+
+    log: InternalLog
+    store: ObjectStore
+    peers: Peers
+    sources: Sources
+    controller: ControllerClient
+    clock: Clock
+    rng: Random
+    metrics: LeaderMetrics
+    logger: RoleLogger
 
 
 class CoordinatorRuntime(ABC, Generic[S]):
     topic: str
     """Whose partitions hold the state."""
 
-    def __init__(
-        self, *, partition: TopicPartition, log: InternalLog, settings: S, clock: Clock, logger: RoleLogger
-    ) -> None:
+    def __init__(self, context: CoordinatorContext, partition: TopicPartition, settings: S) -> None:
+        self._context = context
         self._partition = partition
         self._name = f"{self.topic}-{partition.partition}"
-        self._log = log
+        self._log = context.log
         self._settings = settings
-        self._clock = clock
-        self._logger = logger
+        self._clock = context.clock
         self._core: Core[S] | None = None
         self._is_loaded = False
         self._is_late = False
         """Loading takes too long for clients to wait."""
-        self._timers: Timers[TimerKey] = Timers(clock, lambda key: self._handle(TimerFired(key)))
+        self._timers: Timers[TimerKey] = Timers(context.clock, lambda key: self._handle(TimerFired(key)))
         self._asked: dict[asyncio.Future[Any], None] = {}
         """Requests without an answer yet; a dict for its order."""
         self._line: deque[tuple[MakeEvent, asyncio.Future[Any]]] = deque()
@@ -206,7 +220,7 @@ class CoordinatorRuntime(ABC, Generic[S]):
         if self._closed.is_set():
             return
         self._closed.set()
-        self._failure = error
+        self._failure = None if isinstance(error, StaleRouteError | FencedError) else error
         self._core = None
         self._timers.clear()
         self._refuse_all(self._not_led())
@@ -258,7 +272,7 @@ class CoordinatorRuntime(ABC, Generic[S]):
             except RetryError as error:
                 failures += 1
                 if failures == 3:
-                    self._logger.warning(
+                    self._context.logger.warning(
                         "a coordinator cannot load yet", extra=fields(partition=self._name, error=error)
                     )
                 await self._clock.sleep(RETRY_S)
@@ -312,7 +326,7 @@ class CoordinatorRuntime(ABC, Generic[S]):
             with reading(f"The record at offset {offset} of {self._name}"):
                 raise error
         # The batch's own checksum is good: no coordinator has written this, so it is none of ours.
-        self._logger.error(
+        self._context.logger.error(
             "a record was not written by a coordinator and is ignored",
             extra=fields(partition=self._name, offset=offset, error=error),
         )
@@ -325,8 +339,6 @@ class CoordinatorRuntime(ABC, Generic[S]):
             return
         try:
             self._run_effects(core.handle(event, self._clock.wall_ms()))
-        except (StaleRouteError, FencedError):
-            self.close()
         except Exception as error:  # noqa: BLE001 (a breach ends the coordinator, and with it the leader, by ``run``)
             self.close(error)
 
@@ -363,7 +375,7 @@ class CoordinatorRuntime(ABC, Generic[S]):
             ref, size_bytes, durable = self._appends.popleft()
             self._append_bytes -= size_bytes
             if durable.cancelled() or durable.exception() is not None:
-                self.close(None if durable.cancelled() else _unexpected(durable.exception()))
+                self.close(None if durable.cancelled() else durable.exception())
                 continue
             self._handle(Appended(ref, durable.result()))
         self.retry()
@@ -387,7 +399,3 @@ class CoordinatorRuntime(ABC, Generic[S]):
 
     def _not_led(self) -> StaleRouteError:
         return StaleRouteError(f"{self._name} is not led here.")
-
-
-def _unexpected(error: BaseException | None) -> BaseException | None:
-    return None if isinstance(error, StaleRouteError | FencedError) else error

@@ -4,35 +4,12 @@ with the leadership of its partition."""
 import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Mapping
-from dataclasses import dataclass
 from typing import Any, Generic
 
 from raylog.coordination.internal import ClientContext, group_partition
-from raylog.leader.coordinators.runtime import CoordinatorRuntime, InternalLog, MakeEvent, S
-from raylog.leader.metrics import LeaderMetrics
+from raylog.leader.coordinators.runtime import CoordinatorContext, CoordinatorRuntime, MakeEvent, S
 from raylog.leader.partitions.hosted import HostedPartition, HostedPartitions
-from raylog.leader.peers import Peers
-from raylog.leader.sources import Sources
-from raylog.model.admin import ControllerClient
-from raylog.model.clock import Clock, Random
 from raylog.model.errors import RetryError, StaleRouteError
-from raylog.model.logs import RoleLogger
-from raylog.storage.stores.object_store import ObjectStore
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class CoordinatorContext:
-    """The things that all coordinators need."""
-
-    log: InternalLog
-    store: ObjectStore
-    peers: Peers
-    sources: Sources
-    controller: ControllerClient
-    clock: Clock
-    rng: Random
-    metrics: LeaderMetrics
-    logger: RoleLogger
 
 
 class TopicCoordinators(ABC, Generic[S]):
@@ -53,13 +30,9 @@ class TopicCoordinators(ABC, Generic[S]):
     def _new_runtime(self, hosted: HostedPartition) -> CoordinatorRuntime[S]:
         """Makes the coordinator of a partition."""
 
-    @abstractmethod
-    def _settings_from(self, broker_configs: Mapping[str, str]) -> S:
-        """Raises InvalidError."""
-
     def configure(self, broker_configs: Mapping[str, str]) -> None:
         """The cluster's broker settings, for all that is done from now on. Raises InvalidError."""
-        self._settings = self._settings_from(broker_configs)
+        self._settings = self._settings.from_broker_configs(broker_configs)
         for runtime in self._runtimes.values():
             runtime.configure(self._settings)
 

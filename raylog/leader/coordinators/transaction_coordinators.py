@@ -1,7 +1,8 @@
 """The transaction coordinators of a leader, one for each ``__transaction_state`` partition that it leads."""
 
 import asyncio
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection
+from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final
 
@@ -19,17 +20,14 @@ from raylog.coordination.transactions.coordinator import (
     TransactionCoordinator,
 )
 from raylog.leader.backoff import backoff
-from raylog.leader.coordinators.runtime import CoordinatorRuntime
-from raylog.leader.coordinators.topic_coordinators import CoordinatorContext, TopicCoordinators
+from raylog.leader.coordinators.runtime import CoordinatorContext, CoordinatorRuntime
+from raylog.leader.coordinators.topic_coordinators import TopicCoordinators
 from raylog.leader.partitions.hosted import HostedPartition
 from raylog.leader.peers import Peers
-from raylog.leader.sources import Sources
-from raylog.model.admin import ControllerClient
-from raylog.model.clock import Clock, Random
-from raylog.model.errors import InvalidError, RaylogError, RetryError, StaleRouteError
+from raylog.model.errors import InvalidError, RetryError, StaleRouteError
 from raylog.model.ids import LeaderId
 from raylog.model.links import LINK
-from raylog.model.logs import RoleLogger, fields
+from raylog.model.logs import fields
 from raylog.model.routing import TransactionsTopic
 from raylog.protocol.markers import EndMarker
 from raylog.source.transactions import SourceTransactions
@@ -44,55 +42,40 @@ AppendHere = Callable[[EndMarker, Collection[Place]], frozenset[Place]]
 """Appends a marker to those of the partitions that this leader leads and that can take it at once, and returns them."""
 
 
-class SourceEnds:
-    """Has the source of a link end a transaction that it takes part in. It asks until the source has told the outcome.
+async def end_in_source(context: CoordinatorContext, asked: EndInSource) -> bool:
+    """Have the source of a link end a transaction that it takes part in, and ask until it has told whether that is committed.
 
     There is nobody to ask any more once the link has been deleted, or when all of its topics were promoted and the source is
     away. Then the transaction is aborted, as a promotion without the source has aborted what was open in the topics.
     """
-
-    def __init__(self, *, sources: Sources, peers: Peers, clock: Clock, rng: Random, logger: RoleLogger) -> None:
-        self._sources = sources
-        self._peers = peers
-        self._clock = clock
-        self._rng = rng
-        self._logger = logger
-
-    async def end(self, asked: EndInSource) -> bool:
-        """Whether the transaction is committed."""
-        tries, pauses = 0, backoff(self._rng, _PAUSE_S_MAX)
-        while True:
-            if self._sources.is_told:
-                if self._sources.link(asked.producer.link) is None:
+    sources, link = context.sources, asked.producer.link
+    tries, pauses = 0, backoff(context.rng, _PAUSE_S_MAX)
+    while True:
+        if sources.is_told:
+            if sources.link(link) is None:
+                return False
+            try:
+                source = SourceTransactions(sources.cluster(link), context.clock, timeout_s=_ANSWER_S_MAX)
+                return await source.end(asked.transactional_id, asked.producer, is_commit=asked.is_commit)
+            except (RetryError, InvalidError) as error:
+                tries += 1
+                if tries >= _TRIES and not await _has_topics(context.peers, link):
                     return False
-                try:
-                    return await self._ask(asked)
-                except (RetryError, InvalidError) as error:
-                    tries += 1
-                    if tries >= _TRIES and not await self._has_topics(asked.producer.link):
-                        return False
-                    if tries == _TRIES:
-                        self._tell(asked, error)
-            await self._clock.sleep(next(pauses))
+                if tries == _TRIES:
+                    context.logger.warning(
+                        "the source of a link has not ended a transaction yet",
+                        extra=fields(transactional_id=asked.transactional_id, link=link, error=error),
+                    )
+        await context.clock.sleep(next(pauses))
 
-    async def _ask(self, asked: EndInSource) -> bool:
-        cluster = self._sources.cluster(asked.producer.link)
-        source = SourceTransactions(cluster, self._clock, timeout_s=_ANSWER_S_MAX)
-        return await source.end(asked.transactional_id, asked.producer, is_commit=asked.is_commit)
 
-    async def _has_topics(self, link: str) -> bool:
-        """Whether the source still decides for topics, as far as is known."""
-        try:
-            table = await self._peers.routes_after(0, _ROUTES_S_MAX)
-        except RetryError:
-            return True
-        return any(topic.configs.get(LINK) == link for topic in table.topics.values())
-
-    def _tell(self, asked: EndInSource, error: RaylogError) -> None:
-        self._logger.warning(
-            "the source of a link has not ended a transaction yet",
-            extra=fields(transactional_id=asked.transactional_id, link=asked.producer.link, error=error),
-        )
+async def _has_topics(peers: Peers, link: str) -> bool:
+    """Whether the source still decides for topics, as far as is known."""
+    try:
+        table = await peers.routes_after(0, _ROUTES_S_MAX)
+    except RetryError:
+        return True
+    return any(topic.configs.get(LINK) == link for topic in table.topics.values())
 
 
 _TRIES_BEFORE_A_WORD: Final = 8
@@ -100,71 +83,51 @@ _DONE: Final = (ErrorCode.none, ErrorCode.invalid_producer_epoch, ErrorCode.tran
 """The last two: a later marker was there first."""
 
 
-class MarkerWriter:
-    """Writes the end of a transaction into all of its partitions, wherever they are led. It tries until each of them has it."""
+async def _write_markers(context: CoordinatorContext, marker: EndMarker, places: Collection[Place]) -> None:
+    """Write the end of a transaction into its partitions, wherever they are led. Returns once each has it, or is no more."""
+    left = set(places)
+    for tries, pause_s in enumerate(backoff(context.rng, _PAUSE_S_MAX)):
+        with suppress(RetryError):
+            by_leader = await context.peers.leaders_of(sorted(left))
+            asked = [_write_at(context.peers, at, marker, own) for at, own in by_leader.items() if at is not None]
+            left.difference_update(*await asyncio.gather(*asked))
+        if left and tries:
+            with suppress(RetryError):
+                topics = (await context.controller.watch_routes(0)).topics
+                left = {place for place in left if place.topic in topics}
+        if not left:
+            return
+        if tries == _TRIES_BEFORE_A_WORD:
+            context.logger.warning(
+                "the markers of a transaction cannot be written yet, trying again",
+                extra=fields(producer_id=marker.producer_id, partitions=[*map(str, sorted(left))]),
+            )
+        await context.clock.sleep(pause_s)
 
-    def __init__(
-        self, *, peers: Peers, controller: ControllerClient, clock: Clock, rng: Random, logger: RoleLogger
-    ) -> None:
-        self._peers = peers
-        self._controller = controller
-        self._clock = clock
-        self._rng = rng
-        self._logger = logger
 
-    async def write(self, marker: EndMarker, places: Collection[Place]) -> None:
-        """Returns once each partition has it, or is no more."""
-        left = set(places)
-        for tries, pause_s in enumerate(backoff(self._rng, _PAUSE_S_MAX)):
-            left -= await self._write(marker, left)
-            if left and tries:
-                left &= await self._existing(left)
-            if not left:
-                return
-            if tries == _TRIES_BEFORE_A_WORD:
-                self._logger.warning(
-                    "the markers of a transaction cannot be written yet, trying again",
-                    extra=fields(producer_id=marker.producer_id, partitions=[*map(str, sorted(left))]),
-                )
-            await self._clock.sleep(pause_s)
-
-    async def _write(self, marker: EndMarker, places: Collection[Place]) -> set[Place]:
-        """The partitions that have it."""
-        try:
-            by_leader = await self._peers.leaders_of(sorted(places))
-        except RetryError:
-            return set()
-        asked = [self._ask(leader_id, marker, own) for leader_id, own in by_leader.items() if leader_id is not None]
-        return {place for done in await asyncio.gather(*asked) for place in done}
-
-    async def _ask(self, leader_id: LeaderId, marker: EndMarker, places: list[Place]) -> list[Place]:
-        try:
-            answer = await self._peers.ask(leader_id, markers_request(marker, places), timeout_s=_ANSWER_S_MAX)
-        except (StaleRouteError, RetryError):
-            return []
-        return [place for place, code in marker_codes(answer) if code in _DONE]
-
-    async def _existing(self, places: Collection[Place]) -> set[Place]:
-        """The partitions whose topics exist, as far as is known."""
-        try:
-            topics = (await self._controller.watch_routes(0)).topics
-        except RetryError:
-            return set(places)
-        return {place for place in places if place.topic in topics}
+async def _write_at(peers: Peers, leader_id: LeaderId, marker: EndMarker, places: list[Place]) -> list[Place]:
+    """Returns the partitions that have the marker."""
+    try:
+        answer = await peers.ask(leader_id, markers_request(marker, places), timeout_s=_ANSWER_S_MAX)
+    except (StaleRouteError, RetryError):
+        return []
+    return [place for place, code in marker_codes(answer) if code in _DONE]
 
 
 class TransactionRuntime(CoordinatorRuntime[TransactionSettings]):
     topic = TransactionsTopic
 
     def __init__(
-        self, *, epoch: int, append_here: AppendHere, writer: MarkerWriter, source_ends: SourceEnds, **parts: Any
+        self,
+        context: CoordinatorContext,
+        hosted: HostedPartition,
+        settings: TransactionSettings,
+        append_here: AppendHere,
     ) -> None:
-        """``epoch``: the partition's leader epoch, by which partitions know a coordinator that is none any more."""
-        super().__init__(**parts)
-        self._epoch = epoch
+        super().__init__(context, hosted.partition, settings)
+        self._epoch = hosted.core.leader_epoch
+        """By that partitions know a coordinator that is none any more."""
         self._append_here = append_here
-        self._writer = writer
-        self._source_ends = source_ends
 
     def _new_core(self, settings: TransactionSettings) -> TransactionCoordinator:
         return TransactionCoordinator(settings)
@@ -180,10 +143,11 @@ class TransactionRuntime(CoordinatorRuntime[TransactionSettings]):
     async def _perform(self, effect: Effect) -> None:
         match effect:
             case WriteMarkers():
-                await self._writer.write(effect.marker._replace(coordinator_epoch=self._epoch), effect.partitions)
+                marker = effect.marker._replace(coordinator_epoch=self._epoch)
+                await _write_markers(self._context, marker, effect.partitions)
                 self._handle(MarkersWritten(effect.transactional_id))
             case EndInSource():
-                self._handle(SourceDecided(effect.transactional_id, await self._source_ends.end(effect)))
+                self._handle(SourceDecided(effect.transactional_id, await end_in_source(self._context, effect)))
             case _:
                 raise AssertionError(f"{self.topic} has no {effect}")
 
@@ -204,20 +168,6 @@ class TransactionCoordinators(TopicCoordinators[TransactionSettings]):
     def __init__(self, context: CoordinatorContext, append_here: AppendHere) -> None:
         super().__init__(context, TransactionSettings())
         self._append_here = append_here
-        self._writer = MarkerWriter(
-            peers=context.peers,
-            controller=context.controller,
-            clock=context.clock,
-            rng=context.rng,
-            logger=context.logger,
-        )
-        self._source_ends = SourceEnds(
-            sources=context.sources,
-            peers=context.peers,
-            clock=context.clock,
-            rng=context.rng,
-            logger=context.logger,
-        )
 
     @property
     def open_count(self) -> int:
@@ -237,17 +187,4 @@ class TransactionCoordinators(TopicCoordinators[TransactionSettings]):
         raise StaleRouteError(f"The coordinator of '{name}' is not here.")
 
     def _new_runtime(self, hosted: HostedPartition) -> TransactionRuntime:
-        return TransactionRuntime(
-            partition=hosted.partition,
-            log=self._context.log,
-            settings=self._settings,
-            clock=self._context.clock,
-            logger=self._context.logger,
-            epoch=hosted.core.leader_epoch,
-            append_here=self._append_here,
-            writer=self._writer,
-            source_ends=self._source_ends,
-        )
-
-    def _settings_from(self, broker_configs: Mapping[str, str]) -> TransactionSettings:
-        return TransactionSettings.from_broker_configs(broker_configs)
+        return TransactionRuntime(self._context, hosted, self._settings, self._append_here)

@@ -5,6 +5,7 @@ Coordinators have been asked when the first response is awaited, not later. So r
 also why no tasks are made here: they would begin behind the next request.
 """
 
+import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import replace
 from itertools import chain
@@ -14,11 +15,10 @@ from kio.schema.errors import ErrorCode
 from kio.static.protocol import Payload
 
 from raylog.coordination import internal
-from raylog.coordination.internal import Api, ClientRequest
+from raylog.coordination.internal import Api, ClientContext, ClientRequest
 from raylog.coordination.refusals import refusal
 from raylog.coordination.transactions import responses as transactions
 from raylog.leader.context import LeaderContext
-from raylog.leader.handlers.coordinator_calls import begin, client_of, code_of
 from raylog.leader.requests.call import Call
 from raylog.leader.requests.registry import Handler, handles
 from raylog.model.errors import RetryError, StaleRouteError
@@ -51,29 +51,12 @@ _ABOUT_SEVERAL: Final[Mapping[int, _Lists]] = {
     Api.STREAMS_GROUP_DESCRIBE: _Lists("group_ids", "groups"),
 }
 _OF_TRANSACTIONS: Final = frozenset(
-    {
-        Api.ADD_PARTITIONS_TO_TXN,
-        Api.DESCRIBE_TRANSACTIONS,
-        Api.END_TXN,
-        Api.INIT_PRODUCER_ID,
-    }
+    {Api.ADD_PARTITIONS_TO_TXN, Api.DESCRIBE_TRANSACTIONS, Api.END_TXN, Api.INIT_PRODUCER_ID}
 )
 _WITH_NEW_MEMBERS: Final = frozenset({Api.CONSUMER_GROUP_HEARTBEAT, Api.JOIN_GROUP})
 """Requests by which a member without an id may join."""
-_NEVER_LINKED: Final = frozenset(
-    {
-        Api.ALTER_SHARE_GROUP_OFFSETS,
-        Api.DELETE_SHARE_GROUP_OFFSETS,
-        Api.DESCRIBE_SHARE_GROUP_OFFSETS,
-        Api.SHARE_FETCH,
-        Api.SHARE_GROUP_DESCRIBE,
-        Api.SHARE_GROUP_HEARTBEAT,
-        Api.STREAMS_GROUP_DESCRIBE,
-        Api.STREAMS_GROUP_HEARTBEAT,
-        Api.STREAMS_GROUP_TOPOLOGY_DESCRIPTION_UPDATE,
-    }
-)
-"""Requests about groups that live here, even if topics of theirs come from the source of a link."""
+_NEVER_LINKED: Final = frozenset(api for api in Api if "SHARE" in api.name or "STREAMS" in api.name)
+"""Share groups and streams groups live here, even if topics of theirs come from the source of a link."""
 _WHILE_LOADING: Final[Mapping[int, ErrorCode]] = {
     # Nobody's session runs: as Kafka, take the heartbeat for good.
     Api.HEARTBEAT: ErrorCode.none,
@@ -93,6 +76,17 @@ def handles_internal(*api_keys: int) -> Callable[[_H], _H]:
         return handler
 
     return register
+
+
+def client_of(call: Call) -> ClientContext:
+    """The client that asks. Raises InvalidError, which closes the connection, if the request does not come from a gateway."""
+    return ClientContext.unpacked(call.head.client_id)
+
+
+def code_of(error: StaleRouteError | RetryError) -> ErrorCode:
+    """Kafka's code for a coordinator that is not here, or that loads."""
+    is_stale = isinstance(error, StaleRouteError)
+    return ErrorCode.not_coordinator if is_stale else ErrorCode.coordinator_load_in_progress
 
 
 @handles_internal(
@@ -122,16 +116,7 @@ async def ask_for_tasks(leader: LeaderContext, call: Call) -> Payload:
     return replace(response, acceptable_recovery_lag=i64(0)) if client_of(call).api_version < 1 else response
 
 
-@handles_internal(
-    Api.ADD_PARTITIONS_TO_TXN,
-    Api.CONSUMER_GROUP_DESCRIBE,
-    Api.DELETE_GROUPS,
-    Api.DESCRIBE_GROUPS,
-    Api.DESCRIBE_SHARE_GROUP_OFFSETS,
-    Api.DESCRIBE_TRANSACTIONS,
-    Api.SHARE_GROUP_DESCRIBE,
-    Api.STREAMS_GROUP_DESCRIBE,
-)
+@handles_internal(*_ABOUT_SEVERAL.keys() - {Api.OFFSET_FETCH})  # ``offsets`` has that one
 async def ask_coordinators(leader: LeaderContext, call: Call) -> Payload:
     """Each coordinator gets the request with its own part, and their responses become one."""
     request, lists = call.request, _ABOUT_SEVERAL[call.head.api_key]
@@ -195,7 +180,12 @@ def _ask(leader: LeaderContext, call: Call, name: str, request: Any) -> Awaitabl
         ask = leader.coordinators.transactions.ask
     elif key in _NEVER_LINKED:
         ask = groups.ask
-    return begin(ask, client, name, lambda token: ClientRequest(token, client, name, request, uuid))
+    try:
+        return ask(client, name, lambda token: ClientRequest(token, client, name, request, uuid))
+    except (StaleRouteError, RetryError) as error:
+        failed = asyncio.get_running_loop().create_future()
+        failed.set_exception(error)
+        return failed
 
 
 async def _response(leader: LeaderContext, call: Call, request: Any, asked: Awaitable[Any]) -> Payload:

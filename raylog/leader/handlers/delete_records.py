@@ -4,10 +4,9 @@ In linked partitions the source deletes the records, and the log start of the co
 """
 
 import asyncio
-from typing import Any, Final
+from typing import Final
 
 from kio.schema.errors import ErrorCode
-from kio.static.protocol import Payload
 
 from raylog.leader.context import LeaderContext
 from raylog.leader.partitions.hosted import HostedPartition
@@ -18,8 +17,14 @@ from raylog.model.errors import InvalidError, RetryError
 from raylog.model.links import LINK
 from raylog.model.parent import PARENT, READ_ONLY
 from raylog.partition.outcomes import OffsetRejected
-from raylog.protocol.kafka.records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
-from raylog.protocol.messages import make
+from raylog.protocol.kafka.records import (
+    DeleteRecordsPartition,
+    DeleteRecordsPartitionResult,
+    DeleteRecordsRequest,
+    DeleteRecordsResponse,
+    DeleteRecordsTopic,
+    DeleteRecordsTopicResult,
+)
 from raylog.protocol.values import NO_THROTTLE, i32, i64, ms, to_ms, topic_name
 
 _AWAY: Final = OffsetRejected(ErrorCode.request_timed_out, "The source of the topic's link does not answer.")
@@ -58,29 +63,19 @@ _NOT_LED = OffsetRejected(ErrorCode.not_leader_or_follower, "The partition is no
 _TIMED_OUT = OffsetRejected(ErrorCode.request_timed_out, "The deletion did not become durable in time.")
 
 
-@handles(_KEY, 0, 2)
-async def delete_records(leader: LeaderContext, call: Call) -> Payload:
-    types = call.response_types
-    moves = [
-        asyncio.ensure_future(_move(leader, call, topic.name, part))
-        for topic in call.request.topics
-        for part in topic.partitions
-    ]
-    await asyncio.gather(*moves)
-    results = iter(moves)
-    topics = tuple(
-        types.DeleteRecordsTopicResult(
-            name=topic.name,
-            partitions=tuple(_answer(leader, types, part, next(results).result()) for part in topic.partitions),
-        )
-        for topic in call.request.topics
-    )
-    values = {"throttle_time": NO_THROTTLE, "topics": topics}
-    response: Payload = make(types.DeleteRecordsResponse, values)
-    return response
+@handles(_KEY, 0, 2, is_typed=True)
+async def delete_records(leader: LeaderContext, call: Call) -> DeleteRecordsResponse:
+    async def of_topic(topic: DeleteRecordsTopic) -> DeleteRecordsTopicResult:
+        partitions = await asyncio.gather(*(_answer(leader, call, topic.name, part) for part in topic.partitions))
+        return DeleteRecordsTopicResult(name=topic.name, partitions=tuple(partitions))
+
+    topics = await asyncio.gather(*map(of_topic, call.request.topics))
+    return DeleteRecordsResponse(throttle_time=NO_THROTTLE, topics=tuple(topics))
 
 
-async def _move(leader: LeaderContext, call: Call, topic_name: str, part: Any) -> int | OffsetRejected:
+async def _move(
+    leader: LeaderContext, call: Call, topic_name: str, part: DeleteRecordsPartition
+) -> int | OffsetRejected:
     hosted = leader.partitions.find(topic_name, part.partition_index)
     if hosted is None:
         return _NOT_LED
@@ -94,13 +89,11 @@ async def _move(leader: LeaderContext, call: Call, topic_name: str, part: Any) -
         return _TIMED_OUT
 
 
-def _answer(leader: LeaderContext, types: Any, part: Any, moved: int | OffsetRejected) -> Any:
-    code, low_watermark = ErrorCode.none, -1
+async def _answer(
+    leader: LeaderContext, call: Call, name: str, part: DeleteRecordsPartition
+) -> DeleteRecordsPartitionResult:
+    code, moved = ErrorCode.none, await _move(leader, call, name, part)
     if isinstance(moved, OffsetRejected):
-        code = moved.error_code
+        code, moved = moved.error_code, -1
         leader.environment.metrics.error(_KEY, code.name)
-    else:
-        low_watermark = moved
-    return types.DeleteRecordsPartitionResult(
-        partition_index=part.partition_index, low_watermark=low_watermark, error_code=code
-    )
+    return DeleteRecordsPartitionResult(partition_index=part.partition_index, low_watermark=i64(moved), error_code=code)

@@ -1,46 +1,37 @@
 """DescribeLogDirs (key 35), versions 1-5: KIP-113, KIP-827. One directory, the bucket; sizes of the partitions led here."""
 
-from typing import Any
-
 from kio.schema.errors import ErrorCode
-from kio.static.protocol import Payload
 
 from raylog.leader.context import LeaderContext
 from raylog.leader.partitions.hosted import HostedPartition
 from raylog.leader.requests.call import Call
 from raylog.leader.requests.registry import handles
-from raylog.protocol.messages import make
-from raylog.protocol.values import NO_THROTTLE
+from raylog.protocol.kafka.cluster import (
+    DescribeLogDirsPartition,
+    DescribeLogDirsResponse,
+    DescribeLogDirsResult,
+    DescribeLogDirsTopic,
+)
+from raylog.protocol.values import NO_THROTTLE, i32, i64, topic_name
 
 
-@handles(35, 1, 5)
-def describe_log_dirs(leader: LeaderContext, call: Call) -> Payload:
-    types = call.response_types
-    topics: dict[str, list[Any]] = {}
+@handles(35, 1, 5, is_typed=True)
+def describe_log_dirs(leader: LeaderContext, call: Call) -> DescribeLogDirsResponse:
+    found: dict[str, list[DescribeLogDirsPartition]] = {}
     undurable_bytes = leader.write.acks.undurable_bytes()
     for hosted in _asked_for(leader, call):
         unflushed_bytes = leader.read.unflushed.size_bytes(hosted.partition) - undurable_bytes[hosted.partition]
-        topics.setdefault(hosted.topic_name, []).append(
-            types.DescribeLogDirsPartition(
-                partition_index=hosted.partition.partition,
-                partition_size=hosted.core.index.size_bytes + unflushed_bytes,
-                offset_lag=0,
+        found.setdefault(hosted.topic_name, []).append(
+            DescribeLogDirsPartition(
+                partition_index=i32(hosted.partition.partition),
+                partition_size=i64(hosted.core.index.size_bytes + unflushed_bytes),
+                offset_lag=i64(0),
                 is_future_key=False,
             )
         )
-    directory = make(
-        types.DescribeLogDirsResult,
-        {
-            "error_code": ErrorCode.none,
-            "log_dir": leader.environment.store.url,
-            "topics": tuple(
-                types.DescribeLogDirsTopic(name=name, partitions=tuple(found)) for name, found in topics.items()
-            ),
-        },
-    )
-    values = {"throttle_time": NO_THROTTLE, "error_code": ErrorCode.none, "results": (directory,)}
-    response: Payload = make(types.DescribeLogDirsResponse, values)
-    return response
+    topics = tuple(DescribeLogDirsTopic(name=topic_name(name), partitions=tuple(own)) for name, own in found.items())
+    directory = DescribeLogDirsResult(error_code=ErrorCode.none, log_dir=leader.environment.store.url, topics=topics)
+    return DescribeLogDirsResponse(throttle_time=NO_THROTTLE, error_code=ErrorCode.none, results=(directory,))
 
 
 def _asked_for(leader: LeaderContext, call: Call) -> list[HostedPartition]:

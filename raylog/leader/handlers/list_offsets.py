@@ -4,10 +4,7 @@ KIP-1023).
 Leaders also ask each other for the first record from an offset on (``FIRST_FROM``).
 """
 
-from typing import Any
-
 from kio.schema.errors import ErrorCode
-from kio.static.protocol import Payload
 
 from raylog.leader.context import LeaderContext
 from raylog.leader.partitions.hosted import HostedPartition
@@ -15,39 +12,32 @@ from raylog.leader.read.first_record import first_record
 from raylog.leader.requests.call import Call
 from raylog.leader.requests.registry import handles
 from raylog.model.errors import CorruptError, RetryError
-from raylog.partition.list_offsets import (
-    FIRST_FROM,
-    NO_SUCH_RECORD,
-    SPECS_MIN,
-    LookInside,
-    find_record,
-    list_offset,
+from raylog.partition.list_offsets import FIRST_FROM, NO_SUCH_RECORD, SPECS_MIN, LookInside, find_record, list_offset
+from raylog.partition.outcomes import ListedOffset, OffsetRejected
+from raylog.protocol.kafka.records import (
+    ListOffsetsPartition,
+    ListOffsetsPartitionResponse,
+    ListOffsetsResponse,
+    ListOffsetsTopicResponse,
 )
-from raylog.partition.outcomes import NO_EPOCH, ListedOffset, OffsetRejected
-from raylog.protocol.messages import make
-from raylog.protocol.values import NO_THROTTLE
+from raylog.protocol.values import NO_THROTTLE, i32, i64
 
 _KEY = 2
 _READ_COMMITTED = 1
 _BETWEEN_LEADERS = 11
 
 
-@handles(_KEY, 1, 11)
-async def list_offsets(leader: LeaderContext, call: Call) -> Payload:
-    types = call.response_types
-    read_committed = getattr(call.request, "isolation_level", 0) == _READ_COMMITTED
+@handles(_KEY, 1, 11, is_typed=True)
+async def list_offsets(leader: LeaderContext, call: Call) -> ListOffsetsResponse:
     topics = []
     for topic in call.request.topics:
-        answers = []
-        for part in topic.partitions:
-            found = await _list(leader, call, topic.name, part, read_committed)
-            answers.append(make(types.ListOffsetsPartitionResponse, _values(leader, part.partition_index, found)))
-        topics.append(types.ListOffsetsTopicResponse(name=topic.name, partitions=tuple(answers)))
-    return make(types.ListOffsetsResponse, {"throttle_time": NO_THROTTLE, "topics": tuple(topics)})  # type: ignore[no-any-return]
+        answers = [_answer(leader, part, await _list(leader, call, topic.name, part)) for part in topic.partitions]
+        topics.append(ListOffsetsTopicResponse(name=topic.name, partitions=tuple(answers)))
+    return ListOffsetsResponse(throttle_time=NO_THROTTLE, topics=tuple(topics))
 
 
 async def _list(
-    leader: LeaderContext, call: Call, topic_name: str, part: Any, read_committed: bool
+    leader: LeaderContext, call: Call, topic_name: str, part: ListOffsetsPartition
 ) -> ListedOffset | OffsetRejected:
     hosted = leader.partitions.find(topic_name, part.partition_index)
     if hosted is None:
@@ -55,7 +45,7 @@ async def _list(
     try:
         if part.timestamp < SPECS_MIN and call.head.api_version == _BETWEEN_LEADERS:
             return await _first_from(leader, hosted, part.timestamp - FIRST_FROM)
-        return await _list_led(leader, call, hosted, part, read_committed)
+        return await _list_led(leader, call, hosted, part)
     except RetryError as error:
         return OffsetRejected(ErrorCode.request_timed_out, str(error))
 
@@ -69,7 +59,7 @@ async def _first_from(leader: LeaderContext, hosted: HostedPartition, offset: in
 
 
 async def _list_led(
-    leader: LeaderContext, call: Call, hosted: HostedPartition, part: Any, read_committed: bool
+    leader: LeaderContext, call: Call, hosted: HostedPartition, part: ListOffsetsPartition
 ) -> ListedOffset | OffsetRejected:
     from_offset = 0
     while True:
@@ -77,8 +67,8 @@ async def _list_led(
             hosted.core,
             part.timestamp,
             api_version=call.head.api_version,
-            current_leader_epoch=getattr(part, "current_leader_epoch", NO_EPOCH),
-            read_committed=read_committed,
+            current_leader_epoch=part.current_leader_epoch,
+            read_committed=call.request.isolation_level == _READ_COMMITTED,
             from_offset=from_offset,
         )
         if not isinstance(found, LookInside):
@@ -91,14 +81,16 @@ async def _list_led(
         from_offset = found.next_offset
 
 
-def _values(leader: LeaderContext, index: int, found: ListedOffset | OffsetRejected) -> dict[str, object]:
+def _answer(
+    leader: LeaderContext, part: ListOffsetsPartition, found: ListedOffset | OffsetRejected
+) -> ListOffsetsPartitionResponse:
     if isinstance(found, OffsetRejected):
         leader.environment.metrics.error(_KEY, found.error_code.name)
-        return {"partition_index": index, "error_code": found.error_code}
-    return {
-        "partition_index": index,
-        "error_code": ErrorCode.none,
-        "timestamp": found.timestamp_ms,
-        "offset": found.offset,
-        "leader_epoch": found.leader_epoch,
-    }
+        return ListOffsetsPartitionResponse(partition_index=part.partition_index, error_code=found.error_code)
+    return ListOffsetsPartitionResponse(
+        partition_index=part.partition_index,
+        error_code=ErrorCode.none,
+        timestamp=i64(found.timestamp_ms),
+        offset=i64(found.offset),
+        leader_epoch=i32(found.leader_epoch),
+    )

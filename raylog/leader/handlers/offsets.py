@@ -10,8 +10,7 @@ from kio.static.protocol import Payload
 from raylog.coordination.effects import Place
 from raylog.coordination.internal import Api, group_partition, qualified, unqualified
 from raylog.leader.context import LeaderContext
-from raylog.leader.handlers.coordinator_calls import client_of
-from raylog.leader.handlers.coordinators import ask_coordinator, ask_coordinators, handles_internal
+from raylog.leader.handlers.coordinators import ask_coordinator, ask_coordinators, client_of, handles_internal
 from raylog.leader.requests.call import Call
 from raylog.leader.write.transaction_verifier import Writer
 from raylog.model.routing import GroupsTopic

@@ -27,6 +27,7 @@ from raylog.coordination.internal import Api
 from raylog.coordination.marker_requests import marker_of
 from raylog.coordination.messages import EndTransaction
 from raylog.leader.context import LeaderContext
+from raylog.leader.partitions.hosted import HostedPartition
 from raylog.leader.requests.call import Call
 from raylog.leader.requests.registry import handles
 from raylog.model.errors import RetryError, StaleRouteError
@@ -49,20 +50,14 @@ async def _write(leader: LeaderContext, writable: Any) -> WritableTxnMarkerResul
     codes = await asyncio.gather(
         *(_end(leader, marker, topic.name, index) for topic in writable.topics for index in topic.partition_indexes)
     )
-    left = iter(codes)
-    return WritableTxnMarkerResult(
-        producer_id=writable.producer_id,
-        topics=tuple(
-            WritableTxnMarkerTopicResult(
-                name=topic.name,
-                partitions=tuple(
-                    WritableTxnMarkerPartitionResult(partition_index=index, error_code=next(left))
-                    for index in topic.partition_indexes
-                ),
-            )
-            for topic in writable.topics
-        ),
-    )
+    left, topics = iter(codes), []
+    for topic in writable.topics:
+        results = [
+            WritableTxnMarkerPartitionResult(partition_index=at, error_code=next(left))
+            for at in topic.partition_indexes
+        ]
+        topics.append(WritableTxnMarkerTopicResult(name=topic.name, partitions=tuple(results)))
+    return WritableTxnMarkerResult(producer_id=writable.producer_id, topics=tuple(topics))
 
 
 async def _end(leader: LeaderContext, marker: EndMarker, topic: str, index: int) -> ErrorCode:
@@ -72,13 +67,10 @@ async def _end(leader: LeaderContext, marker: EndMarker, topic: str, index: int)
     hosted = leader.partitions.find(topic, index)
     if hosted is None:
         return ErrorCode.not_leader_or_follower
-    if hosted.is_linked:
-        linked = leader.links.partitions.get(hosted.partition)
-        if linked is None:  # it may be this cluster's own by now, and needs the marker then
-            return ErrorCode.coordinator_load_in_progress
+    if hosted.is_linked and (linked := leader.links.partitions.get(hosted.partition)) is not None:
         leader.links.transactions.ended(linked, marker.producer_id)
         return ErrorCode.none
-    if not leader.links.produce.takes_marker(hosted, marker.producer_id):
+    if not _takes(leader, hosted, marker):  # a linked one may be this cluster's own by now, and needs the marker then
         return ErrorCode.coordinator_load_in_progress
     try:
         if topic == GroupsTopic:
@@ -104,25 +96,25 @@ def append_markers(leader: LeaderContext, marker: EndMarker, places: Collection[
 
 def _append(leader: LeaderContext, marker: EndMarker, place: Place) -> bool:
     hosted = leader.partitions.find(*place)
-    if hosted is None or hosted.is_linked or not leader.links.produce.takes_marker(hosted, marker.producer_id):
+    if hosted is None or not _takes(leader, hosted, marker):
         return False
     if place.topic == GroupsTopic:
         return leader.coordinators.groups.tell_at(place.partition, EndTransaction(token=None, marker=marker))
     return not isinstance(leader.write.appender.end_transaction(hosted, marker), Rejected)
 
 
+def _takes(leader: LeaderContext, hosted: HostedPartition, marker: EndMarker) -> bool:
+    """Whether the partition can take the marker now."""
+    return not hosted.is_linked and leader.links.produce.takes_marker(hosted, marker.producer_id)
+
+
 @handles(Api.DESCRIBE_PRODUCERS, 0, 0)
 def describe_producers(leader: LeaderContext, call: Call) -> DescribeProducersResponse:
-    return DescribeProducersResponse(
-        throttle_time=NO_THROTTLE,
-        topics=tuple(
-            TopicResponse(
-                name=topic.name,
-                partitions=tuple(_described(leader, topic.name, index) for index in topic.partition_indexes),
-            )
-            for topic in call.request.topics
-        ),
-    )
+    topics = []
+    for topic in call.request.topics:
+        partitions = [_described(leader, topic.name, index) for index in topic.partition_indexes]
+        topics.append(TopicResponse(name=topic.name, partitions=tuple(partitions)))
+    return DescribeProducersResponse(throttle_time=NO_THROTTLE, topics=tuple(topics))
 
 
 def _described(leader: LeaderContext, topic: str, index: int) -> PartitionResponse:

@@ -10,8 +10,7 @@ from raylog.coordination.internal import Api, JoinsInSource
 from raylog.coordination.transactions.responses import initialised
 from raylog.coordination.transactions.state import NO_PRODUCER
 from raylog.leader.context import LeaderContext
-from raylog.leader.handlers.coordinator_calls import client_of, code_of
-from raylog.leader.handlers.coordinators import ask_coordinator
+from raylog.leader.handlers.coordinators import ask_coordinator, client_of, code_of
 from raylog.leader.requests.call import Call
 from raylog.leader.requests.registry import handles
 from raylog.model.errors import InvalidError, RetryError, StaleRouteError

@@ -5,15 +5,27 @@ from typing import Final
 from uuid import UUID
 
 from kio.schema.delete_records.v2.request import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
-from kio.schema.delete_records.v2.response import DeleteRecordsResponse
+from kio.schema.delete_records.v2.response import (
+    DeleteRecordsPartitionResult,
+    DeleteRecordsResponse,
+    DeleteRecordsTopicResult,
+)
 from kio.schema.fetch.v18 import request as fetch
 from kio.schema.fetch.v18 import response as fetched
 from kio.schema.fetch.v18.request import FetchPartition
 from kio.schema.fetch.v18.response import PartitionData
 from kio.schema.list_offsets.v11.request import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
-from kio.schema.list_offsets.v11.response import ListOffsetsResponse
+from kio.schema.list_offsets.v11.response import (
+    ListOffsetsPartitionResponse,
+    ListOffsetsResponse,
+    ListOffsetsTopicResponse,
+)
 from kio.schema.offset_for_leader_epoch.v4.request import OffsetForLeaderEpochRequest
-from kio.schema.offset_for_leader_epoch.v4.response import OffsetForLeaderEpochResponse
+from kio.schema.offset_for_leader_epoch.v4.response import (
+    EpochEndOffset,
+    OffsetForLeaderEpochResponse,
+    OffsetForLeaderTopicResult,
+)
 from kio.schema.produce.v13 import request as produce
 from kio.schema.produce.v13 import response as produced
 from kio.schema.produce.v13.request import PartitionProduceData

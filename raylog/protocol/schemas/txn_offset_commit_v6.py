@@ -13,23 +13,24 @@ from kio.static.constants import EntityType
 from kio.static.primitive import i16, i32, i32Timedelta
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class TxnOffsetCommitRequestTopic:
-    __type__: ClassVar = EntityType.nested
+class _Version6:
+    __slots__ = ()
     __version__: ClassVar[i16] = i16(6)
     __flexible__: ClassVar[bool] = True
     __api_key__: ClassVar[i16] = i16(28)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class TxnOffsetCommitRequestTopic(_Version6):
+    __type__: ClassVar = EntityType.nested
     __header_schema__: ClassVar[type[RequestHeader]] = RequestHeader
     topic_id: UUID | None = field(metadata={"kafka_type": "uuid"})
     partitions: tuple[TxnOffsetCommitRequestPartition, ...]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class TxnOffsetCommitRequest:
+class TxnOffsetCommitRequest(_Version6):
     __type__: ClassVar = EntityType.request
-    __version__: ClassVar[i16] = i16(6)
-    __flexible__: ClassVar[bool] = True
-    __api_key__: ClassVar[i16] = i16(28)
     __header_schema__: ClassVar[type[RequestHeader]] = RequestHeader
     transactional_id: TransactionalId = field(metadata={"kafka_type": "string"})
     group_id: GroupId = field(metadata={"kafka_type": "string"})
@@ -42,22 +43,16 @@ class TxnOffsetCommitRequest:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class TxnOffsetCommitResponseTopic:
+class TxnOffsetCommitResponseTopic(_Version6):
     __type__: ClassVar = EntityType.nested
-    __version__: ClassVar[i16] = i16(6)
-    __flexible__: ClassVar[bool] = True
-    __api_key__: ClassVar[i16] = i16(28)
     __header_schema__: ClassVar[type[ResponseHeader]] = ResponseHeader
     topic_id: UUID | None = field(metadata={"kafka_type": "uuid"})
     partitions: tuple[TxnOffsetCommitResponsePartition, ...]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class TxnOffsetCommitResponse:
+class TxnOffsetCommitResponse(_Version6):
     __type__: ClassVar = EntityType.response
-    __version__: ClassVar[i16] = i16(6)
-    __flexible__: ClassVar[bool] = True
-    __api_key__: ClassVar[i16] = i16(28)
     __header_schema__: ClassVar[type[ResponseHeader]] = ResponseHeader
     throttle_time: i32Timedelta = field(metadata={"kafka_type": "timedelta_i32"})
     topics: tuple[TxnOffsetCommitResponseTopic, ...]

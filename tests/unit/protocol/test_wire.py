@@ -24,7 +24,7 @@ from kio.serial import entity_writer
 from kio.static.constants import EntityType
 
 from raylog.model.errors import InvalidError
-from raylog.protocol import guard, wire
+from raylog.protocol import guard, wire, writer
 from raylog.protocol.gather import GatherBuffer, RecordsParts
 from raylog.protocol.guard import MAX_ELEMENTS
 from raylog.protocol.messages import make
@@ -44,7 +44,6 @@ from raylog.protocol.wire import (
     with_client_id,
     with_correlation_id,
 )
-from raylog.protocol.writer import message_writer
 
 # The share-group and streams-group APIs are not served; their kio schemas are checked all the same.
 REQUESTS = [
@@ -127,7 +126,7 @@ def test_every_message_is_written_as_kio_writes_it(schema: Any) -> None:
     for elements in (0, 1, 3):
         message = example(schema, elements)
         ours = GatherBuffer()
-        message_writer(schema)(ours, message)
+        writer.entity_writer(schema)(ours, message)
         theirs = io.BytesIO()
         entity_writer(schema)(theirs, message)
         assert b"".join(ours.finish()) == theirs.getvalue()

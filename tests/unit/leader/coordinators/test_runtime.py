@@ -5,6 +5,7 @@ import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import replace
+from types import SimpleNamespace
 from typing import Any
 from uuid import UUID
 
@@ -16,7 +17,7 @@ from raylog.coordination.coordinator import GroupCoordinator
 from raylog.coordination.internal import LEADER, ClientRequest
 from raylog.coordination.records import GroupKey, Part, encode_key
 from raylog.coordination.settings import GroupSettings
-from raylog.leader.coordinators.group_coordinators import ClusterWatch, DeletedTopics, GroupRuntime
+from raylog.leader.coordinators.group_coordinators import ClusterWatch, GroupRuntime
 from raylog.model.errors import CorruptError, FencedError, NewerFormatError, RetryError, StaleRouteError
 from raylog.model.ids import TopicId, TopicPartition
 from raylog.model.routing import EMPTY_ROUTING_TABLE, TopicRoute
@@ -121,16 +122,11 @@ class World:
         self.settings = GroupSettings(initial_rebalance_delay_ms=0)
 
     def runtime(self) -> GroupRuntime:
-        return GroupRuntime(
-            partition=PARTITION,
-            log=self.log,
-            settings=self.settings,
-            clock=self.clock,
-            deleted_topics=DeletedTopics(self.topics, self.topics, self.clock),
-            cluster_watch=ClusterWatch(self.topics, self.clock),
-            context=None,  # type: ignore[arg-type]
-            logger=logging.LoggerAdapter(logging.getLogger("raylog.test"), {}),
+        logger = logging.LoggerAdapter(logging.getLogger("raylog.test"), {})
+        context: Any = SimpleNamespace(
+            log=self.log, clock=self.clock, peers=self.topics, controller=self.topics, logger=logger
         )
+        return GroupRuntime(context, PARTITION, self.settings, ClusterWatch(self.topics, self.clock))
 
     @asynccontextmanager
     async def serving(self) -> AsyncIterator[GroupRuntime]:

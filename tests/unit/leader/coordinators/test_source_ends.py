@@ -9,7 +9,7 @@ from typing import Any
 from kio.schema.errors import ErrorCode
 
 from raylog.coordination.effects import EndInSource
-from raylog.leader.coordinators.transaction_coordinators import SourceEnds
+from raylog.leader.coordinators.transaction_coordinators import end_in_source
 from raylog.leader.sources import Sources
 from raylog.model.errors import InvalidError, RetryError
 from raylog.model.links import LINK, Link, SourceProducer
@@ -49,9 +49,10 @@ class Peers:
         return SimpleNamespace(topics={"orders": self._topic})
 
 
-def ends(sources: Sources, clock: ManualClock, link: str = "old") -> SourceEnds:
+async def ends(sources: Sources, clock: ManualClock, link: str = "old") -> bool:
     logger = logging.LoggerAdapter(logging.getLogger("raylog.test"), {})
-    return SourceEnds(sources=sources, peers=Peers(link), clock=clock, rng=Random(1), logger=logger)  # type: ignore[arg-type]
+    context: Any = SimpleNamespace(sources=sources, peers=Peers(link), clock=clock, rng=Random(1), logger=logger)
+    return await end_in_source(context, ASKED)
 
 
 async def test_it_asks_until_there_is_an_outcome() -> None:
@@ -59,13 +60,13 @@ async def test_it_asks_until_there_is_an_outcome() -> None:
     source = Source(away, ErrorCode.coordinator_load_in_progress, forbidden, ErrorCode.not_coordinator, ErrorCode.none)
     sources = Sources(source.open)
     sources.configure([OLD], 1)
-    assert await ends(sources, ManualClock()).end(ASKED)
+    assert await ends(sources, ManualClock())
     assert not source.answers
 
 
 async def test_nothing_is_decided_before_the_links_are_known() -> None:
     sources, clock = Sources(Source(ErrorCode.none).open), ManualClock()
-    asking = asyncio.ensure_future(ends(sources, clock).end(ASKED))
+    asking = asyncio.ensure_future(ends(sources, clock))
     await everybody_runs()
     assert clock.now_s > ManualClock().now_s and not asking.done()
     sources.configure([OLD], 1)
@@ -75,10 +76,10 @@ async def test_nothing_is_decided_before_the_links_are_known() -> None:
 async def test_a_transaction_whose_link_was_deleted_is_aborted() -> None:
     sources = Sources(Source().open)
     sources.configure([], 1)
-    assert not await ends(sources, ManualClock()).end(ASKED)
+    assert not await ends(sources, ManualClock())
 
 
 async def test_a_source_that_is_away_and_has_no_topics_left_decides_nothing() -> None:
     sources = Sources(Source(*[InvalidError("Its broker is somebody else by now.")] * 3).open)
     sources.configure([OLD], 1)
-    assert not await ends(sources, ManualClock(), link="another").end(ASKED)
+    assert not await ends(sources, ManualClock(), link="another")

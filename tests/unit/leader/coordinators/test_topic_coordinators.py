@@ -13,7 +13,7 @@ from kio.schema.errors import ErrorCode
 
 from raylog.coordination.internal import LEADER, ClientContext, ClientRequest, group_partition
 from raylog.leader.coordinators.group_coordinators import GroupCoordinators
-from raylog.leader.coordinators.topic_coordinators import CoordinatorContext
+from raylog.leader.coordinators.runtime import CoordinatorContext
 from raylog.leader.partitions.hosted import HostedPartitions
 from raylog.leader.partitions.tail_cache import TailCache
 from raylog.model.clock import SystemClock
