@@ -38,12 +38,8 @@ from kio.schema.share_fetch.v2.response import AcquiredRecords, ShareFetchableTo
 from kio.schema.share_fetch.v2.response import LeaderIdAndEpoch as SharedLeader
 from kio.schema.share_fetch.v2.response import PartitionData as SharedPartition
 from kio.schema.share_group_describe.v1.request import ShareGroupDescribeRequest
-from kio.schema.share_group_describe.v1.response import Assignment as DescribedShare
 from kio.schema.share_group_describe.v1.response import DescribedGroup as DescribedShareGroup
 from kio.schema.share_group_describe.v1.response import Member as DescribedShareMember
 from kio.schema.share_group_describe.v1.response import ShareGroupDescribeResponse
-from kio.schema.share_group_describe.v1.response import TopicPartitions as DescribedPartitions
 from kio.schema.share_group_heartbeat.v1.request import ShareGroupHeartbeatRequest
-from kio.schema.share_group_heartbeat.v1.response import Assignment as AssignedTopics
 from kio.schema.share_group_heartbeat.v1.response import ShareGroupHeartbeatResponse
-from kio.schema.share_group_heartbeat.v1.response import TopicPartitions as AssignedPartitions
