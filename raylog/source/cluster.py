@@ -232,15 +232,13 @@ class SourceCluster:
         if self._clock.monotonic() < until_s:
             raise error_type(reason)
         access = await self._access()
-        places = self._places(broker)
         last: RaylogError = RetryError(f"The source of link '{self.link.name}' has no broker {broker}.")
-        for address in places:
+        for address in self._places(broker):
             try:
                 async with asyncio.timeout(self._limits.connect_s_max):
+                    size_max = self._limits.answer_bytes_max
                     return self._kept(
-                        await SourceConnection.open(
-                            address, access, self._access, max_frame_bytes=self._limits.answer_bytes_max
-                        )
+                        await SourceConnection.open(address, access, self._access, max_frame_bytes=size_max)
                     )
             except TimeoutError:
                 last = RetryError(f"The source's broker {address} does not answer.")

@@ -2,11 +2,12 @@
 
 import asyncio
 from collections import defaultdict, deque
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import groupby
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, TypeVar
 
 from kio.schema.errors import ErrorCode
+from kio.schema.types import TopicName
 
 from raylog.model.buffers import Buffer
 from raylog.model.errors import RetryError
@@ -27,6 +28,7 @@ from raylog.protocol.kafka.records import (
 from raylog.protocol.values import NO_THROTTLE, broker_id, i8, i16, i32, i64, ms, records, topic_name, transactional_id
 from raylog.source.cluster import LED_ELSEWHERE, SourceCluster
 
+T = TypeVar("T")
 EARLIEST: Final = -2
 LATEST: Final = -1
 """Times that stand for the start and the end of a partition's log."""
@@ -35,32 +37,28 @@ Place = tuple[str, int]
 """A topic's name and a partition's number."""
 
 
-class Listed(NamedTuple):
-    error_code: ErrorCode
-    offset: int
-    """-1: there is no record at or after the time."""
+def by_topic(parts: Iterable[tuple[Place, T]]) -> Iterator[tuple[TopicName, tuple[T, ...]]]:
+    """The parts of a request, each about one partition, in the same order. Neighbours of one topic stand together."""
+    for topic, neighbours in groupby(parts, key=lambda each: each[0][0]):
+        yield topic_name(topic), tuple([part for _, part in neighbours])
 
 
-async def list_offsets(source: SourceCluster, broker: int, times_ms: Mapping[Place, int]) -> dict[Place, Listed]:
-    """The first offset at or after a time, for partitions that the broker leads. Raises RetryError, InvalidError."""
-    topics = [
-        ListOffsetsTopic(
-            name=topic_name(topic),
-            partitions=tuple(
-                [
-                    ListOffsetsPartition(partition_index=i32(place[1]), timestamp=i64(times_ms[place]))
-                    for place in places
-                ]
-            ),
-        )
-        for topic, places in groupby(sorted(times_ms), key=lambda place: place[0])
+async def list_offsets(
+    source: SourceCluster, broker: int, times_ms: Mapping[Place, int]
+) -> dict[Place, int | ErrorCode]:
+    """The first offset at or after a time, for partitions that the broker leads, or why it does not say. -1: there is no such
+    record. Raises RetryError, InvalidError."""
+    parts = [
+        (place, ListOffsetsPartition(partition_index=i32(place[1]), timestamp=i64(time_ms)))
+        for place, time_ms in sorted(times_ms.items())
     ]
+    topics = [ListOffsetsTopic(name=name, partitions=own) for name, own in by_topic(parts)]
     request = ListOffsetsRequest(
         replica_id=broker_id(-1), isolation_level=i8(0), topics=tuple(topics), timeout=NO_THROTTLE
     )
     answer = await source.ask(request, lowest=1, highest=6, broker=broker)
     return {
-        (topic.name, part.partition_index): Listed(part.error_code, part.offset)
+        (topic.name, part.partition_index): part.offset if part.error_code is ErrorCode.none else part.error_code
         for topic in answer.topics
         for part in topic.partitions
     }
@@ -74,10 +72,10 @@ async def ends_of(source: SourceCluster, places: Iterable[Place]) -> dict[Place,
     found = {}
     for broker, led in by_broker.items():
         for place, listed in (await list_offsets(source, broker, dict.fromkeys(led, LATEST))).items():
-            if listed.error_code is ErrorCode.none:
-                found[place] = listed.offset
-            else:
+            if isinstance(listed, ErrorCode):
                 source.forget_leaders()
+            else:
+                found[place] = listed
     return found
 
 
@@ -88,8 +86,7 @@ _NO_SUCH_SESSION: Final = frozenset({ErrorCode.fetch_session_id_not_found, Error
 
 
 class Wanted(NamedTuple):
-    topic: str
-    partition: int
+    place: Place
     offset: int
     """Batches are wanted from here on."""
     last_epoch: int
@@ -98,8 +95,7 @@ class Wanted(NamedTuple):
 
 
 class Fetched(NamedTuple):
-    topic: str
-    partition: int
+    place: Place
     offset: int
     """The one that was asked for."""
     error_code: ErrorCode
@@ -135,7 +131,7 @@ class Fetches:
 
     def want(self, wanted: Wanted) -> None:
         """Fetch this partition, or go on with it so. If that is new, it comes behind all others."""
-        place = wanted.topic, wanted.partition
+        place = wanted.place
         if self._wanted.get(place) == wanted:
             return
         self._wanted.pop(place, None)
@@ -156,14 +152,16 @@ class Fetches:
         self._changed, self._forgotten = {}, set()  # from here on, for the request after this one
         self._session_epoch = 0  # unless the answer comes
         self._asked.update((place, each.offset) for place, each in wanted.items())
+        parts = by_topic((place, _partition(each)) for place, each in wanted.items())
+        gone = by_topic((place, i32(place[1])) for place in sorted(forgotten))
         request = FetchRequest(
             max_wait=ms(int(wait_s * 1000)),
             min_bytes=i32(1),
             max_bytes=i32(max_bytes),
             session_id=i32(id_),
             session_epoch=i32(epoch),
-            topics=tuple(_topics(wanted.values())),
-            forgotten_topics_data=tuple(_forgotten(forgotten)),
+            topics=tuple([FetchTopic(topic=name, partitions=own) for name, own in parts]),
+            forgotten_topics_data=tuple([ForgottenTopic(topic=name, partitions=own) for name, own in gone]),
         )
         answer = await self._source.ask(request, lowest=lowest, highest=highest, broker=self._broker, alone=True)
         if answer.error_code in _NO_SUCH_SESSION:
@@ -174,42 +172,20 @@ class Fetches:
         self._session_id = answer.session_id
         if self._session_id:
             self._session_epoch = 1 if epoch == _LAST_EPOCH else epoch + 1
-        return [
-            _fetched(topic.topic, part, self._asked.get((topic.topic, part.partition_index), -1))
-            for topic in answer.responses
-            for part in topic.partitions
-        ]
+        return [self._fetched(topic.topic, part) for topic in answer.responses for part in topic.partitions]
 
-
-def _topics(wanted: Iterable[Wanted]) -> Iterable[FetchTopic]:
-    for topic, partitions in groupby(wanted, key=lambda each: each.topic):
-        yield FetchTopic(topic=topic_name(topic), partitions=tuple(map(_partition, partitions)))
+    def _fetched(self, topic: str, part: Any) -> Fetched:
+        place = topic, part.partition_index
+        offsets = part.high_watermark, part.log_start_offset, part.diverging_epoch.end_offset
+        return Fetched(place, self._asked.get(place, -1), part.error_code, *offsets, part.records or b"")
 
 
 def _partition(wanted: Wanted) -> FetchPartition:
     return FetchPartition(
-        partition=i32(wanted.partition),
+        partition=i32(wanted.place[1]),
         fetch_offset=i64(wanted.offset),
         last_fetched_epoch=i32(wanted.last_epoch),
         partition_max_bytes=i32(wanted.max_bytes),
-    )
-
-
-def _forgotten(places: Iterable[Place]) -> Iterable[ForgottenTopic]:
-    for topic, partitions in groupby(sorted(places), key=lambda place: place[0]):
-        yield ForgottenTopic(topic=topic_name(topic), partitions=tuple([i32(number) for _, number in partitions]))
-
-
-def _fetched(topic: str, part: Any, offset: int) -> Fetched:
-    return Fetched(
-        topic,
-        part.partition_index,
-        offset,
-        part.error_code,
-        part.high_watermark,
-        part.log_start_offset,
-        part.diverging_epoch.end_offset,
-        part.records or b"",
     )
 
 
@@ -260,8 +236,10 @@ async def write(
             found.append(response.responses[0].partition_responses[0])
             if found[-1].error_code is not ErrorCode.none:
                 waiting.clear()
-    refused = next((place for place, part in enumerate(found) if part.error_code is not ErrorCode.none), len(found))
-    if refused < len(found) and (code := found[refused].error_code) in _AGAIN:
-        source.forget_leaders()
-        raise RetryError(f"The source does not take records now: {code.name}.")
-    return found[: refused + 1]
+    for count, part in enumerate(found, start=1):
+        if part.error_code in _AGAIN:
+            source.forget_leaders()
+            raise RetryError(f"The source does not take records now: {part.error_code.name}.")
+        if part.error_code is not ErrorCode.none:
+            return found[:count]
+    return found

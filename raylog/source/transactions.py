@@ -4,7 +4,6 @@ Each of these requests may be sent again when its answer got lost.
 """
 
 import asyncio
-from collections import defaultdict
 from collections.abc import Collection
 from typing import Any, Final
 
@@ -23,8 +22,9 @@ from raylog.protocol.kafka.transactions import (
     EndTxnRequest,
     InitProducerIdRequest,
 )
-from raylog.protocol.values import group_id, i16, i32, ms, producer_id, topic_name, transactional_id
+from raylog.protocol.values import group_id, i32, ms
 from raylog.source.cluster import COORDINATED_ELSEWHERE, NO_COORDINATOR_NOW, TRANSACTIONS, SourceCluster
+from raylog.source.records import Place, by_topic
 
 _NOT_YET: Final = NO_COORDINATOR_NOW | {ErrorCode.concurrent_transactions}
 _OTHER_PRODUCER: Final = (
@@ -62,55 +62,27 @@ class SourceTransactions:
         ``present``: this one goes on, with its next epoch (KIP-360). That is refused if another producer has come.
         """
         request = InitProducerIdRequest(
-            transactional_id=transactional_id(name),
-            transaction_timeout=ms(min(timeout_ms, _TRANSACTION_MS_MAX)),
-            producer_id=producer_id(-1 if present is None else present.producer_id),
-            producer_epoch=i16(-1 if present is None else present.producer_epoch),
+            **_of(name, present), transaction_timeout=ms(min(timeout_ms, _TRANSACTION_MS_MAX))
         )
         answer = await self._ask(name, request, lowest=3, highest=4)
         return SourceProducer(self._cluster.link.name, answer.producer_id, answer.producer_epoch)
 
-    async def add_partitions(
-        self, name: str, producer: SourceProducer, partitions: Collection[tuple[str, int]]
-    ) -> None:
+    async def add_partitions(self, name: str, producer: SourceProducer, partitions: Collection[Place]) -> None:
         """These partitions, by topic and number, become part of the transaction, which begins if none is open. If one is refused,
         none does."""
-        topics: defaultdict[str, list[int]] = defaultdict(list)
-        for topic, number in partitions:
-            topics[topic].append(number)
-        transaction = AddPartitionsToTxnTransaction(
-            transactional_id=transactional_id(name),
-            producer_id=producer_id(producer.producer_id),
-            producer_epoch=i16(producer.producer_epoch),
-            topics=tuple(
-                [
-                    AddPartitionsToTxnTopic(name=topic_name(topic), partitions=tuple(map(i32, numbers)))
-                    for topic, numbers in topics.items()
-                ]
-            ),
-        )
+        numbers = by_topic((place, i32(place[1])) for place in sorted(partitions))
+        topics = tuple([AddPartitionsToTxnTopic(name=topic, partitions=own) for topic, own in numbers])
+        transaction = AddPartitionsToTxnTransaction(**_of(name, producer), topics=topics)
         await self._ask(name, AddPartitionsToTxnRequest(transactions=(transaction,)), highest=3)
 
     async def add_group(self, name: str, producer: SourceProducer, group: str) -> None:
         """The same for the offsets of a group."""
-        request = AddOffsetsToTxnRequest(
-            transactional_id=transactional_id(name),
-            producer_id=producer_id(producer.producer_id),
-            producer_epoch=i16(producer.producer_epoch),
-            group_id=group_id(group),
-        )
-        await self._ask(name, request, highest=3)
+        await self._ask(name, AddOffsetsToTxnRequest(**_of(name, producer), group_id=group_id(group)), highest=3)
 
     async def end(self, name: str, producer: SourceProducer, *, is_commit: bool) -> bool:
         """End the transaction. Returns whether it is committed: it may have ended before, and otherwise."""
-        request = EndTxnRequest(
-            transactional_id=transactional_id(name),
-            producer_id=producer_id(producer.producer_id),
-            producer_epoch=i16(producer.producer_epoch),
-            committed=is_commit,
-        )
         try:
-            await self._ask(name, request, highest=4)
+            await self._ask(name, EndTxnRequest(**_of(name, producer), committed=is_commit), highest=4)
         except SourceRefusal as refusal:
             if refusal.code is ErrorCode.invalid_txn_state:
                 return not is_commit
@@ -144,3 +116,9 @@ class SourceTransactions:
                     pause_s = min(2 * pause_s, _PAUSE_S_MAX)
         except TimeoutError:
             raise RetryError(f"The source could not tell of '{name}' within {self._timeout_s:g} s: {last}") from None
+
+
+def _of(name: str, producer: SourceProducer | None) -> dict[str, Any]:
+    """The fields by which each request names its transaction. None: there is no producer yet."""
+    id_, epoch = (-1, -1) if producer is None else (producer.producer_id, producer.producer_epoch)
+    return {"transactional_id": name, "producer_id": id_, "producer_epoch": epoch}

@@ -1,5 +1,5 @@
 """Copies the linked partitions of this leader: finds the broker of the source that leads each one, and hands it to that broker's
-loop (``broker_copier``). What is under way for all of them has one limit.
+loop (``BrokerCopier``). What is under way for all of them has one limit.
 
 A partition that cannot be copied comes back with the reason. It is tried again at once, as a leader in the source may have moved.
 If that fails as well, the reason is the partition's fault until it is copied again. The log has each reason once, and the pauses
@@ -8,7 +8,7 @@ between the attempts grow.
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import Final
 
 from kio.schema.errors import ErrorCode
@@ -19,10 +19,10 @@ from raylog.leader.links.partition_copy import PartitionCopy
 from raylog.leader.sources import Sources
 from raylog.leader.tasks import Tasks
 from raylog.leader.write.write_path import WritePath
-from raylog.model.errors import CorruptError, RaylogError
+from raylog.model.errors import CorruptError, RaylogError, RetryError
 from raylog.model.logs import fields
 from raylog.source.cluster import LED_ELSEWHERE, SourceCluster
-from raylog.source.records import EARLIEST, LATEST, Fetched, Fetches, Listed, Place, list_offsets
+from raylog.source.records import EARLIEST, LATEST, Fetched, Fetches, Place, list_offsets
 
 _PARTITION_BYTES_MIN: Final = 1024 * 1024
 """A partition's share of an answer is at least this."""
@@ -30,7 +30,6 @@ _LOOK_S: Final = 1.0
 """How often partitions that are over are looked for."""
 _IDLE_S: Final = 0.05
 """The pause after an answer that came at once and had nothing."""
-GiveBack = Callable[[PartitionCopy, str], None]
 
 
 class CopyRate:
@@ -56,28 +55,15 @@ class CopyRate:
 
 
 class BrokerCopier:
-    def __init__(
-        self,
-        environment: Environment,
-        write: WritePath,
-        source: SourceCluster,
-        broker: int,
-        rate: CopyRate,
-        *,
-        bytes_max: Callable[[], int],
-        give_back: GiveBack,
-    ) -> None:
-        """``bytes_max`` is the size of an answer that may be asked for. ``give_back`` takes a partition that is not copied here
-        any more, and why."""
-        self._clock = environment.clock
-        self._metrics = environment.metrics
-        self._wait_s = environment.limits.links.fetch_wait_s
-        self._write = write
+    """The loop that copies the partitions which one broker of the source leads."""
+
+    def __init__(self, copier: "Copier", source: SourceCluster, broker: int) -> None:
         self.source = source
+        self._copier = copier
         self._broker = broker
-        self._rate = rate
-        self._bytes_max = bytes_max
-        self._give_back = give_back
+        self._clock = copier.environment.clock
+        self._wait_s = copier.environment.limits.links.fetch_wait_s
+        self._rate = copier.rates[source.link.name]
         self._fetches = Fetches(source, broker)
         self._answered_s = 0.0
         self._copies: dict[Place, PartitionCopy] = {}
@@ -95,6 +81,7 @@ class BrokerCopier:
 
     async def run(self) -> None:
         """Copy until there is no partition left."""
+        write = self._copier.write
         written: asyncio.Future[int] | None = None
         coming: asyncio.Task[tuple[float, list[Fetched]]] | None = None
         try:
@@ -107,11 +94,11 @@ class BrokerCopier:
                     break
                 coming = asyncio.create_task(self._ask()) if self._want_more(answer) else None
                 size_bytes = await self._take_all(answer)
-                self._metrics.copied(self.source.link.name, size_bytes)
+                self._copier.environment.metrics.copied(self.source.link.name, size_bytes)
                 if size_bytes:
                     if written is not None:
                         await written
-                    written = self._write.acks.wait(self._write.appender.last_lsn, 0)
+                    written = write.acks.wait(write.appender.last_lsn, 0)
         finally:
             if coming is not None:
                 coming.cancel()
@@ -128,7 +115,7 @@ class BrokerCopier:
         began_s, bytes_per_s = self._clock.monotonic(), self.source.link.bytes_per_s
         if not self._copies:
             return began_s, []
-        max_bytes = self._rate.answer_bytes_max(self._bytes_max(), bytes_per_s)
+        max_bytes = self._rate.answer_bytes_max(self._copier.answer_bytes_max, bytes_per_s)
         answer = await self._fetches.next(max_bytes=max_bytes, wait_s=self._wait_s)
         now_s, size_bytes = self._clock.monotonic(), sum(len(fetched.records) for fetched in answer)
         self._rate.took(size_bytes, bytes_per_s, now_s)
@@ -140,7 +127,7 @@ class BrokerCopier:
         if not any(fetched.records for fetched in answer):
             return False
         for fetched in answer:
-            copy = self._copies.get((fetched.topic, fetched.partition))
+            copy = self._copies.get(fetched.place)
             if copy is not None:
                 wanted = copy.wanted_behind(fetched, self._share_bytes)
                 if wanted is None:
@@ -159,7 +146,7 @@ class BrokerCopier:
     @property
     def _share_bytes(self) -> int:
         """A partition's share of an answer."""
-        return max(_PARTITION_BYTES_MIN, self._bytes_max() // len(self._copies))
+        return max(_PARTITION_BYTES_MIN, self._copier.answer_bytes_max // len(self._copies))
 
     def _go_on(self, copy: PartitionCopy) -> None:
         """Fetch its next batches, unless the partition has left or come anew meanwhile."""
@@ -174,7 +161,7 @@ class BrokerCopier:
     async def _take_all(self, answer: Sequence[Fetched]) -> int:
         size_bytes = 0
         for fetched in answer:
-            copy = self._copies.get((fetched.topic, fetched.partition))
+            copy = self._copies.get(fetched.place)
             if copy is None:
                 continue
             if copy.is_over:
@@ -212,13 +199,12 @@ class BrokerCopier:
             for time_ms in (EARLIEST, LATEST, *((start_ms,) if start_ms >= 0 else ()))
         ]
         for place, copy in unknown.items():
-            listed = [answer.get(place, Listed(ErrorCode.unknown_topic_or_partition, -1)) for answer in found]
-            refused = next((each.error_code for each in listed if each.error_code is not ErrorCode.none), None)
-            if refused is not None:
-                self._refused(copy, refused)
+            listed = [answer.get(place, ErrorCode.unknown_topic_or_partition) for answer in found]
+            if refusals := [each for each in listed if isinstance(each, ErrorCode)]:
+                self._refused(copy, refusals[0])
                 continue
             try:
-                copy.begin(start_ms, earliest=listed[0].offset, latest=listed[1].offset, at_time=listed[-1].offset)
+                copy.begin(start_ms, earliest=listed[0], latest=listed[1], at_time=listed[-1])
                 self._go_on(copy)
             except CorruptError as error:
                 self._remove(copy, str(error))
@@ -231,7 +217,7 @@ class BrokerCopier:
     def _remove(self, copy: PartitionCopy, reason: str) -> None:
         if self._copies.get(copy.place) is copy:
             self._forget(copy.place)
-            self._give_back(copy, reason)
+            self._copier.take_back(copy, reason)
 
     def _forget(self, place: Place) -> None:
         self._fetches.forget(place)
@@ -247,16 +233,14 @@ _NEWS_S: Final = 0.1
 
 class Copier:
     def __init__(self, environment: Environment, sources: Sources, write: WritePath) -> None:
-        self._environment = environment
+        self.environment = environment
         self._clock = environment.clock
         self._limits = environment.limits.links
         self._sources = sources
-        self._write = write
-        self._waiting: defaultdict[str, dict[PartitionCopy, None]] = defaultdict(dict)
-        """The partitions that no loop copies, by link."""
-        self._placing: set[str] = set()
-        """Links for which leaders are looked for."""
-        self._rates: defaultdict[str, CopyRate] = defaultdict(CopyRate)
+        self.write = write
+        self._waiting: dict[str, dict[PartitionCopy, None]] = {}
+        """The partitions that no loop copies, by link. One task for each of these links looks for their leaders."""
+        self.rates: defaultdict[str, CopyRate] = defaultdict(CopyRate)
         self._brokers: dict[tuple[str, int], BrokerCopier] = {}
         self._told: dict[str, PartitionCopy] = {}
         """The reasons that the log has, each with the partition that it names."""
@@ -264,7 +248,7 @@ class Copier:
 
     def add(self, linked: LinkedPartition) -> None:
         """Copy the partition until it is over."""
-        self._place_soon(PartitionCopy(linked, self._write, self._clock))
+        self._place_soon(PartitionCopy(linked, self.write, self._clock))
 
     def stop(self) -> None:
         """Idempotent."""
@@ -272,10 +256,9 @@ class Copier:
 
     def _place_soon(self, copy: PartitionCopy) -> None:
         link = copy.linked.link
-        self._waiting[link][copy] = None
-        if link not in self._placing:
-            self._placing.add(link)
+        if link not in self._waiting:
             self._tasks.begin(self._place(link))
+        self._waiting.setdefault(link, {})[copy] = None
 
     async def _place(self, link: str) -> None:
         """Run until each partition of the link has its loop."""
@@ -286,16 +269,13 @@ class Copier:
                 await self._place_due(link, due)
             else:
                 await self._clock.sleep(min(_NEWS_S, min(copy.retry_at_s for copy in waiting) - now_s))
-        self._waiting[link].clear()
-        self._placing.remove(link)
+        del self._waiting[link]
 
     async def _place_due(self, link: str, due: Sequence[PartitionCopy]) -> None:
-        if self._sources.link(link) is None:
-            for copy in due:
-                self._failed(copy, f"Link '{link}' is not known here.")
-            return
-        source = self._sources.cluster(link)
         try:
+            if self._sources.link(link) is None:
+                raise RetryError(f"Link '{link}' is not known here.")
+            source = self._sources.cluster(link)
             leaders = await source.leaders({copy.place[0] for copy in due})
         except RaylogError as error:
             for copy in due:
@@ -318,24 +298,18 @@ class Copier:
         link = source.link.name
         copier = self._brokers.get((link, broker))
         if copier is None or not copier.is_running or copier.source is not source:
-            copier = self._brokers[link, broker] = BrokerCopier(
-                self._environment,
-                self._write,
-                source,
-                broker,
-                self._rates[link],
-                bytes_max=self._answer_bytes_max,
-                give_back=self._given_back,
-            )
+            copier = self._brokers[link, broker] = BrokerCopier(self, source, broker)
             self._tasks.begin(copier.run())
         return copier
 
-    def _answer_bytes_max(self) -> int:
+    @property
+    def answer_bytes_max(self) -> int:
         """The share of each broker. It has one answer on its way, one that is being appended, and one that is being written."""
         running = sum(copier.is_running for copier in self._brokers.values())
         return max(_ANSWER_BYTES_MIN, self._limits.copy_bytes_max // (3 * max(1, running)))
 
-    def _given_back(self, copy: PartitionCopy, reason: str) -> None:
+    def take_back(self, copy: PartitionCopy, reason: str) -> None:
+        """Its broker's loop cannot copy the partition."""
         self._failed(copy, reason)
         self._place_soon(copy)
 
@@ -351,7 +325,7 @@ class Copier:
             self._told = {each: by for each, by in self._told.items() if by.linked.fault == each and not by.is_over}
             self._told[reason] = copy
             topic, partition = copy.place
-            self._environment.logger.warning(
+            self.environment.logger.warning(
                 "a linked partition is not copied",
                 extra=fields(link=copy.linked.link, topic=topic, partition=partition, error=reason),
             )

@@ -1,11 +1,10 @@
 """The linked partitions that this leader leads. The copier and those who pass requests on share this state."""
 
 import asyncio
-from collections import deque
+from collections.abc import Callable
 from typing import Final
 
 from raylog.leader.partitions.hosted import HostedPartition
-from raylog.model.errors import RaylogError
 from raylog.model.links import Copied
 
 _PRODUCERS_MAX: Final = 10
@@ -13,19 +12,19 @@ _CONNECTED_MAX: Final = 10_000
 """Producers that are remembered as connected here."""
 
 
-class Outsiders:
-    """Tells who writes to a linked partition's source past this cluster. Pure.
+class DirectProducers:
+    """Tells which producers write directly to a linked partition's source, and not through this cluster. Pure.
 
     An idempotent producer is known by its id. A batch without one was passed on from here if the source has given its offset to
-    one. That answer may come after the copy, so a copied batch counts as an outsider's once nothing under way can claim it.
+    one. That answer may come after the copy, so a copied batch counts as a direct one once nothing under way can claim it.
 
-    A producer that is connected here is no outsider, whatever was copied of it: a leader before this one may have passed that on.
+    A producer that is connected here is not direct, whatever was copied of it: a leader before this one may have passed that on.
     """
 
     def __init__(self) -> None:
         self._connected: dict[int, None] = {}
         self._producers: dict[int, int] = {}
-        """When each outsider wrote last, the latest at the end."""
+        """When each direct producer wrote last, the latest at the end."""
         self._unnamed_ms = -1
         """When one without an id did."""
         self._under_way: dict[object, int] = {}
@@ -37,12 +36,12 @@ class Outsiders:
 
     @property
     def last_ms(self) -> int:
-        """When an outsider wrote last, by this leader's clock. -1: none has since the leader began."""
+        """When one of them wrote last, by this leader's clock. -1: none has since the leader began."""
         return max((self._unnamed_ms, *self._producers.values()))
 
     @property
     def producers(self) -> tuple[int, ...]:
-        """The ids of the outsiders that wrote last, the latest at the end."""
+        """The ids of those that wrote last, the latest at the end."""
         return tuple(self._producers)
 
     def passing_on(self, batch: object, producer_id: int, copied_to: int) -> None:
@@ -88,11 +87,13 @@ class Outsiders:
 class LinkedPartition:
     def __init__(self, hosted: HostedPartition, link: str) -> None:
         self.hosted = hosted
+        self.place = hosted.topic_name, hosted.partition.partition
+        """As the source names it."""
         self.link = link
         """The name of its link."""
         self.is_ready = False
         """Its topic is held, and it has all that the source will ever get from this cluster."""
-        self.outsiders = Outsiders()
+        self.direct = DirectProducers()
         self.source_end_offset = -1
         """The source's high watermark, as it was last heard of."""
         self.caught_up: asyncio.Future[None] = asyncio.get_running_loop().create_future()
@@ -106,7 +107,7 @@ class LinkedPartition:
         """Why nothing is copied, as a sentence. Empty: it is."""
         self.is_over = False
         """It has left this leader, or has been promoted: nothing more is copied."""
-        self._waits: deque[tuple[int, asyncio.Future[None]]] = deque()
+        self._waits: list[tuple[int, Callable[[], None]]] = []
 
     @property
     def end_offset(self) -> int:
@@ -118,33 +119,24 @@ class LinkedPartition:
         if self.hosted.core.log_end_offset >= source_end_offset and not self.caught_up.done():
             self.caught_up.set_result(None)
 
-    def until_copied(self, end_offset: int) -> asyncio.Future[None]:
-        """Done once all records below ``end_offset`` are durable here. It fails if the partition leaves this leader before."""
-        done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+    def when_copied(self, end_offset: int, then: Callable[[], None]) -> None:
+        """Call ``then`` once all records below ``end_offset`` are durable here, unless the copy is over before."""
         if end_offset <= self.end_offset:
-            done.set_result(None)
+            asyncio.get_running_loop().call_soon(then)
         else:
-            self._waits.append((end_offset, done))
-        return done
+            self._waits.append((end_offset, then))
 
     def advanced(self) -> None:
         """More copies are durable."""
-        waits, self._waits = self._waits, deque()
-        for end_offset, done in waits:
-            if end_offset > self.end_offset:
-                self._waits.append((end_offset, done))
-            elif not done.done():
-                done.set_result(None)
+        waits, self._waits = self._waits, []
+        for end_offset, then in waits:
+            self.when_copied(end_offset, then)
 
-    def end(self, error: RaylogError) -> None:
+    def end(self) -> None:
         """It is not copied here any more."""
         self.is_over = True
         self.caught_up.cancel()
-        waits, self._waits = self._waits, deque()
-        for _, done in waits:
-            if not done.done():
-                done.set_exception(error)
-                done.exception()  # whoever waits may have gone away
+        self._waits.clear()
 
     def behind_ms(self, now_ms: int) -> int:
         """The age of the oldest record that is not copied yet: it came after the last one that is, and after this has found the
@@ -161,8 +153,8 @@ class LinkedPartition:
             end_offset=self.end_offset,
             source_end_offset=self.source_end_offset,
             behind_ms=self.behind_ms(now_ms),
-            outside_ms=self.outsiders.last_ms,
-            outside_producers=self.outsiders.producers,
+            outside_ms=self.direct.last_ms,
+            outside_producers=self.direct.producers,
             skipped=self.skipped,
             is_ready=self.is_ready,
             fault=self.fault,

@@ -1,9 +1,10 @@
-"""The parts of a leader that work for links, built in one place. It follows which partitions are linked."""
+"""The parts of a leader that work for links, built in one place. It follows which partitions are linked, and tells the
+controller how far they are: every few seconds, and at once if it waits for that."""
 
 import asyncio
-import contextlib
 from collections import defaultdict
-from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Coroutine, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from typing import Any
 
 from raylog.leader.coordinators.leader_coordinators import LeaderCoordinators
@@ -13,7 +14,6 @@ from raylog.leader.links.following.following import Following
 from raylog.leader.links.following.group_offsets import GroupOffsetSync
 from raylog.leader.links.groups.group_sync import GroupSync
 from raylog.leader.links.groups.groups import LinkedGroups
-from raylog.leader.links.groups.moves import Mover
 from raylog.leader.links.holds import Holds
 from raylog.leader.links.linked import LinkedPartition
 from raylog.leader.links.parent import OpenParent, ParentCopier
@@ -25,86 +25,13 @@ from raylog.leader.read.batch_reader import BatchReader
 from raylog.leader.sources import Sources
 from raylog.leader.write.write_path import WritePath
 from raylog.model.admin import ControllerClient, LeaderAssignments
-from raylog.model.errors import RetryError, StaleRouteError
+from raylog.model.errors import RetryError
 from raylog.model.ids import LogEpoch, TopicPartition
-from raylog.model.links import LINK, Copied, Link
+from raylog.model.links import LINK, Copied
 from raylog.model.parent import PARENT
 
 _Copies = tuple[str, bool]
 """The partitions of a link that are copied from its source (False), or that the source follows (True)."""
-
-
-class Reports:
-    """Tells the controller how far linked partitions are: every few seconds, and at once if it waits for that."""
-
-    def __init__(
-        self,
-        environment: Environment,
-        controller: ControllerClient,
-        partitions: Mapping[TopicPartition, LinkedPartition],
-        following: Following,
-        sources: Sources,
-        log_epoch: LogEpoch,
-        others: Callable[[], list[Copied]],
-    ) -> None:
-        """``others`` are reports of partitions that are no copies."""
-        self._others = others
-        self._leader_id = environment.leader_id
-        self._clock = environment.clock
-        self._metrics = environment.metrics
-        self._report_s = environment.limits.links.report_s
-        self._controller = controller
-        self._partitions = partitions
-        self._following = following
-        self._sources = sources
-        self._log_epoch = log_epoch
-        self._is_due = asyncio.Event()
-        self._measured: set[_Copies] = set()
-        """What the metrics tell of."""
-
-    def soon(self) -> None:
-        """Something has changed that the controller waits for: a partition ``is_ready``, or is linked newly."""
-        self._is_due.set()
-
-    async def run(self) -> None:
-        """Report for ever. Raises FencedError."""
-        while True:
-            try:
-                has_any = self._partitions or self._following or self._measured
-                async with asyncio.timeout(self._report_s if has_any else None):
-                    await self._is_due.wait()
-            except TimeoutError:
-                pass
-            self._is_due.clear()
-            found = self._found(self._clock.wall_ms())
-            self._measure(found)
-            if copied := [each for reports in (*found.values(), self._others()) for each in reports]:
-                with contextlib.suppress(RetryError):  # the next report says it all again
-                    await self._controller.report_copied(
-                        self._leader_id, self._log_epoch, self._sources.version, copied
-                    )
-
-    def _found(self, now_ms: int) -> dict[_Copies, list[Copied]]:
-        found: defaultdict[_Copies, list[Copied]] = defaultdict(list)
-        for linked in self._partitions.values():
-            found[linked.link, False].append(linked.report(now_ms))
-        for link, followed in self._following.partitions():
-            found[link, True].append(followed.report(now_ms))
-        return found
-
-    def _measure(self, found: Mapping[_Copies, Sequence[Copied]]) -> None:
-        """One series for each link, however many partitions it has."""
-        for (link, is_followed), reports in found.items():
-            behind_records = sum(each.records_behind for each in reports)
-            behind_s = max(each.behind_ms for each in reports) / 1000
-            if is_followed:
-                self._metrics.source(link, behind_records=behind_records, behind_s=behind_s)
-            else:
-                faults = sum(bool(each.fault) for each in reports)
-                self._metrics.link(link, behind_records=behind_records, behind_s=behind_s, faults=faults)
-        for link, is_followed in self._measured - found.keys():
-            (self._metrics.forget_source if is_followed else self._metrics.forget_link)(link)
-        self._measured = set(found)
 
 
 class Links:
@@ -122,39 +49,40 @@ class Links:
         reader: BatchReader,
         open_parent: OpenParent | None,
     ) -> None:
+        self._environment = environment
+        self._controller = controller
         self._hosted = partitions
+        self._log_epoch = log_epoch
+        self._report_due = asyncio.Event()
+        """Something has changed that the controller waits for: a partition ``is_ready``, or is linked newly."""
+        self._measured: set[_Copies] = set()
+        """What the metrics tell of."""
         self.sources = sources
         self.partitions: dict[TopicPartition, LinkedPartition] = {}
         self.transactions = LinkedTransactions(peers)
-        self.copier = Copier(environment, self.sources, write)
-        self.following = Following(environment, sources, reader)
-        self.reports = Reports(
-            environment, controller, self.partitions, self.following, sources, log_epoch, self._settled
-        )
-        self._holds = Holds(environment, sources, peers, on_ready=self.reports.soon)
+        self._copier = Copier(environment, sources, write)
+        self._following = Following(environment, sources, reader)
+        self._holds = Holds(environment, sources, peers, on_ready=self._report_due.set)
         self.produce = LinkedProduce(environment, sources, write, self.transactions, self._holds)
         self.groups = LinkedGroups(environment, coordinators.groups, sources, peers, self.transactions)
-        self._parent = ParentCopier(environment, write, self.groups, open_parent, self.reports.soon)
+        self._parent = ParentCopier(environment, write, self.groups, open_parent, self._report_due.set)
         self.coordinated = CoordinatedTransactions(
             sources, coordinators.transactions, environment.clock, decides=self.groups.topics.may_be_linked
         )
-        self._offset_sync = GroupOffsetSync(environment, self.groups)
-        self._mover = Mover(environment, self.groups)
-        self._group_sync = GroupSync(
-            environment, log_epoch, controller, self.groups, self._mover, lambda: self._offset_sync.version
-        )
+        self._offset_sync = GroupOffsetSync(self.groups)
+        self._group_sync = GroupSync(self.groups, controller, log_epoch, lambda: self._offset_sync.version)
         partitions.observe(self)
 
     @property
     def has_work(self) -> bool:
         """Whether a source gives something to this leader, or follows it."""
-        return bool(self.partitions or self.following)
+        return bool(self.partitions or self._following.partitions)
 
     def background(self) -> Iterator[Coroutine[Any, Any, None]]:
         """The tasks that run for as long as the leader lives."""
-        yield self.reports.run()
+        yield self._report()
         yield self._group_sync.run()
-        yield self.following.run()
+        yield self._following.run()
         yield self._offset_sync.run()
 
     def configure(self, assignments: LeaderAssignments) -> None:
@@ -163,7 +91,8 @@ class Links:
         has_news = not self.sources.is_told or links != self.sources.links()
         self.sources.configure(links, assignments.version, assignments.next_producer_id)
         self._parent.configure(self.sources.parent)
-        if links or self.produce.has_partitions or self.following:  # without, many partitions need not be looked at
+        # Without links, many partitions need not be looked at.
+        if links or self.produce.has_partitions or self._following.partitions:
             for hosted in self._hosted:
                 if hosted.is_serving:
                     self._follow(hosted)
@@ -171,20 +100,15 @@ class Links:
         if has_news:
             self._group_sync.links_changed()
 
-    def link_of(self, hosted: HostedPartition) -> Link | None:
-        """The link of a linked partition. None: this cluster gives its offsets, or the link is not known yet."""
-        name = hosted.configs.get(LINK)
-        return None if name is None else self.sources.link(name)
-
     def partition_opened(self, hosted: HostedPartition) -> None:
         self._follow(hosted)
 
     def partition_closed(self, hosted: HostedPartition) -> None:
         linked = self.partitions.pop(hosted.partition, None)
         if linked is not None:
-            linked.end(StaleRouteError("The partition is not led here any more."))
+            linked.end()
         self.produce.close(hosted)
-        self.following.close(hosted)
+        self._following.close(hosted)
 
     async def finish(self, leaving: Iterable[HostedPartition]) -> None:
         """These partitions are about to leave this leader: wait for a moment until what producers have sent is answered."""
@@ -194,18 +118,51 @@ class Links:
         """Nothing more is copied or passed on. Idempotent."""
         self.produce.stop()
         self._holds.stop()
-        self.copier.stop()
+        self._copier.stop()
         self._parent.stop()
-        self.following.stop()
-        self._mover.stop()
+        self._following.stop()
+        self._group_sync.stop()
         self.sources.stop()
 
     async def close(self) -> None:
         """After ``stop``: wait for what has to be closed."""
         await self._parent.close()
 
-    def _settled(self) -> list[Copied]:
-        return self._parent.settled()
+    async def _report(self) -> None:
+        """Report for ever. Raises FencedError."""
+        environment = self._environment
+        while True:
+            with suppress(TimeoutError):
+                has_any = self.has_work or self._measured
+                async with asyncio.timeout(environment.limits.links.report_s if has_any else None):
+                    await self._report_due.wait()
+            self._report_due.clear()
+            now_ms = environment.clock.wall_ms()
+            found: defaultdict[_Copies, list[Copied]] = defaultdict(list)
+            for linked in self.partitions.values():
+                found[linked.link, False].append(linked.report(now_ms))
+            for followed in self._following.partitions.values():
+                found[followed.link, True].append(followed.report(now_ms))
+            self._measure(found)
+            if copied := [each for reports in (*found.values(), self._parent.settled()) for each in reports]:
+                with suppress(RetryError):  # the next report says it all again
+                    version = self.sources.version
+                    await self._controller.report_copied(environment.leader_id, self._log_epoch, version, copied)
+
+    def _measure(self, found: Mapping[_Copies, Sequence[Copied]]) -> None:
+        """One series for each link, however many partitions it has."""
+        metrics = self._environment.metrics
+        for (link, is_followed), reports in found.items():
+            behind_records = sum(each.records_behind for each in reports)
+            behind_s = max(each.behind_ms for each in reports) / 1000
+            if is_followed:
+                metrics.source(link, behind_records=behind_records, behind_s=behind_s)
+            else:
+                faults = sum(bool(each.fault) for each in reports)
+                metrics.link(link, behind_records=behind_records, behind_s=behind_s, faults=faults)
+        for link, is_followed in self._measured - found.keys():
+            (metrics.forget_source if is_followed else metrics.forget_link)(link)
+        self._measured = set(found)
 
     def _follow(self, hosted: HostedPartition) -> None:
         """Copy the partition and pass on what producers send to it, if it is linked, and no longer if it was."""
@@ -213,13 +170,13 @@ class Links:
         hosted.was_returned = any(topic_id in link.returned for link in self.sources.links())
         linked = self.partitions.get(hosted.partition)
         if linked is not None and linked.link != name:
-            linked.end(StaleRouteError("The partition is this cluster's own now."))
+            linked.end()
             del self.partitions[hosted.partition]
             linked = None
         if name is not None and linked is None and self.sources.is_told:  # before, it may have been promoted
             linked = self.partitions[hosted.partition] = LinkedPartition(hosted, name)
-            (self._parent if name == PARENT else self.copier).add(linked)
-            self.reports.soon()
+            (self._parent if name == PARENT else self._copier).add(linked)
+            self._report_due.set()
         hold = None
         if name is not None:
             link = self.sources.link(name)
@@ -228,9 +185,9 @@ class Links:
             hold = self.produce.keep(hosted)
         else:
             self.produce.release(hosted)
-        if self.following.follow(hosted):
-            self.reports.soon()
-        followed = self.following.get(hosted.partition)
+        if self._following.follow(hosted):
+            self._report_due.set()
+        followed = self._following.partitions.get(hosted.partition)
         if followed is not None and followed.hold is not hold:
             followed.hold, followed.is_ready = hold, False
             if hold is not None:

@@ -209,7 +209,7 @@ class ParentCopier:
         first = next((header.position for header in headers(batches) if header.last_offset >= offset), len(batches))
         end_offset, now_s = there.high_watermark, self._environment.clock.monotonic()
         fetched = Fetched(
-            *copy.place, offset, ErrorCode.none, end_offset, there.log_start_offset, -1, memoryview(batches)[first:]
+            copy.place, offset, ErrorCode.none, end_offset, there.log_start_offset, -1, memoryview(batches)[first:]
         )
         try:
             size_bytes = await copy.take(fetched, lambda: now_s)

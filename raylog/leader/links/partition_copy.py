@@ -23,7 +23,7 @@ from raylog.model.links import FROM_START, ONLY_NEW
 from raylog.partition.copied import CopiedBatch, batch_before, is_end_of, last_batch, next_batches
 from raylog.protocol.batch import BatchHeader
 from raylog.protocol.message_sets import as_batches
-from raylog.source.records import Fetched, Place, Wanted
+from raylog.source.records import Fetched, Wanted
 
 _STEP_BATCHES: Final = 64
 _STEP_BYTES: Final = 1024 * 1024
@@ -56,6 +56,7 @@ def _in_steps(batches: Iterable[CopiedBatch]) -> Iterator[list[CopiedBatch]]:
 class PartitionCopy:
     def __init__(self, linked: LinkedPartition, write: WritePath, clock: Clock) -> None:
         self.linked = linked
+        self.place = linked.place
         self._hosted = linked.hosted
         self._core = linked.hosted.core
         self._write = write
@@ -77,10 +78,6 @@ class PartitionCopy:
         self.retry_at_s = 0.0
 
     @property
-    def place(self) -> Place:
-        return self._hosted.topic_name, self._hosted.partition.partition
-
-    @property
     def is_over(self) -> bool:
         return self.linked.is_over or not self._hosted.is_serving
 
@@ -90,7 +87,7 @@ class PartitionCopy:
         return self._from_offset != _UNKNOWN
 
     def wanted(self, max_bytes: int) -> Wanted:
-        return Wanted(*self.place, self._from_offset, self._source_epoch, max_bytes)
+        return Wanted(self.place, self._from_offset, self._source_epoch, max_bytes)
 
     def wanted_behind(self, fetched: Fetched, max_bytes: int) -> Wanted | None:
         """What comes behind an answer that is not taken yet. None: that is only known once it is."""
@@ -102,7 +99,7 @@ class PartitionCopy:
         if last is None:
             return None
         epoch = last.leader_epoch if self._compares_epochs else _UNKNOWN
-        return Wanted(*self.place, last.last_offset + 1, epoch, max_bytes)
+        return Wanted(self.place, last.last_offset + 1, epoch, max_bytes)
 
     def is_next(self, fetched: Fetched) -> bool:
         """Whether the answer goes on where this does."""
@@ -192,7 +189,7 @@ class PartitionCopy:
                 is_new = header.base_offset >= self._new_from
                 written_ms = now_ms if is_new else min(now_ms, header.max_timestamp_ms)
                 if is_new or self._begins_here:
-                    linked.outsiders.copied(header.base_offset, header.producer_id, written_ms)
+                    linked.direct.copied(header.base_offset, header.producer_id, written_ms)
         linked.copied_until_ms = batches[-1].header.max_timestamp_ms
         self._tell_when_durable()
 
@@ -202,8 +199,7 @@ class PartitionCopy:
             self._tell_when_durable()
 
     def _tell_when_durable(self) -> None:
-        durable = self._write.acks.wait(self._write.appender.last_lsn, 0)
-        durable.add_done_callback(self._durable)
+        self._write.acks.wait(self._write.appender.last_lsn, 0).add_done_callback(self._durable)
 
     def _durable(self, done: "asyncio.Future[int]") -> None:
         if done.exception() is None:  # otherwise the leader ends

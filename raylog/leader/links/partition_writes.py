@@ -8,9 +8,9 @@ taken, its producer has to send again, as it would to the source itself. These r
   has been taken: it could pass it.
 """
 
-import asyncio
 from collections import deque
 from collections.abc import Callable
+from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
@@ -30,6 +30,8 @@ from raylog.source.cluster import LED_ELSEWHERE
 
 Place = tuple[str | TopicId, int]
 """A partition as requests name it: by the topic's name or id, and the number."""
+OrderKey = tuple[Place, int]
+"""A partition and a producer's id. Batches with the same key keep their order."""
 
 _MISSING_MAX: Final = 10_000
 """Producers whose missing batches are remembered. The source notices most of the gaps as well."""
@@ -52,52 +54,26 @@ UNKNOWN: Final = Rejected(
 )
 
 
+@dataclass(slots=True, eq=False)
 class Batch:
     """A producer's batch, until it is answered."""
 
-    __slots__ = (
-        "_answer",
-        "copied_to",
-        "deadline_s",
-        "header",
-        "hosted",
-        "is_answered",
-        "is_sent",
-        "line",
-        "offset",
-        "place",
-        "records",
-        "transactional_id",
-    )
-
-    def __init__(
-        self,
-        hosted: HostedPartition,
-        place: Place,
-        records: Buffer,
-        header: BatchHeader,
-        answer: "Callable[[Batch, AppendOutcome], None]",
-        *,
-        deadline_s: float,
-        transactional_id: str | None,
-    ) -> None:
-        self.hosted = hosted
-        self.place = place
-        self.records = records
-        self.header = header
-        self.deadline_s = deadline_s
-        self.transactional_id = transactional_id
-        """Of a transactional batch."""
-        self.line = place, header.producer_id
-        """Batches of one line keep their order."""
-        self.is_answered = False
-        self.is_sent = False
-        """The source may have it."""
-        self.offset = -1
-        """The offset that the source has given it. -1: none yet."""
-        self.copied_to = 0
-        """The end of the copy when the batch was sent."""
-        self._answer = answer
+    hosted: HostedPartition
+    place: Place
+    records: Buffer
+    header: BatchHeader
+    on_answer: "Callable[[Batch, AppendOutcome], None]"
+    deadline_s: float
+    transactional_id: str | None
+    """Of a transactional batch."""
+    key: OrderKey
+    is_answered: bool = False
+    is_sent: bool = False
+    """The source may have it."""
+    offset: int = -1
+    """The offset that the source has given it. -1: none yet."""
+    copied_to: int = 0
+    """The end of the copy when the batch was sent."""
 
     @property
     def producer_id(self) -> int:
@@ -112,16 +88,16 @@ class Batch:
         """Tell its producer. Only the first outcome counts."""
         if not self.is_answered:
             self.is_answered = True
-            self._answer(self, outcome)
+            self.on_answer(self, outcome)
 
 
+@dataclass(slots=True, eq=False)
 class Hold:
     """The topic of a linked partition is being promoted."""
 
-    def __init__(self) -> None:
-        self.is_over = False
-        self.takes_transactions = True
-        """Transactions that have begun in the source may still come to the partition."""
+    is_over: bool = False
+    takes_transactions: bool = True
+    """Transactions that have begun in the source may still come to the partition."""
 
 
 class Undecided:
@@ -163,8 +139,7 @@ class PartitionWrites:
     def __init__(self, linked: LinkedPartition, produce: ProduceRequests, clock: Clock) -> None:
         self.linked = linked
         self.hosted = linked.hosted
-        self.place = self.hosted.topic_name, self.hosted.partition.partition
-        """As the source names it."""
+        self.place = linked.place
         self.is_leaving = False
         """The partition is about to leave this leader: nothing more is sent."""
         self.was_linked = True
@@ -216,7 +191,7 @@ class PartitionWrites:
         batch.is_sent = True
         batch.copied_to = self._core.log_end_offset
         self._sent[batch] = None
-        self.linked.outsiders.passing_on(batch, batch.producer_id, batch.copied_to)
+        self.linked.direct.passing_on(batch, batch.producer_id, batch.copied_to)
 
     def take_back(self) -> list[Batch]:
         """The topic is held: the batches that were to be sent, but for those of transactions, which have to end."""
@@ -235,7 +210,7 @@ class PartitionWrites:
     def answered(self, batch: Batch, part: PartitionProduceResponse) -> None:
         """The source has answered."""
         code, offset = part.error_code, part.base_offset
-        self.linked.outsiders.passed_on(batch, offset if code is ErrorCode.none else -1)
+        self.linked.direct.passed_on(batch, offset if code is ErrorCode.none else -1)
         if code in LED_ELSEWHERE or (code is ErrorCode.out_of_order_sequence_number and self._is_in_doubt(batch)):
             self.lost(batch, was_sent=False)
         elif code is not ErrorCode.none:
@@ -251,7 +226,7 @@ class PartitionWrites:
 
     def lost(self, batch: Batch, *, was_sent: bool) -> None:
         """The source has not taken the batch, or nobody knows whether it has (``was_sent``)."""
-        self.linked.outsiders.passed_on(batch, -1)
+        self.linked.direct.passed_on(batch, -1)
         self._miss(batch)
         self._end(batch, UNKNOWN if was_sent and not batch.is_idempotent else NOT_TAKEN)
 
@@ -271,11 +246,7 @@ class PartitionWrites:
         self._sent[batch] = None
         last_offset = offset + batch.header.last_offset_delta
         outcome = Duplicate(offset, last_offset, log_append_time_ms)
-        self.linked.until_copied(last_offset + 1).add_done_callback(partial(self._copied, batch, outcome))
-
-    def _copied(self, batch: Batch, outcome: AppendOutcome, copied: asyncio.Future[None]) -> None:
-        if not copied.cancelled() and copied.exception() is None:
-            self._end(batch, outcome)
+        self.linked.when_copied(last_offset + 1, partial(self._end, batch, outcome))
 
     def _end(self, batch: Batch, outcome: AppendOutcome) -> None:
         if batch in self._sent:  # otherwise ``end`` has given it away

@@ -22,7 +22,7 @@ Why nothing is lost, doubled or reordered, when this leader
 
 import asyncio
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from enum import Enum, auto
 from functools import partial
@@ -33,7 +33,7 @@ from kio.schema.errors import ErrorCode
 from raylog.leader.environment import Environment
 from raylog.leader.links.holds import Holds
 from raylog.leader.links.linked import LinkedPartition
-from raylog.leader.links.partition_writes import UNKNOWN, Batch, Hold, PartitionWrites, Place, Undecided
+from raylog.leader.links.partition_writes import UNKNOWN, Batch, Hold, OrderKey, PartitionWrites, Place, Undecided
 from raylog.leader.links.sender import Sender
 from raylog.leader.links.transactions import LinkedTransactions
 from raylog.leader.partitions.hosted import HostedPartition
@@ -110,10 +110,10 @@ class LinkedProduce:
         """Those without an answer."""
         self._bytes = 0
         self._waiting: dict[Batch, None] = {}
-        self._behind: set[tuple[Place, int]] = set()
-        """The lines of batches that wait. Later ones wait behind them."""
-        self._entering: dict[tuple[Place, int], deque[Batch]] = {}
-        """Lines whose first batch waits until its partition is part of the transaction in the source."""
+        self._behind: set[OrderKey] = set()
+        """The keys of batches that wait. Later ones wait behind them."""
+        self._entering: dict[OrderKey, deque[Batch]] = {}
+        """Queues whose first batch waits until its partition is part of the transaction in the source."""
         self._senders: dict[str, Sender] = {}
         self._tasks = Tasks(environment.fail)
         self._sweep: asyncio.TimerHandle | None = None
@@ -174,7 +174,7 @@ class LinkedProduce:
         for batch in found.end() if isinstance(found, PartitionWrites) else ():
             if 0 <= batch.offset < hosted.core.log_end_offset:
                 last_offset = batch.offset + batch.header.last_offset_delta
-                self._answer_when_durable(batch, Duplicate(batch.offset, last_offset, NO_TIMESTAMP_MS))
+                self._when_durable(batch.answer, Duplicate(batch.offset, last_offset, NO_TIMESTAMP_MS))
             elif batch.transactional_id is not None or (batch.is_sent and not batch.is_idempotent):
                 batch.answer(UNKNOWN)
             else:
@@ -255,7 +255,7 @@ class LinkedProduce:
             found = self._found.get(place)
             if found is None:
                 hosted, outcome = self._write.produce.append_part(call, *place, records)
-                self._when_durable(partial(response.add, place, hosted, outcome))
+                self._when_durable(partial(response.add, place, hosted), outcome)
                 continue
             refused = None if call.refused is None else call.refused.get(place)
             header = refused or self._judge(records, transactional_id)
@@ -264,7 +264,7 @@ class LinkedProduce:
                 continue
             answer = partial(self._answered, response)
             name = transactional_id if header.transactional else None
-            batch = Batch(found.hosted, place, records, header, answer, deadline_s=deadline_s, transactional_id=name)
+            batch = Batch(found.hosted, place, records, header, answer, deadline_s, name, (place, header.producer_id))
             self._batches[batch] = None
             self._bytes += header.size_bytes
             self._serve(batch)
@@ -296,22 +296,22 @@ class LinkedProduce:
     def _serve(self, batch: Batch, *, has_entered: bool = False) -> None:
         """Append the batch, pass it on, or have it wait."""
         way = self._way(batch)
-        if batch.line in self._entering and not has_entered:
-            self._entering[batch.line].append(batch)
+        if batch.key in self._entering and not has_entered:
+            self._entering[batch.key].append(batch)
         elif way is _Way.ENTER and not has_entered:
-            line = self._entering[batch.line] = deque([batch])
-            self._tasks.begin(self._enter(line))
+            queue = self._entering[batch.key] = deque([batch])
+            self._tasks.begin(self._enter(queue))
         elif way is _Way.REFUSE:
             batch.answer(_READ_ONLY)
         elif way is _Way.APPEND:
             self._append(batch)
-        elif way is _Way.PASS_ON and batch.line not in self._behind:
+        elif way is _Way.PASS_ON and batch.key not in self._behind:
             self._pass_on(batch)
         else:
             if way is _Way.WAIT_BRIEFLY:
                 batch.deadline_s = min(batch.deadline_s, self._clock.monotonic() + self._early_s_max)
             self._waiting[batch] = None
-            self._behind.add(batch.line)
+            self._behind.add(batch.key)
 
     def _way(self, batch: Batch) -> _Way:
         found = self._found.get(batch.place)
@@ -333,11 +333,11 @@ class LinkedProduce:
             return _Way.PASS_ON
         return _Way.ENTER if hold is None or hold.takes_transactions else _Way.WAIT
 
-    async def _enter(self, line: deque[Batch]) -> None:
+    async def _enter(self, queue: deque[Batch]) -> None:
         """Have the partition enter the transactions of these batches, one after the other."""
-        key = line[0].line
-        while line:
-            batch, found = line[0], self._found.get(line[0].place)
+        key = queue[0].key
+        while queue:
+            batch, found = queue[0], self._found.get(queue[0].place)
             if isinstance(found, PartitionWrites) and self._way(batch) is _Way.ENTER and not batch.is_answered:
                 found.has_transactions = True
                 found.entering += 1
@@ -351,7 +351,7 @@ class LinkedProduce:
                 found.entering -= 1
                 if isinstance(entered, Rejected):
                     batch.answer(entered)
-            line.popleft()
+            queue.popleft()
             if not batch.is_answered:
                 self._serve(batch, has_entered=True)
         del self._entering[key]
@@ -375,17 +375,14 @@ class LinkedProduce:
     def _append(self, batch: Batch) -> None:
         hosted = batch.hosted
         if hosted.is_serving:
-            self._answer_when_durable(batch, self._write.produce.append(hosted, batch.records))
+            self._when_durable(batch.answer, self._write.produce.append(hosted, batch.records))
         else:
             batch.answer(_MOVED)
 
-    def _answer_when_durable(self, batch: Batch, outcome: AppendOutcome) -> None:
-        self._when_durable(partial(batch.answer, outcome))
-
-    def _when_durable(self, answer: Any) -> None:
+    def _when_durable(self, answer: Callable[[AppendOutcome], None], outcome: AppendOutcome) -> None:
         def durable(done: asyncio.Future[int]) -> None:
             if not done.cancelled() and done.exception() is None:
-                answer()
+                answer(outcome)
 
         self._write.acks.wait(self._write.appender.last_lsn, 0).add_done_callback(durable)
 
@@ -400,9 +397,9 @@ class LinkedProduce:
         """Answer producers that have waited for too long. Those behind a batch that has waited in vain must not pass it."""
         self._sweep = None
         now_s = self._clock.monotonic()
-        late = {batch.line for batch in self._waiting if batch.deadline_s <= now_s}
+        late = {batch.key for batch in self._waiting if batch.deadline_s <= now_s}
         for batch in list(self._batches):
-            if batch.deadline_s <= now_s or (batch in self._waiting and batch.line in late):
+            if batch.deadline_s <= now_s or (batch in self._waiting and batch.key in late):
                 found = self._found.get(batch.place)
                 if isinstance(found, PartitionWrites):
                     found.expire(batch)

@@ -37,10 +37,10 @@ class Sender:
         self._link = link
         self._sources = sources
         self._environment = environment
-        self._homeless: dict[PartitionWrites, None] = {}
+        self._leaderless: dict[PartitionWrites, None] = {}
         """Partitions with batches whose leader in the source is looked for."""
         self._is_looking = False
-        self._homes: WeakKeyDictionary[PartitionWrites, _Broker] = WeakKeyDictionary()
+        self._leaders: WeakKeyDictionary[PartitionWrites, _Broker] = WeakKeyDictionary()
         """The broker that leads a partition, where that is known."""
         self._brokers: dict[int, _Broker] = {}
         self._tasks = Tasks(environment.fail)
@@ -53,20 +53,20 @@ class Sender:
         """It may have a batch that can leave."""
         if not partition.has_batches:
             return
-        home = self._homes.get(partition)
-        if home is not None and not home.is_closed:
-            home.wake(partition)
+        leader = self._leaders.get(partition)
+        if leader is not None and not leader.is_closed:
+            leader.wake(partition)
             return
-        self._homeless[partition] = None
+        self._leaderless[partition] = None
         if not self._is_looking:
             self._is_looking = True
             self._tasks.begin(self._find_leaders())
 
     def lost(self, partition: PartitionWrites) -> None:
         """Its leader in the source is another one now."""
-        home = self._homes.pop(partition, None)
-        if home is not None:
-            home.cluster.forget_leaders()
+        leader = self._leaders.pop(partition, None)
+        if leader is not None:
+            leader.cluster.forget_leaders()
 
     def stop(self) -> None:
         """Idempotent."""
@@ -93,26 +93,26 @@ class Sender:
 
     async def _find_leaders(self) -> None:
         retry_s = self._environment.limits.links.retry_s
-        while waiting := [partition for partition in self._homeless if partition.has_batches]:
+        while waiting := [partition for partition in self._leaderless if partition.has_batches]:
             if self._failures:
                 await self._environment.clock.sleep(min(retry_s, _PAUSE_S_MIN * 2.0 ** min(self._failures, 10)))
-            if self._sources.link(self._link) is not None:
-                cluster = self._sources.cluster(self._link)
-                try:
-                    leaders = await cluster.leaders({partition.hosted.topic_name for partition in waiting})
-                except RaylogError as error:
-                    self.away((), error)
-                else:
-                    for partition in [each for each in waiting if each.place in leaders]:
-                        del self._homeless[partition]
-                        home = self._homes[partition] = self._broker(cluster, leaders[partition.place])
-                        home.wake(partition)
-                    if self._homeless:
-                        cluster.forget_leaders()
-                        self._failures += 1
-            else:
+            if self._sources.link(self._link) is None:
                 self._failures += 1
-        self._homeless.clear()
+                continue
+            cluster = self._sources.cluster(self._link)
+            try:
+                leaders = await cluster.leaders({partition.hosted.topic_name for partition in waiting})
+            except RaylogError as error:
+                self.away((), error)
+                continue
+            for partition in [each for each in waiting if each.place in leaders]:
+                del self._leaderless[partition]
+                leader = self._leaders[partition] = self._broker(cluster, leaders[partition.place])
+                leader.wake(partition)
+            if self._leaderless:
+                cluster.forget_leaders()
+                self._failures += 1
+        self._leaderless.clear()
         self._is_looking = False
 
     def _broker(self, cluster: SourceCluster, number: int) -> "_Broker":

@@ -33,7 +33,7 @@ The coordinator here has been asked about the batch before, as about any other (
 import asyncio
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 from weakref import WeakKeyDictionary, WeakValueDictionary
 
 from kio.schema.errors import ErrorCode
@@ -41,7 +41,6 @@ from kio.schema.init_producer_id.v4.request import InitProducerIdRequest
 
 from raylog.coordination.effects import Place
 from raylog.coordination.internal import LEADER, ClientContext, ClientRequest, JoinsInSource
-from raylog.coordination.messages import Token
 from raylog.coordination.transactions.coordinator import MeetSource, SeeTransaction
 from raylog.coordination.transactions.state import NO_TIME_MS, Status, Transaction
 from raylog.leader.coordinators.transaction_coordinators import TransactionCoordinators
@@ -127,8 +126,7 @@ class LinkedTransactions:
         except (StaleRouteError, RetryError):
             return ErrorCode.coordinator_not_available
         if answer.error_code is not ErrorCode.none:
-            code: ErrorCode = answer.error_code
-            return code
+            return ErrorCode(answer.error_code)
         return SourceProducer(asked.link, answer.producer_id, answer.producer_epoch)
 
 
@@ -155,16 +153,13 @@ class CoordinatedTransactions:
             return
         own = _Own(self._coordinators, client, name, producer_id, producer_epoch)
         async with self._about(name).lock:
-            await self._introduce(own, name, links)
-
-    async def _introduce(self, own: "_Own", name: str, links: Sequence[str]) -> None:
-        # What the coordinator here refuses by now, it will also refuse to the client.
-        with suppress(SourceRefusal, RetryError, StaleRouteError):
-            transaction = await own.transaction()
-            asked = [self._first_producer(link, name, transaction.timeout_ms) for link in links]
-            found = [producer for producer in await asyncio.gather(*asked) if producer is not None]
-            if found:  # one is remembered, and another source is asked again when it is needed
-                await own.meet(found[0])
+            # What the coordinator here refuses by now, it will also refuse to the client.
+            with suppress(SourceRefusal, RetryError, StaleRouteError):
+                transaction = await own.transaction()
+                asked = [self._first_producer(link, name, transaction.timeout_ms) for link in links]
+                found = [producer for producer in await asyncio.gather(*asked) if producer is not None]
+                if found:  # one is remembered, and another source is asked again when it is needed
+                    await own.meet(found[0])
 
     async def join(
         self, client: ClientContext, name: str, producer_id: int, producer_epoch: int, asked: JoinsInSource
@@ -280,32 +275,33 @@ async def _add(
     return added
 
 
-class _Own:
+class _Own(NamedTuple):
     """The coordinator here, for one producer."""
 
-    def __init__(
-        self, coordinators: TransactionCoordinators, client: ClientContext, name: str, producer_id: int, epoch: int
-    ) -> None:
-        self._coordinators = coordinators
-        self._client = client
-        self._name = name
-        self._producer = producer_id, epoch
+    coordinators: TransactionCoordinators
+    client: ClientContext
+    name: str
+    producer_id: int
+    epoch: int
 
     async def transaction(self) -> Transaction:
-        transaction: Transaction = await self._ask(
-            lambda token: ClientRequest(token, LEADER, self._name, SeeTransaction())
-        )
-        if (transaction.producer_id, transaction.producer_epoch) != self._producer:
+        transaction: Transaction = await self._ask(SeeTransaction())
+        if (transaction.producer_id, transaction.producer_epoch) != (self.producer_id, self.epoch):
             raise SourceRefusal(ErrorCode.producer_fenced)
         return transaction
 
     async def meet(self, producer: SourceProducer, started_ms: int = NO_TIME_MS) -> None:
-        producer_id, epoch = self._producer
-        met = MeetSource(producer_id=producer_id, producer_epoch=epoch, producer=producer, started_ms=started_ms)
-        await self._ask(lambda token: ClientRequest(token, LEADER, self._name, met))
+        await self._ask(
+            MeetSource(
+                producer_id=self.producer_id, producer_epoch=self.epoch, producer=producer, started_ms=started_ms
+            )
+        )
 
-    async def _ask(self, make_event: Callable[[Token], Any]) -> Any:
-        answer = await self._coordinators.ask(self._client, self._name, make_event)
+    async def _ask(self, request: SeeTransaction | MeetSource) -> Any:
+        name = self.name
+        answer = await self.coordinators.ask(
+            self.client, name, lambda token: ClientRequest(token, LEADER, name, request)
+        )
         if isinstance(answer, ErrorCode) and answer is not ErrorCode.none:
             raise SourceRefusal(answer)
         return answer

@@ -35,7 +35,7 @@ class Recording(SourceCluster):
 
 async def fetch(source: SourceCluster) -> None:
     fetches = Fetches(source, 1)
-    fetches.want(Wanted("orders", 2, 17, 3, 1000))
+    fetches.want(Wanted(("orders", 2), 17, 3, 1000))
     await fetches.next(max_bytes=1000, wait_s=0.1)
 
 

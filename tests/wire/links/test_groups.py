@@ -170,9 +170,9 @@ def until_moving(target: Any, group: str) -> None:
 
 def until_looked_at(target: Any, group: str) -> None:
     """Wait until the coordinator has looked at all groups of the sources once more."""
-    survey = target.leader(coordinator_of(target, group))._parts.links._group_sync
-    looks = survey.looks
-    until(lambda: survey.looks > looks + 1, "the sources' groups are looked at")
+    sync = target.leader(coordinator_of(target, group))._parts.links._group_sync
+    looks = sync.looks
+    until(lambda: sync.looks > looks + 1, "the sources' groups are looked at")
 
 
 def copied(target: Any, group: str) -> int:

@@ -121,14 +121,11 @@ class FollowedPartition:
     """
 
     def __init__(
-        self,
-        hosted: HostedPartition,
-        source: SourceCluster,
-        reader: BatchReader,
-        environment: Environment,
+        self, hosted: HostedPartition, source: SourceCluster, reader: BatchReader, environment: Environment
     ) -> None:
         self.hosted = hosted
         self.source = source
+        self.link = source.link.name
         self.fault = ""
         """Why the source does not follow just now. Empty: it does."""
         self.source_end_offset = -1
@@ -233,7 +230,7 @@ class FollowedPartition:
         read = await self._reader.read(self.hosted, last_offset, end_offset, 1)
         own = next((header for header in headers(read) if header.last_offset >= last_offset), None)
         fetches = Fetches(self.source, await self.source.leader_of(*self._place))
-        fetches.want(Wanted(*self._place, last_offset, -1, 1))
+        fetches.want(Wanted(self._place, last_offset, -1, 1))
         answer = await fetches.next(max_bytes=1, wait_s=0.0)
         if not answer or answer[0].error_code not in (ErrorCode.none, ErrorCode.offset_out_of_range):
             raise RetryError("The source does not give the partition's last records.")
@@ -275,9 +272,7 @@ class FollowedPartition:
             if answer.error_code is not ErrorCode.none:
                 self._is_certain = False
                 return
-            if answer.base_offset != step.offset:
-                raise _diverged(step.offset)
-            self.source_end_offset = step.end_offset
+            self._taken(step, answer.base_offset)
 
     async def _send(self, step: Visible) -> bool:
         """Returns whether the source knows the batch's own producer by it."""
@@ -295,10 +290,13 @@ class FollowedPartition:
         if answer.error_code is not ErrorCode.none:
             why = f" {answer.error_message}" if answer.error_message else ""
             raise InvalidError(f"The source refuses what is at offset {step.offset}: {answer.error_code.name}.{why}")
-        if answer.base_offset != step.offset:
+        self._taken(step, answer.base_offset)
+        return is_known
+
+    def _taken(self, step: Visible, base_offset: int) -> None:
+        if base_offset != step.offset:
             raise _diverged(step.offset)
         self.source_end_offset = step.end_offset
-        return is_known
 
     async def _hide(self, step: Hidden) -> None:
         if step.end_offset - step.offset > _HIDDEN_MAX:
@@ -335,67 +333,52 @@ class Following:
         self._environment = environment
         self._sources = sources
         self._reader = reader
-        self._partitions_max = environment.limits.links.follow_partitions_max
-        self._all: dict[TopicPartition, tuple[str, FollowedPartition]] = {}
-        """Each with its link. Those that had their turn last are at the end."""
+        self.partitions: dict[TopicPartition, FollowedPartition] = {}
+        """Those that had their turn last are at the end."""
         self._tasks = Tasks(environment.fail)
         self._turns: defaultdict[str, dict[TopicPartition, asyncio.Task[None]]] = defaultdict(dict)
         """By link, as a source that is away must not hold up others."""
         self._has_work = asyncio.Event()
 
-    def __bool__(self) -> bool:
-        return bool(self._all)
-
     def follow(self, hosted: HostedPartition) -> bool:
         """A partition serves, or links have changed: have its source follow, if it is to, and no longer if it was. Returns
         whether it begins to."""
         link = None if hosted.is_linked else self._sources.follower_of(hosted.partition.topic_id)
-        name, followed = self._all.get(hosted.partition, ("", None))
-        if followed is not None and (name != link or followed.source is not self._sources.cluster(name)):
+        followed = self.partitions.get(hosted.partition)
+        if followed is not None and (
+            followed.link != link or followed.source is not self._sources.cluster(followed.link)
+        ):
             self.close(hosted)
-            followed = None
-        if link is None or followed is not None:
+        if link is None or hosted.partition in self.partitions:
             return False
-        new = FollowedPartition(hosted, self._sources.cluster(link), self._reader, self._environment)
-        self._all[hosted.partition] = link, new
+        source = self._sources.cluster(link)
+        self.partitions[hosted.partition] = FollowedPartition(hosted, source, self._reader, self._environment)
         self._has_work.set()
         return True
 
-    def get(self, partition: TopicPartition) -> FollowedPartition | None:
-        return self._all.get(partition, ("", None))[1]
-
     def close(self, hosted: HostedPartition) -> None:
         """The partition has left this leader, or its source follows no longer."""
-        name, followed = self._all.pop(hosted.partition, ("", None))
-        if followed is not None:
+        if (followed := self.partitions.pop(hosted.partition, None)) is not None:
             followed.hold = None
-        turn = self._turns[name].get(hosted.partition)
-        if turn is not None:
-            turn.cancel()
-
-    def partitions(self) -> Iterable[tuple[str, FollowedPartition]]:
-        """All, each with its link."""
-        return self._all.values()
+            if (turn := self._turns[followed.link].get(hosted.partition)) is not None:
+                turn.cancel()
 
     async def run(self) -> None:
         """Look for new records, for ever."""
+        clock, turns_max = self._environment.clock, self._environment.limits.links.follow_partitions_max
         while True:
             await self._has_work.wait()
-            now_s = self._environment.clock.monotonic()
-            for partition, (link, followed) in list(self._all.items()):
-                turns = self._turns[link]
-                if partition not in turns and len(turns) < self._partitions_max and followed.is_due(now_s):
-                    self._all[partition] = self._all.pop(partition)
-                    turn = turns[partition] = self._tasks.begin(followed.turn())
-                    turn.add_done_callback(partial(self._had_turn, link, partition))
-            if not self._all:
+            now_s = clock.monotonic()
+            for partition, followed in list(self.partitions.items()):
+                turns = self._turns[followed.link]
+                if partition not in turns and len(turns) < turns_max and followed.is_due(now_s):
+                    self.partitions[partition] = self.partitions.pop(partition)
+                    turns[partition] = self._tasks.begin(followed.turn())
+                    turns[partition].add_done_callback(partial(turns.pop, partition))
+            if not self.partitions:
                 self._has_work.clear()
-            took_s = self._environment.clock.monotonic() - now_s
-            await self._environment.clock.sleep(max(_LOOK_S, _REST_SHARE * took_s))
+            await clock.sleep(max(_LOOK_S, _REST_SHARE * (clock.monotonic() - now_s)))
 
     def stop(self) -> None:
         """Nothing more is passed on. Idempotent."""
         self._tasks.cancel()
-
-    def _had_turn(self, link: str, partition: TopicPartition, _: asyncio.Task[None]) -> None:
-        del self._turns[link][partition]

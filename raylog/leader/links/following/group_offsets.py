@@ -13,7 +13,6 @@ from raylog.coordination import effects
 from raylog.coordination.commits import codes_of
 from raylog.coordination.homes import lives_here
 from raylog.coordination.messages import OffsetToCommit
-from raylog.leader.environment import Environment
 from raylog.leader.links.groups import source_offsets
 from raylog.leader.links.groups.groups import LinkedGroups
 from raylog.model.errors import InvalidError, RetryError, StaleRouteError
@@ -27,10 +26,7 @@ _Committed = dict[Place, tuple[int, str]]
 
 
 class GroupOffsetSync:
-    def __init__(self, environment: Environment, groups: LinkedGroups) -> None:
-        self._clock = environment.clock
-        self._look_s = environment.limits.links.look_s
-        self._logger = environment.logger
+    def __init__(self, groups: LinkedGroups) -> None:
         self._groups = groups
         self._committed: defaultdict[tuple[str, str], _Committed] = defaultdict(dict)
         """What the sources were last told, by link and group."""
@@ -39,15 +35,16 @@ class GroupOffsetSync:
 
     async def run(self) -> None:
         """Commit, for ever."""
+        environment = self._groups.environment
         while True:
-            await self._clock.sleep(self._look_s)
+            await environment.clock.sleep(environment.limits.links.look_s)
             version = self._groups.sources.version
             for link in self._groups.sources.links():
                 if self._wanted(link):
                     try:
                         await self._commit(link)
                     except (RetryError, StaleRouteError, InvalidError) as error:
-                        self._logger.info(
+                        environment.logger.info(
                             "a source does not take the offsets of groups", extra=fields(link=link.name, error=error)
                         )
             self.version = version

@@ -169,8 +169,12 @@ def _is_small(step: Visible | Hidden) -> bool:
 
 def _join(batches: Sequence[Visible]) -> Visible:
     records = [record for batch in batches for record in decode_records(batch.records, batch.header)]
+    return _encoded(records, batches[0].offset)
+
+
+def _encoded(records: Iterable[Record], offset: int) -> Visible:
     whole = encode_batch([replace(record, offset=-1) for record in records])
-    return _from_offset(whole, read_header(whole), batches[0].offset)
+    return _from_offset(whole, read_header(whole), offset)
 
 
 def _producer_of(offset: int) -> tuple[int, int]:
@@ -196,5 +200,4 @@ def _runs(records: Sequence[Record]) -> Iterator[Visible]:
     """Batches of records without holes between them."""
     for _, numbered in groupby(enumerate(records), key=lambda each: each[1].offset - each[0]):
         run = [record for _, record in numbered]
-        batch = encode_batch([replace(record, offset=-1) for record in run])
-        yield _from_offset(batch, read_header(batch), run[0].offset)
+        yield _encoded(run, run[0].offset)

@@ -1,7 +1,7 @@
 """What the source of a link says of a group: its members, its offsets, and the topics that it uses."""
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
 from kio.schema.errors import ErrorCode
@@ -9,11 +9,9 @@ from kio.schema.errors import ErrorCode
 from raylog.coordination.consumer.heartbeat import CLASSIC
 from raylog.coordination.consumer_protocol import CONSUMER_PROTOCOL_TYPE, subscribed_topics
 from raylog.coordination.internal import LEADER, ClientRequest
-from raylog.coordination.messages import Answer
 from raylog.model.errors import RetryError
 from raylog.protocol.kafka.consumer_groups import (
     ConsumerGroupDescribeRequest,
-    ConsumerGroupDescribeResponse,
     DescribedConsumer,
     DescribedConsumerGroup,
 )
@@ -21,7 +19,6 @@ from raylog.protocol.kafka.groups import (
     DescribedGroup,
     DescribedGroupMember,
     DescribeGroupsRequest,
-    DescribeGroupsResponse,
 )
 from raylog.protocol.kafka.offsets import (
     OffsetFetchRequest,
@@ -63,32 +60,35 @@ class HiddenGroupError(RetryError):
     """The link's user may not see the group."""
 
 
+def own_request(group_id: str, request: Any) -> ClientRequest[Any]:
+    """What a leader asks a group's coordinator by itself."""
+    return ClientRequest(None, LEADER, group_id, request)
+
+
 async def state_of(
-    ask: Callable[[ClientRequest[Any]], Awaitable[Answer]], group_id: str, *, require_stable: bool = False
+    ask: Callable[[ClientRequest[Any]], Awaitable[Any]], group_id: str, *, require_stable: bool = False
 ) -> GroupState:
     """What the coordinator has that answers to ``ask``. Raises RetryError if it does not tell all of it: a group that seems to
     have lost its offsets would begin anew."""
-    about = OffsetFetchRequestGroup(group_id=group_name(group_id), topics=None)
-    offsets = ClientRequest(None, LEADER, group_id, OffsetFetchRequest(groups=(about,), require_stable=require_stable))
-    asked = DescribeGroupsRequest(groups=(group_name(group_id),), include_authorized_operations=False)
-    describing = ClientRequest(None, LEADER, group_id, asked)
-    described, fetched = await asyncio.gather(ask(describing), ask(offsets))
-    assert isinstance(described, DescribeGroupsResponse)
+    name = group_name(group_id)
+    every_offset = OffsetFetchRequestGroup(group_id=name, topics=None)
+    described, fetched = await asyncio.gather(
+        ask(own_request(name, DescribeGroupsRequest(groups=(name,), include_authorized_operations=False))),
+        ask(own_request(name, OffsetFetchRequest(groups=(every_offset,), require_stable=require_stable))),
+    )
     (group,) = described.groups
-    assert isinstance(fetched, OffsetFetchResponse)
-    _check(group_id, group.error_code, fetched.groups[0].error_code)
+    _check(name, group.error_code, fetched.groups[0].error_code)
     if group.error_code is ErrorCode.group_id_not_found:
-        about_consumers = ConsumerGroupDescribeRequest(
-            group_ids=(group_name(group_id),), include_authorized_operations=False
-        )
-        answer = await ask(ClientRequest(None, LEADER, group_id, about_consumers))
-        assert isinstance(answer, ConsumerGroupDescribeResponse)
-        (consumers,) = answer.groups
+        request = ConsumerGroupDescribeRequest(group_ids=(name,), include_authorized_operations=False)
+        (consumers,) = (await ask(own_request(name, request))).groups
         if consumers.error_code is ErrorCode.none:
-            return _of_consumers(consumers, fetched)
+            return _state(consumers, fetched, list(_topics_of_consumers(consumers)))
         if consumers.error_code is not ErrorCode.unsupported_version:  # it may have no such groups
-            _check(group_id, consumers.error_code)
-    return _of_classic(group, fetched)
+            _check(name, consumers.error_code)
+    # While members join, the source does not say what they subscribe to.
+    is_of_consumers = group.protocol_type == CONSUMER_PROTOCOL_TYPE
+    told = [member.member_metadata for member in group.members if member.member_metadata]
+    return _state(group, fetched, [subscribed_topics(metadata) if is_of_consumers else None for metadata in told])
 
 
 def _check(group_id: str, *codes: ErrorCode) -> None:
@@ -100,41 +100,28 @@ def _check(group_id: str, *codes: ErrorCode) -> None:
             raise RetryError(text)
 
 
-def _of_classic(described: DescribedGroup, fetched: OffsetFetchResponse) -> GroupState:
-    # While members join, the source does not say what they subscribe to.
-    subscriptions = [member.member_metadata for member in described.members if member.member_metadata]
-    subscribed = [subscribed_topics(metadata) for metadata in subscriptions]
-    is_consumer = described.protocol_type == CONSUMER_PROTOCOL_TYPE
-    known = [topics for topics in subscribed if topics is not None] if is_consumer else []
-    topics = frozenset().union(*known)
-    return _state(described.group_state, described.members, fetched, topics, len(known) < len(subscribed))
-
-
-def _of_consumers(described: DescribedConsumerGroup, fetched: OffsetFetchResponse) -> GroupState:
-    assignments = [each for member in described.members for each in (member.assignment, member.target_assignment)]
-    assigned = {topic.topic_name for assignment in assignments for topic in assignment.topic_partitions}
-    topics = assigned.union(*(member.subscribed_topic_names for member in described.members))
-    return _state(described.group_state, described.members, fetched, topics, has_unknown_topics=False)
+def _topics_of_consumers(group: DescribedConsumerGroup) -> Iterator[Iterable[str]]:
+    for member in group.members:
+        yield member.subscribed_topic_names
+        for assignment in (member.assignment, member.target_assignment):
+            yield [topic.topic_name for topic in assignment.topic_partitions]
 
 
 def _state(
-    state: str,
-    members: tuple[SeenMember, ...],
-    fetched: OffsetFetchResponse,
-    topics: Collection[str],
-    has_unknown_topics: bool,
+    group: DescribedGroup | DescribedConsumerGroup, fetched: OffsetFetchResponse, used: Sequence[Iterable[str] | None]
 ) -> GroupState:
+    """``used`` has the topics of its members. None: a member does not say which."""
     offsets = {
         (topic.name or "", found.partition_index): found
         for topic in fetched.groups[0].topics
         for found in topic.partitions
     }
     return GroupState(
-        state=state,
-        members=members,
+        state=group.group_state,
+        members=group.members,
         offsets={place: found for place, found in offsets.items() if found.committed_offset >= 0},
-        topics=frozenset([topic for topic, _ in offsets]).union(topics),
-        has_unknown_topics=has_unknown_topics,
+        topics=frozenset([topic for topic, _ in offsets]).union(*filter(None, used)),
+        has_unknown_topics=None in used,
         is_stable=all(found.error_code is ErrorCode.none for found in offsets.values()),
     )
 

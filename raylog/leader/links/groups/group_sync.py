@@ -5,7 +5,7 @@ done for one group.
 """
 
 import asyncio
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -17,7 +17,6 @@ from raylog.coordination.coordinator import GroupCoordinator
 from raylog.coordination.internal import group_partition
 from raylog.coordination.messages import OffsetToCommit
 from raylog.coordination.records import Home
-from raylog.leader.environment import Environment
 from raylog.leader.links.groups import source_offsets
 from raylog.leader.links.groups.group_state import AT_REST, GroupState, is_consumer, shown, state_of
 from raylog.leader.links.groups.groups import LinkedGroups, LocalGroup
@@ -71,8 +70,7 @@ class GroupChecks:
     have begun here in the meantime: their clients will connect to the source, too.
     """
 
-    def __init__(self, environment: Environment, groups: LinkedGroups, mover: Mover) -> None:
-        self._environment = environment
+    def __init__(self, groups: LinkedGroups, mover: Mover) -> None:
         self._groups = groups
         self._topics = groups.topics
         self._mover = mover
@@ -115,22 +113,21 @@ class GroupChecks:
         group = group or self._groups.group(core, group_id, source.link)
         group.keep_members(seen.members)
         await self._copy(here, group, seen, changes)
-        outsiders = group.outsiders(seen.members)
+        direct = group.direct_members(seen.members)
         waits_for = self._waits_for(source.link, seen)
-        if not waits_for and (source.is_given_up or not outsiders) and seen.state in AT_REST:
-            self._mover.begin(MoveHere(self._environment, self._groups, here, group, is_forced=source.is_given_up))
+        if not waits_for and (source.is_given_up or not direct) and seen.state in AT_REST:
+            self._mover.begin(MoveHere(self._groups, here, group, is_forced=source.is_given_up))
         return LinkedGroup(
-            group_id,
-            source.link,
-            outsiders=outsiders,
-            waits_for=waits_for,
-            has_unknown_topics=seen.has_unknown_topics,
+            group_id, source.link, outsiders=direct, waits_for=waits_for, has_unknown_topics=seen.has_unknown_topics
         )
 
-    def returning(self, link: Link) -> Iterator[str]:
-        """Groups that live here and may use a topic that was returned."""
-        returned = self._topics.names_of(link.returned).values() if link.returned else ()
-        for core in self._groups.own.cores().values() if returned else ():
+    def returning(self, name: str) -> Iterator[str]:
+        """Groups that live here and may use a topic that was returned to the source of this link."""
+        link = self._groups.sources.link(name)
+        if link is None or not link.returned:
+            return
+        returned = self._topics.names_of(link.returned).values()
+        for core in self._groups.own.cores().values():
             for group_id, group in core.groups.items():
                 offsets = core.offsets.get(group_id)
                 used = set() if offsets is None else {topic for topic, _, _ in offsets.items()}
@@ -148,7 +145,7 @@ class GroupChecks:
         known = self._groups.known(core, group_id)
         if known is not None:
             return report if known.is_here else None
-        move = MoveBack(self._environment, self._groups, here, SourceGroup(group_id, link.name, is_here=True))
+        move = MoveBack(self._groups, here, SourceGroup(group_id, link.name, is_here=True))
         seen = await state_of(move.ask, group_id)
         if not seen.exists or not self._is_to_go(link, seen):
             return None
@@ -196,9 +193,9 @@ class GroupChecks:
         is_alone = last is not None and not last.outsiders
         if not waits_for and (source.is_given_up or (source.is_lost and is_alone)):
             group = self._groups.group(core, group_id, link)
-            self._mover.begin(MoveHere(self._environment, self._groups, here, group, is_lost=True))
-        outsiders = () if last is None else last.outsiders
-        return LinkedGroup(group_id, link, outsiders=outsiders, waits_for=waits_for, fault=fault)
+            self._mover.begin(MoveHere(self._groups, here, group, is_lost=True))
+        direct = () if last is None else last.outsiders
+        return LinkedGroup(group_id, link, outsiders=direct, waits_for=waits_for, fault=fault)
 
     async def _copy(self, here: LocalGroup, group: SourceGroup, seen: GroupState, changes: int) -> None:
         """``changes`` were there before the group was seen. If there are more now, something may have been committed since."""
@@ -247,21 +244,20 @@ _IDLE_S: Final = 60.0
 class GroupSync:
     def __init__(
         self,
-        environment: Environment,
-        log_epoch: LogEpoch,
-        controller: ControllerClient,
         groups: LinkedGroups,
-        mover: Mover,
+        controller: ControllerClient,
+        log_epoch: LogEpoch,
         offsets_version: Callable[[], int],
     ) -> None:
         """``offsets_version``: of the links by which sources that follow were told of offsets last."""
         self._offsets_version = offsets_version
-        self._environment = environment
-        self._clock = environment.clock
+        self._environment = groups.environment
+        self._clock = groups.environment.clock
         self._log_epoch = log_epoch
         self._controller = controller
         self._groups = groups
-        self._checks = GroupChecks(environment, groups, mover)
+        self._mover = Mover(groups.environment)
+        self._checks = GroupChecks(groups, self._mover)
         self._told = asyncio.Event()
         self._sources: dict[str, SourceState] = {}
         """By link."""
@@ -275,6 +271,10 @@ class GroupSync:
     def links_changed(self) -> None:
         """The controller has told of the links."""
         self._told.set()
+
+    def stop(self) -> None:
+        """Move no group any more. Idempotent."""
+        self._mover.stop()
 
     async def run(self) -> None:
         """Look, for ever."""
@@ -320,7 +320,7 @@ class GroupSync:
         await self._groups.topics.refresh()
         version = min(self._groups.topics.version, self._groups.sources.version)
         for link, source in self._sources.items():
-            groups = self._groups.of(link).union(await self._listed(source), self._going_back(link))
+            groups = self._groups.of(link).union(await self._listed(source), self._checks.returning(link))
             for key in [key for key in self._reports if key[0] == link and key[1] not in groups]:
                 del self._reports[key]
             keys = [(link, group_id) for group_id in sorted(groups)]
@@ -328,10 +328,6 @@ class GroupSync:
                 await self._look_at(keys[start : start + _AT_ONCE_MAX])
         self._version = version
         await self._report()
-
-    def _going_back(self, name: str) -> Iterable[str]:
-        link = self._groups.sources.link(name)
-        return () if link is None else self._checks.returning(link)
 
     async def _listed(self, source: SourceState) -> list[str]:
         """The groups that the source has. Empty while it is away."""
@@ -357,12 +353,9 @@ class GroupSync:
                 self._reports[key] = report
 
     async def _report(self) -> None:
+        leader_id, reports = self._environment.leader_id, list(self._reports.values())
         given_up = await self._controller.report_linked_groups(
-            self._environment.leader_id,
-            self._log_epoch,
-            self._version,
-            self._offsets_version(),
-            list(self._reports.values()),
+            leader_id, self._log_epoch, self._version, self._offsets_version(), reports
         )
         for source in self._sources.values():
             source.is_given_up = source.link in given_up

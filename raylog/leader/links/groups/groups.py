@@ -12,7 +12,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Collection, Container, Iterable, Iterator
 from contextlib import nullcontext
 from dataclasses import replace
-from typing import Any, Final, TypeVar
+from typing import Any, Final, NamedTuple, TypeVar
 
 from kio.schema.errors import ErrorCode
 
@@ -22,7 +22,7 @@ from raylog.coordination.consumer.heartbeat import HeartbeatEvent
 from raylog.coordination.coordinator import GroupCoordinator
 from raylog.coordination.descriptions import unseen
 from raylog.coordination.homes import SettleGroup
-from raylog.coordination.internal import LEADER, ClientContext, ClientRequest, JoinsInSource, group_partition
+from raylog.coordination.internal import ClientContext, ClientRequest, JoinsInSource, group_partition
 from raylog.coordination.messages import NO_GENERATION, NO_MEMBER_ID, Answer, OffsetToCommit
 from raylog.coordination.records import Home
 from raylog.coordination.refusals import refusal
@@ -30,6 +30,7 @@ from raylog.leader.coordinators.group_coordinators import GroupCoordinators
 from raylog.leader.coordinators.runtime import MakeEvent
 from raylog.leader.environment import Environment
 from raylog.leader.links.groups import source_offsets
+from raylog.leader.links.groups.group_state import own_request
 from raylog.leader.links.groups.homes import HERE, GroupHomes, LinkedTopics
 from raylog.leader.links.groups.source_coordinators import SourceCoordinators
 from raylog.leader.links.groups.source_group import Phase, SourceGroup
@@ -50,10 +51,8 @@ from raylog.protocol.kafka.consumer_groups import (
 from raylog.protocol.kafka.groups import DeleteGroupsRequest, JoinGroupRequest, ListedGroup
 from raylog.protocol.kafka.offsets import (
     OffsetCommitRequest,
-    OffsetCommitResponse,
     OffsetDeleteRequest,
     OffsetFetchRequest,
-    OffsetFetchResponse,
     TxnOffsetCommitRequest,
 )
 from raylog.protocol.layouts import is_writable
@@ -86,8 +85,7 @@ class SourceConsumers:
             there = await self._ids_there(link, set(here.values()))
             owned = _translated(request.topic_partitions, lambda topic_id: there.get(here.get(topic_id, "")))
             asked = event._replace(request=replace(request, topic_partitions=owned))
-        response = await self._source.ask(link, asked)
-        assert isinstance(response, ConsumerGroupHeartbeatResponse)
+        response: ConsumerGroupHeartbeatResponse = await self._source.ask(link, asked)
         if response.assignment is not None and response.assignment.topic_partitions:
             assigned = response.assignment.topic_partitions
             names = await self._names_there(link, _ids(assigned))
@@ -99,16 +97,11 @@ class SourceConsumers:
         self, group: SourceGroup, event: ClientRequest[ConsumerGroupDescribeRequest]
     ) -> ConsumerGroupDescribeResponse:
         """Raises RetryError."""
-        response = await self._source.ask(group.link, event)
-        assert isinstance(response, ConsumerGroupDescribeResponse)
+        response: ConsumerGroupDescribeResponse = await self._source.ask(group.link, event)
         (described,) = response.groups
         members = [
-            replace(
-                member,
-                assignment=self._here(member.assignment),
-                target_assignment=self._here(member.target_assignment),
-            )
-            for member in group.at_home(described.members)
+            replace(each, assignment=self._here(each.assignment), target_assignment=self._here(each.target_assignment))
+            for each in group.at_home(described.members)
         ]
         return replace(response, groups=(replace(described, members=tuple(members)),))
 
@@ -143,18 +136,17 @@ def _translated(topics: tuple[P, ...], id_of: Callable[[TopicId], TopicId | None
     return tuple([replace(topic, topic_id=topic_id) for topic, topic_id in known if topic_id is not None])
 
 
-class LocalGroup:
+class LocalGroup(NamedTuple):
     """What the coordinator here has of a group, wherever that lives."""
 
-    def __init__(self, own: GroupCoordinators, number: int, group_id: str) -> None:
-        """``number``: of the partition whose coordinator has the group."""
-        self.group_id = group_id
-        self._own = own
-        self._number = number
+    own: GroupCoordinators
+    number: int
+    """Of the partition whose coordinator has the group."""
+    group_id: str
 
     @property
     def core(self) -> GroupCoordinator | None:
-        return self._own.core(self._number)
+        return self.own.core(self.number)
 
     @property
     def home(self) -> Home | None:
@@ -165,8 +157,8 @@ class LocalGroup:
         """Its own, or the copy of those in the source."""
         return {} if self.core is None else source_offsets.kept(self.core.offsets.get(self.group_id))
 
-    def ask(self, make_event: MakeEvent) -> Awaitable[Any]:
-        return self._own.ask_at(self._number, make_event)
+    def ask(self, event: ClientRequest[Any]) -> Awaitable[Any]:
+        return self.own.ask_at(self.number, lambda token: event._replace(token=token))
 
     def settle(
         self,
@@ -179,7 +171,7 @@ class LocalGroup:
         """Have the coordinator remember where the group lives, and what has changed in its offsets: see ``SettleGroup``. Returns
         at once; what it returns is done when that is durable."""
         settled = SettleGroup(home=home, offsets=tuple(offsets), gone=gone, goes_back=goes_back)
-        return self.ask(lambda token: ClientRequest(token, LEADER, self.group_id, settled))
+        return self.ask(own_request(self.group_id, settled))
 
 
 def _only(request: TxnOffsetCommitRequest, places: Container[Place]) -> TxnOffsetCommitRequest:
@@ -211,6 +203,7 @@ class LinkedGroups:
         peers: Peers,
         transactions: LinkedTransactions,
     ) -> None:
+        self.environment = environment
         self.own = own
         self.sources = sources
         self.topics = LinkedTopics(peers, sources)
@@ -224,9 +217,12 @@ class LinkedGroups:
     def ask(self, client: ClientContext, group_id: str, make_event: MakeEvent) -> Awaitable[Any]:
         """The answer to a request about a group, wherever the group lives. Raises StaleRouteError and RetryError, at once or when
         it is awaited."""
-        here = LocalGroup(self.own, group_partition(group_id, client.partition_count), group_id)
-        home = self._home(here.core, group_id)
-        return here.ask(make_event) if home == HERE else asyncio.ensure_future(self._ask(here, home, make_event))
+        number = group_partition(group_id, client.partition_count)
+        home = self._home(self.own.core(number), group_id)
+        if home == HERE:
+            return self.own.ask_at(number, make_event)
+        event = make_event(asyncio.get_running_loop().create_future())
+        return asyncio.ensure_future(self._ask(LocalGroup(self.own, number, group_id), home, event))
 
     def _home(self, core: GroupCoordinator | None, group_id: str) -> str | None:
         """The link in whose source the group lives, or ``HERE``. None: the sources must be asked. Raises RetryError."""
@@ -269,20 +265,17 @@ class LinkedGroups:
         homed = {group_id for core in cores for group_id, home in core.homes.items() if home.link == link}
         return homed | {name for name, (_, group) in self._groups.items() if group.link == link}
 
-    async def _ask(self, here: LocalGroup, home: str | None, make_event: MakeEvent) -> Any:
-        event: ClientRequest[Any] = make_event(asyncio.get_running_loop().create_future())
+    async def _ask(self, here: LocalGroup, home: str | None, event: ClientRequest[Any]) -> Any:
         await self.topics.wait()
         found = home or await self.homes.find(event)
         core = here.core
         now = self._home(core, event.name)  # what has begun meanwhile counts
         link = found if now is None else now
         if core is None or link == HERE:
-            return await here.ask(make_event)
-        return await self._pass_on(here, self.group(core, event.name, link), event, make_event)
+            return await here.ask(event)
+        return await self._pass_on(here, self.group(core, event.name, link), event)
 
-    async def _pass_on(
-        self, here: LocalGroup, group: SourceGroup, event: ClientRequest[Any], make_event: MakeEvent
-    ) -> Any:
+    async def _pass_on(self, here: LocalGroup, group: SourceGroup, event: ClientRequest[Any]) -> Any:
         request = event.request
         while (refused := group.refused(request)) is None and group.has_to_wait(request):
             await (group.wait_to_join(request) if isinstance(request, JoinGroupRequest) else group.changed())
@@ -292,17 +285,13 @@ class LinkedGroups:
             # It has moved, or has another coordinator by now.
             if group.phase is Phase.MOVED and isinstance(request, JoinGroupRequest):
                 # The member has waited for that. It gets a new id at once, so that no member comes late.
-                anew = joins_anew(event, self.own.new_uuid())
-                return await self.ask(event.client, group.group_id, lambda token: anew._replace(token=token))
-            return await self.ask(event.client, group.group_id, make_event)
+                event = joins_anew(event, self.own.new_uuid())
+            return await self.ask(event.client, group.group_id, lambda token: event._replace(token=token))
         with group.changing() if isinstance(request, _CHANGES_OFFSETS) else nullcontext():
-            asked = here.ask(make_event) if group.is_here else self._ask_source(here, group, event, make_event)
-            answer = await asked
+            answer = await (here.ask(event) if group.is_here else self._ask_source(here, group, event))
         return group.saw(request, answer, event.client.shown_host)
 
-    async def _ask_source(
-        self, here: LocalGroup, group: SourceGroup, event: ClientRequest[Any], make_event: MakeEvent
-    ) -> Answer:
+    async def _ask_source(self, here: LocalGroup, group: SourceGroup, event: ClientRequest[Any]) -> Any:
         match event.request:
             case OffsetCommitRequest():
                 return await self._commit(here, group, event)
@@ -310,9 +299,8 @@ class LinkedGroups:
                 async with group.turn(member_id):
                     return await self._commit_in_transaction(here, group.link, event)
             case OffsetFetchRequest() as request:
-                own = here.ask(make_event)
+                own = here.ask(event)
                 there = await self.source.ask(group.link, event)
-                assert isinstance(there, OffsetFetchResponse)
                 return source_offsets.fetched(request, there, await own, self.topics, group.link)
             case ConsumerGroupHeartbeatRequest():
                 return await self.consumers.heartbeat(group.link, event)
@@ -322,14 +310,12 @@ class LinkedGroups:
                 return await self.source.ask(group.link, event)
 
     async def _commit(self, here: LocalGroup, group: SourceGroup, event: ClientRequest[OffsetCommitRequest]) -> Answer:
-        request, code = event.request, ErrorCode.none
+        request = event.request
         async with group.turn(request.member_id):
             answer = await self.source.ask(group.link, event)
-            assert isinstance(answer, OffsetCommitResponse)
             response, offsets = source_offsets.committed(request, answer, self.topics, group.link)
             kept = here.settle(Home(group.link), offsets) if offsets else None
-        if kept is not None:
-            code = await kept
+        code = ErrorCode.none if kept is None else await kept
         return response if code is ErrorCode.none else refusal(request, code)
 
     async def _commit_in_transaction(
@@ -355,8 +341,7 @@ class LinkedGroups:
             if code is ErrorCode.unknown_topic_or_partition and self.topics.link_of(place.topic) is None
         }
         if own:
-            rest = event._replace(request=_only(request, own))
-            codes |= codes_of(await here.ask(lambda token: rest._replace(token=token)))
+            codes |= codes_of(await here.ask(event._replace(request=_only(request, own))))
         return committed_as(request, codes)
 
     async def listed(self, states: Collection[str], types: Collection[str]) -> list[ListedGroup]:

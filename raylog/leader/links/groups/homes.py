@@ -94,12 +94,11 @@ class LinkedTopics:
         """Whether the link's source decides for any topic, as far as is known."""
         return not self._table.version or link in self._links.values()
 
-    def came_from(self, topic: str, link: str) -> bool:
-        """Whether the topic is the link's, or was before its promotion."""
-        if self.link_of(topic) == link:
-            return True
-        known, topic_id = self._sources.link(link), self.id_of(topic)
-        return known is not None and topic_id in known.promoted
+    def any_from(self, topics: Iterable[str], link: str) -> bool:
+        """Whether one of the topics is the link's, or was before its promotion."""
+        known = self._sources.link(link)
+        promoted = () if known is None else known.promoted
+        return any(self.link_of(topic) == link or self.id_of(topic) in promoted for topic in topics)
 
     def matching(self, pattern: str | None) -> list[str]:
         """The topics whose names a pattern (RE2) matches. None if it is no pattern: its client is told elsewhere."""
@@ -110,9 +109,6 @@ class LinkedTopics:
         except InvalidError:
             return []
         return [name for name in self._table.topics if fits(name)]
-
-    def any_from(self, topics: Iterable[str], link: str) -> bool:
-        return any(self.came_from(topic, link) for topic in topics)
 
 
 _PROMOTED_S_MAX = 2.0
@@ -141,15 +137,13 @@ class GroupHomes:
         """The link in whose source the group lives, or ``HERE``. None: ``find`` must ask the sources. Raises RetryError while it
         is not known which links there are."""
         home = core.homes.get(group_id)
-        if home is not None and not home.has_moved:
-            if not self._sources.is_told:
-                raise RetryError("The controller has not told of the links yet.")
-            # A group whose link is gone goes on here, with the offsets that were seen last.
-            return HERE if self._sources.link(home.link) is None else home.link
-        if home is not None or group_id in core.groups:
+        is_here = group_id in core.groups if home is None else home.has_moved
+        if is_here:
             return HERE
         if not self._sources.is_told and core.homes:
             raise RetryError("The controller has not told of the links yet.")
+        if home is not None:  # a group whose link is gone goes on here, with the offsets that were seen last
+            return HERE if self._sources.link(home.link) is None else home.link
         return None if self._sources.links() else HERE
 
     async def find(self, event: ClientRequest[Any]) -> str:

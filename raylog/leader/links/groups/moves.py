@@ -15,15 +15,16 @@ answer in time, or another member has connected to it, everything goes on as bef
 import asyncio
 from abc import ABC, abstractmethod
 from contextlib import suppress
+from dataclasses import dataclass
 from typing import Any, Final
 
 from raylog.coordination.homes import StartGroup
-from raylog.coordination.internal import LEADER, ClientRequest
-from raylog.coordination.messages import LEAVING, Answer
+from raylog.coordination.internal import ClientRequest
+from raylog.coordination.messages import LEAVING
 from raylog.coordination.records import Home
 from raylog.leader.environment import Environment
 from raylog.leader.links.groups import source_offsets
-from raylog.leader.links.groups.group_state import GroupState, state_of
+from raylog.leader.links.groups.group_state import GroupState, own_request, state_of
 from raylog.leader.links.groups.groups import LinkedGroups, LocalGroup
 from raylog.leader.links.groups.source_group import Phase, SourceGroup
 from raylog.leader.tasks import Tasks
@@ -39,21 +40,18 @@ _UNSTABLE_S: Final = 0.1
 """The pause before offsets are read again that a transaction may still change."""
 
 
+@dataclass(eq=False)
 class Move(ABC):
     """The methods raise RaylogError: then the group stays where it is."""
 
-    is_lost = False
+    groups: LinkedGroups
+    here: LocalGroup
+    group: SourceGroup
+    is_lost: bool = False
     """There is nobody to ask about the group any more."""
 
-    def __init__(self, environment: Environment, groups: LinkedGroups, here: LocalGroup, group: SourceGroup) -> None:
-        self.group = group
-        self._here = here
-        self._clock = environment.clock
-        self._logger = environment.logger
-        self._groups = groups
-
     @abstractmethod
-    async def ask(self, event: ClientRequest[Any]) -> Answer:
+    async def ask(self, event: ClientRequest[Any]) -> Any:
         """The answer of the coordinator that the group has before the move."""
 
     @abstractmethod
@@ -75,18 +73,14 @@ class Move(ABC):
     async def finish(self) -> None:
         """The members have been sent to their new home: take them out of the group in the old one, where they would stay for
         their session timeouts."""
-        members = tuple(
-            [MemberIdentity(member_id=name) for name, each in self.group.connected.items() if not each.is_consumer]
-        )
-        if members:
-            await self._tell(LeaveGroupRequest(group_id=group_id(self.group.group_id), members=members))
-        for member_id, member in self.group.connected.items():
+        name, connected = group_id(self.group.group_id), self.group.connected
+        classic = [MemberIdentity(member_id=each) for each, member in connected.items() if not member.is_consumer]
+        if classic:
+            await self._tell(LeaveGroupRequest(group_id=name, members=tuple(classic)))
+        for member_id, member in connected.items():
             if member.is_consumer:
                 leaving = ConsumerGroupHeartbeatRequest(
-                    group_id=group_id(self.group.group_id),
-                    member_id=member_id,
-                    member_epoch=i32(LEAVING),
-                    topic_partitions=None,
+                    group_id=name, member_id=member_id, member_epoch=i32(LEAVING), topic_partitions=None
                 )
                 await self._tell(leaving)
 
@@ -113,56 +107,44 @@ class Move(ABC):
             self.check(seen)
             if seen.is_stable:
                 return seen
-            await self._clock.sleep(_UNSTABLE_S)
+            await self.groups.environment.clock.sleep(_UNSTABLE_S)
 
     async def _tell(self, request: LeaveGroupRequest | HeartbeatRequest | ConsumerGroupHeartbeatRequest) -> None:
-        await self.ask(ClientRequest(None, LEADER, self.group.group_id, request))
+        await self.ask(own_request(self.group.group_id, request))
 
 
+@dataclass(eq=False)
 class MoveHere(Move):
     """From the source of a link. A group whose source is gone for good moves with the copy of its offsets."""
 
-    def __init__(
-        self,
-        environment: Environment,
-        groups: LinkedGroups,
-        here: LocalGroup,
-        group: SourceGroup,
-        *,
-        is_forced: bool = False,
-        is_lost: bool = False,
-    ) -> None:
-        """``is_forced``: members that are connected to the source do not count."""
-        super().__init__(environment, groups, here, group)
-        self._is_forced = is_forced
-        self.is_lost = is_lost
+    is_forced: bool = False
+    """Members that are connected to the source do not count."""
 
-    async def ask(self, event: ClientRequest[Any]) -> Answer:
-        return await self._groups.source.ask(self.group.link, event)
+    async def ask(self, event: ClientRequest[Any]) -> Any:
+        return await self.groups.source.ask(self.group.link, event)
 
     def check(self, seen: GroupState) -> None:
-        outsiders = self.group.outsiders(seen.members)
-        if outsiders and not self._is_forced:
-            raise RetryError(f"Members are connected to the source itself: {', '.join(outsiders)}.")
-        linked = self._groups.topics.linked(self.group.link)
+        direct = self.group.direct_members(seen.members)
+        if direct and not self.is_forced:
+            raise RetryError(f"Members are connected to the source itself: {', '.join(direct)}.")
+        linked = self.groups.topics.linked(self.group.link)
         if any(seen.has_unknown_topics or topic in seen.topics for topic in linked):
             raise RetryError("Its topics have been returned to the source meanwhile.")
 
     async def settle(self, seen: GroupState | None) -> None:
         """All offsets get the present time, so that they do not expire before the members are back."""
-        group, topics = self.group, self._groups.topics
+        group, topics = self.group, self.groups.topics
         await topics.refresh()
-        if seen is not None:
-            self.check(seen)
-        offsets = self._here.offsets
+        offsets = self.here.offsets
         gone: tuple[Place, ...] = ()
         if seen is not None:
+            self.check(seen)
             wanted = source_offsets.to_keep(seen, topics)
-            gone = await self._groups.source.gone(group.link, offsets, wanted)
+            gone = await self.groups.source.gone(group.link, offsets, wanted)
             offsets = {place: one for place, one in {**offsets, **wanted}.items() if place not in gone}
-        await self._here.settle(Home(group.link, has_moved=True), offsets.values(), gone)
+        await self.here.settle(Home(group.link, has_moved=True), offsets.values(), gone)
         places = () if seen is None else seen.offsets
-        self._logger.info(
+        self.groups.environment.logger.info(
             "a group has moved here from the source of its link",
             extra=fields(
                 group=group.group_id,
@@ -174,14 +156,14 @@ class MoveHere(Move):
 
     @property
     def is_done(self) -> bool:
-        return self._here.home == Home(self.group.link, has_moved=True)
+        return self.here.home == Home(self.group.link, has_moved=True)
 
     async def finish(self) -> None:
         """The members that have waited join now, and there are no others to wait for."""
         while self.group.joining:
             await self.group.changed()
         with suppress(RaylogError):
-            await self._here.ask(lambda token: ClientRequest(token, LEADER, self.group.group_id, StartGroup()))
+            await self.here.ask(own_request(self.group.group_id, StartGroup()))
         await super().finish()
 
 
@@ -190,32 +172,31 @@ class MoveBack(Move):
 
     _recorded: "asyncio.Future[object] | None" = None
 
-    async def ask(self, event: ClientRequest[Any]) -> Answer:
-        answer: Answer = await self._here.ask(lambda token: event._replace(token=token))
-        return answer
+    async def ask(self, event: ClientRequest[Any]) -> Any:
+        return await self.here.ask(event)
 
     def check(self, seen: GroupState) -> None:
         """All members are connected here."""
 
     async def settle(self, seen: GroupState | None) -> None:
         assert seen is not None
-        group, topics = self.group, self._groups.topics
+        group, topics = self.group, self.groups.topics
         wanted = source_offsets.to_keep(seen, topics).values()
         offsets = tuple([one for one in wanted if topics.link_of(one.topic) == group.link])
         if offsets:
             commit = source_offsets.commit_request(group.group_id, offsets)
-            for code in error_codes(await self._groups.source.ask(group.link, commit)):
+            for code in error_codes(await self.groups.source.ask(group.link, commit)):
                 raise RetryError(f"The source does not take the group's offsets: {code.name}.")
-        self._recorded = asyncio.ensure_future(self._here.settle(Home(group.link), goes_back=True))
+        self._recorded = asyncio.ensure_future(self.here.settle(Home(group.link), goes_back=True))
         await asyncio.shield(self._recorded)
-        self._logger.info(
+        self.groups.environment.logger.info(
             "a group has gone back to the source of its link",
             extra=fields(group=group.group_id, link=group.link, offsets=len(offsets)),
         )
 
     @property
     def is_done(self) -> bool:
-        return self._here.home == Home(self.group.link)
+        return self.here.home == Home(self.group.link)
 
     async def until_certain(self) -> None:
         """The source does not wait for the record, as a coordinator here does with its answers."""
@@ -237,10 +218,9 @@ _REST_S_MAX: Final = 60.0
 
 
 class Mover:
-    def __init__(self, environment: Environment, groups: LinkedGroups) -> None:
+    def __init__(self, environment: Environment) -> None:
         self._clock = environment.clock
         self._logger = environment.logger
-        self._groups = groups
         self._tasks = Tasks(environment.fail)
         self._moving: set[str] = set()
         self._rests: dict[str, tuple[float, float]] = {}
@@ -287,7 +267,7 @@ class Mover:
             if is_done:
                 self._rests.pop(group.group_id, None)
             if is_done or group.is_here:
-                self._groups.forget(group)
+                move.groups.forget(group)
             group.become(Phase.MOVED if is_done else Phase.OPEN)
         if is_done and group.connected:
             with suppress(RaylogError):

@@ -8,7 +8,7 @@ COORDINATOR_LOAD_IN_PROGRESS then, and asks again.
 import asyncio
 from collections.abc import Collection, Mapping
 from dataclasses import replace
-from typing import Any, Final, NamedTuple, cast
+from typing import Any, Final, NamedTuple
 
 from kio.schema.errors import ErrorCode
 from kio.static.protocol import Payload
@@ -16,7 +16,6 @@ from kio.static.protocol import Payload
 from raylog.coordination.classic.group import ClassicGroup
 from raylog.coordination.commits import codes_of, committed_as
 from raylog.coordination.internal import LEADER, ClientRequest
-from raylog.coordination.messages import Answer
 from raylog.coordination.refusals import refusal
 from raylog.leader.backoff import backoff
 from raylog.leader.sources import Sources
@@ -98,20 +97,13 @@ def question(event: ClientRequest[Any]) -> Question:
 
 def _commit(request: Any, retention_ms: int | None = None) -> Any:
     """The request without leader epochs. They mean nothing in the other cluster."""
-    topics = [
-        replace(
-            topic,
-            partitions=tuple(
-                [
-                    replace(part, committed_leader_epoch=-1, committed_metadata=part.committed_metadata or "")
-                    for part in topic.partitions
-                ]
-            ),
-        )
-        for topic in request.topics
-    ]
+    topics = [replace(topic, partitions=tuple(map(_committed_offset, topic.partitions))) for topic in request.topics]
     values: dict[str, Any] = {} if retention_ms is None else {"retention_time": ms64(retention_ms)}
     return replace(request, topics=tuple(topics), **values)
+
+
+def _committed_offset(part: Any) -> Any:
+    return replace(part, committed_leader_epoch=-1, committed_metadata=part.committed_metadata or "")
 
 
 # Answers
@@ -127,20 +119,18 @@ def code_of(answer: Any) -> ErrorCode:
     return ErrorCode.none
 
 
-def answered(event: ClientRequest[Any], answer: Any) -> Answer:
-    match event.request:
-        case JoinGroupRequest() | SyncGroupRequest() as request:
-            if answer.protocol_type is None and answer.error_code is ErrorCode.none:
-                answer = replace(answer, protocol_type=request.protocol_type)  # older versions do not repeat it
-            return cast(Payload, answer)
-        case OffsetCommitRequest() | TxnOffsetCommitRequest() as request:
+def answered(event: ClientRequest[Any], answer: Any) -> Any:
+    match request := event.request:
+        case JoinGroupRequest() | SyncGroupRequest() if answer.protocol_type is None and not answer.error_code:
+            return replace(answer, protocol_type=request.protocol_type)  # older versions do not repeat it
+        case OffsetCommitRequest() | TxnOffsetCommitRequest():
             return committed_as(request, codes_of(answer))
-        case OffsetFetchRequest() as request:
-            return cast(Payload, replace(answer, groups=(_fetched(request.groups[0], answer.groups[0]),)))
+        case OffsetFetchRequest():
+            return replace(answer, groups=(_fetched(request.groups[0], answer.groups[0]),))
         case DescribeGroupsRequest():
-            return cast(Payload, replace(answer, groups=tuple(map(_described, answer.groups))))
+            return replace(answer, groups=tuple(map(_described, answer.groups)))
         case _:
-            return cast(Payload, answer)
+            return answer
 
 
 def _fetched(asked: OffsetFetchRequestGroup, group: OffsetFetchResponseGroup) -> OffsetFetchResponseGroup:
@@ -177,7 +167,7 @@ class SourceCoordinators:
         self.classic_only: set[str] = set()
         """Links whose sources are too old for consumer groups (KIP-848), as far as they were asked about one."""
 
-    async def ask(self, link: str, event: ClientRequest[Any], *, patience_s: float = PATIENCE_S) -> Answer:
+    async def ask(self, link: str, event: ClientRequest[Any], *, patience_s: float = PATIENCE_S) -> Any:
         """The answer of the group's coordinator. Raises RetryError."""
         give_up_s = self._clock.monotonic() + patience_s
         for pause_s in backoff(self._rng, 1.0):
@@ -202,20 +192,19 @@ class SourceCoordinators:
         lacking = [place for place in known if place not in there]
         if not lacking:
             return ()
-        try:
-            answer = await self._cluster(link).metadata({topic for topic, _ in lacking})
-        except InvalidError as error:
-            raise _unusable(link, error) from error
+        answer = await self._metadata(link, {topic for topic, _ in lacking})
         topics = [topic.name for topic in answer.topics if topic.error_code is ErrorCode.none]
         return tuple([place for place in lacking if place[0] in topics])
 
     async def topic_ids(self, link: str) -> dict[str, TopicId]:
         """The ids of all its topics, by name. Raises RetryError."""
+        return {topic.name: TopicId(topic.topic_id) for topic in (await self._metadata(link, None, lowest=10)).topics}
+
+    async def _metadata(self, link: str, topics: Collection[str] | None, *, lowest: int = 4) -> Any:
         try:
-            answer = await self._cluster(link).metadata(None, lowest=10)
+            return await self._cluster(link).metadata(topics, lowest=lowest)
         except InvalidError as error:
             raise _unusable(link, error) from error
-        return {topic.name: TopicId(topic.topic_id) for topic in answer.topics}
 
     def _cluster(self, link: str) -> SourceCluster:
         if self._sources.link(link) is None:
@@ -240,7 +229,7 @@ class SourceCoordinators:
             for group in answer.groups
         ]
 
-    async def _ask(self, source: SourceCluster, event: ClientRequest[Any]) -> Answer:
+    async def _ask(self, source: SourceCluster, event: ClientRequest[Any]) -> Any:
         request, lowest, highest = question(event)
         timeout_s = None
         if isinstance(request, JoinGroupRequest | SyncGroupRequest):  # the source answers when other members have asked

@@ -201,29 +201,21 @@ class SourceGroup:
 
     def at_home(self, members: Iterable[M]) -> tuple[M, ...]:
         """The members with the addresses of those that are connected here."""
-        return tuple(
-            [
-                replace(member, client_host=known.host) if (known := self.connected.get(member.member_id)) else member
-                for member in members
-            ]
-        )
+        known = [(member, self.connected.get(member.member_id)) for member in members]
+        return tuple(member if here is None else replace(member, client_host=here.host) for member, here in known)
 
     def keep_members(self, members: Sequence[SeenMember]) -> None:
         """These are all members, as the source has them."""
         member_ids = {member.member_id for member in members}
-        for member in members:
-            if (
-                isinstance(member, DescribedConsumer)
-                and member.member_id in self.connected
-                and self.phase is Phase.OPEN
-            ):
+        for member in members if self.phase is Phase.OPEN else ():
+            if isinstance(member, DescribedConsumer) and member.member_id in self.connected:
                 self.connected[member.member_id].has_partitions = bool(member.assignment.topic_partitions)
         for member_id in [each for each in self.connected if each not in member_ids and each not in self.joining]:
             del self.connected[member_id]
         for member_id in [each for each, turn in self._turns.items() if not turn.locked()]:
             del self._turns[member_id]
 
-    def outsiders(self, members: Iterable[SeenMember]) -> tuple[str, ...]:
+    def direct_members(self, members: Iterable[SeenMember]) -> tuple[str, ...]:
         """Of these members, those that are connected to the source itself."""
         return tuple([shown(member) for member in members if member.member_id not in self.connected])
 

@@ -4,16 +4,17 @@ The source has the offsets that count. The coordinator here keeps a copy for the
 does not have: a member may use this cluster's own topics, too.
 """
 
+from collections import defaultdict
 from collections.abc import Iterable, Mapping
 
 from kio.schema.errors import ErrorCode
 
 from raylog.coordination import commits
 from raylog.coordination.commits import CommitResponse
-from raylog.coordination.internal import LEADER, ClientRequest
+from raylog.coordination.internal import ClientRequest
 from raylog.coordination.messages import NO_MEMBER_ID, OffsetToCommit
 from raylog.coordination.offsets import GroupOffsets
-from raylog.leader.links.groups.group_state import GroupState
+from raylog.leader.links.groups.group_state import GroupState, own_request
 from raylog.leader.links.groups.homes import LinkedTopics
 from raylog.model.ids import TopicId
 from raylog.protocol.kafka.offsets import (
@@ -57,37 +58,24 @@ def _to_commit(topic: OffsetCommitRequestTopic, part: OffsetCommitRequestPartiti
 
 
 def commit_request(group: str, offsets: Iterable[OffsetToCommit]) -> ClientRequest[OffsetCommitRequest]:
-    """What a leader commits for a group by itself."""
-    by_topic: dict[str, list[OffsetToCommit]] = {}
+    """What a leader commits for a group in a source, which knows topics by their names."""
+    by_topic: defaultdict[str, list[OffsetCommitRequestPartition]] = defaultdict(list)
     for one in offsets:
-        by_topic.setdefault(one.topic, []).append(one)
-    topics = [
-        OffsetCommitRequestTopic(
-            name=topic_name(name),
-            topic_id=own[0].topic_id,
-            partitions=tuple(
-                [
-                    OffsetCommitRequestPartition(
-                        partition_index=i32(one.partition),
-                        committed_offset=i64(one.offset),
-                        committed_metadata=one.metadata,
-                    )
-                    for one in own
-                ]
-            ),
+        part = OffsetCommitRequestPartition(
+            partition_index=i32(one.partition), committed_offset=i64(one.offset), committed_metadata=one.metadata
         )
-        for name, own in by_topic.items()
+        by_topic[one.topic].append(part)
+    topics = [
+        OffsetCommitRequestTopic(name=topic_name(name), topic_id=None, partitions=tuple(parts))
+        for name, parts in by_topic.items()
     ]
-    request = OffsetCommitRequest(group_id=group_id(group), member_id=NO_MEMBER_ID, topics=tuple(topics))
-    return ClientRequest(None, LEADER, group, request)
+    return own_request(
+        group, OffsetCommitRequest(group_id=group_id(group), member_id=NO_MEMBER_ID, topics=tuple(topics))
+    )
 
 
 def fetched(
-    request: OffsetFetchRequest,
-    there: OffsetFetchResponse,
-    here: OffsetFetchResponse,
-    topics: LinkedTopics,
-    link: str,
+    request: OffsetFetchRequest, there: OffsetFetchResponse, here: OffsetFetchResponse, topics: LinkedTopics, link: str
 ) -> OffsetFetchResponse:
     """The offsets of both clusters. Those of the link's topics are only the source's. When all offsets are asked for, topics that
     do not exist here are left out: tools would look for them."""
@@ -102,7 +90,7 @@ def fetched(
         for found in topic.partitions
         if found.committed_offset >= 0
     }
-    ids = {topic.name: topic.topic_id for topic in known.topics}
+    ids = {topic.name or "": topic.topic_id for topic in known.topics}
     merged: dict[str, dict[int, OffsetFetchResponsePartitions]] = {}
     for topic in answered.topics:
         name = topic.name or ""
@@ -114,15 +102,11 @@ def fetched(
     if is_all:
         for (name, partition), found in own.items():
             merged.setdefault(name, {}).setdefault(partition, found)
-    return commits.fetched(
-        answered.group_id,
-        [
-            OffsetFetchResponseTopics(
-                name=topic_name(name), topic_id=ids.get(topic_name(name)), partitions=tuple(offsets.values())
-            )
-            for name, offsets in merged.items()
-        ],
-    )
+    listed = [
+        OffsetFetchResponseTopics(name=topic_name(name), topic_id=ids.get(name), partitions=tuple(offsets.values()))
+        for name, offsets in merged.items()
+    ]
+    return commits.fetched(answered.group_id, listed)
 
 
 def _is_missing(found: OffsetFetchResponsePartitions) -> bool:

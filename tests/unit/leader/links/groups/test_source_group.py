@@ -37,7 +37,7 @@ def test_members_are_connected_here_once_they_were_seen_here():
     group = SourceGroup("g", "legacy")
     group.saw(join(""), join_response("a", 1, protocol_type=None, protocol_name=None), HOST)
     group.saw(join(""), join_refusal("c", ErrorCode.member_id_required), HOST)
-    assert group.outsiders([described("a"), described("b")]) == ("app-b (10.0.0.1)",)
+    assert group.direct_members([described("a"), described("b")]) == ("app-b (10.0.0.1)",)
     asked = requests.describe_groups("g").request
     shown = replace(refused(asked, ErrorCode.none).groups[0], members=(described("a"), described("b")))
     known = group.saw(asked, refused(asked, ErrorCode.none, groups=(shown,)), HOST)
