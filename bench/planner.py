@@ -46,7 +46,7 @@ def skewed(rng: Random, nodes: int, partitions: int) -> ClusterView:
         LeaderView(
             leader_id=LeaderId(number + 1),
             node=f"node-{number}",
-            wal_classes=frozenset({"file"}),
+            wal_class="file",
             capacity=_CAPACITY / 3 if number % 10 == 9 else _CAPACITY,
         )
         for number in range(nodes)

@@ -28,7 +28,7 @@ from raylog.model.topic_config import wants_dedicated_leaders
 
 def move_partitions(state: MetadataState, moves: Sequence[Move]) -> tuple[tuple[Record, ...], list[MoveResult]]:
     """The records of all moves that can be made, and the result of each move."""
-    loads = {id_: state.partition_count(id_) + len(state.expected(id_)) for id_ in state.leaders}
+    loads = {id_: state.coming_count(id_) for id_ in state.leaders}
     destinations: list[Destination] = []
     assigned: list[ReplicaList] = []
     results: list[MoveResult] = []
@@ -37,8 +37,11 @@ def move_partitions(state: MetadataState, moves: Sequence[Move]) -> tuple[tuple[
         try:
             if move.replicas:
                 check_replicas(state, move.replicas)
-            destinations += _destination(state, move, loads)
-            assigned += _replicas(state, move)
+            topic = _topic_of(state, move)
+            destinations += _destination(state, topic, move, loads)
+            if move.replicas:
+                factor, present = topic.replication_factor, topic.partitions[move.partition].replicas
+                assigned += newly_assigned(topic.topic_id, move.partition, move.replicas, factor, present)
         except Refused as refusal:
             code, message = refusal.code, str(refusal)
         results.append(
@@ -68,30 +71,21 @@ def _tenure(state: MetadataState, partition: TopicPartition) -> int | None:
     return None if found is None else found.epoch_base
 
 
-def _replicas(state: MetadataState, move: Move) -> list[ReplicaList]:
-    """The replicas to record, if the partition exists and the move names other ones than before."""
-    topic = state.topic(move.topic)
-    if topic is None or not move.replicas:
-        return []
-    return newly_assigned(
-        topic.topic_id,
-        move.partition,
-        move.replicas,
-        replication_factor=topic.replication_factor,
-        present=topic.partitions[move.partition].replicas,
-    )
-
-
-def _destination(state: MetadataState, move: Move, loads: dict[LeaderId, int]) -> list[Destination]:
-    """Where the partition is to go; nothing if it is to go there already. Raises Refused.
-
-    ``loads``: partitions by leader, as they will be.
-    """
+def _topic_of(state: MetadataState, move: Move) -> TopicState:
+    """Raises Refused if there is no such partition."""
     topic = state.topic(move.topic)
     if topic is None:
         raise Refused(ErrorCode.unknown_topic_or_partition, f"Unable to find a topic named {move.topic}.")
     if not 0 <= move.partition < len(topic.partitions):
         raise Refused(ErrorCode.unknown_topic_or_partition, f"Unable to find partition {move.topic}-{move.partition}.")
+    return topic
+
+
+def _destination(state: MetadataState, topic: TopicState, move: Move, loads: dict[LeaderId, int]) -> list[Destination]:
+    """Where the partition is to go; nothing if it is to go there already. Raises Refused.
+
+    ``loads``: partitions by leader, as they will be.
+    """
     present = topic.partitions[move.partition]
     target = _target(state, topic, present, move, loads)
     if target == (present.leader_id if present.moving_to is None else present.moving_to):
@@ -113,11 +107,16 @@ def _destination(state: MetadataState, move: Move, loads: dict[LeaderId, int]) -
 def _target(
     state: MetadataState, topic: TopicState, present: PartitionState, move: Move, loads: dict[LeaderId, int]
 ) -> LeaderId:
-    home = state.leaders[present.leader_id]
     if move.to_leader is not None:
         return _named(state, topic, present, move.to_leader, loads)
     if move.to_broker is not None:
-        return _on_first(state, home, topic, move.replicas or (move.to_broker,), loads)
+        refusals = []
+        for broker_id in move.replicas or (move.to_broker,):  # some brokers have no leaders, only gateways
+            try:
+                return _on_broker(state, state.leaders[present.leader_id], topic, broker_id, loads)
+            except Refused as refusal:
+                refusals.append(refusal)
+        raise refusals[0]
     if present.moving_to is None:
         raise Refused(
             ErrorCode.no_reassignment_in_progress, "The partition is not moving, or has left its leader already."
@@ -152,31 +151,12 @@ def _named(
     return leader_id
 
 
-def _on_first(
-    state: MetadataState, home: LeaderState, topic: TopicState, brokers: Sequence[BrokerId], loads: dict[LeaderId, int]
-) -> LeaderId:
-    """The leader on the first broker that has one for the partition. Some brokers have no leaders, only gateways."""
-    refusals = []
-    for broker_id in brokers:
-        try:
-            return _on_broker(state, home, topic, broker_id, loads)
-        except Refused as refusal:
-            refusals.append(refusal)
-    raise refusals[0]
-
-
 def _on_broker(
     state: MetadataState, home: LeaderState, topic: TopicState, broker_id: BrokerId, loads: dict[LeaderId, int]
 ) -> LeaderId:
     """The present leader if it is on the broker's node, or else the leader there of the same class and kind that leads least."""
-    node_id = next(
-        (
-            node_id
-            for node_id, broker in state.brokers.items()
-            if broker.endpoint.broker_id == broker_id and not broker.retired
-        ),
-        None,
-    )
+    nodes = {broker.endpoint.broker_id: node_id for node_id, broker in state.brokers.items() if not broker.retired}
+    node_id = nodes.get(broker_id)
     if node_id is None:
         raise Refused(
             ErrorCode.invalid_replica_assignment,

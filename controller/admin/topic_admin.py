@@ -5,6 +5,7 @@ A pure function decides each part on the planned state, such as those in ``topic
 so a refusal does not affect the others. Answers leave only once the metadata log has settled.
 """
 
+from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Final, TypeVar
@@ -14,7 +15,7 @@ from kio.schema.errors import ErrorCode
 from raylog.controller.admin.configs import add_own_partitions, alter_configs, own_changes
 from raylog.controller.admin.moves import move_partitions
 from raylog.controller.admin.past_topics import before_deletion
-from raylog.controller.admin.topics import Decision, Refused, create_topic, delete_topic, repeated
+from raylog.controller.admin.topics import Decision, Refused, create_topic, delete_topic
 from raylog.controller.context import Context
 from raylog.controller.metadata.new_ids import new_topic_id
 from raylog.controller.metadata.records import AclsChanged, ClientQuotasSet, Record, ScramCredentialSet
@@ -184,22 +185,20 @@ class Admin:
     ) -> list[R]:
         """The answer to each part of a request. Kafka refuses all parts with the same ``key``, as ``again`` says. ``refused``
         makes the answer to which an error is added."""
-        twice = repeated([key(part) for part in parts])
+        counts = Counter(map(key, parts))
         answers = []
         for part in parts:
             try:
-                if key(part) in twice:
+                if counts[key(part)] > 1:
                     raise again
                 records, answer = decide(self._metadata.planned, part)
                 if validate_only:
                     self._metadata.check(records)
                 else:
                     self._metadata.submit(records)
-            except Refused as refusal:
-                answer = replace(refused(part), error_code=int(refusal.code), error_message=str(refusal))
-            except InvalidError as error:  # it has to wait until an upgrade is finished
-                code = int(ErrorCode.invalid_request)
-                answer = replace(refused(part), error_code=code, error_message=str(error))
+            except (Refused, InvalidError) as error:  # the latter has to wait until an upgrade is finished
+                code = error.code if isinstance(error, Refused) else ErrorCode.invalid_request
+                answer = replace(refused(part), error_code=int(code), error_message=str(error))
             answers.append(answer)
         await self._metadata.settled()
         return answers

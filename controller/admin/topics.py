@@ -8,7 +8,6 @@ copies, and any broker serves any partition. So every replication factor is acce
 are named as replicas are only remembered (``ReplicasAssigned``), and gateways show them while they are there.
 """
 
-from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Generic, NamedTuple, TypeVar
 
@@ -38,7 +37,6 @@ from raylog.model.topic_config import WAL, topic_name_fault
 
 Replicas = tuple[BrokerId, ...]
 R = TypeVar("R")
-INTERNAL_TOPICS = COORDINATED_TOPICS
 METADATA_LOG_NAME = "__cluster_metadata"
 """Kafka's brokers keep the cluster's metadata under this name: no client creates such a topic."""
 _PARTITION_COUNT_SETTING = {
@@ -89,7 +87,7 @@ def check_replicas(state: MetadataState, replicas: Sequence[BrokerId]) -> None:
 
 
 def newly_assigned(
-    topic_id: TopicId, number: int, replicas: Replicas, *, replication_factor: int, present: Replicas = ()
+    topic_id: TopicId, number: int, replicas: Replicas, replication_factor: int, present: Replicas = ()
 ) -> list[ReplicaList]:
     """What is new about a partition's replicas. ``present`` are those that are remembered already. A single replica need not be
     remembered."""
@@ -103,13 +101,6 @@ def as_record(assigned: Sequence[ReplicaList]) -> tuple[Record, ...]:
 
 def _refused(what: str) -> Refused:
     return Refused(ErrorCode.invalid_replica_assignment, f"The manual partition assignment includes {what}.")
-
-
-def check_topic_name(name: str) -> None:
-    """Raises InvalidError with the reason."""
-    fault = topic_name_fault(name)
-    if fault is not None:
-        raise InvalidError(fault)
 
 
 def collision_key(name: str) -> str:
@@ -128,7 +119,7 @@ def create_topic(
     """Create a topic and place its partitions. An internal topic gets its own settings, whatever the request says. ``link`` names
     the link that the topic belongs to, if any."""
     check_new_name(state, topic.name)
-    internal = topic.name in INTERNAL_TOPICS
+    internal = topic.name in COORDINATED_TOPICS
     if not internal and not link:
         check_writable(state)
     if internal:
@@ -140,14 +131,8 @@ def create_topic(
     else:
         count, factor = _size(state, rules, topic)
         configs = _checked_configs(topic.configs)
-    placement = place(
-        state,
-        wal_class=wal_class_of(rules, configs),
-        dedicated=topic_config.wants_dedicated_leaders(configs),
-        partition_count=count,
-        leaders_per_class=rules.leaders_per_class,
-        nodes=rules.nodes,
-    )
+    dedicated = topic_config.wants_dedicated_leaders(configs)
+    placement = place(state, rules, wal_class_of(rules, configs), count, dedicated=dedicated)
     created = TopicCreated(
         topic_id=topic_id,
         name=topic.name,
@@ -161,7 +146,7 @@ def create_topic(
         each
         for number, replicas in sorted(topic.assignments.items())
         if not internal
-        for each in newly_assigned(topic_id, number, replicas, replication_factor=factor)
+        for each in newly_assigned(topic_id, number, replicas, factor)
     ]
     answer = TopicResult(
         name=topic.name, topic_id=topic_id, partitions=count, configs=configs, replication_factor=factor
@@ -208,21 +193,15 @@ def add_partitions(
         )
     for replicas in assignments or ():
         check_replicas(state, replicas)
-    present_leaders = Counter(partition.leader_id for partition in topic.partitions)
-    placement = place(
-        state,
-        wal_class=state.wal_class(topic),  # a topic stays in its class, even if the default has changed
-        dedicated=topic_config.wants_dedicated_leaders(topic.configs),
-        partition_count=total - present,
-        leaders_per_class=rules.leaders_per_class,
-        nodes=rules.nodes,
-        own_counts=present_leaders,
-    )
+    dedicated = topic_config.wants_dedicated_leaders(topic.configs)
+    own = [partition.leader_id for partition in topic.partitions]
+    # A topic stays in its class, even if the default has changed.
+    placement = place(state, rules, state.wal_class(topic), total - present, dedicated=dedicated, own=own)
     added = PartitionsAdded(topic_id=topic.topic_id, leaders=placement.leaders)
     assigned = [
         each
         for number, replicas in enumerate(lists, start=present)
-        for each in newly_assigned(topic.topic_id, number, replicas, replication_factor=topic.replication_factor)
+        for each in newly_assigned(topic.topic_id, number, replicas, topic.replication_factor)
     ]
     answer = TopicResult(name=name, topic_id=topic.topic_id, partitions=total, configs=topic.configs)
     return Decision((*placement.added, added, *as_record(assigned)), answer)
@@ -234,13 +213,9 @@ def delete_topic(state: MetadataState, rules: ClusterRules, selector: TopicSelec
         raise Refused(ErrorCode.invalid_request, "A topic to delete is named by its name or by its id, not by both.")
     if not rules.broker_config(state).delete_topic_enable:
         raise Refused(ErrorCode.topic_deletion_disabled, "Topic deletion is disabled (delete.topic.enable).")
-    if selector.name is not None:
-        topic = _topic_named(state, selector.name)
-    else:
-        found = state.topics.get(selector.topic_id) if selector.topic_id is not None else None
-        if found is None:
-            raise Refused(ErrorCode.unknown_topic_id, "This server does not host this topic ID.")
-        topic = found
+    if selector.topic_id is not None and selector.topic_id not in state.topics:
+        raise Refused(ErrorCode.unknown_topic_id, "This server does not host this topic ID.")
+    topic = _topic_named(state, selector.name or "") if selector.topic_id is None else state.topics[selector.topic_id]
     if topic.internal:
         raise Refused(ErrorCode.invalid_request, f"The internal topic '{topic.name}' holds the cluster's state.")
     check_writable(state)
@@ -248,11 +223,6 @@ def delete_topic(state: MetadataState, rules: ClusterRules, selector: TopicSelec
         name=topic.name, topic_id=topic.topic_id, partitions=len(topic.partitions), configs=topic.configs
     )
     return Decision((TopicDeleted(topic_id=topic.topic_id),), answer)
-
-
-def repeated(keys: Sequence[object]) -> set[object]:
-    """The keys that occur more than once. Kafka refuses all of their occurrences."""
-    return {key for key, count in Counter(keys).items() if count > 1}
 
 
 def _topic_named(state: MetadataState, name: str) -> TopicState:
@@ -269,10 +239,8 @@ def check_writable(state: MetadataState) -> None:
 
 
 def check_new_name(state: MetadataState, name: str) -> None:
-    try:
-        check_topic_name(name)
-    except InvalidError as error:
-        raise Refused(ErrorCode.invalid_topic_exception, str(error)) from None
+    if (fault := topic_name_fault(name)) is not None:
+        raise Refused(ErrorCode.invalid_topic_exception, fault)
     if name == METADATA_LOG_NAME:
         raise Refused(ErrorCode.invalid_request, f"Creation of internal topic {name} is prohibited.")
     if name in state.topic_ids:
@@ -290,10 +258,7 @@ def _size(state: MetadataState, rules: ClusterRules, topic: NewTopic) -> tuple[i
         return _assigned_count(state, rules, topic), len(topic.assignments[0])
     factor = replication_factor(state, rules, topic.name, topic.replication_factor)
     if topic.partitions < -1 or topic.partitions == 0:
-        raise Refused(
-            ErrorCode.invalid_partitions,
-            "Number of partitions was set to an invalid non-positive value.",
-        )
+        raise Refused(ErrorCode.invalid_partitions, "Number of partitions was set to an invalid non-positive value.")
     count = rules.broker_config(state).num_partitions if topic.partitions == -1 else topic.partitions
     return _check_partition_count(rules, count), factor
 
@@ -308,8 +273,7 @@ def _assigned_count(state: MetadataState, rules: ClusterRules, topic: NewTopic) 
             )
     if sorted(topic.assignments) != list(range(len(topic.assignments))):
         raise Refused(
-            ErrorCode.invalid_replica_assignment,
-            "partitions should be a consecutive 0-based integer sequence",
+            ErrorCode.invalid_replica_assignment, "partitions should be a consecutive 0-based integer sequence"
         )
     for replicas in topic.assignments.values():
         check_replicas(state, replicas)

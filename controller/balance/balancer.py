@@ -6,7 +6,7 @@ what it has seen. The metadata may have changed by then, so the planner's moves 
 """
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import NamedTuple
 
 from raylog.controller.admin.moves import move_partitions
@@ -60,44 +60,28 @@ def observe(
     """``capacity`` is that of a leader on a usual node. A leader that is not needed, or that rests, may be given partitions even
     if it does not run: it is started for them."""
     too_many = surplus(state, rules.nodes)
-    return Observed(
-        leaders=tuple(
-            _leader(state, leader, rules, leader_loads, is_there, is_resting, leader.leader_id in too_many, capacity)
-            for leader in state.leaders.values()
-        ),
-        topics=tuple((state.wal_class(topic), topic) for topic in state.topics.values()),
-        loads=leader_loads.snapshot(),
-    )
+    leaders = []
+    for leader_id, leader in state.leaders.items():
+        is_idle = not state.is_needed(leader_id) or is_resting(leader_id)
+        can_serve = is_there(leader_id) or (is_idle and _can_start(leader, rules))
+        view = LeaderView(
+            leader_id=leader_id,
+            node=leader.node if leader.endpoint is None else leader.endpoint.node_id,
+            wal_class=leader.wal_class,
+            capacity=capacity * leader_loads.speed(leader_id),
+            dedicated=leader.dedicated,
+            standing=_standing(state, leader, leader_id in too_many) if can_serve else Standing.AWAY,
+            is_measured=is_idle or leader_loads.of(leader.endpoint) is not None,
+        )
+        leaders.append(view)
+    topics = tuple((state.wal_class(topic), topic) for topic in state.topics.values())
+    return Observed(tuple(leaders), topics, leader_loads.snapshot())
 
 
 def view_of(seen: Observed) -> ClusterView:
     partitions = [view for wal_class, topic in seen.topics for view in _partitions(topic, wal_class, seen.loads)]
     moving = sum(not partition.is_settled for partition in partitions)
     return ClusterView(leaders=seen.leaders, partitions=tuple(partitions), moving=moving)
-
-
-def _leader(
-    state: MetadataState,
-    leader: LeaderState,
-    rules: ClusterRules,
-    leader_loads: LeaderLoads,
-    is_there: Callable[[LeaderId], bool],
-    is_resting: Callable[[LeaderId], bool],
-    is_surplus: bool,
-    capacity: float,
-) -> LeaderView:
-    leader_id, at = leader.leader_id, leader.endpoint
-    is_idle = not state.is_needed(leader_id) or is_resting(leader_id)
-    can_serve = is_there(leader_id) or (is_idle and _can_start(leader, rules))
-    return LeaderView(
-        leader_id=leader_id,
-        node=leader.node if at is None else at.node_id,
-        wal_classes=frozenset({leader.wal_class}),
-        capacity=capacity * leader_loads.speed(leader_id),
-        dedicated=leader.dedicated,
-        standing=_standing(state, leader, is_surplus) if can_serve else Standing.AWAY,
-        is_measured=is_idle or (at is not None and leader_loads.leader(leader_id, at.log_epoch) is not None),
-    )
 
 
 def _can_start(leader: LeaderState, rules: ClusterRules) -> bool:
@@ -115,24 +99,20 @@ def _standing(state: MetadataState, leader: LeaderState, is_surplus: bool) -> St
     return Standing.SURPLUS if is_surplus else Standing.OPEN
 
 
-def _partitions(topic: TopicState, wal_class: str, loads: LoadSnapshot) -> list[PartitionView]:
+def _partitions(topic: TopicState, wal_class: str, loads: LoadSnapshot) -> Iterator[PartitionView]:
     dedicated = wants_dedicated_leaders(topic.configs)
-    views = []
     for number, partition in enumerate(topic.partitions):
         place = TopicPartition(topic.topic_id, number)
         leader_id = partition.leader_id if partition.moving_to is None else partition.moving_to
-        views.append(
-            PartitionView(
-                name=PartitionName(topic.name, number),
-                leader_id=leader_id,
-                wal_class=wal_class,
-                load=loads.load(place, leader_id),
-                dedicated=dedicated,
-                is_settled=partition.moving_to is None and partition.epoch_base is not None,
-                rests_s=loads.rests_s(place),
-            )
+        yield PartitionView(
+            name=PartitionName(topic.name, number),
+            leader_id=leader_id,
+            wal_class=wal_class,
+            load=loads.load(place, leader_id),
+            dedicated=dedicated,
+            is_settled=partition.moving_to is None and partition.epoch_base is not None,
+            rests_s=loads.rests_s(place),
         )
-    return views
 
 
 class Look(NamedTuple):
@@ -223,14 +203,10 @@ class Balancer:
 
     def _now(self) -> tuple[object, ...]:
         standings = tuple(
-            (leader_id, self._leaders.watch.is_there(leader_id), self._is_measured(leader_id))
-            for leader_id in self._metadata.durable.leaders
+            (leader_id, self._leaders.watch.is_there(leader_id), self._leader_loads.of(leader.endpoint) is not None)
+            for leader_id, leader in self._metadata.durable.leaders.items()
         )
         return self._metadata.slot, standings
-
-    def _is_measured(self, leader_id: LeaderId) -> bool:
-        at = self._metadata.durable.leaders[leader_id].endpoint
-        return at is not None and self._leader_loads.leader(leader_id, at.log_epoch) is not None
 
     def _nothing_is_new(self) -> bool:
         has_news = self._leader_loads.take_news()

@@ -4,8 +4,8 @@ weighted bytes a second.
 
 from collections import defaultdict
 from collections.abc import Iterable
-from dataclasses import dataclass
 from enum import Enum
+from typing import NamedTuple
 
 from raylog.controller.balance.balancer import Look
 from raylog.controller.balance.plan import (
@@ -42,7 +42,6 @@ class Stay(Enum):
     """The partition must leave, or its leader has too much, but enough moves are under way."""
     OWN_LEADER = "own_leader"
     """The partition has a leader of its own, as its topic demands."""
-    PINNED = "pinned"
     ONE_LEADER = "one_leader"
     """There is no other leader that may lead it."""
     UNMEASURED = "unmeasured"
@@ -60,17 +59,12 @@ class Stay(Enum):
     first."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Explanation:
-    name: PartitionName
-    leader_id: LeaderId
-    wal_class: str
-    load: float
+class Explanation(NamedTuple):
+    partition: PartitionView
     stay: Stay
     leader_use: float
-    rests_s: float = 0.0
-    move: PlannedMove | None = None
-    pool: PoolSummary | None = None
+    move: PlannedMove | None
+    pool: PoolSummary | None
     """None if no shared leader that is there serves its WAL class."""
 
 
@@ -79,20 +73,11 @@ def explain(view: ClusterView, goals: Goals, made: Plan, name: PartitionName) ->
     partition = next((partition for partition in view.partitions if partition.name == name), None)
     if partition is None:
         return None
-    pool = next((pool for pool in made.pools if partition.wal_class in pool.wal_classes), None)
+    pool = next((pool for pool in made.pools if partition.wal_class == pool.wal_class), None)
     move = next((move for move in made.moves if move.name == name), None)
-    summary = next(leader for leader in made.leaders if leader.leader_id == partition.leader_id)
-    return Explanation(
-        name=name,
-        leader_id=partition.leader_id,
-        wal_class=partition.wal_class,
-        load=partition.load,
-        stay=Stay.MOVES if move is not None else _stay(view, goals, made, partition, pool, summary.use),
-        leader_use=summary.use,
-        rests_s=partition.rests_s,
-        move=move,
-        pool=pool,
-    )
+    use = next(leader.use for leader in made.leaders if leader.leader_id == partition.leader_id)
+    stay = Stay.MOVES if move is not None else _stay(view, goals, made, partition, pool, use)
+    return Explanation(partition, stay, use, move, pool)
 
 
 def _stay(
@@ -110,18 +95,12 @@ def _stay(
         return Stay.NOBODY_MAY_TAKE_IT if is_short else Stay.BOUND
     if partition.dedicated:
         return Stay.OWN_LEADER
-    if partition.pinned:
-        return Stay.PINNED
     if pool is None or pool.verdict is Verdict.ONE_LEADER:
         return Stay.ONE_LEADER
     if pool.verdict is Verdict.UNMEASURED:
         return Stay.UNMEASURED
     if partition.rests_s:
         return Stay.RESTS
-    return _stay_in_pool(goals, partition, pool, use)
-
-
-def _stay_in_pool(goals: Goals, partition: PartitionView, pool: PoolSummary, use: float) -> Stay:
     if pool.verdict is Verdict.BALANCED:
         return Stay.BALANCED
     if pool.verdict is Verdict.BOUND:
@@ -169,8 +148,7 @@ def moved(moves: Iterable[PlannedMove]) -> dict[str, list[int]]:
 
 
 def _report(state: MetadataState, leader_loads: LeaderLoads, leader_id: LeaderId) -> LeaderLoad | None:
-    at = state.leaders[leader_id].endpoint if leader_id in state.leaders else None
-    return None if at is None else leader_loads.leader(leader_id, at.log_epoch)
+    return leader_loads.of(state.leaders[leader_id].endpoint) if leader_id in state.leaders else None
 
 
 def _leader(
@@ -179,7 +157,7 @@ def _leader(
     return {
         "leader": view.leader_id,
         "node": view.node,
-        "wal": sorted(view.wal_classes),
+        "wal": [view.wal_class],
         "dedicated": view.dedicated,
         "standing": view.standing.value,
         "measured": view.is_measured,
@@ -200,7 +178,7 @@ def _leader(
 
 def _pool(pool: PoolSummary) -> dict[str, object]:
     return {
-        "wal": list(pool.wal_classes),
+        "wal": [pool.wal_class],
         "leaders": list(pool.leaders),
         "use": round(pool.use, 4),
         "partitions": round(pool.partitions, 1),
@@ -223,15 +201,16 @@ def _move(move: PlannedMove) -> dict[str, object]:
 
 
 def _explanation(explained: Explanation) -> dict[str, object]:
+    partition = explained.partition
     return {
-        "topic": explained.name.topic,
-        "partition": explained.name.number,
-        "leader": explained.leader_id,
-        "wal": explained.wal_class,
-        "load": round(explained.load),
+        "topic": partition.name.topic,
+        "partition": partition.name.number,
+        "leader": partition.leader_id,
+        "wal": partition.wal_class,
+        "load": round(partition.load),
         "stay": explained.stay.value,
         "leader_use": round(explained.leader_use, 4),
-        "rests_s": round(explained.rests_s),
+        "rests_s": round(partition.rests_s),
         "move": None if explained.move is None else _move(explained.move),
         "pool": None if explained.pool is None else _pool(explained.pool),
     }

@@ -37,9 +37,7 @@ class Standing(Enum):
 class LeaderView:
     leader_id: LeaderId
     node: str = ""
-    zone: str = ""
-    wal_classes: frozenset[str]
-    """The classes that the leader can serve, which depend on its node's mounts."""
+    wal_class: str
     capacity: float
     """The load that the leader can take. It is less on a slow node."""
     dedicated: bool = False
@@ -58,8 +56,6 @@ class PartitionView:
     load: float = 0.0
     dedicated: bool = False
     """The partition needs a leader of its own."""
-    pinned: bool = False
-    """The partition stays where it is unless it must leave."""
     is_settled: bool = True
     """False while the partition moves, or has not been adopted yet. It cannot be moved then."""
     rests_s: float = 0.0
@@ -96,7 +92,7 @@ class Reason(Enum):
     SURPLUS = "surplus"
     """Its leader is one too many on its node."""
     WAL = "wal"
-    """Its leader cannot serve its WAL class."""
+    """Its leader is of another WAL class."""
     OWN_LEADER = "own_leader"
     """Its topic wants a leader for each partition, and this one has others."""
     NOT_FOR_ITSELF = "not_for_itself"
@@ -150,9 +146,9 @@ class LeaderSummary:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PoolSummary:
-    """Leaders that share their partitions: those of one WAL class, or of several classes that some leader serves together."""
+    """Leaders that share their partitions: those of one WAL class."""
 
-    wal_classes: tuple[str, ...]
+    wal_class: str
     leaders: tuple[LeaderId, ...]
     """The leaders that may be given partitions."""
     use: float

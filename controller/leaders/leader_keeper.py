@@ -133,13 +133,11 @@ class LeaderKeeper:
         await self.rest(id_ for id_, leader in state.leaders.items() if self._may_rest(state, leader, idle_s_min))
 
     def _may_rest(self, state: MetadataState, leader: LeaderState, idle_s_min: float) -> bool:
-        leader_id, at = leader.leader_id, leader.endpoint
-        if at is None or not self.watch.is_there(leader_id):
-            return False
-        report = self.loads.leader(leader_id, at.log_epoch)
+        leader_id, report = leader.leader_id, self.loads.of(leader.endpoint)
         return (
             report is not None
             and report.idle_s >= idle_s_min
+            and self.watch.is_there(leader_id)
             and state.is_needed(leader_id)
             and leader.node not in state.draining
             and _is_settled(state, leader_id)

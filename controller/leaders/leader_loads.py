@@ -14,6 +14,7 @@ from raylog.model.clock import Clock
 from raylog.model.ids import LeaderId, LogEpoch, TopicPartition
 from raylog.model.limits import BalanceLimits
 from raylog.model.load import LoadReport
+from raylog.model.routing import LeaderEndpoint
 
 _CPU_MIN = 0.2
 """A leader that uses less of a core than this is not judged."""
@@ -155,10 +156,10 @@ class LeaderLoads:
             now_s=self._clock.monotonic(),
         )
 
-    def leader(self, leader_id: LeaderId, log_epoch: LogEpoch) -> LeaderLoad | None:
-        """The newest report of this open of the leader, if there is one."""
-        found = self._leaders.get(leader_id)
-        return found if found is not None and found.log_epoch == log_epoch else None
+    def of(self, endpoint: LeaderEndpoint | None) -> LeaderLoad | None:
+        """The newest report of the leader's open that has registered so, if there is one."""
+        found = None if endpoint is None else self._leaders.get(endpoint.leader_id)
+        return found if endpoint and found and found.log_epoch == endpoint.log_epoch else None
 
     def speed(self, leader_id: LeaderId) -> float:
         """The speed of the leader's node. 1 is usual."""
@@ -166,11 +167,5 @@ class LeaderLoads:
 
     def judge_speeds(self) -> None:
         """Derive the speeds of nodes from the CPU time that leaders need for their loads."""
-        self._slowness = levels(
-            self._slowness,
-            {
-                leader_id: (leader.cpu, leader.weight)
-                for leader_id, leader in self._leaders.items()
-                if leader.weight >= self._limits.move_bytes_min
-            },
-        )
+        busy = {id_: each for id_, each in self._leaders.items() if each.weight >= self._limits.move_bytes_min}
+        self._slowness = levels(self._slowness, {id_: (each.cpu, each.weight) for id_, each in busy.items()})

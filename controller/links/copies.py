@@ -19,7 +19,7 @@ class Copies:
         for each in copied:
             before = self._reports.get(each.partition)
             if before is not None and before.outside_ms > each.outside_ms:
-                # A leader that has just started has seen no outsider yet.
+                # A leader that has just started has seen no direct producer yet.
                 each = each._replace(outside_ms=before.outside_ms, outside_producers=before.outside_producers)
             self._reports[each.partition] = each
             self._ready_since.pop(each.partition, None)

@@ -33,7 +33,7 @@ _TOPICS_AT_ONCE: Final = 100
 _CATCH_UP_S_MAX: Final = 1.0
 
 ProducersOf = Callable[[str], Collection[int]]
-"""The ids of those who write to the source of a link past this cluster."""
+"""The ids of the producers that write directly to the source of a link."""
 
 
 class Follower:
@@ -52,7 +52,7 @@ class Follower:
         self.notes: tuple[str, ...] = ()
         """What does not come along, or has no effect here: a sentence each."""
         self.transactional_ids: dict[int, str] = {}
-        """Of those who write to the source past this cluster, by producer id."""
+        """Of the producers that write directly to the source, by producer id."""
         self.unwritable: frozenset[str] = frozenset()
         """Topics that the link's user may not write to."""
         self._names: frozenset[str] | None = None
@@ -92,7 +92,7 @@ class Follower:
             started_s = clock.monotonic()
             try:
                 await self.follow(await self.ask())
-                await self._name_outsiders()
+                await self._name_direct_producers()
                 self.fault = ""
             except (RetryError, InvalidError) as error:
                 if not self.fault:
@@ -169,7 +169,7 @@ class Follower:
             still = tuple(name for name in link.ignored if name in names)
             self._metadata.submit([LinkConfigured.of(replace(link, ignored=still))])
 
-    async def _name_outsiders(self) -> None:
+    async def _name_direct_producers(self) -> None:
         producers = set(self._producers_of(self.link.name))
         known = {producer: name for producer, name in self.transactional_ids.items() if producer in producers}
         if producers - known.keys():

@@ -86,24 +86,14 @@ class Links:
 
     async def links(self, name: str = "") -> list[dict[str, object]]:
         state = self._metadata.durable
-        links = [self._shown_link(name)] if name else list(state.links.values())
-        asked = {link.name for link in links}
-        linked = [topic for topic in state.topics.values() if topic.link in asked]
-        followed = [topic for topic in state.topics.values() if topic.followed_by in asked]
-        in_the_way = {topic.topic_id: self._told_obstacles(topic) for topic in (*linked, *followed)}
-        keeping = {topic.topic_id: self._against_keeping(topic) for topic in linked}
-        return [
-            describe(
-                state,
-                link,
-                self.parent if link.name == PARENT else self._followers.get(link.name),
-                self.copies,
-                self._groups.of(link.name),
-                in_the_way,
-                keeping,
+        shown = []
+        for link in [self._shown_link(name)] if name else state.links.values():
+            follower = self.parent if link.name == PARENT else self._followers.get(link.name)
+            groups = self._groups.of(link.name)
+            shown.append(
+                describe(state, link, follower, self.copies, groups, self._told_obstacles, self._against_keeping)
             )
-            for link in links
-        ]
+        return shown
 
     async def promote_topics(self, promotion: Promotion) -> None:
         self._link(promotion.link)
@@ -238,7 +228,7 @@ class Links:
         """Have one task for each link that there is, as it is now."""
         links = {name: link for name, link in self._metadata.durable.links.items() if name != PARENT}
         for name, task in list(self._tasks.items()):
-            if name not in links or not _is_same(self._followers[name].link, links[name]):
+            if name not in links or _made(self._followers[name].link) != _made(links[name]):
                 task.cancel()
                 del self._tasks[name]
                 await self._followers.pop(name).close()
@@ -248,7 +238,7 @@ class Links:
                 self._tasks[name] = group.create_task(follower.run())
 
     def _follower(self, link: Link) -> Follower:
-        return Follower(self._context, link, self._outsiders_of)
+        return Follower(self._context, link, self._direct_producers)
 
     async def _checked_view(self, link: Link) -> SourceView:
         """What the link finds in its source. Raises InvalidError, with the remedy, if it could not copy anything."""
@@ -279,7 +269,7 @@ class Links:
     def _is_known(self, link: Link) -> bool:
         """Whether there is this very link: a call may be repeated. Raises InvalidError if there is another of its name."""
         present = self._metadata.planned.links.get(link.name)
-        if present is not None and not _is_same(present, link):
+        if present is not None and _made(present) != _made(link):
             raise InvalidError(f"There is a link '{link.name}' already: 'raylog link alter' changes it.")
         return present is not None
 
@@ -360,17 +350,13 @@ class Links:
         called_off = self._promotions.called_off.get(topic.topic_id)
         return self._obstacles_of(topic) or ([f"At the last try, {called_off}"] if called_off else [])
 
-    def _outsiders_of(self, name: str) -> set[int]:
+    def _direct_producers(self, name: str) -> set[int]:
         reports = self._known_reports(self._metadata.durable.linked_by(name))
         return {producer for copied in reports for producer in copied.outside_producers}
 
 
-def _is_same(link: Link, other: Link) -> bool:
-    """Whether they are the same to who has made them."""
-    return _made(link) == _made(other)
-
-
 def _made(link: Link) -> tuple[object, ...]:
+    """What whoever has made the link knows it by."""
     return link.bootstrap, dict(link.settings), tuple(link.topics), link.start_ms, link.bytes_per_s
 
 

@@ -71,18 +71,22 @@ class Promotions:
 
     async def order(self, promotion: Promotion) -> None:
         """``ControllerClient.promote_topics``."""
-        topics = self._chosen(promotion)
+        link = self._metadata.planned.links[promotion.link]
+        for name in promotion.topics:
+            self._topic_of(link, name)
+        topics = _ordered(self._metadata.planned.linked_by(link.name), promotion.topics)
         ids = tuple(topic.topic_id for topic in topics)
         if promotion.when is When.NOW:
             self._refuse_obstacles(topics, _REMEDIES)
-        self._keep_source(promotion, ids)
+        if changed := tuple(topic_id for topic_id in ids if (topic_id in link.kept) != promotion.keeps_source):
+            self._metadata.submit([SourceKept(topic_ids=changed, is_kept=promotion.keeps_source)])
         if promotion.when in (When.READY, When.NEVER):
             self._metadata.submit([TopicsToPromote(topic_ids=ids, is_ordered=promotion.when is When.READY)])
             await self._metadata.settled()
             return
         if promotion.when is When.FORCED:
             self._forced.update(ids)
-            if not self._metadata.planned.links[promotion.link].is_given_up:
+            if not link.is_given_up:
                 self._metadata.submit([SourceGivenUp(name=promotion.link)])
         await self._carry_out(topics)
 
@@ -103,13 +107,6 @@ class Promotions:
         if left:
             raise InvalidError(f"{_told(left)} Producers go on as before.")
 
-    def _keep_source(self, promotion: Promotion, ids: Collection[TopicId]) -> None:
-        """Record whether the source follows these topics once they are promoted, where that is new."""
-        kept = self._metadata.planned.links[promotion.link].kept
-        changed = tuple(topic_id for topic_id in ids if (topic_id in kept) != promotion.keeps_source)
-        if changed:
-            self._metadata.submit([SourceKept(topic_ids=changed, is_kept=promotion.keeps_source)])
-
     def committed(self, slot: int, records: Sequence[Record]) -> None:
         """A slot of the metadata log is durable."""
         for record in records:
@@ -119,10 +116,8 @@ class Promotions:
                 case TopicsHeld():
                     self._end(record.topic_ids)
                 case TopicsPromoted() | TopicsReturned():
-                    self._end(record.topic_ids)
                     self._forget(record.topic_ids)
                 case TopicDeleted():
-                    self._end((record.topic_id,))
                     self._forget((record.topic_id,))
 
     async def run(self) -> None:
@@ -140,7 +135,7 @@ class Promotions:
     def _step(self) -> None:
         now_s, topics = self._context.clock.monotonic(), self._metadata.planned.topics
         ready = set(self._ready())
-        late = {topic_id for topic_id in self._held() - ready if self._is_late(topic_id, now_s)}
+        late = (self._held() - ready) & {topic_id for topic_id, hold in self._holds.items() if hold.until_s <= now_s}
         ready |= late & self._forced
         called_off = {topic_id: self._why_late(topic_id) for topic_id in late - ready}
         for topic_id in ready - self._forced:  # somebody may have written to the source since
@@ -193,10 +188,6 @@ class Promotions:
             ):
                 yield topic_id
 
-    def _is_late(self, topic_id: TopicId, now_s: float) -> bool:
-        hold = self._holds.get(topic_id)
-        return hold is not None and hold.until_s <= now_s
-
     def _why_late(self, topic_id: TopicId) -> str:
         slot = self._holds[topic_id].slot
         waiting = [each for each in self._partitions(topic_id) if not self._copies.is_ready(each, slot)]
@@ -225,17 +216,11 @@ class Promotions:
             self._asked.pop(topic_id, None)
             self._forced.discard(topic_id)
 
-    def _forget(self, topic_ids: Iterable[TopicId]) -> None:
+    def _forget(self, topic_ids: Collection[TopicId]) -> None:
+        self._end(topic_ids)
         for topic_id in topic_ids:
             self.called_off.pop(topic_id, None)
             self._rests_until_s.pop(topic_id, None)
-
-    def _chosen(self, promotion: Promotion) -> list[TopicState]:
-        """The topics of an order that are still linked. Raises InvalidError if a topic was never the link's."""
-        link = self._metadata.planned.links[promotion.link]
-        for name in promotion.topics:
-            self._topic_of(link, name)
-        return _ordered(self._metadata.planned.linked_by(link.name), promotion.topics)
 
     def _followed(self, back: Return) -> list[TopicState]:
         """The topics of an order that the source follows. Those that it decides for already are left out. Raises InvalidError if

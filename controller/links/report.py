@@ -2,7 +2,7 @@
 that is to follow it. Pure. Each obstacle is a sentence with its remedy.
 """
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Final
 
 from raylog.controller.links.copies import Copies
@@ -10,7 +10,7 @@ from raylog.controller.links.follower import Follower
 from raylog.controller.links.parent import ParentFollower
 from raylog.controller.metadata.entities import TopicState
 from raylog.controller.metadata.state import MetadataState
-from raylog.model.ids import TopicId, TopicPartition
+from raylog.model.ids import TopicPartition
 from raylog.model.links import Copied, Link, LinkedGroup
 from raylog.model.topic_config import effective
 
@@ -36,11 +36,8 @@ def obstacles(
         ]
     if reasons := unclear(reports, "the copy"):
         return reasons
-    found = []
-    known = [each for each in reports if each is not None]
-    if max(each.behind_ms for each in known) > _CLOSE_MS:
-        records = sum(each.records_behind for each in known)
-        found.append(f"{records} records are still to be copied: wait for them.")
+    known = _known(reports)
+    found = _lacking(known, "{} records are still to be copied: wait for them.")
     outside_ms = max(each.outside_ms for each in known)
     if outside_ms >= 0 and now_ms - outside_ms < quiet_ms:
         who = _producers({producer for each in known for producer in each.outside_producers}, transactional_ids)
@@ -57,22 +54,22 @@ def obstacles(
 
 def against_return(reports: Sequence[Copied | None]) -> list[str]:
     """``reports`` has the latest report of each partition of a topic that its source follows."""
-    if reasons := unclear(reports, "the source"):
-        return reasons
-    known = [each for each in reports if each is not None]
-    if max(each.behind_ms for each in known) > _CLOSE_MS:
-        records = sum(each.records_behind for each in known)
-        return [f"The source still lacks {records} records: wait for them."]
-    return []
+    return unclear(reports, "the source") or _lacking(
+        _known(reports), "The source still lacks {} records: wait for them."
+    )
+
+
+def _lacking(known: Sequence[Copied], sentence: str) -> list[str]:
+    """The sentence with the number of records that a copy lacks, if that is far behind."""
+    is_far = max(each.behind_ms for each in known) > _CLOSE_MS
+    return [sentence.format(sum(each.records_behind for each in known))] if is_far else []
 
 
 def unclear(reports: Sequence[Copied | None], copy: str) -> list[str]:
     """Why nobody knows how far ``copy`` will come. Empty: all leaders do."""
-    known = [each for each in reports if each is not None]
-    faults = dict.fromkeys(each.fault for each in known if each.fault)
-    if faults:
-        return list(faults)
-    if len(known) < len(reports) or any(each.source_end_offset < 0 for each in known):
+    if faults := [each.fault for each in reports if each is not None and each.fault]:
+        return list(dict.fromkeys(faults))
+    if len(_known(reports)) < len(reports):
         return [f"Its leaders do not know yet how far {copy} is: wait a moment."]
     return []
 
@@ -114,11 +111,19 @@ def describe(
     follower: Follower | ParentFollower | None,
     copies: Copies,
     groups: Sequence[LinkedGroup],
-    obstacles: Mapping[TopicId, Sequence[str]],
-    keeping: Mapping[TopicId, Sequence[str]],
+    obstacles_of: Callable[[TopicState], Sequence[str]],
+    against_keeping_of: Callable[[TopicState], Sequence[str]],
 ) -> dict[str, object]:
-    """One link, in values that JSON can hold. ``obstacles`` has what is in the way of each linked topic's promotion, and of the
-    return of those that the source follows; ``keeping`` has what would keep the source from following a linked topic then."""
+    """One link, in values that JSON can hold. ``obstacles_of`` says what is in the way of a linked topic's promotion, and of the
+    return of one that the source follows; ``against_keeping_of`` says what would keep it from following a linked one."""
+
+    def shown(topic: TopicState) -> dict[str, object]:
+        if topic.link:
+            return _linked(topic, link, reports_of(topic, copies), obstacles_of(topic), against_keeping_of(topic))
+        if topic.followed_by:
+            return _followed(topic, link, reports_of(topic, copies), obstacles_of(topic))
+        return _promoted(topic)
+
     topics = sorted((topic for topic in state.topics.values() if topic.is_of(link)), key=lambda topic: topic.name)
     linked = {topic.name for topic in state.topics.values() if topic.link}
     return {
@@ -130,14 +135,7 @@ def describe(
         "start_ms": link.start_ms,
         "bytes_per_s": link.bytes_per_s,
         "fault": "" if follower is None else follower.fault,
-        "topics": [
-            _linked(topic, link, reports_of(topic, copies), obstacles[topic.topic_id], keeping[topic.topic_id])
-            if topic.link
-            else _followed(topic, link, reports_of(topic, copies), obstacles[topic.topic_id])
-            if topic.followed_by
-            else _promoted(topic)
-            for topic in topics
-        ],
+        "topics": list(map(shown, topics)),
         "groups": [_group(group, linked) for group in groups],
         "not_linked": {} if follower is None else dict(follower.not_linked),
         "notes": [] if follower is None else list(follower.notes),
@@ -145,11 +143,7 @@ def describe(
 
 
 def _linked(
-    topic: TopicState,
-    link: Link,
-    reports: Sequence[Copied | None],
-    obstacles: Sequence[str],
-    keeping: Sequence[str],
+    topic: TopicState, link: Link, reports: Sequence[Copied | None], obstacles: Sequence[str], keeping: Sequence[str]
 ) -> dict[str, object]:
     return {
         "topic": topic.name,
@@ -159,7 +153,14 @@ def _linked(
         "offsets_missing": sum(each.skipped for each in _known(reports)),
         "in_the_way": list(obstacles),
         "against_keeping_source": list(keeping),
-        "partitions": [_partition(number, each) for number, each in enumerate(reports)],
+        "partitions": [
+            {
+                "partition": number,
+                "copied_to": None if each is None else each.end_offset,
+                "source_end": _source_end(each),
+            }
+            for number, each in enumerate(reports)
+        ],
     }
 
 
@@ -187,11 +188,7 @@ def _followed(
         "in_the_way_of_return": list(obstacles),
         **_behind(reports),
         "partitions": [
-            {
-                "partition": number,
-                "source_end": each.source_end_offset if each is not None and each.source_end_offset >= 0 else None,
-                "fault": "" if each is None else each.fault,
-            }
+            {"partition": number, "source_end": _source_end(each), "fault": "" if each is None else each.fault}
             for number, each in enumerate(reports)
         ],
     }
@@ -212,11 +209,8 @@ def _known(reports: Sequence[Copied | None]) -> list[Copied]:
     return [each for each in reports if each is not None and each.source_end_offset >= 0]
 
 
-def _partition(number: int, copied: Copied | None) -> dict[str, object]:
-    if copied is None:
-        return {"partition": number, "copied_to": None, "source_end": None}
-    end = copied.source_end_offset
-    return {"partition": number, "copied_to": copied.end_offset, "source_end": end if end >= 0 else None}
+def _source_end(copied: Copied | None) -> int | None:
+    return None if copied is None or copied.source_end_offset < 0 else copied.source_end_offset
 
 
 def _group(group: LinkedGroup, linked: Collection[str]) -> dict[str, object]:

@@ -5,7 +5,7 @@ A linked topic has the source's partitions and settings. If the source's brokers
 cluster would give it another value, the topic gets the source's value as its own: records must not be deleted earlier here.
 """
 
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import lru_cache
 from typing import Any, Final, NamedTuple
@@ -63,11 +63,6 @@ class SourceView:
     """The names of the others, without internal ones."""
 
 
-def is_internal(name: str) -> bool:
-    """Topics with such names belong to a cluster itself, or to what watches it."""
-    return name.startswith("__")
-
-
 async def look(source: SourceCluster, wants: Callable[[str], bool], names: Collection[str] | None = None) -> SourceView:
     """The source's topics as they are now, or those of these ``names``. Raises RetryError, InvalidError."""
     answer = await source.metadata(names, tells_rights=True)
@@ -76,11 +71,15 @@ async def look(source: SourceCluster, wants: Callable[[str], bool], names: Colle
         for topic in answer.topics
         if topic.error_code is ErrorCode.none and topic.partitions and not topic.is_internal
     ]
-    named = {str(topic.name): topic for topic in known if not is_internal(str(topic.name))}
+    # Topics with such names belong to a cluster itself, or to what watches it.
+    named = {str(topic.name): topic for topic in known if not topic.name.startswith("__")}
     wanted = [_topic(name, topic) for name, topic in sorted(named.items()) if wants(name)]
+    topics: list[SourceTopic] = []
+    for first in range(0, len(wanted), _TOPICS_AT_ONCE):
+        topics += await _with_settings(source, wanted[first : first + _TOPICS_AT_ONCE])
     return SourceView(
         cluster_id=answer.cluster_id or "",
-        topics=tuple(await _with_settings(source, wanted)),
+        topics=tuple(topics),
         others=tuple(sorted(name for name in named if not wants(name))),
     )
 
@@ -110,41 +109,27 @@ def _topic(name: str, topic: Any) -> SourceTopic:
 
 async def _with_settings(source: SourceCluster, topics: Sequence[SourceTopic]) -> list[SourceTopic]:
     """Topics that have been deleted meanwhile are left out."""
-    result = []
-    for first in range(0, len(topics), _TOPICS_AT_ONCE):
-        asked = topics[first : first + _TOPICS_AT_ONCE]
-        told = await _settings(source, [topic.name for topic in asked if not topic.fault])
-        result += [_with(topic, told.get(topic.name)) for topic in asked if topic.fault or topic.name in told]
-    return result
-
-
-def _with(topic: SourceTopic, told: "Mapping[str, Setting] | str | None") -> SourceTopic:
-    if isinstance(told, str):
-        return replace(topic, fault=told)
-    return topic if told is None else replace(topic, settings=told)
-
-
-async def _settings(source: SourceCluster, names: Iterable[str]) -> "dict[str, Mapping[str, Setting] | str]":
-    """The settings of topics, by topic. A text says why they are not told."""
+    found = {topic.name: topic for topic in topics if topic.fault}
+    asked = {topic.name: topic for topic in topics if not topic.fault}
     resources = [
-        DescribeConfigsResource(resource_type=i8(_TOPIC), resource_name=name, configuration_keys=None) for name in names
+        DescribeConfigsResource(resource_type=i8(_TOPIC), resource_name=name, configuration_keys=None) for name in asked
     ]
     answer = await source.ask(DescribeConfigsRequest(resources=tuple(resources)), lowest=1, highest=2)
-    told: dict[str, Mapping[str, Setting] | str] = {}
     for result in answer.results:
+        if (topic := asked.get(result.resource_name)) is None:
+            continue
         if result.error_code is ErrorCode.none:
-            told[result.resource_name] = {
+            settings = {
                 entry.name: Setting(entry.value, entry.config_source == ConfigSource.DYNAMIC_TOPIC)
                 for entry in result.configs
                 if entry.value is not None and not entry.is_sensitive
             }
+            found[topic.name] = replace(topic, settings=settings)
         elif result.error_code is ErrorCode.topic_authorization_failed:
-            told[result.resource_name] = "the link's user lacks DescribeConfigs on it in the source"
+            found[topic.name] = replace(topic, fault="the link's user lacks DescribeConfigs on it in the source")
         elif result.error_code is not ErrorCode.unknown_topic_or_partition:
-            raise RetryError(
-                f"The source does not tell the settings of '{result.resource_name}': {result.error_code.name}."
-            )
-    return told
+            raise RetryError(f"The source does not tell the settings of '{topic.name}': {result.error_code.name}.")
+    return [found[topic.name] for topic in topics if topic.name in found]
 
 
 class Settings(NamedTuple):
@@ -188,22 +173,14 @@ def _fault_of(name: str, value: str) -> str:
 
 
 def follow_topic(
-    state: MetadataState,
-    rules: ClusterRules,
-    link: str,
-    there: SourceTopic,
-    own: Mapping[str, str],
-    topic_id: TopicId,
+    state: MetadataState, rules: ClusterRules, link: str, there: SourceTopic, own: Mapping[str, str], topic_id: TopicId
 ) -> tuple[Record, ...]:
     """The records that make the topic what it is in the source. ``own`` are its settings. A topic of that name that is not the
     link's stays as it is. Raises Refused if it cannot be here."""
     present = state.topic(there.name)
     if present is None:
         new = NewTopic(
-            name=there.name,
-            partitions=there.partitions,
-            replication_factor=there.replication_factor,
-            configs=dict(own),
+            name=there.name, partitions=there.partitions, replication_factor=there.replication_factor, configs=dict(own)
         )
         return create_topic(state, rules, new, topic_id, link=link).records
     if present.link != link:

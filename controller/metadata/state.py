@@ -6,6 +6,7 @@ what becomes a record, on the state that the record will meet.
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, fields, replace
+from typing import TypeVar
 
 from raylog.controller.metadata import records
 from raylog.controller.metadata.deployments import DEPLOYMENTS_KEPT
@@ -20,6 +21,8 @@ from raylog.model.links import Link
 from raylog.model.routing import BrokerEndpoint, LeaderEndpoint
 from raylog.model.security import ScramCredential
 
+K = TypeVar("K")
+V = TypeVar("V")
 _NOBODY: frozenset[LeaderId] = frozenset()
 
 
@@ -87,6 +90,10 @@ class MetadataState:
 
     def partition_count(self, leader_id: LeaderId) -> int:
         return len(self._led.get(leader_id, ()))
+
+    def coming_count(self, leader_id: LeaderId) -> int:
+        """The number of partitions that the leader has, and that are to go to it."""
+        return self.partition_count(leader_id) + len(self._expected.get(leader_id, ()))
 
     def led_by(self, leader_id: LeaderId) -> tuple[TopicPartition, ...]:
         return tuple(self._led.get(leader_id, ()))
@@ -176,10 +183,8 @@ class MetadataState:
             case records.BrokerRetired():
                 self.brokers[record.node_id] = replace(self.brokers[record.node_id], retired=True)
             case records.NodeDraining():
-                self.draining.pop(record.node, None)
+                _put(self.draining, record.node, record.start_id if record.is_draining else None)
                 self.given_back.discard(record.node)
-                if record.is_draining:
-                    self.draining[record.node] = record.start_id
                 if record.is_draining and record.for_scaling:
                     self.given_back.add(record.node)
             case records.LeaderAdded():
@@ -191,9 +196,7 @@ class MetadataState:
                 registered = replace(self.leaders[record.leader_id], node=record.node_id)
                 self.leaders[record.leader_id] = replace(registered, endpoint=like(LeaderEndpoint, record))
                 # Leaders that have partitions for it are waiting to hear that it is there.
-                return frozenset(
-                    self.present_leader(partition) for partition in self._expected.get(record.leader_id, ())
-                )
+                return frozenset(map(self.present_leader, self.expected(record.leader_id)))
             case records.TopicCreated():
                 topic = like(TopicState, record, partitions=())
                 self.topic_ids[record.name] = record.topic_id
@@ -221,30 +224,19 @@ class MetadataState:
                 self.broker_configs = record.configs
                 return frozenset(self.leaders)
             case records.BrokerSettingChanged():
-                self.own_broker_configs.pop((record.broker_id, record.name), None)
-                if record.value is not None:
-                    self.own_broker_configs[record.broker_id, record.name] = record.value
+                _put(self.own_broker_configs, (record.broker_id, record.name), record.value)
                 return frozenset(self.leaders) if is_acted_on(record.name) else _NOBODY
             case records.GroupConfigured():
-                self.group_configs.pop(record.group, None)
-                if record.configs:
-                    self.group_configs[record.group] = record.configs
+                _put(self.group_configs, record.group, record.configs or None)
             case records.ClientMetricsConfigured():
-                self.client_metrics.pop(record.name, None)
-                if record.configs:
-                    self.client_metrics[record.name] = record.configs
+                _put(self.client_metrics, record.name, record.configs or None)
             case records.ClientQuotasSet():
-                self.client_quotas.pop(record.entity, None)
-                if record.quotas:
-                    self.client_quotas[record.entity] = ClientQuotas(entity=record.entity, values=record.quotas)
+                quotas = ClientQuotas(entity=record.entity, values=record.quotas)
+                _put(self.client_quotas, record.entity, quotas if record.quotas else None)
             case records.ScramCredentialSet():
-                self.scram_credentials.pop((record.user, record.mechanism), None)
-                if record.credential is not None:
-                    self.scram_credentials[record.user, record.mechanism] = record.credential
+                _put(self.scram_credentials, (record.user, record.mechanism), record.credential)
             case records.AclsChanged():
-                self.acls = {acl: None for acl in self.acls if acl not in record.deleted} | dict.fromkeys(
-                    record.created
-                )
+                self.acls = dict.fromkeys([*(acl for acl in self.acls if acl not in record.deleted), *record.created])
             case records.SourceFollowed():
                 self.followed[record.name] = record
             case records.ProducerIdsAllocated():
@@ -276,15 +268,11 @@ class MetadataState:
         )
 
     def _adopt(self, record: records.PartitionsAdopted) -> None:
-        # A partition may have been deleted between the report and its commit.
-        adopted = {
-            TopicPartition(adoption.topic_id, adoption.partition): adoption.epoch_base
-            for adoption in record.adopted
-            if self.leads(record.leader_id, TopicPartition(adoption.topic_id, adoption.partition))
-        }
+        bases = {TopicPartition(topic_id, number): base for topic_id, number, base in record.adopted}
         self._replace(
             (partition, replace(self._state(partition), epoch_base=base, taken_from=None))
-            for partition, base in adopted.items()
+            for partition, base in bases.items()
+            if self.leads(record.leader_id, partition)  # it may have been deleted between the report and its commit
         )
 
     def _move(self, moves: Iterable[records.Destination]) -> frozenset[LeaderId]:
@@ -383,9 +371,8 @@ class MetadataState:
             partition: leader_id for leader_id, own in self._expected.items() for partition in own
         }
         for state in states.values():
-            assert state.moving_to is None or (state.epoch_base is not None and state.moving_to != state.leader_id), (
-                state
-            )
+            assert state.moving_to is None or state.epoch_base is not None, state
+            assert state.moving_to != state.leader_id, state
             assert state.epoch_base is None or state.taken_from is None, state
         assert all(topic.partitions for topic in self.topics.values())
         assert {topic.link for topic in self.topics.values() if topic.link} <= self.links.keys()
@@ -397,6 +384,13 @@ class MetadataState:
         for topic in self.topics.values():
             is_in_its_class = self._led_classes(topic) == {self.wal_class(topic)}
             assert is_in_its_class != bool(topic.next_wal), f"topic '{topic.name}' lies in several WAL classes"
+
+
+def _put(values: dict[K, V], key: K, value: V | None) -> None:
+    """Set a value, which comes last then. None deletes it."""
+    values.pop(key, None)
+    if value is not None:
+        values[key] = value
 
 
 def _take_out(
@@ -430,17 +424,13 @@ def apply_to_links(links: dict[str, Link], topics: dict[TopicId, TopicState], re
             case records.TopicsHeld():
                 links[name] = replace(link, held=link.held | ids if record.is_held else link.held - ids)
             case records.TopicsToPromote():
-                links[name] = replace(
-                    link, to_promote=link.to_promote | ids if record.is_ordered else link.to_promote - ids
-                )
+                to_promote = link.to_promote | ids if record.is_ordered else link.to_promote - ids
+                links[name] = replace(link, to_promote=to_promote)
             case records.SourceKept():
                 links[name] = replace(link, kept=link.kept | ids if record.is_kept else link.kept - ids)
             case records.TopicsPromoted():
                 links[name] = replace(
-                    link,
-                    held=link.held - ids,
-                    to_promote=link.to_promote - ids,
-                    promoted=link.promoted | ids,
+                    link, held=link.held - ids, to_promote=link.to_promote - ids, promoted=link.promoted | ids
                 )
                 for topic_id in ids:
                     followed_by = name if topic_id in link.kept else ""

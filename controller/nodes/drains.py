@@ -8,7 +8,8 @@ Until then the node gets nothing new, and clients are sent to the brokers of oth
 import heapq
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
+from typing import NamedTuple
 
 from raylog.controller.metadata.entities import LeaderState
 from raylog.controller.metadata.records import (
@@ -122,8 +123,7 @@ def retire(state: MetadataState, node: Node) -> tuple[Record, ...]:
     return (BrokerRetired(node_id=node.name),) if broker is not None and not broker.retired else ()
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Left:
+class Left(NamedTuple):
     """What a draining node still has."""
 
     partitions: int
@@ -188,14 +188,15 @@ class _Targets:
         self._shared: dict[str, list[tuple[bool, int, LeaderId]]] = {}
         self._free: dict[str, Iterator[LeaderId]] = {}
         self._homes: dict[str, Iterator[Node]] = {}
-        self._next_id = state.next_leader_id()
         self.added: list[LeaderAdded] = []
 
     def next(self, wal_class: str, *, dedicated: bool) -> LeaderId | None:
         """The next target. None if no node takes the class, or none has its leaders yet."""
         if not can_be_placed(wal_class, self.nodes):
             return None
-        return self._next_dedicated(wal_class) if dedicated else self._next_shared(wal_class)
+        if dedicated:
+            return self._next_dedicated(wal_class)
+        return _take(heap) if (heap := self._heap(wal_class)) else None
 
     def next_there(self, wal_class: str, *, dedicated: bool) -> LeaderId | None:
         """The next target that is there already. None for dedicated leaders: they are started for the partition that they
@@ -205,31 +206,22 @@ class _Targets:
         heap = self._heap(wal_class)
         return None if not heap or heap[0][0] else _take(heap)
 
-    def _next_shared(self, wal_class: str) -> LeaderId | None:
-        heap = self._heap(wal_class)
-        return _take(heap) if heap else None
-
     def _heap(self, wal_class: str) -> list[tuple[bool, int, LeaderId]]:
         """The leaders to choose from. Each entry says whether the leader is still to start, and how many partitions it will
         have."""
-        state = self._state
         if wal_class not in self._shared:
-            leaders = pool(state, self.nodes, wal_class)
-            heap = [
-                (not self.is_there(id_), state.partition_count(id_) + len(state.expected(id_)), id_) for id_ in leaders
-            ]
-            heapq.heapify(heap)
-            self._shared[wal_class] = heap
+            leaders = pool(self._state, self.nodes, wal_class)
+            self._shared[wal_class] = sorted(
+                (not self.is_there(id_), self._state.coming_count(id_), id_) for id_ in leaders
+            )
         return self._shared[wal_class]
 
     def _next_dedicated(self, wal_class: str) -> LeaderId:
         free = self._free.setdefault(wal_class, iter(free_dedicated(self._state, self.nodes, wal_class)))
-        found = next(free, None)
-        return self._add_dedicated(wal_class) if found is None else found
-
-    def _add_dedicated(self, wal_class: str) -> LeaderId:
+        if (found := next(free, None)) is not None:
+            return found
         home = next(self._homes.setdefault(wal_class, spread(self._state, self.nodes, wal_class)))
-        leader_id, self._next_id = self._next_id, LeaderId(self._next_id + 1)
+        leader_id = LeaderId(self._state.next_leader_id() + len(self.added))
         self.added.append(
             LeaderAdded(
                 leader_id=leader_id, wal_class=wal_class, dedicated=True, node=home.name, mount=home.mounts[wal_class]

@@ -7,13 +7,14 @@ the node keeps for ever.
 
 import heapq
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Iterable, Iterator, Sequence
+from typing import NamedTuple
 
 from raylog.controller.metadata.entities import LeaderState
 from raylog.controller.metadata.records import BrokerRegistered, BrokerRetired, LeaderAdded, LeaderPlaced, Record, like
 from raylog.controller.metadata.state import MetadataState
 from raylog.controller.placement.node import Node, nodes_taking, waits_for_a_node
+from raylog.controller.placement.rules import ClusterRules
 from raylog.model.ids import LeaderId
 from raylog.model.routing import BrokerEndpoint
 
@@ -45,20 +46,14 @@ def shown_brokers(state: MetadataState) -> list[BrokerEndpoint]:
     return sorted(staying or live.values(), key=lambda broker: broker.broker_id)
 
 
-def retire_brokers_except(state: MetadataState, live_nodes: Collection[str]) -> tuple[Record, ...]:
-    """Retire the brokers of all other nodes."""
-    return tuple(
-        BrokerRetired(node_id=node_id)
-        for node_id, broker in state.brokers.items()
-        if not broker.retired and node_id not in live_nodes
-    )
-
-
 def settle(state: MetadataState, nodes: Sequence[Node]) -> tuple[Record, ...]:
     """The records that follow when exactly these nodes are there. Brokers of other nodes are retired, and each WAL class in use
     gets its leaders on every node that takes it."""
     used = dict.fromkeys(leader.wal_class for leader in state.leaders.values() if not leader.dedicated)
-    records = list(retire_brokers_except(state, {node.name for node in nodes}))
+    live = {node.name for node in nodes}
+    records: list[Record] = [
+        BrokerRetired(node_id=name) for name, broker in state.brokers.items() if not broker.retired and name not in live
+    ]
     first = state.next_leader_id()
     for wal_class in used:
         missing = missing_leaders(state, nodes, wal_class, first)
@@ -159,45 +154,41 @@ def spread(state: MetadataState, nodes: Sequence[Node], wal_class: str) -> Itera
         yield node
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Placement:
+class Placement(NamedTuple):
     leaders: tuple[LeaderId, ...]
     """The leader of each new partition, in order."""
-    added: tuple[LeaderAdded | LeaderPlaced, ...] = field(default=())
+    added: tuple[LeaderAdded | LeaderPlaced, ...]
     """Leaders that must be added or placed anew for it. Their records must come before those of the partitions."""
 
 
 def place(
     state: MetadataState,
-    *,
+    rules: ClusterRules,
     wal_class: str,
+    count: int,
+    *,
     dedicated: bool,
-    partition_count: int,
-    leaders_per_class: int,
-    nodes: Sequence[Node] = (),
-    own_counts: dict[LeaderId, int] | None = None,
+    own: Iterable[LeaderId] = (),
 ) -> Placement:
-    """Choose the leaders of ``partition_count`` new partitions of a topic.
+    """Choose the leaders of ``count`` new partitions of a topic. ``own`` has the leader of each one that it has already.
 
-    ``own_counts``: the partitions that the topic has already, by leader. Missing shared leaders are added: each of ``nodes``
-    that takes the WAL class gets as many as it is to have. Where no node takes it, the class gets ``leaders_per_class`` in all.
-    Each partition of a dedicated topic gets a dedicated leader that leads nothing, or a new one.
+    Missing shared leaders are added: each node that takes the WAL class gets as many as it is to have. Where no node takes it,
+    the class gets ``leaders_per_class`` in all. Each partition of a dedicated topic gets a dedicated leader that leads nothing,
+    or a new one.
     """
     if dedicated:
-        return _dedicated(state, nodes, wal_class, partition_count)
-    chosen_from, added = _pool(state, nodes, wal_class, leaders_per_class)
-    own = own_counts or {}
-    heap = [
-        (own.get(leader_id, 0), state.partition_count(leader_id) + len(state.expected(leader_id)), leader_id)
-        for leader_id in chosen_from
-    ]
-    heapq.heapify(heap)
+        idle = free_dedicated(state, rules.nodes, wal_class)[:count]
+        new = new_leaders(state, rules.nodes, wal_class, count - len(idle), dedicated=True)
+        return Placement((*idle, *(leader.leader_id for leader in new)), new)
+    chosen_from, added = _pool(state, rules.nodes, wal_class, rules.leaders_per_class)
+    own_counts = Counter(own)
+    heap = sorted((own_counts[leader_id], state.coming_count(leader_id), leader_id) for leader_id in chosen_from)
     chosen = []
-    for _ in range(partition_count):
+    for _ in range(count):
         of_topic, of_all, leader_id = heap[0]
         heapq.heapreplace(heap, (of_topic + 1, of_all + 1, leader_id))
         chosen.append(leader_id)
-    return Placement(leaders=tuple(chosen), added=added)
+    return Placement(tuple(chosen), added)
 
 
 def _pool(
@@ -212,12 +203,6 @@ def _pool(
     anywhere = [leader.leader_id for leader in shared_leaders(state, wal_class)]
     added = new_leaders(state, nodes, wal_class, max(0, leaders_per_class - len(anywhere)), dedicated=False)
     return anywhere + [leader.leader_id for leader in added], added
-
-
-def _dedicated(state: MetadataState, nodes: Sequence[Node], wal_class: str, partition_count: int) -> Placement:
-    idle = free_dedicated(state, nodes, wal_class)[:partition_count]
-    added = new_leaders(state, nodes, wal_class, partition_count - len(idle), dedicated=True)
-    return Placement(leaders=(*idle, *(leader.leader_id for leader in added)), added=added)
 
 
 def free_dedicated(state: MetadataState, nodes: Sequence[Node], wal_class: str) -> list[LeaderId]:
@@ -238,16 +223,9 @@ def new_leaders(
     state: MetadataState, nodes: Sequence[Node], wal_class: str, count: int, *, dedicated: bool
 ) -> tuple[LeaderAdded, ...]:
     """New leaders with new ids, spread over the nodes that take their class."""
-    homes = spread(state, nodes, wal_class)
-    first = state.next_leader_id()
-    return tuple(
-        LeaderAdded(
-            leader_id=LeaderId(first + i),
-            wal_class=wal_class,
-            dedicated=dedicated,
-            node=home.name if home else "",
-            mount=home.mounts[wal_class] if home else "",
-        )
-        for i in range(count)
-        for home in (next(homes, None),)
-    )
+    homes, first, added = spread(state, nodes, wal_class), state.next_leader_id(), []
+    for leader_id in map(LeaderId, range(first, first + count)):
+        home = next(homes, None)
+        node, mount = ("", "") if home is None else (home.name, home.mounts[wal_class])
+        added.append(LeaderAdded(leader_id=leader_id, wal_class=wal_class, dedicated=dedicated, node=node, mount=mount))
+    return tuple(added)

@@ -4,7 +4,6 @@ The metadata say which class a topic changes to until all its partitions are the
 one that is taken back, and a partition that could not move at first all need nothing but another look.
 """
 
-from collections import Counter
 from collections.abc import Collection
 
 from raylog.controller.metadata.entities import PartitionState, TopicState
@@ -31,17 +30,17 @@ def follow_wal(
     each of these is a process.
     """
     takers = _takers(state, rules, topic.next_wal)
-    taken: Counter[LeaderId] = Counter()
+    taken: list[LeaderId] = []
     moves: list[Destination] = []
     leaving: list[int] = []
     for number, partition in enumerate(topic.partitions):
         leader_id, target = partition.leader_id, partition.moving_to
         if state.leaders[leader_id].wal_class == topic.next_wal:
-            taken[leader_id] += 1
+            taken.append(leader_id)
             if target is not None and state.leaders[target].wal_class != topic.next_wal:
                 moves.append(Destination(topic.topic_id, number, leader_id))
         elif target is not None and target in takers:
-            taken[target] += 1
+            taken.append(target)
         elif partition.epoch_base is not None:
             leaving.append(number)
     dedicated = wants_dedicated_leaders(topic.configs)
@@ -49,17 +48,8 @@ def follow_wal(
         leaving = leaving[: max(0, dedicated_max - sum(map(_is_on_its_way, topic.partitions)))]
     added: tuple[Record, ...] = ()
     if leaving and can_be_placed(topic.next_wal, rules.nodes):
-        placement = place(
-            state,
-            wal_class=topic.next_wal,
-            dedicated=dedicated,
-            partition_count=len(leaving),
-            leaders_per_class=rules.leaders_per_class,
-            nodes=rules.nodes,
-            own_counts=taken,
-        )
-        added = placement.added
-        moves += (Destination(topic.topic_id, *move) for move in zip(leaving, placement.leaders, strict=True))
+        leaders, added = place(state, rules, topic.next_wal, len(leaving), dedicated=dedicated, own=taken)
+        moves += (Destination(topic.topic_id, *move) for move in zip(leaving, leaders, strict=True))
     return (*added, PartitionsMoving(moves=tuple(moves))) if moves else ()
 
 

@@ -7,13 +7,14 @@ and gives none back. Drains for scaling are in the metadata, so they go on, and 
 
 from collections import Counter, defaultdict
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from statistics import fmean
 from typing import NamedTuple
 
 from raylog.controller.context import Context
 from raylog.controller.gateway_reports import GatewayReports
 from raylog.controller.leaders.leader_keeper import LeaderKeeper
-from raylog.controller.leaders.leader_loads import LeaderLoad, LeaderLoads
-from raylog.controller.metadata.entities import LeaderState
+from raylog.controller.leaders.leader_loads import LeaderLoads
 from raylog.controller.metadata.records import Record
 from raylog.controller.metadata.state import MetadataState
 from raylog.controller.nodes.drains import give_back, take_back
@@ -41,28 +42,19 @@ _NEWER = (Stays.ONLY_IN_ZONE, Stays.KEPT)
 """Commands of Raylog 0.1 fail on reasons that they do not know, so these are apart."""
 
 
+@dataclass(eq=False)
 class Observer:
     """What ``sizer`` is shown: the metadata, the nodes, and the loads that leaders and gateways report. A plain read, O(leaders).
     It remembers since when each start of a node is known."""
 
-    def __init__(
-        self,
-        leader_loads: LeaderLoads,
-        gateways: GatewayReports,
-        is_cleared: Callable[[Node], bool],
-        is_resting: Callable[[LeaderId], bool],
-        own_node: str,
-        *,
-        capacity: float,
-    ) -> None:
-        """``capacity`` is that of a leader on a usual node."""
-        self._leader_loads = leader_loads
-        self._gateways = gateways
-        self._is_cleared = is_cleared
-        self._is_resting = is_resting
-        self._own_node = own_node
-        self._capacity = capacity
-        self._known_since_s: dict[str, float] = {}
+    leader_loads: LeaderLoads
+    gateways: GatewayReports
+    is_cleared: Callable[[Node], bool]
+    is_resting: Callable[[LeaderId], bool]
+    own_node: str
+    capacity: float
+    """That of a leader on a usual node."""
+    _known_since_s: dict[str, float] = field(default_factory=dict)
 
     def look(self, state: MetadataState, rules: ClusterRules, now_s: float) -> ClusterView:
         self._known_since_s = {node.start_id: self._known_since_s.get(node.start_id, now_s) for node in rules.nodes}
@@ -72,22 +64,26 @@ class Observer:
             leader
             for leader in state.leaders.values()
             if state.is_needed(leader.leader_id)
-            and not self._is_resting(leader.leader_id)
+            and not self.is_resting(leader.leader_id)
             and not waits_for_a_node(leader, rules.nodes)
         ]
-        reports = {leader.leader_id: self._report(leader) for leader in at_work}
-        told = [(leader, report) for leader in at_work if (report := reports[leader.leader_id]) is not None]
-        capacities = self._capacities(state, serving)
+        told = [(leader, report) for leader in at_work if (report := self.leader_loads.of(leader.endpoint))]
         loads: dict[str, float] = defaultdict(float)
         by_node: dict[str, float] = defaultdict(float)
         for leader, report in told:
             by_node[leader.node] += report.weight
             if not leader.dedicated:
                 loads[leader.wal_class] += report.weight
-        reported = self._gateways.cpus()
+        reported = self.gateways.cpus()
         gateways = {node.name: reported.get(node.name, []) for node in rules.nodes}
         gateways_cpu = sum(sum(cpus) for cpus in gateways.values())
         cpu = gateways_cpu + sum(report.cpu for _, report in told)
+        demands = self._load_demands(state, serving, loads)
+        # A gateway is a process with one event loop, so it can use one processor, however many its node has.
+        if count := sum(len(gateways[node.name]) for node in serving):
+            demands.append(Demand(kind=Kind.GATEWAYS, use=gateways_cpu / count))
+        if cpus := sum(node.cpus for node in serving):  # Ray may count none
+            demands.append(Demand(kind=Kind.CPU, use=cpu / cpus))
         partitions: Counter[str] = Counter()
         for leader in state.leaders.values():
             partitions[leader.node] += state.partition_count(leader.leader_id)
@@ -100,20 +96,16 @@ class Observer:
                     zone=node.zone,
                     group=node.group,
                     mounts=node.mounts if node.leaders else {},
-                    use=by_node[node.name] / (max(1, node.leaders) * self._capacity),
+                    use=by_node[node.name] / (max(1, node.leaders) * self.capacity),
                     partitions=partitions[node.name],
                     age_s=now_s - self._known_since_s[node.start_id],
                     is_head=node.is_head,
                     only_coordinates=not node.leaders,
-                    has_controller=node.name == self._own_node,
+                    has_controller=node.name == self.own_node,
                 )
                 for node in rules.nodes
             ),
-            demands=(
-                *self._load_demands(loads, capacities),
-                *_gateway_demand(gateways_cpu, sum(len(gateways[node.name]) for node in serving)),
-                *_cpu_demand(cpu, sum(node.cpus for node in serving)),
-            ),
+            demands=tuple(demands),
             is_measured=len(told) == len(at_work) and all(gateways[node.name] for node in serving),
         )
 
@@ -122,45 +114,23 @@ class Observer:
             return Standing.SERVES
         if node.name not in state.given_back:
             return Standing.DRAINED
-        return Standing.LEFT if self._is_cleared(node) else Standing.LEAVING
+        return Standing.LEFT if self.is_cleared(node) else Standing.LEAVING
 
-    def _report(self, leader: LeaderState) -> LeaderLoad | None:
-        at = leader.endpoint
-        return None if at is None else self._leader_loads.leader(leader.leader_id, at.log_epoch)
-
-    def _capacities(self, state: MetadataState, serving: list[Node]) -> Mapping[tuple[str, str], float]:
-        """The capacity of the shared leaders, by node and WAL class. Leaders that a node is still to get count as usual ones."""
-        there: dict[tuple[str, str], list[float]] = defaultdict(list)
+    def _load_demands(self, state: MetadataState, serving: list[Node], loads: Mapping[str, float]) -> list[Demand]:
+        """``loads`` are those of the shared leaders, by WAL class. Leaders that a node is still to get count as usual ones."""
+        speeds: dict[tuple[str, str], list[float]] = defaultdict(list)
         for leader in state.leaders.values():
             if not leader.dedicated:
-                there[leader.node, leader.wal_class].append(self._capacity * self._leader_loads.speed(leader.leader_id))
-        capacities = {}
+                speeds[leader.node, leader.wal_class].append(self.leader_loads.speed(leader.leader_id))
+        capacities: dict[str, float] = defaultdict(float)
         for node in serving:
             for wal_class in node.mounts:
-                speeds = there[node.name, wal_class]
-                mean = sum(speeds) / len(speeds) if speeds else self._capacity
-                capacities[node.name, wal_class] = mean * node.leaders
-        return capacities
-
-    def _load_demands(self, loads: Mapping[str, float], capacities: Mapping[tuple[str, str], float]) -> list[Demand]:
-        by_class: dict[str, float] = defaultdict(float)
-        for (_, wal_class), capacity in capacities.items():
-            by_class[wal_class] += capacity
+                capacities[wal_class] += self.capacity * fmean(speeds[node.name, wal_class] or [1.0]) * node.leaders
         return [
-            Demand(kind=Kind.LOAD, wal_class=wal_class, use=load / by_class[wal_class])
+            Demand(kind=Kind.LOAD, wal_class=wal_class, use=load / capacities[wal_class])
             for wal_class, load in sorted(loads.items())
-            if by_class[wal_class]
+            if capacities[wal_class]
         ]
-
-
-def _gateway_demand(used: float, gateways: int) -> list[Demand]:
-    """A gateway is a process with one event loop, so it can use one processor, however many its node has."""
-    return [Demand(kind=Kind.GATEWAYS, use=used / gateways)] if gateways else []
-
-
-def _cpu_demand(used: float, cpus: float) -> list[Demand]:
-    """There is no such demand where Ray counts no CPUs."""
-    return [Demand(kind=Kind.CPU, use=used / cpus)] if cpus else []
 
 
 class SizeLook(NamedTuple):
@@ -186,13 +156,9 @@ class Scaler:
         self._metadata = context.metadata
         self._autoscaler = autoscaler
         self._nodes = nodes
+        capacity = float(context.limits.balance.leader_bytes_max)
         self._observer = Observer(
-            leaders.loads,
-            gateways,
-            nodes.is_cleared,
-            leaders.is_resting,
-            context.own_node,
-            capacity=float(context.limits.balance.leader_bytes_max),
+            leaders.loads, gateways, nodes.is_cleared, leaders.is_resting, context.own_node, capacity
         )
         self._clock = context.clock
         self._limits = context.limits.scaling
@@ -298,8 +264,8 @@ def describe(look: SizeLook) -> dict[str, object]:
         "down_s": look.goals.down_s,
         "demand": None if need.demand is None else _demand(need.demand),
         "demands": [_demand(demand) for demand in look.view.demands],
-        "leaving": [node.name for node in look.view.nodes if node.standing is Standing.LEAVING],
-        "given_back": [node.name for node in look.view.nodes if node.standing is Standing.LEFT],
+        "leaving": [node.name for node in look.view.standing(Standing.LEAVING)],
+        "given_back": [node.name for node in look.view.standing(Standing.LEFT)],
         "staying": {name: why.value for name, why in plan.staying.items() if why not in _NEWER},
         "staying_too": {name: why.value for name, why in plan.staying.items() if why in _NEWER},
         "asked_for": None if plan.request is None else len(plan.request.nodes),

@@ -87,6 +87,14 @@ class ClusterView:
     is_measured: bool = True
     """Whether all leaders and the gateways of each node have reported. If not, there may be more work than is known."""
 
+    def standing(self, *standings: Standing) -> list[NodeView]:
+        """The nodes that stand so."""
+        return [node for node in self.nodes if node.standing in standings]
+
+    @property
+    def serving(self) -> list[NodeView]:
+        return self.standing(Standing.SERVES)
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SizeGoals:
@@ -119,11 +127,10 @@ class Need:
 
 
 def need_of(view: ClusterView, goals: SizeGoals) -> Need:
-    serving = [node for node in view.nodes if node.standing is Standing.SERVES]
-    most: Demand | None = None
+    serving = view.serving
     nodes, further, by_class = 0, 0, {}
     for demand in view.demands:
-        takers = sum(_takes(node, demand) for node in serving)
+        takers = sum(not demand.wal_class or demand.wal_class in node.mounts for node in serving)
         needed = _nodes_for(demand.use, max(1, takers), goals)
         if takers < len(serving):
             # More nodes of any kind are not more nodes of this kind.
@@ -131,16 +138,11 @@ def need_of(view: ClusterView, goals: SizeGoals) -> Need:
             further += max(0, needed - takers)
             needed += sum(node.only_coordinates for node in serving)
         nodes = max(nodes, needed)
-        if most is None or demand.use > most.use:
-            most = demand
     if further:
         nodes = max(nodes, len(serving) + further)
     bounded = min(max(nodes, goals.nodes_min), goals.nodes_max)
+    most = max(view.demands, key=lambda demand: demand.use, default=None)
     return Need(nodes=bounded, unbounded=nodes, demand=most, by_class=by_class)
-
-
-def _takes(node: NodeView, demand: Demand) -> bool:
-    return not demand.wal_class or demand.wal_class in node.mounts
 
 
 def _nodes_for(use: float, nodes: int, goals: SizeGoals) -> int:
@@ -216,18 +218,14 @@ class Stays(Enum):
 
 def next_to_leave(view: ClusterView, need: Need, minimums: GroupMinimums) -> NodeView | None:
     """The node that goes next. None if all must stay."""
-    in_zone = Counter(node.zone for node in _serving(view))
-    free = [node for node in _serving(view) if why_it_stays(view, need, minimums, node) is None]
-    return min(
-        free,
-        key=lambda node: (-in_zone[node.zone], node.use, node.partitions, node.age_s, node.name),
-        default=None,
-    )
+    in_zone = Counter(node.zone for node in view.serving)
+    free = [node for node in view.serving if why_it_stays(view, need, minimums, node) is None]
+    return min(free, key=lambda one: (-in_zone[one.zone], one.use, one.partitions, one.age_s, one.name), default=None)
 
 
 def why_it_stays(view: ClusterView, need: Need, minimums: GroupMinimums, node: NodeView) -> Stays | None:
     """Why a node that serves must stay. None if it may go."""
-    others = [other for other in _serving(view) if other.name != node.name]
+    others = [other for other in view.serving if other.name != node.name]
     if node.is_head:
         return Stays.HEAD
     if node.has_controller:
@@ -243,17 +241,13 @@ def why_it_stays(view: ClusterView, need: Need, minimums: GroupMinimums, node: N
     return Stays.KEPT if minimums.is_reached(view.nodes, node.group) else None
 
 
-def _serving(view: ClusterView) -> list[NodeView]:
-    return [node for node in view.nodes if node.standing is Standing.SERVES]
-
-
 def request_for(view: ClusterView, need: Need, wanted: int) -> SizeRequest:
     """What Ray's autoscaler is asked for: one request for each node that is to be there.
 
     Nodes that are there are requested as they are, each with its own size, so that each of them satisfies its own request. A node
     that is to go is requested until nothing runs there any more: only then may it be taken.
     """
-    serving = [node for node in view.nodes if node.standing is Standing.SERVES]
+    serving = view.serving
     some = _some_classes(serving)
     staying = [node for node in view.nodes if node.standing is not Standing.LEFT]
     nodes = [NodeRequest(cpus=node.cpus, mounts=_only(node.mounts, some)) for node in staying if node.cpus]
@@ -261,7 +255,7 @@ def request_for(view: ClusterView, need: Need, wanted: int) -> SizeRequest:
     cpus = _usual_cpus(serving)
     kinds = _kinds_wanted(serving, need)
     nodes += [NodeRequest(cpus=cpus, mounts=next(kinds, {})) for _ in range(further)]
-    return SizeRequest(nodes=tuple(nodes), without=tuple(n.name for n in view.nodes if n.standing is Standing.LEFT))
+    return SizeRequest(nodes=tuple(nodes), without=tuple(node.name for node in view.standing(Standing.LEFT)))
 
 
 def _some_classes(serving: list[NodeView]) -> set[str]:
@@ -342,7 +336,7 @@ class Sizer:
 
     def look(self, now_s: float, view: ClusterView, goals: SizeGoals) -> SizePlan:
         """``now_s`` never goes back."""
-        serving = [node for node in view.nodes if node.standing is Standing.SERVES]
+        serving = view.serving
         need = need_of(view, goals)
         if self._window is None:
             self._wanted = len(serving)
@@ -354,22 +348,19 @@ class Sizer:
         kept = self._minimums.look(now_s, view.nodes, goals.kept_s)
         verdict, node = self._next(view, need, goals) if kept is None else (Verdict.TAKES_BACK, kept)
         is_known = self._was_measured or self._wanted > len(serving)
+        reasons = {each.name: why_it_stays(view, need, self._minimums, each) for each in serving}
         return SizePlan(
             verdict=verdict,
             node="" if node is None else node.name,
             wanted=self._wanted,
             serving=len(serving),
             need=need,
-            staying={
-                each.name: why
-                for each in serving
-                if (why := why_it_stays(view, need, self._minimums, each)) is not None
-            },
+            staying={name: why for name, why in reasons.items() if why is not None},
             request=request_for(view, need, self._wanted) if is_known else None,
         )
 
     def _next(self, view: ClusterView, need: Need, goals: SizeGoals) -> tuple[Verdict, NodeView | None]:
-        serving = sum(node.standing is Standing.SERVES for node in view.nodes)
+        serving = len(view.serving)
         if self._wanted > serving:
             again = _to_take_back(view)
             return (Verdict.GROWS if again is None else Verdict.TAKES_BACK), again
@@ -388,7 +379,7 @@ class Sizer:
     def _next_to_shrink(self, view: ClusterView, need: Need) -> tuple[Verdict, NodeView | None]:
         if not view.is_measured:
             return Verdict.UNMEASURED, None
-        if any(node.standing is Standing.LEAVING for node in view.nodes):
+        if view.standing(Standing.LEAVING):
             return Verdict.EMPTIES, None
         leaving = next_to_leave(view, need, self._minimums)
         return (Verdict.ALL_STAY if leaving is None else Verdict.SHRINKS), leaving
@@ -396,5 +387,5 @@ class Sizer:
 
 def _to_take_back(view: ClusterView) -> NodeView | None:
     """The node to take back: one that still runs something rather than one that Ray may be taking."""
-    went = [node for node in view.nodes if node.standing in (Standing.LEAVING, Standing.LEFT)]
+    went = view.standing(Standing.LEAVING, Standing.LEFT)
     return min(went, key=lambda node: (node.standing is Standing.LEFT, -node.partitions, node.name), default=None)

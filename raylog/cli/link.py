@@ -168,8 +168,12 @@ def promote(
     if keep_source and (cancel or force):
         raise InvalidError("--keep-source goes with neither --cancel nor --force: leave out one of both.")
     if dry_run:
-        _show_promotions(links_of(cluster, name)[0], topics or [], force=force, keep_source=keep_source, json=json)
-        return
+        found = [
+            (topic, topic["in_the_way"] + (topic.get("against_keeping_source", []) if keep_source else []))
+            for topic in _named_topics(cluster, name, topics)
+            if topic["state"] != "promoted"
+        ]
+        return _show_plan("promoted", found, force=force, json=json)
     if force:
         confirm(
             f"Promote topics of '{name}' whatever is in the way? Records that are not copied yet are lost here.",
@@ -194,8 +198,8 @@ def return_topics(
     Producers wait for less than a second. Groups go back with their topics.
     """
     if dry_run:
-        _show_returns(links_of(cluster, name)[0], topics or [], json=json)
-        return
+        followed = [topic for topic in _named_topics(cluster, name, topics) if topic.get("source_follows")]
+        return _show_plan("returned", [(topic, topic["in_the_way_of_return"]) for topic in followed], json=json)
     order_link(cluster, name, "return", {"topics": topics or []})
     _until_groups_left(cluster, name, ("returning",), "to the source")
     _show(links_of(cluster, name), json=json)
@@ -236,27 +240,6 @@ def _show(links: list[dict[str, Any]], *, json: bool) -> None:
     print_links(links)
 
 
-def _show_promotions(link: dict[str, Any], topics: list[str], *, force: bool, keep_source: bool, json: bool) -> None:
-    """What a promotion would do now."""
-    _refuse_unknown(link, topics)
-    found = [
-        (topic, topic["in_the_way"] + (topic.get("against_keeping_source", []) if keep_source else []))
-        for topic in _still_linked(link, topics)
-    ]
-    _show_plan("promoted", found, force=force, json=json)
-
-
-def _show_returns(link: dict[str, Any], topics: list[str], *, json: bool) -> None:
-    """What a return would do now."""
-    _refuse_unknown(link, topics)
-    found = [
-        (topic, topic["in_the_way_of_return"])
-        for topic in link["topics"]
-        if topic.get("source_follows") and (not topics or topic["topic"] in topics)
-    ]
-    _show_plan("returned", found, json=json)
-
-
 def _show_plan(what: str, topics: list[tuple[dict[str, Any], list[str]]], *, force: bool = False, json: bool) -> None:
     """Show which topics would be ``promoted``, or ``returned``. Each comes with what is in the way."""
     plan = [
@@ -277,11 +260,13 @@ def _show_plan(what: str, topics: list[tuple[dict[str, Any], list[str]]], *, for
     )
 
 
-def _refuse_unknown(link: dict[str, Any], topics: list[str]) -> None:
-    known = {topic["topic"] for topic in link["topics"]}
-    for topic in topics:
+def _named_topics(cluster: Cluster, name: str, topics: list[str] | None) -> list[dict[str, Any]]:
+    """Return these topics of the link, or all if none are named. Raises InvalidError for one that it does not have."""
+    known = {topic["topic"]: topic for topic in links_of(cluster, name)[0]["topics"]}
+    for topic in topics or ():
         if topic not in known:
-            raise InvalidError(f"The link '{link['name']}' has no topic '{topic}'.")
+            raise InvalidError(f"The link '{name}' has no topic '{topic}'.")
+    return [topic for each, topic in known.items() if not topics or each in topics]
 
 
 def _start_ms(text: str) -> int:
@@ -306,20 +291,14 @@ def _rate(text: str | None) -> int:
     return rate
 
 
-def _still_linked(link: dict[str, Any], topics: Collection[str]) -> list[dict[str, Any]]:
-    """Return those of the topics that are not promoted yet. If no topics are named, all of the link count."""
-    return [
-        topic for topic in link["topics"] if topic["state"] != "promoted" and (not topics or topic["topic"] in topics)
-    ]
-
-
 def _until_promoted(cluster: Cluster, name: str, topics: Collection[str]) -> None:
     """Return once these topics of the link are promoted, or all if none are named. Raises RetryError after too long."""
 
     def left() -> list[str]:
         return [
             f"Topic '{topic['topic']}': {' '.join(topic['in_the_way']) or 'it is on its way here.'}"
-            for topic in _still_linked(links_of(cluster, name)[0], topics)
+            for topic in links_of(cluster, name)[0]["topics"]
+            if topic["state"] != "promoted" and (not topics or topic["topic"] in topics)
         ]
 
     if still := note_until_done(left, cluster.timeout_s, sentences_max=_SENTENCES_MAX):

@@ -28,7 +28,6 @@ _STAYS: Final = {
     "nobody_may_take_it": "it must leave leader {leader}, and there is no leader that may take it",
     "bound": "it waits: no more than {moves_max} moves are made at once",
     "own_leader": "it has leader {leader} for itself, as raylog.leader=dedicated says",
-    "pinned": "it is pinned to leader {leader}",
     "one_leader": "no other leader is there that serves WAL class '{wal}'",
     "unmeasured": "a leader has not reported its load yet, so nobody knows whether a move would help",
     "rests": "it has moved a short while ago, and is left alone for {rests_s} s more",

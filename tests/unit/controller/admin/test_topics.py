@@ -8,12 +8,11 @@ from uuid import UUID
 import pytest
 from kio.schema.errors import ErrorCode
 
-from raylog.controller.admin.topics import Refused, add_partitions, check_topic_name, create_topic, delete_topic
+from raylog.controller.admin.topics import Refused, add_partitions, check_new_name, create_topic, delete_topic
 from raylog.controller.metadata.records import BrokerRegistered
 from raylog.controller.metadata.state import MetadataState
 from raylog.controller.placement.rules import ClusterRules
 from raylog.model.admin import NewTopic, TopicSelector
-from raylog.model.errors import InvalidError
 from raylog.model.routing import REPLICAS_SHOWN_MAX
 
 RULES = ClusterRules(wal_classes=("file", "object"), default_wal="file", leaders_per_class=3, topic_partitions_max=1000)
@@ -81,13 +80,13 @@ def test_creations_that_kafka_refuses(state, topic, code, message):
 
 
 @pytest.mark.parametrize("name", ["a", ".a", "...", "x" * 249, "A-z_0.9", "__x"])
-def test_names_that_kafka_takes(name):
-    check_topic_name(name)
+def test_names_that_kafka_takes(state, name):
+    check_new_name(state, name)
 
 
-def test_a_name_may_not_end_in_a_line_end():
-    with pytest.raises(InvalidError):
-        check_topic_name("orders\n")
+def test_a_name_may_not_end_in_a_line_end(state):
+    with pytest.raises(Refused):
+        check_new_name(state, "orders\n")
 
 
 def test_defaults_and_manual_assignments_give_the_number_of_partitions(state):

@@ -22,8 +22,8 @@ MIB = float(1 << 20)
 GOALS = Goals(band=0.2, load_min=0.1 * MIB, counts_min=4, moves_max=50)
 
 
-def leader(number, *, wals=("file",), capacity=100 * MIB, **values):
-    return LeaderView(leader_id=LeaderId(number), wal_classes=frozenset(wals), capacity=capacity, **values)
+def leader(number, *, wal="file", capacity=100 * MIB, **values):
+    return LeaderView(leader_id=LeaderId(number), wal_class=wal, capacity=capacity, **values)
 
 
 def led(number, leader_id, load=0.0, *, topic="t", wal="file", **values):
@@ -41,7 +41,7 @@ def where(made):
 
 
 def verdicts(made):
-    return {pool.wal_classes: pool.verdict for pool in made.pools}
+    return {pool.wal_class: pool.verdict for pool in made.pools}
 
 
 def stay(cluster, made, number, topic="t"):
@@ -55,20 +55,20 @@ def test_a_leader_with_all_the_load_gives_half_of_it_away():
     cluster = view([leader(1), leader(2)], [led(n, 1, 2.0) for n in range(4)])
     made = plan(cluster, GOALS)
     assert [(move.source, move.target, move.reason) for move in made.moves] == [(1, 2, Reason.LOAD)] * 2
-    assert verdicts(made) == {("file",): Verdict.BALANCED}
+    assert verdicts(made) == {"file": Verdict.BALANCED}
 
 
 def test_leaders_within_the_band_are_left_alone():
     partitions = [led(0, 1, 11.0), led(1, 1, 0.5), led(2, 2, 9.0), led(3, 2, 0.5)]
     cluster = view([leader(1), leader(2)], partitions)
     made = plan(cluster, GOALS)
-    assert not made.moves and verdicts(made) == {("file",): Verdict.BALANCED}
+    assert not made.moves and verdicts(made) == {"file": Verdict.BALANCED}
     assert stay(cluster, made, 1) is Stay.BALANCED
 
 
 def test_what_is_out_of_the_band_by_almost_nothing_is_left_alone():
     made = plan(view([leader(1), leader(2)], [led(0, 1, 0.04), led(1, 1, 0.04)]), GOALS)
-    assert not made.moves and verdicts(made) == {("file",): Verdict.BALANCED}
+    assert not made.moves and verdicts(made) == {"file": Verdict.BALANCED}
 
 
 def test_a_partition_that_is_the_load_stays_and_its_neighbours_go():
@@ -76,7 +76,7 @@ def test_a_partition_that_is_the_load_stays_and_its_neighbours_go():
     cluster = view([leader(1), leader(2)], partitions)
     made = plan(cluster, GOALS)
     assert where(made) == {1: (2, Reason.LOAD), 2: (2, Reason.LOAD)}
-    assert verdicts(made) == {("file",): Verdict.NO_MOVE_PAYS}
+    assert verdicts(made) == {"file": Verdict.NO_MOVE_PAYS}
     assert stay(cluster, made, 0) is Stay.NO_BETTER_PLACE
     assert stay(cluster, made, 3) is Stay.LEADER_HAS_NOT_TOO_MUCH
 
@@ -111,7 +111,7 @@ def test_a_leader_that_has_joined_is_filled_though_the_others_are_within_the_ban
 def test_nothing_moves_by_load_while_a_leader_is_unmeasured():
     cluster = view([leader(1), leader(2, is_measured=False)], [led(n, 1, 2.0) for n in range(40)])
     made = plan(cluster, GOALS)
-    assert not made.moves and verdicts(made) == {("file",): Verdict.UNMEASURED}
+    assert not made.moves and verdicts(made) == {"file": Verdict.UNMEASURED}
     assert stay(cluster, made, 0) is Stay.UNMEASURED
 
 
@@ -119,21 +119,20 @@ def test_nothing_moves_by_load_while_a_leader_is_unmeasured():
     ("held", "reason"),
     [
         ({"rests_s": 12.0}, Stay.RESTS),
-        ({"pinned": True}, Stay.PINNED),
         ({"is_settled": False}, Stay.ON_ITS_WAY),
     ],
 )
 def test_what_is_held_does_not_move(held, reason):
     cluster = view([leader(1), leader(2)], [led(n, 1, 2.0, **held) for n in range(4)])
     made = plan(cluster, GOALS)
-    assert not made.moves and verdicts(made) == {("file",): Verdict.NO_MOVE_PAYS}
+    assert not made.moves and verdicts(made) == {"file": Verdict.NO_MOVE_PAYS}
     assert stay(cluster, made, 0) is reason
 
 
 def test_the_bound_counts_what_is_under_way():
     cluster = view([leader(1), leader(2)], [led(n, 1, 2.0) for n in range(100)], moving=GOALS.moves_max - 3)
     made = plan(cluster, GOALS)
-    assert len(made.moves) == 3 and verdicts(made) == {("file",): Verdict.BOUND}
+    assert len(made.moves) == 3 and verdicts(made) == {"file": Verdict.BOUND}
     assert stay(cluster, made, 0) is Stay.BOUND
     assert not plan(view(cluster.leaders, cluster.partitions, moving=1000), GOALS).moves
 
@@ -146,14 +145,14 @@ def test_idle_partitions_are_spread_by_number():
     made = plan(cluster, GOALS)
     assert {move.reason for move in made.moves} == {Reason.COUNT}
     assert len(made.moves) == pytest.approx(20, abs=GOALS.counts_min / 2)
-    assert verdicts(made) == {("file",): Verdict.BALANCED}
+    assert verdicts(made) == {"file": Verdict.BALANCED}
 
 
 def test_counts_yield_to_loads():
     """One leader has a hot partition and few others, by good reason."""
     partitions = [led(0, 1, 20.0), *(led(n, 2, 0.5) for n in range(1, 41))]
     made = plan(view([leader(1), leader(2)], partitions), GOALS)
-    assert not made.moves and verdicts(made) == {("file",): Verdict.BALANCED}
+    assert not made.moves and verdicts(made) == {"file": Verdict.BALANCED}
 
 
 def test_a_few_more_are_no_reason():
@@ -172,9 +171,9 @@ def test_a_leader_that_drains_is_emptied_heaviest_first_and_gets_nothing():
     assert {move.reason for move in made.moves} == {Reason.DRAINED} and len(made.moves) == 3
 
 
-def test_resting_and_pinned_partitions_leave_a_leader_that_drains_too():
+def test_resting_partitions_leave_a_leader_that_drains_too():
     leaders = [leader(1, standing=Standing.DRAINING), leader(2)]
-    made = plan(view(leaders, [led(0, 1, rests_s=5.0), led(1, 1, pinned=True)]), GOALS)
+    made = plan(view(leaders, [led(0, 1, rests_s=5.0), led(1, 1, rests_s=1.0)]), GOALS)
     assert len(made.moves) == 2
 
 
@@ -187,12 +186,12 @@ def test_a_leader_that_is_away_keeps_what_it_has_and_gets_nothing():
 
 
 def test_a_wal_class_is_served_only_by_those_that_have_it():
-    leaders = [leader(1), leader(2, wals=("object",)), leader(3, wals=("file", "object"))]
+    leaders = [leader(1), leader(2, wal="object"), leader(3)]
     cluster = view(leaders, [led(0, 2, 1.0), *(led(n, 1, 5.0) for n in range(1, 7))])
     made = plan(cluster, GOALS)
     assert where(made)[0] == (3, Reason.WAL)
     assert all(move.target == 3 for move in made.moves)
-    assert list(verdicts(made)) == [("file", "object")]
+    assert list(verdicts(made)) == ["file", "object"]
 
 
 def test_a_partition_whose_wal_nobody_has_stays_and_is_told_of():
@@ -237,7 +236,7 @@ def test_a_dedicated_partition_stays_on_its_leader_however_hot():
 def test_one_leader_has_nobody_to_give_to():
     cluster = view([leader(1)], [led(n, 1, 30.0) for n in range(4)])
     made = plan(cluster, GOALS)
-    assert not made.moves and verdicts(made) == {("file",): Verdict.ONE_LEADER}
+    assert not made.moves and verdicts(made) == {"file": Verdict.ONE_LEADER}
     assert stay(cluster, made, 0) is Stay.ONE_LEADER
 
 
@@ -252,7 +251,7 @@ def test_every_partition_of_any_cluster_can_be_explained():
         leaders = [
             leader(
                 n,
-                wals=rng.choice((("file",), ("object",), ("file", "object"))),
+                wal=rng.choice(("file", "object")),
                 dedicated=rng.random() < 0.2,
                 standing=rng.choice((Standing.OPEN, Standing.OPEN, Standing.DRAINING, Standing.AWAY)),
                 is_measured=rng.random() < 0.95,
@@ -266,7 +265,6 @@ def test_every_partition_of_any_cluster_can_be_explained():
                 rng.choice((0.0, 0.2, 5.0, 60.0)),
                 wal=rng.choice(("file", "object")),
                 dedicated=rng.random() < 0.1,
-                pinned=rng.random() < 0.1,
                 is_settled=rng.random() < 0.9,
                 rests_s=rng.choice((0.0, 0.0, 3.0)),
             )

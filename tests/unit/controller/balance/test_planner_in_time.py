@@ -39,7 +39,7 @@ class Fleet:
 
     def __post_init__(self):
         for wal in self.wals:
-            able = [one.leader_id for one in self.leaders if wal in one.wal_classes]
+            able = [one.leader_id for one in self.leaders if wal == one.wal_class]
             self.at.append(self.rng.choice(able))
 
     def view(self, noise):
@@ -67,7 +67,7 @@ class Fleet:
         for move in made.moves:
             n, target = move.name.number, by_id[move.target]
             assert self.at[n] == move.source != move.target
-            assert target.standing is Standing.OPEN and self.wals[n] in target.wal_classes
+            assert target.standing is Standing.OPEN and self.wals[n] == target.wal_class
             assert not cluster.partitions[n].rests_s or by_id[move.source].standing is Standing.DRAINING
             self.at[n] = move.target
             self.moved_in[n] = self.rounds
@@ -98,8 +98,8 @@ def zipf(rng, count, total, exponent=1.0):
     return [total * weight / sum(weights) for weight in weights]
 
 
-def leader(number, wals=("file",), capacity=100 * MIB, standing=Standing.OPEN):
-    return LeaderView(leader_id=LeaderId(number), wal_classes=frozenset(wals), capacity=capacity, standing=standing)
+def leader(number, wal="file", capacity=100 * MIB, standing=Standing.OPEN):
+    return LeaderView(leader_id=LeaderId(number), wal_class=wal, capacity=capacity, standing=standing)
 
 
 def fleet(seed, *, leaders=8, partitions=400, share=0.4, exponent=0.8, capacities=None):
@@ -190,19 +190,19 @@ def test_leaders_join_and_leave(seed):
 @pytest.mark.parametrize("seed", SEEDS)
 def test_wal_classes_are_levelled_each_by_itself(seed):
     rng = Random(seed)
-    leaders = [leader(n, wals=("file",) if n < 5 else ("object",)) for n in range(1, 9)]
+    leaders = [leader(n, wal="file" if n < 5 else "object") for n in range(1, 9)]
     one = Fleet(rng, zipf(rng, 400, 300 * MIB, 0.8), leaders, [rng.choice(("file", "object")) for _ in range(400)])
     one.settle()
     for wal in ("file", "object"):
-        uses = [one.uses()[member.leader_id] for member in leaders if wal in member.wal_classes]
+        uses = [one.uses()[member.leader_id] for member in leaders if wal == member.wal_class]
         assert max(uses) <= (1 + one.goals.band) * sum(uses) / len(uses)
 
 
 @pytest.mark.parametrize("seed", SEEDS)
 def test_leaders_of_several_classes_come_to_an_end_too(seed):
     rng = Random(seed)
-    classes = (("file",), ("object",), ("file", "object"), ("file", "nfs"))
-    leaders = [leader(n, wals=classes[n % 4]) for n in range(1, 13)]
+    classes = ("file", "object", "file", "nfs")
+    leaders = [leader(n, wal=classes[n % 4]) for n in range(1, 13)]
     wals = [rng.choice(("file", "object", "nfs")) for _ in range(500)]
     one = Fleet(rng, zipf(rng, 500, 400 * MIB, 1.0), leaders, wals)
     one.settle()

@@ -1,5 +1,6 @@
 """What the controller remembers of loads and moves."""
 
+from dataclasses import replace
 from types import SimpleNamespace
 from uuid import UUID
 
@@ -9,6 +10,7 @@ from raylog.controller.leaders.leader_loads import LeaderLoads, levels
 from raylog.model.ids import LeaderId, LogEpoch, TopicId, TopicPartition
 from raylog.model.limits import BalanceLimits
 from raylog.model.load import LoadReport, PartitionLoad
+from raylog.model.routing import LeaderEndpoint
 
 ONE, TWO = LeaderId(1), LeaderId(2)
 EPOCH = LogEpoch(3)
@@ -41,9 +43,10 @@ def test_the_newest_report_of_a_leader_counts(reports):
 
 def test_a_report_is_of_one_open_of_its_leader(reports):
     reports.report(ONE, 500.0)
-    seen = reports.loads.leader(ONE, EPOCH)
+    endpoint = LeaderEndpoint(leader_id=ONE, log_epoch=EPOCH, node_id="a", unix_path="", host="", port=1)
+    seen = reports.loads.of(endpoint)
     assert (seen.bytes_in, seen.weight, seen.cpu, seen.memory_bytes) == (500.0, 500.0, 0.1, 5)
-    assert reports.loads.leader(ONE, LogEpoch(EPOCH + 1)) is None
+    assert reports.loads.of(replace(endpoint, log_epoch=LogEpoch(EPOCH + 1))) is None
 
 
 def test_a_partition_takes_its_load_along_until_it_is_measured_again(reports):

@@ -20,7 +20,7 @@ def test_only_a_leader_that_has_heard_of_this_hold_can_say_that_a_partition_is_r
     assert copies.is_ready(PARTITION, held_at=8)
 
 
-def test_an_outsider_is_remembered_when_the_leader_starts_anew():
+def test_a_direct_producer_is_remembered_when_the_leader_starts_anew():
     copies = Copies()
     copies.report(1, [Copied(PARTITION, 10, outside_ms=5_000, outside_producers=(42,))])
     copies.report(1, [Copied(PARTITION, 12)])
