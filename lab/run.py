@@ -15,7 +15,7 @@ from confluent_kafka import Consumer, KafkaError, KafkaException, TopicPartition
 from raylog.lab.clients.client import Place
 from raylog.lab.clients.consumers import Member, found_of, part_of
 from raylog.lab.clients.producers import NumberedProducer, TransactionalProducer
-from raylog.lab.courses.course import Course, LabCluster, MoveIn, MoveOut, source_server
+from raylog.lab.course import Course, LabCluster, MoveIn, MoveOut, source_server
 from raylog.lab.experiment import Event, Experiment, LocalCluster, Writes
 from raylog.lab.history.history import Part
 from raylog.lab.history.journal import Journal

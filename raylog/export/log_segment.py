@@ -9,8 +9,10 @@ One process at a time writes a segment: it locks the log file. The workers of a 
 
 import fcntl
 import os
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from functools import partial
 from pathlib import Path
+from struct import Struct
 from typing import Final
 
 from raylog.export.formats.segment_indexes import (
@@ -25,6 +27,7 @@ from raylog.model.buffers import Buffer
 from raylog.model.errors import CorruptError
 from raylog.partition.outcomes import AbortedTransaction
 from raylog.protocol.batch import HEADER_BYTES, BatchHeader, has_valid_crc, read_bare_header, read_header
+from raylog.storage.stores.local_files import read_range
 
 LOG: Final = ".log"
 _OFFSETS: Final = ".index"
@@ -43,7 +46,7 @@ class LogSegment:
 
     def __init__(self, folder: Path, base_offset: int) -> None:
         self.base_offset = base_offset
-        self._folder = folder
+        self._path = partial(segment_file, folder, base_offset)
         self._log, self._offsets, self._times = (self._open(suffix) for suffix in (LOG, _OFFSETS, _TIMES))
         fcntl.flock(self._log, fcntl.LOCK_EX)
         self.first_timestamp_ms = -1
@@ -70,7 +73,7 @@ class LogSegment:
     def write(self, run: Buffer, aborted: Iterable[AbortedTransaction]) -> None:
         """Write the batches that were added. ``aborted``: the transactions whose markers are among them."""
         if entries := encode_aborted(aborted):
-            with segment_file(self._folder, self.base_offset, _ABORTED).open("ab") as file:
+            with self._path(_ABORTED).open("ab") as file:
                 file.write(entries)
         _write(self._log, run)
         self._write_indexes()
@@ -81,9 +84,7 @@ class LogSegment:
         self._write_indexes()
 
     def _open(self, suffix: str) -> int:
-        return os.open(
-            segment_file(self._folder, self.base_offset, suffix), os.O_RDWR | os.O_CREAT | os.O_APPEND, 0o644
-        )
+        return os.open(self._path(suffix), os.O_RDWR | os.O_CREAT | os.O_APPEND, 0o644)
 
     def _write_indexes(self) -> None:
         offsets, times = self._indexes.take()
@@ -93,47 +94,31 @@ class LogSegment:
     def _recover(self) -> None:
         """Cut off what is not whole, and continue from there."""
         found_bytes = os.fstat(self._log).st_size
-        offset, self.size_bytes = self._last_offset_entry(found_bytes)
-        self._indexes = SegmentIndexes(self.base_offset, self._last_time_entry(offset))
+        offset, self.size_bytes = _cut_index(self._offsets, OFFSET_ENTRY, lambda at: 0 < at < found_bytes) or (0, 0)
+        timed = _cut_index(self._times, TIME_ENTRY, lambda relative: bool(offset) and relative <= offset)
+        self._indexes = SegmentIndexes(self.base_offset, timed and Newest(timed[0], self.base_offset + timed[1]))
         if self.size_bytes:
             self.first_timestamp_ms = read_bare_header(os.pread(self._log, HEADER_BYTES, 0), 0).max_timestamp_ms
-        rest, at = _read(self._log, self.size_bytes, found_bytes - self.size_bytes), 0
+        rest, at = read_range(self._path(LOG), self.size_bytes, None), 0
         while (header := _whole_batch(rest, at, self.next_offset)) is not None:
             self.add(header)
             at = header.end
         os.ftruncate(self._log, self.size_bytes)
         self._write_indexes()
-        aborted = segment_file(self._folder, self.base_offset, _ABORTED)
+        aborted = self._path(_ABORTED)
         if aborted.exists():
             os.truncate(aborted, bytes_below(aborted.read_bytes(), self.next_offset))
 
-    def _last_offset_entry(self, size_bytes: int) -> tuple[int, int]:
-        """The last entry that points into the log, as an offset and a position, or the log's beginning. Those behind it are
-        removed."""
-        entries = os.fstat(self._offsets).st_size // OFFSET_ENTRY.size
-        found = (0, 0)
-        while entries:
-            found = OFFSET_ENTRY.unpack(os.pread(self._offsets, OFFSET_ENTRY.size, (entries - 1) * OFFSET_ENTRY.size))
-            if 0 < found[1] < size_bytes:
-                break
-            entries, found = entries - 1, (0, 0)
-        os.ftruncate(self._offsets, entries * OFFSET_ENTRY.size)
-        return found
 
-    def _last_time_entry(self, offset: int) -> Newest | None:
-        """The last entry up to this relative offset. Those behind it are removed."""
-        entries = os.fstat(self._times).st_size // TIME_ENTRY.size
-        found = None
-        while entries and found is None:
-            timestamp_ms, relative = TIME_ENTRY.unpack(
-                os.pread(self._times, TIME_ENTRY.size, (entries - 1) * TIME_ENTRY.size)
-            )
-            if offset and relative <= offset:
-                found = Newest(timestamp_ms, self.base_offset + relative)
-            else:
-                entries -= 1
-        os.ftruncate(self._times, entries * TIME_ENTRY.size)
-        return found
+def _cut_index(file: int, entry: Struct, is_kept: Callable[[int], bool]) -> tuple[int, int] | None:
+    """The last entry of an index whose second number ``is_kept``. Those behind it are removed. None: none is left."""
+    for count in range(os.fstat(file).st_size // entry.size, 0, -1):
+        first, second = entry.unpack(os.pread(file, entry.size, (count - 1) * entry.size))
+        if is_kept(second):
+            os.ftruncate(file, count * entry.size)
+            return first, second
+    os.ftruncate(file, 0)
+    return None
 
 
 def _whole_batch(data: bytes, at: int, next_offset: int) -> BatchHeader | None:
@@ -143,13 +128,6 @@ def _whole_batch(data: bytes, at: int, next_offset: int) -> BatchHeader | None:
     except CorruptError:
         return None
     return header if has_valid_crc(data, header) and header.last_offset >= next_offset else None
-
-
-def _read(file: int, position: int, size_bytes: int) -> bytes:
-    data = bytearray()
-    while len(data) < size_bytes and (part := os.pread(file, size_bytes - len(data), position + len(data))):
-        data += part
-    return bytes(data)
 
 
 def _write(file: int, data: Buffer) -> None:

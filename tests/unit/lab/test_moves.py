@@ -10,7 +10,7 @@ import pytest
 
 from raylog.lab.clients.client import Client, Place
 from raylog.lab.clients.producers import NumberedProducer
-from raylog.lab.courses.course import Move
+from raylog.lab.course import Move
 from raylog.lab.experiment import Event, Kind
 from raylog.lab.history.history import Part
 from raylog.lab.history.journal import Journal

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from raylog.lab.courses.course import MoveIn
+from raylog.lab.course import MoveIn
 from raylog.lab.experiment import Event, Kind
 from raylog.lab.experiment_file import parse
 from raylog.lab.history.history import Part
