@@ -28,7 +28,8 @@ BRANCHED_SHAPE = Shape(
     limits=replace(_LIMITS, compaction=replace(_LIMITS.compaction, interval_s=1.5)),
 )
 """Compaction does not keep up, so that old objects are needed now, and soon not any more."""
-FLUSHED_SHAPE = Shape(gateways=1, has_transactions=True)
+FLUSHED_SHAPE = Shape(gateways=1, has_transactions=True, limits=limits(trim_grace_s=30.0))
+"""Garbage collection waits for a creation that waits for the leaders."""
 _CREATOR = "creator"
 _HISTORY_S = 15
 """As many moments pass out of it while branches are created."""

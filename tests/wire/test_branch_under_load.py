@@ -7,6 +7,7 @@ import asyncio
 import threading
 from collections import Counter
 from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import replace
 from random import Random
 
 import pytest
@@ -187,6 +188,7 @@ def test_both_clusters_have_all_that_they_must_and_the_branch_nothing_later(make
         "broker_configs": {"transaction.state.log.num.partitions": "2"},
     }
     parent = make_cluster(wal=wals(wal, tmp_path / "wal"), **options)
+    topics = tuple(replace(one, wal=wal) for one in EXPERIMENT.topics)
     (tmp_path / "branch").mkdir()
     url = (tmp_path / "branch").as_uri()
     with ExitStack() as stack:
@@ -194,7 +196,7 @@ def test_both_clusters_have_all_that_they_must_and_the_branch_nothing_later(make
         place = Place(parent.bootstrap)
         with (
             Collector(parent.store_url) as collector,
-            made_topics(EXPERIMENT, place, first, pause, print, are_deleted=False),
+            made_topics(replace(EXPERIMENT, topics=topics), place, first, pause, print, are_deleted=False),
             loaded(place, first),
         ):
             until(lambda: any(collector.rounds) and first.read_by_groups, "garbage is collected", looks=4800)
