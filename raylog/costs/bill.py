@@ -8,7 +8,6 @@ from raylog.costs.prices import Machine, Region
 MONTH_H: Final = 730
 MONTH_S: Final = MONTH_H * 3600
 MIB_OF_GIB: Final = 1024
-CAUSES: Final = ("nodes", "volumes", "storage", "requests", "between zones", "fee")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -82,7 +81,7 @@ class Line:
 class Bill:
     need: Need
     lines: tuple[Line, ...]
-    """One for each of ``CAUSES``, in their order."""
+    """All bills have the same causes, in the same order."""
 
     @property
     def dollars(self) -> float:
@@ -99,36 +98,28 @@ def bill(need: Need, region: Region) -> Bill:
     writes, reads = need.writes_hz * MONTH_S, need.reads_hz * MONTH_S
     wal_writes = need.wal_writes_hz * MONTH_S
     prices, wal_prices = region.requests, region.express_requests
-    amounts: tuple[tuple[float | None, str], ...] = (
-        (
-            need.nodes * need.machine.hour * MONTH_H,
-            f"{need.nodes} x {need.machine.name}, ${need.machine.hour:g} an hour each",
-        ),
-        (need.volume_gib * region.volume_gib_month, f"{need.volume_gib:,.0f} GiB, ${region.volume_gib_month:g} each"),
-        (need.stored_gib * region.storage_gib_month, f"{need.stored_gib:,.0f} GiB, ${region.storage_gib_month:g} each"),
-        (
-            prices.dollars({"put": writes, "get": reads})
-            + wal_prices.dollars({"put": wal_writes})
-            + need.wal_gib * region.express_upload_gib,
-            f"{writes / 1e6:,.1f} million PUT and LIST, ${prices.writes:g} for 1,000; "
-            f"{reads / 1e6:,.1f} million GET, ${prices.reads:g} for 1,000"
-            + (
-                f"; {wal_writes / 1e6:,.1f} million PUT to the WAL, ${wal_prices.writes:g} for 1,000, "
-                f"with {need.wal_gib:,.0f} GiB, ${region.express_upload_gib:g} each"
-                if wal_writes
-                else ""
-            ),
-        ),
-        (
-            need.crossing_gib * region.between_zones_gib,
-            f"{need.crossing_gib:,.0f} GiB, ${region.between_zones_gib:g} each in both zones together",
-        ),
-        (need.fee, "not known" if need.fee is None else "to the vendor" if need.fee else "none"),
+    requests = (
+        f"{writes / 1e6:,.1f} million PUT and LIST, ${prices.writes:g} for 1,000; "
+        f"{reads / 1e6:,.1f} million GET, ${prices.reads:g} for 1,000"
     )
-    return Bill(
-        need=need,
-        lines=tuple(
-            Line(cause=cause, dollars=dollars, basis=basis)
-            for cause, (dollars, basis) in zip(CAUSES, amounts, strict=True)
-        ),
+    if wal_writes:
+        requests += (
+            f"; {wal_writes / 1e6:,.1f} million PUT to the WAL, ${wal_prices.writes:g} for 1,000, "
+            f"with {need.wal_gib:,.0f} GiB, ${region.express_upload_gib:g} each"
+        )
+    for_requests = prices.dollars({"put": writes, "get": reads}) + wal_prices.dollars({"put": wal_writes})
+    nodes = f"{need.nodes} x {need.machine.name}, ${need.machine.hour:g} an hour each"
+    fee = "not known" if need.fee is None else "to the vendor" if need.fee else "none"
+    lines = (
+        Line(cause="nodes", dollars=need.nodes * need.machine.hour * MONTH_H, basis=nodes),
+        _by_gib("volumes", need.volume_gib, region.volume_gib_month),
+        _by_gib("storage", need.stored_gib, region.storage_gib_month),
+        Line(cause="requests", dollars=for_requests + need.wal_gib * region.express_upload_gib, basis=requests),
+        _by_gib("between zones", need.crossing_gib, region.between_zones_gib, " in both zones together"),
+        Line(cause="fee", dollars=need.fee, basis=fee),
     )
+    return Bill(need=need, lines=lines)
+
+
+def _by_gib(cause: str, gib: float, price: float, remark: str = "") -> Line:
+    return Line(cause=cause, dollars=gib * price, basis=f"{gib:,.0f} GiB, ${price:g} each{remark}")

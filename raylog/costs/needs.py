@@ -88,13 +88,8 @@ def kafka(load: Load, region: Region) -> Need:
 def warpstream(load: Load, region: Region, fee: Fee) -> Need:
     written, stored = load.month_gib / load.compression, load.retained_gib / load.compression
     dollars = stepped(written, fee.written_gib) + stepped(stored, fee.stored_gib_month) + fee.cluster_hour * MONTH_H
-    return _diskless(
-        "WarpStream",
-        load,
-        region,
-        dollars,
-        f"The fee is for {written:,.0f} GiB written and {stored:,.0f} GiB stored, both before compression.",
-    )
+    assumption = f"The fee is for {written:,.0f} GiB written and {stored:,.0f} GiB stored, both before compression."
+    return _diskless("WarpStream", load, region, dollars, assumption)
 
 
 def automq(load: Load, region: Region) -> Need:
@@ -210,11 +205,8 @@ def _need(load: Load, plan: _Plan) -> Need:
     if is_by_bucket:
         # An upload ends within a block, which is a GET of its own.
         reads_hz += gateways * (uploaded + uploads_hz) * away
-    crossing = (
-        written
-        * away
-        * (_CROSSED_PRODUCE[plan.path] + load.fanout * _CROSSED_CONSUME * (1 / load.zones if is_by_bucket else 1))
-    )
+    consumed = load.fanout * _CROSSED_CONSUME * (1 / load.zones if is_by_bucket else 1)
+    crossing = written * away * (_CROSSED_PRODUCE[plan.path] + consumed)
     is_file = plan.wal.kind == "file"
     settings = f"--leaders {plan.leaders} --gateways {plan.gateways}"
     return Need(

@@ -131,21 +131,15 @@ def running_costs(
         )
         for name, topic in topics.items()
     ]
-    object_bytes = _mean(
-        last.written_bytes - first.written_bytes,
-        last.requests.get("put_if_absent", 0) - first.requests.get("put_if_absent", 0),
-    )
+    puts = last.requests.get("put_if_absent", 0) - first.requests.get("put_if_absent", 0)
+    object_bytes = (last.written_bytes - first.written_bytes) / puts if puts > 0 else 0.0
     advice = (
         *_by_bucket(topics, shares, crossed.get("leader_produce", 0.0) / _GIB, region, brokers),
         *_longer_interval(requests.get("put_if_absent", 0.0), object_bytes, region),
         *_shorter_retention(topics, region),
     )
-    return Running(
-        seconds=seconds,
-        lines=lines,
-        topics=tuple(sorted(costs, key=lambda topic: (-topic.storage - topic.shared, topic.name))),
-        advice=advice,
-    )
+    costs.sort(key=lambda topic: (-topic.storage - topic.shared, topic.name))
+    return Running(seconds=seconds, lines=lines, topics=tuple(costs), advice=advice)
 
 
 def _a_month(first: Mapping[str, float], last: Mapping[str, float], seconds: float) -> dict[str, float]:
@@ -160,10 +154,6 @@ def _shares(first: Mapping[str, int], last: Mapping[str, int], topics: Mapping[s
     }
     total = sum(written.values())
     return {name: size / total if total else 0.0 for name, size in written.items()}
-
-
-def _mean(total: float, count: float) -> float:
-    return total / count if count > 0 else 0.0
 
 
 def _by_bucket(

@@ -1,8 +1,10 @@
 """Runs all checks that there are for some facts."""
 
+from dataclasses import replace
+
 from raylog.doctor.checks import branches, bucket, clients, nodes, partitions, topics
 from raylog.doctor.facts import BucketFacts, ClusterFacts
-from raylog.doctor.findings import Finding, run_checks
+from raylog.doctor.findings import Finding, Severity, registered
 
 SUBJECTS = (partitions, clients, nodes, topics, bucket, branches)
 """Importing a subject registers its checks. Findings of one severity are in this order."""
@@ -10,4 +12,6 @@ SUBJECTS = (partitions, clients, nodes, topics, bucket, branches)
 
 def examine(facts: ClusterFacts | BucketFacts) -> list[Finding]:
     """Everything that is wrong, faults first."""
-    return run_checks(facts)
+    checks = registered(type(facts))
+    found = [replace(finding, check=name) for name, check in checks.items() for finding in check(facts)]
+    return sorted(found, key=lambda finding: finding.severity is not Severity.FAULT)

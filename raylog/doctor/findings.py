@@ -5,7 +5,7 @@ they must neither act in a shell nor on a terminal.
 import shlex
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from enum import StrEnum
 from typing import Any, Final, TypeVar
 
@@ -98,11 +98,3 @@ def checks(facts: type[FactsT]) -> Callable[[Callable[[FactsT], Iterable[Finding
 
 def registered(facts: type) -> Mapping[str, Callable[[Any], Iterable[Finding]]]:
     return _checks[facts]
-
-
-def run_checks(facts: object) -> list[Finding]:
-    """Everything that is wrong, faults first."""
-    found = [
-        replace(finding, check=name) for name, check in registered(type(facts)).items() for finding in check(facts)
-    ]
-    return sorted(found, key=lambda finding: finding.severity is not Severity.FAULT)

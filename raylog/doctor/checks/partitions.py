@@ -18,7 +18,7 @@ def partitions_without_leader(cluster: ClusterFacts) -> Iterator[Finding]:
     missing = [f"{name}:{number}" for name, topic in cluster.topics.items() for number in topic.leaderless]
     if not missing:
         return
-    away = [] if cluster.balance is None else [row for row in cluster.balance["leaders"] if row["standing"] == "away"]
+    away = [row for row in _leaders(cluster) if row["standing"] == "away"]
     names = ", ".join(str(row["leader"]) for row in away)
     yield Finding(
         what=f"{count(len(missing), 'partition')} without a leader: nobody can write there or read the newest records.",

@@ -36,11 +36,7 @@ def faults_of_links(cluster: ClusterFacts) -> Iterator[Finding]:
         ]
         for what, fault in faults:
             if fault:
-                yield Finding(
-                    what=what,
-                    evidence=fault,
-                    command=cluster.command("link status", link["name"]),
-                )
+                yield Finding(what=what, evidence=fault, command=cluster.command("link status", link["name"]))
 
 
 @checks(ClusterFacts)
