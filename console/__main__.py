@@ -15,7 +15,7 @@ from typing import Final
 from raylog.console.access import IDLE_S_MAX
 from raylog.console.history import from_json
 from raylog.console.registry import Served
-from raylog.console.serving import serve_and_exit
+from raylog.console.serving import run_and_exit, serve
 
 _NICENESS: Final = 5
 """The cluster's own processes go first."""
@@ -30,20 +30,15 @@ def main() -> None:
     logs.mkdir(parents=True, exist_ok=True)
     logging.basicConfig(filename=logs / "console.log", format="%(asctime)s %(levelname)s %(message)s")
     served = Served.from_json(order["served"])
-    serve_and_exit(
-        served,
-        socket.socket(fileno=order["socket"]),
-        _end_of_input,
-        past=from_json(order["history"]),
-        unseen_s_max=IDLE_S_MAX if served.needs_login else _UNSEEN_S_MAX,
-    )
+    listening, past = socket.socket(fileno=order["socket"]), from_json(order["history"])
+    unseen_s_max = IDLE_S_MAX if served.needs_login else _UNSEEN_S_MAX
+    run_and_exit(serve(served, listening, _end_of_input, past=past, unseen_s_max=unseen_s_max))
 
 
 async def _end_of_input() -> None:
     reader = asyncio.StreamReader()
     await asyncio.get_running_loop().connect_read_pipe(lambda: asyncio.StreamReaderProtocol(reader), sys.stdin)
-    while await reader.read(1):
-        pass
+    await reader.read()
 
 
 if __name__ == "__main__":

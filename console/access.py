@@ -8,14 +8,15 @@ here.
 
 import hashlib
 import hmac
+import math
 import secrets
 import threading
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, replace
-from functools import cached_property
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from raylog.client.cluster import Cluster
+from raylog.client.connection import ask
 from raylog.model.clock import Clock
 
 if TYPE_CHECKING:
@@ -55,27 +56,19 @@ class Access:
         self.user = user
         self.kept = Kept(clock)
         self._lock = threading.Lock()
+        self._admin: AdminClient | None = None
 
     @property
     def admin(self) -> "AdminClient":
         with self._lock:
+            if self._admin is None:
+                self._admin = self.cluster.admin()
             return self._admin
-
-    @cached_property
-    def _admin(self) -> "AdminClient":
-        return self.cluster.admin()
 
 
 def log_in(cluster: Cluster, clock: Clock, user: str, password: str) -> Access:
     """Return the access of a user. Raises InvalidError if the cluster refuses the password, and RetryError if it is away."""
-    from raylog.client.connection import ask
-
-    own: Mapping[str, str] = {
-        "sasl.mechanism": LOGIN_MECHANISM,
-        **cluster.properties,
-        "sasl.username": user,
-        "sasl.password": password,
-    }
+    own = {"sasl.mechanism": LOGIN_MECHANISM, **cluster.properties, "sasl.username": user, "sasl.password": password}
     logged_in = replace(cluster, properties=own)
     ask(logged_in, _API_VERSIONS, 0)
     return Access(logged_in, clock, user)
@@ -99,25 +92,24 @@ class Kept:
                 del self._entries[next(iter(self._entries))]
         with entry.lock:
             begun_s = self._clock.monotonic()
-            if entry.good_until_s is None or begun_s > entry.good_until_s:
+            if begun_s > entry.good_until_s:
                 entry.value = make(entry.value)
                 made_s = self._clock.monotonic()
                 entry.good_until_s = made_s + max(seconds, _REST * (made_s - begun_s))
             return entry.value  # type: ignore[no-any-return]
 
-    def forget(self, key: str) -> None:
-        """Have the answer made anew, because something has been changed."""
+    def forget(self, *keys: str) -> None:
+        """Have these answers made anew, because something has been changed."""
         with self._lock:
-            self._entries.pop(key, None)
+            for key in keys:
+                self._entries.pop(key, None)
 
 
+@dataclass(slots=True, kw_only=True)
 class _Entry:
-    __slots__ = ("good_until_s", "lock", "value")
-
-    def __init__(self) -> None:
-        self.lock = threading.Lock()
-        self.good_until_s: float | None = None
-        self.value: Any = None
+    lock: threading.Lock = field(default_factory=threading.Lock)
+    good_until_s: float = -math.inf
+    value: Any = None
 
 
 @dataclass(slots=True, kw_only=True)

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from raylog.client.cluster import Cluster
+from raylog.client.controller import balance_of
 from raylog.client.node_metrics import read_samples
 from raylog.console.history import History, Reading
 from raylog.model.clock import Clock
@@ -51,8 +52,7 @@ class Sampler:
         """Returns never."""
         while True:
             await self._read()
-            seen = self._clock.monotonic() - self._looked_s < _LOOK_S
-            if seen:
+            if self._clock.monotonic() - self._looked_s < _LOOK_S:
                 await self._clock.sleep(_SEEN_S)
                 continue
             self._is_looked_at.clear()
@@ -84,17 +84,12 @@ def of_folder(folder: Path, clock: Clock) -> Source:
 
 def of_pages(urls: Sequence[str], clock: Clock) -> Source:
     """Add up several nodes. A node that does not answer fails the reading, as the sums would go down without it."""
-
-    def read() -> Reading:
-        return reading_of([sample for url in urls for sample in read_samples(url)], clock.wall_ms())
-
-    return read
+    return lambda: reading_of([sample for url in urls for sample in read_samples(url)], clock.wall_ms())
 
 
 def of_leaders(cluster: Cluster, clock: Clock) -> Source:
     """Add up the rates that leaders report, for as long as each was the newest. There are no latencies, and nothing that gateways
     read from the bucket."""
-    from raylog.client.controller import balance_of
 
     sums = {"bytes_in": 0.0, "bytes_out": 0.0, "requests": 0.0}
     last_s = clock.monotonic()

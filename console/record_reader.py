@@ -9,23 +9,20 @@ in each partition, and the next page begins there.
 import codecs
 import re
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
+
+from confluent_kafka import KafkaError, KafkaException
+from confluent_kafka.admin import ClusterMetadata
 
 from raylog.client.cluster import Cluster, addresses_of
-from raylog.client.connection import ask_all
+from raylog.client.connection import ask_all, fetch_request
 from raylog.model.errors import CorruptError, InvalidError, RetryError
 from raylog.protocol.batch import HEADER_BYTES, BatchHeader, read_header
 from raylog.protocol.compression import decompress
 from raylog.protocol.records import MAX_UNCOMPRESSED_BYTES, Record, decode_records
 
-if TYPE_CHECKING:
-    from confluent_kafka.admin import ClusterMetadata
-
-
-_FETCH: Final = 1
-_VERSION: Final = 4
 _BYTES_MAX: Final = 8 << 20
 _PARTITION_BYTES_MAX: Final = 1 << 20
 
@@ -62,19 +59,14 @@ Filter = Callable[[bytes], bool]
 class TopicReader:
     """Reads as the user, so it can tell whether the user may."""
 
-    def __init__(self, cluster: Cluster, metadata: "ClusterMetadata", topic: str) -> None:
+    def __init__(self, cluster: Cluster, metadata: ClusterMetadata, topic: str) -> None:
         self.may_read = False
         """True once the cluster has given it records."""
         self._cluster = cluster
         self._topic = topic
         brokers = addresses_of(metadata)
-        self._leaders = {
-            number: brokers.get(partition.leader) for number, partition in metadata.topics[topic].partitions.items()
-        }
-
-    @property
-    def partitions(self) -> Collection[int]:
-        return self._leaders.keys()
+        self._leaders = {number: brokers.get(own.leader) for number, own in metadata.topics[topic].partitions.items()}
+        self.partitions = self._leaders.keys()
 
     def read(self, bounds: Bounds, may_have: Filter | None = None) -> Iterator[Step]:
         """Yield the records within the bounds, as they come: those of a partition in order. Batches that do not pass the filter
@@ -106,17 +98,7 @@ class TopicReader:
                 yield Step(count, found)
 
     def _fetch(self, broker: str, offsets: Mapping[int, int]) -> list[Any]:
-        from confluent_kafka import KafkaError, KafkaException
-
-        from raylog.protocol.messages import request_of
-        from raylog.protocol.values import ms
-
-        parts = [
-            {"partition": number, "fetch_offset": offset, "partition_max_bytes": _PARTITION_BYTES_MAX}
-            for number, offset in offsets.items()
-        ]
-        topics = [{"topic": self._topic, "partitions": parts}]
-        request = request_of(_FETCH, _VERSION, max_wait=ms(0), min_bytes=0, max_bytes=_BYTES_MAX, topics=topics)
+        request = fetch_request(self._topic, offsets, _BYTES_MAX, _PARTITION_BYTES_MAX)
         (answer,) = ask_all(self._cluster, broker, [request])
         parts_found = [part for topic in answer.responses for part in topic.partitions]
         for part in parts_found:
@@ -215,12 +197,11 @@ class Wanted:
         for each in found:
             if is_in is None or _has(each, is_in):
                 own[each.partition].append(each)
-        return Looked(count, [row_of(each) for records in own.values() for each in self._needed(records)])
-
-    def _needed(self, records: list[Found]) -> list[Found]:
-        """One more than can be shown, so that the next page knows where to begin."""
-        records.sort(key=lambda each: each.record.offset, reverse=self.is_newest_first)
-        return records[: self.count + 1]
+        rows: list[Row] = []
+        for records in own.values():
+            records.sort(key=lambda each: each.record.offset, reverse=self.is_newest_first)
+            rows += map(row_of, records[: self.count + 1])  # one more, so that the next page knows where to begin
+        return Looked(count, rows)
 
 
 def look(reader: TopicReader, bounds: Bounds, wanted: Wanted) -> Iterator[Looked]:
@@ -266,11 +247,8 @@ def merged(rows: Mapping[int, list[Row]], count: int, *, is_newest_first: bool) 
     for own in rows.values():
         own.sort(key=lambda row: int(row["offset"]), reverse=not is_newest_first)  # the next one is the last
     shown: list[Row] = []
-    while len(shown) < count:
-        heads = [own for own in rows.values() if own]
-        if not heads:
-            break
-        best = max if is_newest_first else min
+    best = max if is_newest_first else min
+    while len(shown) < count and (heads := [own for own in rows.values() if own]):
         shown.append(best(heads, key=lambda own: int(own[-1]["time"])).pop())
     return shown
 

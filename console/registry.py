@@ -1,13 +1,15 @@
 """The pages of the console, and the functions that answer their requests. Each module of ``console/api`` adds its own."""
 
 import importlib
+import inspect
 import pkgutil
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cache
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from raylog.client.cluster import Cluster
+from raylog.console import api
 from raylog.console.access import Access, Kept
 from raylog.console.history import History
 from raylog.model.errors import InvalidError
@@ -15,7 +17,6 @@ from raylog.model.errors import InvalidError
 if TYPE_CHECKING:
     from confluent_kafka.admin import AdminClient, ClusterMetadata
 
-_API: Final = "raylog.console.api"
 _METADATA_S: Final = 2.0
 _ROWS: Final = 50
 """So many rows of a list are shown at once."""
@@ -140,50 +141,36 @@ class Route:
     method: str
     path: str
     handler: Handler
-    is_stream: bool
 
     @property
-    def changes(self) -> bool:
-        """Whether the request may change something, so that it must prove that one of our pages has sent it."""
-        return self.method != "GET"
+    def is_stream(self) -> bool:
+        return inspect.isgeneratorfunction(self.handler)
 
 
 _routes: list[Route] = []
 
 
 def answers(method: str, path: str) -> Callable[[H], H]:
-    """Have the function answer these requests. ``path`` follows ``/api``, and may have names in braces."""
-    return _adds(method, path, is_stream=False)
+    """Have the function answer these requests. ``path`` follows ``/api``, and may have names in braces.
 
+    The values of a generator are sent one by one. It ends early when nobody reads them any more, so it yields several times a
+    second.
+    """
 
-def streams(method: str, path: str) -> Callable[[H], H]:
-    """The same for a generator, whose values are sent one by one. It ends early when nobody reads them any more, so it yields
-    several times a second."""
-    return _adds(method, path, is_stream=True)
-
-
-def _adds(method: str, path: str, *, is_stream: bool) -> Callable[[H], H]:
     def add(handler: H) -> H:
-        _routes.append(Route(method=method, path=path, handler=handler, is_stream=is_stream))
+        _routes.append(Route(method=method, path=path, handler=handler))
         return handler
 
     return add
 
 
-@cache
-def routes() -> tuple[Route, ...]:
-    list(_modules())
-    return tuple(_routes)
+def routes() -> Sequence[Route]:
+    pages()  # their modules add the routes
+    return _routes
 
 
 @cache
 def pages() -> tuple[Page, ...]:
     """Return the pages in the order of the navigation."""
-    found = (getattr(module, "PAGE", None) for module in _modules())
-    return tuple(sorted((page for page in found if isinstance(page, Page)), key=lambda page: page.order))
-
-
-def _modules() -> Iterator[Any]:
-    package = importlib.import_module(_API)
-    for found in pkgutil.iter_modules(package.__path__):
-        yield importlib.import_module(f"{_API}.{found.name}")
+    modules = [importlib.import_module(f"{api.__name__}.{found.name}") for found in pkgutil.iter_modules(api.__path__)]
+    return tuple(sorted((module.PAGE for module in modules if hasattr(module, "PAGE")), key=lambda page: page.order))

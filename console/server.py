@@ -13,12 +13,14 @@ import ssl
 from collections.abc import Callable, Collection, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any, Final, TypeVar
 from urllib.parse import urlsplit
 
 from aiohttp import web
+from aiohttp.typedefs import Handler
+from confluent_kafka import KafkaError, KafkaException
 
 from raylog.console.access import Access, Sessions, log_in
 from raylog.console.history import History
@@ -56,36 +58,20 @@ _DENIED: Final = "AUTHORIZATION_FAILED"
 
 _log = logging.getLogger("raylog.console")
 
-Handler = Callable[[web.Request], Any]
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Asset:
-    content: bytes
-    type: str
-
 
 class Assets:
-    def __init__(self, folder: Path = _FOLDER) -> None:
-        files = sorted(path for path in folder.rglob("*") if path.suffix in _TYPES)
-        self._assets = {
-            path.relative_to(folder).as_posix(): Asset(content=path.read_bytes(), type=_TYPES[path.suffix])
-            for path in files
-        }
-        whole = hashlib.sha256()
-        for name, asset in self._assets.items():
-            whole.update(name.encode() + b"\0" + asset.content)
-        self.version = whole.hexdigest()[:16]
-
-    def get(self, name: str) -> Asset | None:
-        return self._assets.get(name)
+    def __init__(self) -> None:
+        paths = sorted(path for path in _FOLDER.rglob("*") if path.suffix in _TYPES)
+        self.files = {path.relative_to(_FOLDER).as_posix(): path.read_bytes() for path in paths}
+        whole = b"".join(name.encode() + b"\0" + content for name, content in self.files.items())
+        self.version = hashlib.sha256(whole).hexdigest()[:16]
 
     @property
     def index(self) -> bytes:
         """The page that loads all others. It names the modules that every page needs, so that browsers ask for them at once."""
-        modules = (name for name in self._assets if name.startswith("lib/"))
+        modules = (name for name in self.files if name.startswith("lib/"))
         links = "\n".join(f'<link rel="modulepreload" href="{{{{base}}}}/{name}">' for name in modules)
-        page = self._assets["index.html"].content.decode()
+        page = self.files["index.html"].decode()
         return page.replace("{{modules}}", links).replace("{{base}}", f"/static/{self.version}").encode()
 
 
@@ -109,14 +95,7 @@ class ConsoleServer:
     """Serves one cluster on one socket. Everything here runs on the event loop, but for what ``_in_thread`` does."""
 
     def __init__(
-        self,
-        served: Served,
-        history: History,
-        sampler: Sampler,
-        *,
-        listening: socket.socket,
-        clock: Clock,
-        tls: ssl.SSLContext | None = None,
+        self, served: Served, history: History, sampler: Sampler, listening: socket.socket, clock: Clock
     ) -> None:
         self._served = served
         self._clock = clock
@@ -125,7 +104,6 @@ class ConsoleServer:
         self._sampler = sampler
         self._assets = Assets()
         self._listening = listening
-        self._tls = tls
         host, port = listening.getsockname()[:2]
         # The names of this machine may take a while to look up.
         self._names = frozenset() if is_loopback(host) else frozenset({socket.gethostname(), socket.getfqdn()})
@@ -133,26 +111,26 @@ class ConsoleServer:
         self._threads = ThreadPoolExecutor(_THREADS, "asks-cluster")
         self._stream_threads = ThreadPoolExecutor(_STREAMS_MAX, "streams")
         self._streams = 0
-        self._runner: web.AppRunner | None = None
 
-    async def start(self) -> None:
+    async def start(self, tls: ssl.SSLContext | None) -> web.AppRunner:
+        """Serve until the runner is cleaned up."""
         app = web.Application(client_max_size=_BODY_BYTES_MAX, middlewares=[self._guard])
         app.on_response_prepare.append(_add_headers)
+        app.on_cleanup.append(self._end_threads)
         app.router.add_get("/api/session", self._session)
         app.router.add_post("/api/login", self._login)
         app.router.add_post("/api/logout", self._logout)
         for route in routes():
-            app.router.add_route(route.method, f"/api{route.path}", self._handler(route))
+            app.router.add_route(route.method, f"/api{route.path}", partial(self._answer, route))
         app.router.add_route("*", "/api/{rest:.*}", _no_such_request)
         app.router.add_get("/static/{version}/{name:.+}", self._asset)
         app.router.add_get("/{path:.*}", self._index)
-        self._runner = web.AppRunner(app, access_log=None, shutdown_timeout=1.0)
-        await self._runner.setup()
-        await web.SockSite(self._runner, self._listening, ssl_context=self._tls).start()
+        runner = web.AppRunner(app, access_log=None, shutdown_timeout=1.0)
+        await runner.setup()
+        await web.SockSite(runner, self._listening, ssl_context=tls).start()
+        return runner
 
-    async def close(self) -> None:
-        if self._runner is not None:
-            await self._runner.cleanup()
+    async def _end_threads(self, _app: web.Application) -> None:
         self._threads.shutdown(wait=False, cancel_futures=True)
         self._stream_threads.shutdown(wait=False, cancel_futures=True)
 
@@ -164,13 +142,11 @@ class ConsoleServer:
         changes = request.method not in ("GET", "HEAD")
         if changes and not self._sessions.is_token(self._cookie_of(request), request.headers.get(_TOKEN, "")):
             return _json({"error": "This page is too old to change anything: load it again.", "is_stale": True}, 403)
-        answer: web.StreamResponse = await handler(request)
-        return answer
+        return await handler(request)
 
     async def _session(self, request: web.Request) -> web.Response:
         """Tell a page who looks at it, and give it its token."""
-        cookie = self._cookie_of(request)
-        return self._welcome(request, cookie or self._sessions.new_cookie())
+        return self._welcome(request, self._cookie_of(request) or self._sessions.new_cookie())
 
     async def _login(self, request: web.Request) -> web.Response:
         if not self._sessions.needs_login:
@@ -210,32 +186,29 @@ class ConsoleServer:
     def _cookie_of(self, request: web.Request) -> str:
         return request.cookies.get(self._cookie, "")
 
-    def _handler(self, route: Route) -> Handler:
-        async def handle(request: web.Request) -> web.StreamResponse:
-            access = self._sessions.access_of(self._cookie_of(request))
-            if access is None:
-                return _refusal("Log in first.", 401)
-            self._sampler.somebody_looks()
-            try:
-                ask = Ask(
-                    access=access,
-                    history=self._history,
-                    names=dict(request.match_info),
-                    query=dict(request.query),
-                    body=await _body(request) if route.changes else {},
-                    metrics=self._served.metrics,
-                    bucket=self._served.bucket,
-                )
-                if route.is_stream:
-                    return await self._stream(request, route, ask)
-                return _json(await self._in_thread(lambda: route.handler(ask)))
-            except RaylogError as error:
-                return _refusal_of(error)
-            except Exception:  # noqa: BLE001 (the page is told, and the log says what)
-                _log.exception("%s %s has failed", request.method, request.path)
-                return _refusal("The console has failed to answer. Its log says why.", 500)
-
-        return handle
+    async def _answer(self, route: Route, request: web.Request) -> web.StreamResponse:
+        access = self._sessions.access_of(self._cookie_of(request))
+        if access is None:
+            return _refusal("Log in first.", 401)
+        self._sampler.somebody_looks()
+        try:
+            ask = Ask(
+                access=access,
+                history=self._history,
+                names=dict(request.match_info),
+                query=dict(request.query),
+                body={} if route.method == "GET" else await _body(request),
+                metrics=self._served.metrics,
+                bucket=self._served.bucket,
+            )
+            if route.is_stream:
+                return await self._stream(request, route, ask)
+            return _json(await self._in_thread(lambda: route.handler(ask)))
+        except RaylogError as error:
+            return _refusal_of(error)
+        except Exception:  # noqa: BLE001 (the page is told, and the log says what)
+            _log.exception("%s %s has failed", request.method, request.path)
+            return _refusal("The console has failed to answer. Its log says why.", 500)
 
     async def _stream(self, request: web.Request, route: Route, ask: Ask) -> web.StreamResponse:
         """Send each value as a line of JSON, until there are no more or the browser has gone."""
@@ -243,7 +216,7 @@ class ConsoleServer:
             raise RetryError(f"{_STREAMS_MAX} searches are running already: stop one, or wait for it.")
         self._streams += 1
         loop = asyncio.get_running_loop()
-        values: Iterator[Any] = iter(route.handler(ask))
+        values = route.handler(ask)
         answer = web.StreamResponse(headers={"Content-Type": "application/x-ndjson", "Cache-Control": "no-store"})
         try:
             await answer.prepare(request)
@@ -255,19 +228,19 @@ class ConsoleServer:
         finally:
             self._streams -= 1
             with suppress(ValueError, RuntimeError):
-                await loop.run_in_executor(self._stream_threads, getattr(values, "close", int))
+                await loop.run_in_executor(self._stream_threads, values.close)
         return answer
 
     async def _in_thread(self, work: Callable[[], T]) -> T:
         return await asyncio.get_running_loop().run_in_executor(self._threads, work)
 
     async def _asset(self, request: web.Request) -> web.Response:
-        asset = self._assets.get(request.match_info["name"])
-        if asset is None:
+        name = request.match_info["name"]
+        if name not in self._assets.files:
             return _refusal("There is no such file.", 404)
         is_current = request.match_info["version"] == self._assets.version
-        headers = {"Content-Type": asset.type, "Cache-Control": _FOR_EVER if is_current else "no-cache"}
-        answer = web.Response(body=asset.content, headers=headers)
+        headers = {"Content-Type": _TYPES[Path(name).suffix], "Cache-Control": _FOR_EVER if is_current else "no-cache"}
+        answer = web.Response(body=self._assets.files[name], headers=headers)
         answer.enable_compression()
         return answer
 
@@ -321,7 +294,6 @@ def _refusal(sentence: str, status: int) -> web.Response:
 
 def _refusal_of(error: RaylogError) -> web.Response:
     """Kafka's refusals of a user's right are told apart, as nothing is wrong with the request itself."""
-    from confluent_kafka import KafkaError, KafkaException
 
     cause = error.__cause__
     if isinstance(cause, KafkaException) and isinstance(cause.args[0], KafkaError) and _DENIED in cause.args[0].name():

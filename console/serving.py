@@ -5,7 +5,7 @@ import logging
 import math
 import os
 import socket
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Coroutine, Iterable
 from pathlib import Path
 from typing import Final, NoReturn
 
@@ -25,16 +25,9 @@ _RENEWAL_S: Final = 60.0
 _log = logging.getLogger("raylog.console")
 
 
-def serve_and_exit(
-    served: Served,
-    listening: socket.socket,
-    until: Callable[[], Awaitable[object]],
-    *,
-    past: Iterable[Reading] = (),
-    unseen_s_max: float = math.inf,
-) -> NoReturn:
-    """Serve, and end the process. A thread may still wait for a cluster that is gone, and nobody needs its answer."""
-    asyncio.run(serve(served, listening, until, past=past, unseen_s_max=unseen_s_max))
+def run_and_exit(serving: Coroutine[None, None, None]) -> NoReturn:
+    """Run ``serve``, and end the process. A thread may still wait for a cluster that is gone, and nobody needs its answer."""
+    asyncio.run(serving)
     logging.shutdown()
     os._exit(0)
 
@@ -53,23 +46,19 @@ async def serve(
     sampler = Sampler(_sources(served, clock), history, clock)
     security = ListenerSecurity(certificate=served.certificate, key=served.key)
     tls = Tls(security) if served.certificate else None
-    server = ConsoleServer(
-        served, history, sampler, listening=listening, clock=clock, tls=None if tls is None else tls.context
-    )
-    await server.start()
+    server = ConsoleServer(served, history, sampler, listening, clock)
+    runner = await server.start(None if tls is None else tls.context)
     others = [asyncio.create_task(sampler.run())]
     if tls is not None:
         others.append(asyncio.create_task(_keep_renewed(tls, clock)))
-    ends = [asyncio.ensure_future(until())]
-    if unseen_s_max < math.inf:
-        ends.append(asyncio.ensure_future(sampler.unseen_for(unseen_s_max)))
+    ends = [asyncio.ensure_future(until()), asyncio.ensure_future(sampler.unseen_for(unseen_s_max))]
     try:
         await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
     finally:
         for task in (*others, *ends):
             task.cancel()
         await asyncio.gather(*others, *ends, return_exceptions=True)
-        await server.close()
+        await runner.cleanup()
 
 
 async def _keep_renewed(tls: Tls, clock: SystemClock) -> None:

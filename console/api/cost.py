@@ -4,7 +4,7 @@ are, and how fast they grow.
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from typing import Any, Final
 
 from raylog.client.offsets import Partition, stored_sizes
@@ -46,13 +46,11 @@ def grown(before: Sizes | None, partitions: Mapping[Partition, int], at_s: float
     topics: Counter[str] = Counter()
     for (topic, _), size in partitions.items():
         topics[topic] += size
-    growth = {}
-    if before is not None:
-        growth = {
-            topic: (size - before.topics[topic]) / (at_s - before.at_s)
-            for topic, size in topics.items()
-            if topic in before.topics and size >= before.topics[topic]
-        }
+    growth = {
+        topic: (size - before.topics[topic]) / (at_s - before.at_s)
+        for topic, size in topics.items()
+        if before is not None and topic in before.topics and size >= before.topics[topic]
+    }
     return Sizes(at_s=at_s, partitions=partitions, topics=topics, growth=growth)
 
 
@@ -70,7 +68,7 @@ def cost(ask: Ask) -> Any:
         return {"reason": "It is known after half a minute."}
     return {
         "dollars": found.dollars,
-        "causes": [{"cause": line.cause, "dollars": line.dollars, "basis": line.basis} for line in found.lines],
+        "causes": [asdict(line) for line in found.lines],
         "advice": list(found.advice),
         "machines": list(machines),
         "region": region.name,
@@ -82,11 +80,9 @@ def costs_of_topics(ask: Ask) -> dict[str, float]:
     """Return the dollars a month of each topic. Empty: not known."""
     sizes = sizes_of(ask)
     found = costs_between(_last_hour(ask), sizes, region_of(ask.bucket), brokers=len(ask.metadata.brokers))
-    return (
-        {}
-        if found is None or not sizes.growth
-        else {topic.name: topic.storage + topic.shared for topic in found.topics}
-    )
+    if found is None or not sizes.growth:
+        return {}
+    return {topic.name: topic.storage + topic.shared for topic in found.topics}
 
 
 def region_of(bucket: Bucket | None) -> Region:

@@ -20,6 +20,7 @@ _CLOCK: Final = SystemClock()
 _FRESH_S: Final = 60.0
 _SEEN_AT_ONCE: Final = frozenset(("partitions-without-leader", "full-leaders", "partitions-that-nobody-may-take"))
 _KEPT_S: Final = 24 * 3600.0
+_NOTHING: Final = {"findings": (), "unseen": (), "error": ""}
 
 
 class Examination:
@@ -29,7 +30,7 @@ class Examination:
         self._lock = threading.Lock()
         self._is_looking = False
         self._looked_s = 0.0
-        self._seen: dict[str, Any] = {"at_ms": None, "findings": [], "unseen": [], "error": ""}
+        self._seen: dict[str, Any] = {"at_ms": None, **_NOTHING}
 
     def newest(self, ask: Ask, fresh_s: float = _FRESH_S) -> dict[str, Any]:
         """Return the newest findings, and look again if they are older than that."""
@@ -41,11 +42,7 @@ class Examination:
             return {**self._seen, "is_looking": self._is_looking}
 
     def _look(self, ask: Ask) -> None:
-        seen: dict[str, Any] = {
-            "findings": [],
-            "unseen": [],
-            "error": "The doctor has failed. The console's log says why.",
-        }
+        seen: dict[str, Any] = {**_NOTHING, "error": "The doctor has failed. The console's log says why."}
         try:
             options = command("-b", ask.cluster.bootstrap)
             facts = look_at_cluster(ask.cluster, metrics=ask.metrics, options=options)

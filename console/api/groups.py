@@ -6,7 +6,7 @@ What decodes records takes much memory, so it is imported when somebody looks at
 from collections.abc import Callable
 from typing import Any, Final
 
-from raylog.client.group_moves import move, targets_of
+from raylog.client.group_moves import move, planned_moves
 from raylog.client.groups import Group, by_name, delete_groups, description, positions_of, rows_of
 from raylog.client.offsets import partitions_of
 from raylog.console.group_pace import LOOKS_MAX, Look, keeps_up, look_of, pace_of, reasons, verdict
@@ -69,28 +69,18 @@ def move_offsets(ask: Ask) -> Any:
     places = sorted(partitions_of(ask.cluster, ask.admin, [str(topic)])) if topic else sorted(before)
     if not places:
         raise InvalidError("The group has no committed offsets: choose a topic.")
-    targets = targets_of(ask.cluster, ask.admin, places, before, to, by)
+    planned = planned_moves(ask.cluster, ask.admin, places, before, to, by)
     if ask.body.get("preview") is not True:
-        move(ask.cluster, ask.admin, known, targets)
-        ask.kept.forget(f"group {known.name}")
-        ask.kept.forget("groups-list")
-    return [
-        {
-            "topic": place[0],
-            "partition": place[1],
-            "before": before[place].offset if place in before else None,
-            "after": targets[place],
-        }
-        for place in places
-    ]
+        move(ask.cluster, ask.admin, known, planned)
+        ask.kept.forget(f"group {known.name}", "groups-list")
+    return planned
 
 
 @answers("DELETE", "/groups/{group}")
 def delete(ask: Ask) -> Any:
     name = ask.names["group"]
     delete_groups(ask.cluster, ask.admin, [name])
-    ask.kept.forget(f"group {name}")
-    ask.kept.forget("groups-list")
+    ask.kept.forget(f"group {name}", "groups-list")
     return {"group": name}
 
 

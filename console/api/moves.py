@@ -5,7 +5,7 @@ from typing import Any
 
 from raylog.client.balance_text import reason, shortage, verdict
 from raylog.client.controller import balance_of, drain_node, move_now, nodes_of, what_is_left
-from raylog.client.moves import moves_under_way, order_moves, to_json
+from raylog.client.moves import moves_under_way, order_moves
 from raylog.client.offsets import partitions_of
 from raylog.console.registry import Ask, Page, answers
 from raylog.model.errors import InvalidError, RaylogError
@@ -19,7 +19,7 @@ def moves(ask: Ask) -> Any:
     return {
         "enabled": seen["enabled"],
         "leaders": seen["leaders"],
-        "under_way": to_json(moves_under_way(ask.cluster)),
+        "under_way": moves_under_way(ask.cluster),
         "planned": [{**move, "why": reason(move, seen)} for move in seen["moves"]],
         "nodes": _nodes(ask),
         "verdicts": [*(verdict(pool, seen) for pool in seen["pools"]), *map(shortage, seen["shortages"])],

@@ -6,16 +6,19 @@ What decodes records takes much memory, so it is imported when somebody looks at
 import base64
 import binascii
 from collections.abc import Callable, Collection, Iterator
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
+from confluent_kafka import KafkaException, Message
+from confluent_kafka.admin import OffsetSpec
+
+from raylog.client.cluster import check_partition
 from raylog.client.offsets import begin_and_end, list_offsets
-from raylog.console.registry import Ask, Page, answers, streams
+from raylog.console.registry import Ask, Page, answers
 from raylog.model.errors import InvalidError
 
 if TYPE_CHECKING:
-    from confluent_kafka import Message
-
-    from raylog.console.record_reader import Bounds, Looked, TopicReader, Wanted
+    from raylog.console.record_reader import Bounds, Looked, TopicReader
 
 PAGE = Page(name="records", title="Records", order=30)
 
@@ -24,11 +27,11 @@ _WHOLE_BYTES: Final = 1 << 30
 _ANY: Final = -1
 
 
-@streams("GET", "/records/{topic}")
+@answers("GET", "/records/{topic}")
 def records(ask: Ask) -> Iterator[Any]:
     """Yield records as they are found. ``at`` goes on where another page has ended. The first value has ``end``: given as
     ``after``, it asks for what has come since."""
-    from raylog.console.record_reader import Wanted, bounds_of, pages, written
+    from raylog.console.record_reader import Wanted, bounds_of, look, pages, written
 
     reader = _reader(ask)
     wanted = Wanted(
@@ -36,7 +39,11 @@ def records(ask: Ask) -> Iterator[Any]:
         is_newest_first=ask.query.get("order", "newest") == "newest",
         count=ask.number("count", 50, least=1, most=_RECORDS_MAX),
     )
-    read = _search(ask, reader, wanted)
+    read: Callable[[Bounds], Iterator[Looked]] = partial(look, reader, wanted=wanted)
+    if wanted.text and ask.bucket is not None:
+        from raylog.console.deep_search import DeepSearch
+
+        read = DeepSearch(reader, ask.bucket, ask.names["topic"], wanted).read
     if at := ask.query.get("at"):
         yield from pages(read, bounds_of(at), wanted)
         return
@@ -68,7 +75,6 @@ def record(ask: Ask) -> Any:
 @answers("POST", "/records/{topic}")
 def write(ask: Ask) -> Any:
     """Write a record, and return where it is."""
-    from confluent_kafka import KafkaException
 
     topic, partition = ask.names["topic"], ask.body.get("partition")
     ask.cluster.metadata(ask.admin, topic)
@@ -116,25 +122,13 @@ def _reader(ask: Ask) -> "TopicReader":
     return TopicReader(ask.cluster, ask.cluster.metadata(ask.admin, topic), topic)
 
 
-def _search(ask: Ask, reader: "TopicReader", wanted: "Wanted") -> "Callable[[Bounds], Iterator[Looked]]":
-    """Return what looks at the records within bounds."""
-    if wanted.text and ask.bucket is not None:
-        from raylog.console.deep_search import DeepSearch
-
-        return DeepSearch(reader, ask.bucket, ask.names["topic"], wanted).read
-    from raylog.console.record_reader import look
-
-    return lambda bounds: look(reader, bounds, wanted)
-
-
 def _bounds(ask: Ask, numbers: Collection[int]) -> "Bounds":
     """Return what the query leaves of the topic's partitions: one of them, or the records from an offset or a time on."""
-    from confluent_kafka.admin import OffsetSpec
 
     topic = ask.names["topic"]
     only = ask.number("partition", _ANY, least=_ANY)
-    if only != _ANY and only not in numbers:
-        raise InvalidError(f"The topic '{topic}' has no partition {only}: it has 0 to {len(numbers) - 1}.")
+    if only != _ANY:
+        check_partition(topic, only, numbers)
     places = [(topic, number) for number in numbers if only in (_ANY, number)]
     found = begin_and_end(ask.cluster, ask.admin, places)
     since_ms, offset = ask.number("since", 0), ask.number("offset", 0)

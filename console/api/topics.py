@@ -4,9 +4,9 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from raylog.client.balance_text import why_here
-from raylog.client.connection import describe_resource
+from raylog.client.connection import describe_resource, raise_refusal
 from raylog.client.controller import balance_of
-from raylog.client.groups import all_groups, readable_positions
+from raylog.client.groups import Positions, all_groups, readable_positions
 from raylog.client.lag import lags_of, longest
 from raylog.client.topics import (
     add_partitions,
@@ -53,20 +53,18 @@ def topics(ask: Ask) -> Any:
     ask.sort(names, orders, "name")
     page = ask.page(names)
     overrides = {} if is_quick else overrides_of(ask.cluster, ask.admin, page["rows"])
-    return {
-        **page,
-        "rows": [
-            {
-                "name": name,
-                "partitions": len(metadata.topics[name].partitions),
-                "size": sizes.topics.get(name),
-                "growth": sizes.growth.get(name),
-                "cost": costs.get(name),
-                "settings": overrides.get(name, {}),
-            }
-            for name in page["rows"]
-        ],
-    }
+    page["rows"] = [
+        {
+            "name": name,
+            "partitions": len(metadata.topics[name].partitions),
+            "size": sizes.topics.get(name),
+            "growth": sizes.growth.get(name),
+            "cost": costs.get(name),
+            "settings": overrides.get(name, {}),
+        }
+        for name in page["rows"]
+    ]
+    return page
 
 
 @answers("POST", "/topics")
@@ -108,16 +106,13 @@ def reason(ask: Ask) -> Any:
 def groups(ask: Ask) -> Any:
     """Return the groups that have committed offsets in the topic, with their lags there."""
     name = ask.names["topic"]
-    found = ask.kept.get("groups", _GROUPS_S, lambda _: _committed(ask))
-    own = {
-        group: {place: at for place, at in positions.items() if place[0] == name}
-        for group, positions in found["positions"].items()
-    }
-    lags = lags_of(ask.cluster, ask.admin, {group: positions for group, positions in own.items() if positions})
+    states, positions = ask.kept.get("groups", _GROUPS_S, lambda _: _committed(ask))
+    own = {group: {place: at for place, at in its.items() if place[0] == name} for group, its in positions.items()}
+    lags = lags_of(ask.cluster, ask.admin, {group: its for group, its in own.items() if its})
     return [
         {
             "group": group,
-            "state": found["states"][group],
+            "state": states[group],
             "records": sum(lag.records or 0 for lag in of_group.values()),
             "seconds": longest(lag.seconds for lag in of_group.values()),
         }
@@ -125,18 +120,16 @@ def groups(ask: Ask) -> Any:
     ]
 
 
-def _committed(ask: Ask) -> dict[str, Any]:
+def _committed(ask: Ask) -> tuple[dict[str, str], dict[str, Positions]]:
     known = all_groups(ask.cluster, ask.admin)
-    states = {group.name: group.state for group in known}
-    return {"states": states, "positions": readable_positions(ask.cluster, ask.admin, known)}
+    return {group.name: group.state for group in known}, readable_positions(ask.cluster, ask.admin, known)
 
 
 @answers("GET", "/topics/{topic}/settings")
 def settings(ask: Ask) -> Any:
     """Return all settings with what they mean."""
     result = describe_resource(ask.cluster, _TOPIC, ask.names["topic"], with_texts=True)
-    if result.error_code:
-        raise InvalidError(f"The settings cannot be shown: {result.error_message or result.error_code.name}")
+    raise_refusal(result, InvalidError, "The settings cannot be shown")
     return [
         {
             "name": entry.name,
@@ -164,14 +157,12 @@ def enlarge(ask: Ask) -> Any:
     if not isinstance(count, int):
         raise InvalidError("Say how many partitions the topic is to have.")
     add_partitions(ask.cluster, ask.admin, ask.names["topic"], count)
-    ask.kept.forget(f"topic {ask.names['topic']}")
-    ask.kept.forget("metadata")
+    ask.kept.forget(f"topic {ask.names['topic']}", "metadata")
     return {"partitions": count}
 
 
 @answers("DELETE", "/topics/{topic}")
 def delete(ask: Ask) -> Any:
     delete_topics(ask.cluster, ask.admin, [ask.names["topic"]])
-    ask.kept.forget(f"topic {ask.names['topic']}")
-    ask.kept.forget("metadata")
+    ask.kept.forget(f"topic {ask.names['topic']}", "metadata")
     return {"name": ask.names["topic"]}

@@ -1,18 +1,18 @@
 """``raylog balance`` shows the load of the leaders, the moves that would level it, and the reasons. ``raylog move`` moves
 partitions to another leader. Both use Kafka's own requests."""
 
+import time
 from typing import Annotated, Any, Final
 
 import typer
 
 from raylog.cli.options import Json, on_cluster
-from raylog.cli.output import note, print_json, print_table
-from raylog.client.balance_text import reason, shortage, verdict, why_here
+from raylog.cli.output import note, print_json, print_rows, print_table
+from raylog.client.balance_text import percent, reason, shortage, verdict, why_here
 from raylog.client.cluster import Cluster
 from raylog.client.controller import balance_of, move_now
 from raylog.client.moves import moves_under_way, order_moves
 from raylog.client.offsets import partitions_of
-from raylog.model.clock import SystemClock
 from raylog.model.errors import InvalidError, RetryError
 
 _LOOK_EVERY_S: Final = 0.05
@@ -75,46 +75,15 @@ def balance(
     elif partition is not None:
         print(why_here(seen))
     else:
-        _print(seen, explain=explain, moved=seen.get("moved"))
+        _print(seen, explain=explain)
 
 
-def _print(seen: dict[str, Any], *, explain: bool, moved: list[dict[str, object]] | None) -> None:
-    print_table(
-        (
-            "leader",
-            "node",
-            "wal",
-            "state",
-            "partitions",
-            "in KiB/s",
-            "out KiB/s",
-            "requests/s",
-            "use %",
-            "cpu %",
-            "MiB",
-        ),
-        [
-            (
-                row["leader"],
-                row["node"],
-                ",".join(row["wal"]) + (" (dedicated)" if row["dedicated"] else ""),
-                row["standing"] if row["measured"] else f"{row['standing']}, not measured",
-                row["partitions"],
-                _shared(row["bytes_in"], 1024),
-                _shared(row["bytes_out"], 1024),
-                None if row["requests"] is None else round(row["requests"]),
-                round(100 * row["use"]),
-                None if row["cpu"] is None else round(100 * row["cpu"]),
-                _shared(row["memory"], 1 << 20),
-            )
-            for row in seen["leaders"]
-        ],
-        empty="There are no leaders yet: they come with the first topic.",
-    )
-    if moved is None:
-        _print_moves(seen)
+def _print(seen: dict[str, Any], *, explain: bool) -> None:
+    print_rows(map(_leader_row, seen["leaders"]), empty="There are no leaders yet: they come with the first topic.")
+    if "moved" in seen:
+        print(f"{len(seen['moved'])} partitions are on their way. 'raylog status' shows those that have not arrived.")
     else:
-        print(f"{len(moved)} partitions are on their way. 'raylog status' shows those that have not arrived.")
+        print_rows((_move_row(row, seen) for row in seen["moves"]), empty="Nothing would move.")
     if explain or not seen["moves"]:
         for pool in seen["pools"]:
             print(verdict(pool, seen))
@@ -126,21 +95,30 @@ def _print(seen: dict[str, Any], *, explain: bool, moved: list[dict[str, object]
         note("raylog: nothing moves by itself, as auto.leader.rebalance.enable is false; --now moves it.")
 
 
-def _print_moves(seen: dict[str, Any]) -> None:
-    print_table(
-        ("would move", "from leader", "to leader", "load KiB/s", "why"),
-        [
-            (
-                f"{row['topic']}:{row['partition']}",
-                row["from"],
-                row["to"],
-                _shared(row["load"], 1024),
-                reason(row, seen),
-            )
-            for row in seen["moves"]
-        ],
-        empty="Nothing would move.",
-    )
+def _leader_row(row: dict[str, Any]) -> dict[str, object]:
+    return {
+        "leader": row["leader"],
+        "node": row["node"],
+        "wal": ",".join(row["wal"]) + (" (dedicated)" if row["dedicated"] else ""),
+        "state": row["standing"] if row["measured"] else f"{row['standing']}, not measured",
+        "partitions": row["partitions"],
+        "in KiB/s": _shared(row["bytes_in"], 1024),
+        "out KiB/s": _shared(row["bytes_out"], 1024),
+        "requests/s": _shared(row["requests"], 1),
+        "use %": percent(row["use"]),
+        "cpu %": None if row["cpu"] is None else percent(row["cpu"]),
+        "MiB": _shared(row["memory"], 1 << 20),
+    }
+
+
+def _move_row(row: dict[str, Any], seen: dict[str, Any]) -> dict[str, object]:
+    return {
+        "would move": f"{row['topic']}:{row['partition']}",
+        "from leader": row["from"],
+        "to leader": row["to"],
+        "load KiB/s": _shared(row["load"], 1024),
+        "why": reason(row, seen),
+    }
 
 
 def _shared(value: int | None, unit: int) -> int | None:
@@ -155,18 +133,11 @@ def size(seen: dict[str, Any] | None) -> str:
             "raylog.scaling.nodes.min."
         )
     staying = {**seen["staying"], **seen.get("staying_too", {})}
-    why = _VERDICTS[seen["verdict"]].format(
-        **{
-            **seen,
-            "leaving": ", ".join(seen["leaving"]),
-            "staying": ", ".join(f"{node} {_STAYS[reason]}" for node, reason in staying.items()),
-        }
-    )
-    return f"{_nodes(seen['serving'])}, {_use(seen)}: {why}.{_given_back(seen['given_back'])}"
-
-
-def _nodes(count: int) -> str:
-    return "1 node serves" if count == 1 else f"{count} nodes serve"
+    reasons = ", ".join(f"{node} {_STAYS[reason]}" for node, reason in staying.items())
+    why = _VERDICTS[seen["verdict"]].format_map({**seen, "leaving": ", ".join(seen["leaving"]), "staying": reasons})
+    nodes = "1 node serves" if seen["serving"] == 1 else f"{seen['serving']} nodes serve"
+    given_back = f" Empty, for Ray to take: {', '.join(seen['given_back'])}." if seen["given_back"] else ""
+    return f"{nodes}, {_use(seen)}: {why}.{given_back}"
 
 
 def _use(seen: dict[str, Any]) -> str:
@@ -175,17 +146,7 @@ def _use(seen: dict[str, Any]) -> str:
     if demand is None:
         return "and there is nothing to do"
     what = _WHAT[demand["kind"]].format(**demand)
-    return f"{what} at {_percent(demand['use'])} % where {_percent(seen['use_aimed_at'])} % is aimed at"
-
-
-def _given_back(nodes: list[str]) -> str:
-    if not nodes:
-        return ""
-    return f" Empty, for Ray to take: {', '.join(nodes)}."
-
-
-def _percent(share: float) -> int:
-    return round(100 * share)
+    return f"{what} at {percent(demand['use'])} % where {percent(seen['use_aimed_at'])} % is aimed at"
 
 
 @on_cluster(30)
@@ -208,12 +169,9 @@ def move(
 
 
 def wait_for_moves(cluster: Cluster, partitions: list[tuple[str, int]]) -> None:
-    import threading
-
-    clock, pause = SystemClock(), threading.Event()
-    deadline_s = clock.monotonic() + cluster.timeout_s
-    while left := [one for one in moves_under_way(cluster) if (one.topic, one.partition) in partitions]:
-        if clock.monotonic() > deadline_s:
+    deadline_s = time.monotonic() + cluster.timeout_s
+    while left := [one for one in moves_under_way(cluster) if (one["topic"], one["partition"]) in partitions]:
+        if time.monotonic() > deadline_s:
             note("raylog: the move goes on without this command; 'raylog status' shows it.")
             raise RetryError(f"{len(left)} partitions were still moving after {cluster.timeout_s:g} s.")
-        pause.wait(_LOOK_EVERY_S)
+        time.sleep(_LOOK_EVERY_S)

@@ -4,6 +4,7 @@ from collections.abc import MutableMapping
 from dataclasses import replace
 from pathlib import Path
 from typing import Annotated, Any, Final
+from urllib.parse import urlsplit
 
 import typer
 
@@ -202,7 +203,6 @@ def _named_url(text: str) -> tuple[str, str]:
 
 def with_default_wals(config: ClusterConfig) -> ClusterConfig:
     """Make paths absolute, and declare both WAL classes: ``object`` always, ``file`` when the bucket is a local folder."""
-    from urllib.parse import urlsplit
 
     from raylog.storage.stores.store_url import local_folder
     from raylog.storage.wals.wal_class import parse_wal_class

@@ -17,6 +17,7 @@ from raylog.client.node_metrics import METRICS
 from raylog.model.clock import Clock
 from raylog.model.config import ClusterConfig, HostPort
 from raylog.model.errors import InvalidError
+from raylog.model.hosts import is_loopback
 
 if TYPE_CHECKING:
     from socket import socket
@@ -59,7 +60,7 @@ def console(
     """
     from raylog.console.door import AUTO, reserve
     from raylog.console.registry import Served
-    from raylog.console.serving import serve_and_exit
+    from raylog.console.serving import run_and_exit, serve
 
     needs_login = _needs_login(cluster)
     if listen is not None:
@@ -76,7 +77,7 @@ def console(
     )
     scheme = "https" if tls_certificate else "http"
     note(f"console  {scheme}://{HostPort(host=bound.getsockname()[0], port=bound.getsockname()[1])}  (Ctrl-C stops it)")
-    serve_and_exit(served, bound, _interrupted)
+    run_and_exit(serve(served, bound, _interrupted))
 
 
 def reserve_address(config: ClusterConfig) -> "socket | None":
@@ -98,7 +99,6 @@ def open_door(bound: "socket", config: ClusterConfig, bootstrap: str, clock: Clo
     from raylog.actors.this_node import ray_address
     from raylog.console.door import Door
     from raylog.console.registry import Bucket, Served
-    from raylog.model.hosts import is_loopback
 
     is_encrypted = bool(config.tls_certificate) and not is_loopback(bound.getsockname()[0])
     properties = {"security.protocol": config.security.protocol.lower()}
@@ -142,7 +142,6 @@ def _needs_login(cluster: Cluster) -> bool:
 
 def _check_reach(listen: str, *, needs_login: bool) -> None:
     """Raises InvalidError if others could act on the cluster without having to log in."""
-    from raylog.model.hosts import is_loopback
 
     if not needs_login and not is_loopback(HostPort.parse(listen).host):
         raise InvalidError(

@@ -7,6 +7,7 @@ only after its record was written out.
 
 import base64
 import json
+import re
 import sys
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Annotated, cast
@@ -15,7 +16,7 @@ import typer
 
 from raylog.cli.options import Json, Topic, on_cluster
 from raylog.cli.output import note
-from raylog.client.cluster import Cluster, passes_soon
+from raylog.client.cluster import Cluster, check_partition, passes_soon
 from raylog.client.offsets import begin_and_end
 from raylog.model.clock import SystemClock
 from raylog.model.errors import InvalidError
@@ -25,8 +26,19 @@ if TYPE_CHECKING:
 
 
 DEFAULT_FORMAT = r"%s\n"
-_SIGNS = "tpokshTSK%"
-_ESCAPES = {"n": b"\n", "t": b"\t", "r": b"\r", "0": b"\0", "\\": b"\\"}
+_TOKEN = re.compile(r"(%.?|\\[ntr0\\])", re.DOTALL)
+_ESCAPES = {r"\n": b"\n", r"\t": b"\t", r"\r": b"\r", r"\0": b"\0", "\\\\": b"\\", "%%": b"%"}
+_FIELDS: "dict[str, Callable[[Message], bytes]]" = {
+    "%s": lambda message: message.value() or b"",
+    "%k": lambda message: message.key() or b"",
+    "%t": lambda message: (message.topic() or "").encode(),
+    "%p": lambda message: str(message.partition()).encode(),
+    "%o": lambda message: str(message.offset()).encode(),
+    "%T": lambda message: str(message.timestamp()[1]).encode(),
+    "%h": lambda message: b",".join(name.encode() + b"=" + (content or b"") for name, content in _headers(message)),
+    "%S": lambda message: _length(message.value()),
+    "%K": lambda message: _length(message.key()),
+}
 FORMAT_HELP = (
     r"%s value, %k key, %t topic, %p partition, %o offset, %T timestamp in ms, %h headers, %S and %K lengths, "
     r"%% a percent sign; \n, \t, \0 as usual."
@@ -36,50 +48,22 @@ _POLL_RECORDS = 1000
 
 
 class RecordFormat:
-    """A parsed format string: literal bytes and format tokens in turn."""
+    """A parsed format string: literal bytes and fields in turn."""
 
     def __init__(self, text: str) -> None:
-        self._parts: list[bytes | str] = []
-        position = 0
-        while position < len(text):
-            char, following = text[position], text[position + 1 : position + 2]
-            if char == "%":
-                if not following or following not in _SIGNS:
-                    raise InvalidError(f"The format '{text}' has '%{following}', which means nothing: {FORMAT_HELP}")
-                self._parts.append(b"%" if following == "%" else following)
-                position += 2
-            elif char == "\\" and following in _ESCAPES:
-                self._parts.append(_ESCAPES[following])
-                position += 2
-            else:
-                self._parts.append(char.encode())
-                position += 1
+        self._parts: list[bytes | Callable[[Message], bytes]] = []
+        for part in filter(None, _TOKEN.split(text)):
+            known = _FIELDS.get(part) or _ESCAPES.get(part)
+            if known is None and part.startswith("%"):
+                raise InvalidError(f"The format '{text}' has '{part}', which means nothing: {FORMAT_HELP}")
+            self._parts.append(known or part.encode())
 
     def render(self, message: "Message") -> bytes:
-        return b"".join(part if isinstance(part, bytes) else _value_of(message, part) for part in self._parts)
+        return b"".join(part if isinstance(part, bytes) else part(message) for part in self._parts)
 
 
-def _value_of(message: "Message", sign: str) -> bytes:
-    value, key = message.value() or b"", message.key() or b""
-    match sign:
-        case "s":
-            return value
-        case "k":
-            return key
-        case "t":
-            return (message.topic() or "").encode()
-        case "p":
-            return str(message.partition()).encode()
-        case "o":
-            return str(message.offset()).encode()
-        case "T":
-            return str(message.timestamp()[1]).encode()
-        case "h":
-            return b",".join(name.encode() + b"=" + (content or b"") for name, content in _headers(message))
-        case "S":
-            return str(-1 if message.value() is None else len(value)).encode()
-        case _:
-            return str(-1 if message.key() is None else len(key)).encode()
+def _length(content: bytes | None) -> bytes:
+    return str(-1 if content is None else len(content)).encode()
 
 
 def json_line(message: "Message") -> bytes:
@@ -165,25 +149,20 @@ def consume(
         }
     )
     try:
-        numbers = sorted(cluster.metadata(consumer, topic).topics[topic].partitions)
+        numbers = cluster.metadata(consumer, topic).topics[topic].partitions
         reading = Reading(cluster, consumer, topic, is_member=group is not None)
         if group is not None:
             with cluster.errors():
                 consumer.subscribe([topic], on_assign=reading.assigned)
         else:
-            reading.assign(_chosen(topic, numbers, partition), from_beginning, offset, exit_at_end)
+            for number in partition or ():
+                check_partition(topic, number, numbers)
+            reading.assign(sorted(set(partition or numbers)), from_beginning, offset, exit_at_end)
         reading.run(render, max_records, idle)
     except KeyboardInterrupt:
         pass  # This is how people end a consumer, so it is not an error.
     finally:
         consumer.close()
-
-
-def _chosen(topic: str, numbers: list[int], wanted: list[int] | None) -> list[int]:
-    for number in wanted or ():
-        if number not in numbers:
-            raise InvalidError(f"The topic '{topic}' has no partition {number}: it has 0 to {len(numbers) - 1}.")
-    return sorted(set(wanted)) if wanted else numbers
 
 
 class Reading:
@@ -231,17 +210,16 @@ class Reading:
         while left != 0 and self._ends != {}:
             with self._cluster.errors():
                 batch = self._consumer.consume(_POLL_RECORDS if left is None else min(left, _POLL_RECORDS), _POLL_S)
-            written: dict[int, TopicPartition] = {}
-            for message in batch:
-                if self._is_record(message):
-                    sys.stdout.buffer.write(render(message))
-                    self._note_place(message, written)
-                    if left is not None:
-                        left -= 1
-            if written:
+            following: dict[int, int] = {}
+            for message in filter(self._is_record, batch):
+                sys.stdout.buffer.write(render(message))
+                following[message.partition() or 0] = (message.offset() or 0) + 1
+                if left is not None:
+                    left -= 1
+            if following:
                 self._last_came = self._clock.monotonic()
                 sys.stdout.buffer.flush()
-                self._store(list(written.values()))
+                self._store(following)
             elif idle_s is not None and self._idle_s() >= idle_s:
                 note(f"No record has arrived for {idle_s:g} s.")
                 return
@@ -253,35 +231,25 @@ class Reading:
         """Whether the message is a record to print. An error that ends the run is raised as a sentence."""
         from confluent_kafka import KafkaError
 
-        error = message.error()
-        number = message.partition()
+        error, number, offset = message.error(), message.partition() or 0, message.offset() or 0
         if error is None:
             if self._ends is None:
                 return True
-            end = self._ends.get(number or 0, -1)
-            if (message.offset() or 0) < end:
-                return True
-            self._ends.pop(
-                number or 0, None
-            )  # The partition seemed to end at a marker or a gap, and this record has come since.
-            return False
+            end = self._ends.get(number, -1)
+            if offset + 1 >= end:
+                self._ends.pop(number, None)
+            return offset < end  # The partition may have seemed to end at a marker or a gap, with a new record behind.
         if error.code() == KafkaError._PARTITION_EOF:
             if self._ends is not None:
-                self._ends.pop(number or 0, None)
+                self._ends.pop(number, None)
             return False
         if error.code() in (KafkaError._ALL_BROKERS_DOWN, KafkaError._TRANSPORT) or passes_soon(error):
             return False  # librdkafka tries again by itself.
         raise self._cluster.sentence(error, f"Topic '{self._topic}'")
 
-    def _note_place(self, message: "Message", written: "dict[int, TopicPartition]") -> None:
+    def _store(self, following: dict[int, int]) -> None:
         from confluent_kafka import TopicPartition
 
-        number, following = message.partition() or 0, (message.offset() or 0) + 1
-        written[number] = TopicPartition(self._topic, number, following)
-        if self._ends is not None and following >= self._ends.get(number, following):
-            self._ends.pop(number, None)
-
-    def _store(self, places: "list[TopicPartition]") -> None:
         if self._is_member:
             with self._cluster.errors():
-                self._consumer.store_offsets(offsets=places)
+                self._consumer.store_offsets(offsets=[TopicPartition(self._topic, *at) for at in following.items()])

@@ -4,28 +4,30 @@ costs, by its nodes' ``/metrics`` and by what it tells any Kafka client (``show`
 
 import math
 import time
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import asdict
 from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
 from raylog.cli.options import Cloud, CloudRegion, Json, Prices, on_cluster, seconds_of
-from raylog.cli.output import note, print_json, print_table
+from raylog.cli.output import note, print_json, print_rows, print_table
 from raylog.client.cluster import Cluster
 from raylog.client.controller import tables_of
 from raylog.client.groups import all_groups, readable_positions
-from raylog.client.node_metrics import METRICS, read_metrics
-from raylog.client.offsets import Partition, Position, begin_and_end, led_partitions, list_offsets, stored_sizes
+from raylog.client.node_metrics import METRICS
+from raylog.client.offsets import Partition, Position, begin_and_end, end_offsets, led_partitions, stored_sizes
 from raylog.client.topics import settings_of
+from raylog.costs.bill import MONTH_H, Bill, Line, Load
+from raylog.costs.prices import SHIPPED, Machine, PriceFile, Region, load
+from raylog.costs.running import Look, Running, Topic, running_costs
+from raylog.model.clock import SystemClock
 from raylog.model.errors import InvalidError
 
 if TYPE_CHECKING:
     from confluent_kafka.admin import AdminClient, ClusterMetadata
 
-    from raylog.costs.bill import Bill, Load
-    from raylog.costs.prices import Machine, PriceFile, Region
-    from raylog.costs.running import Look, Running, Topic
     from raylog.storage.wals.wal_class import WalClass
 
 
@@ -67,9 +69,7 @@ def estimate(
     json: Json = False,
 ) -> None:
     """Estimate what a load costs by the month, on Raylog, AutoMQ, WarpStream and Apache Kafka."""
-    from raylog.costs.bill import Load
     from raylog.costs.needs import compare, published
-    from raylog.costs.prices import SHIPPED, load
 
     if not 0 < compression <= 1:
         raise InvalidError(f"--compression is {compression:g}: write the share that is left, such as 0.25 for 4 to 1.")
@@ -103,7 +103,7 @@ def estimate(
         note("--explain shows what each number is made of.")
 
 
-def _print_bills(bills: "list[Bill]", totals: dict[str, int]) -> None:
+def _print_bills(bills: list[Bill], totals: dict[str, int]) -> None:
     rows = [
         [line.cause, *(_dollars(bill.lines[number].dollars) for bill in bills)]
         for number, line in enumerate(bills[0].lines)
@@ -119,7 +119,7 @@ def _print_bills(bills: "list[Bill]", totals: dict[str, int]) -> None:
     print_table(head, cells)
 
 
-def _print_reasons(bills: "list[Bill]") -> None:
+def _print_reasons(bills: list[Bill]) -> None:
     print_table(
         ("system", "cause", "amount and price"),
         [(bill.need.system, line.cause, line.basis) for bill in bills for line in bill.lines if line.dollars != 0],
@@ -131,24 +131,17 @@ def _print_reasons(bills: "list[Bill]") -> None:
     print()
 
 
-def _difference(bill: "Bill", published: int | None) -> str:
+def _difference(bill: Bill, published: int | None) -> str:
     if published is None:
         return "-"
     return f"{round(bill.dollars) / published - 1:+.1%}" if bill.is_whole else "without fee"
 
 
 def _as_json(
-    load: "Load", prices: "PriceFile", region: "Region", bills: "list[Bill]", totals: dict[str, int]
+    load: Load, prices: PriceFile, region: Region, bills: list[Bill], totals: dict[str, int]
 ) -> dict[str, Any]:
     return {
-        "load": {
-            "peak_mib_s": load.peak_mib_s,
-            "average_mib_s": load.average_mib_s,
-            "fanout": load.fanout,
-            "retention_s": load.retention_s,
-            "zones": load.zones,
-            "compression": load.compression,
-        },
+        "load": asdict(load),
         "prices": {"file": str(prices.path), "as_of": region.as_of, "region": region.name},
         "systems": [
             {
@@ -159,19 +152,19 @@ def _as_json(
                 "nodes": bill.need.nodes,
                 "machine": bill.need.machine.name,
                 "settings": bill.need.settings,
-                "causes": [
-                    {
-                        "cause": line.cause,
-                        "dollars_month": None if line.dollars is None else round(line.dollars, 2),
-                        "basis": line.basis,
-                    }
-                    for line in bill.lines
-                ],
+                "causes": _causes(bill.lines, digits=2),
                 "assumptions": list(bill.need.assumptions),
             }
             for bill in bills
         ],
     }
+
+
+def _causes(lines: Iterable[Line], *, digits: int) -> list[dict[str, Any]]:
+    return [
+        {"cause": line.cause, "dollars_month": line.dollars and round(line.dollars, digits), "basis": line.basis}
+        for line in lines
+    ]
 
 
 def _dollars(amount: float | None) -> str:
@@ -220,8 +213,6 @@ def show(
     json: Json = False,
 ) -> None:
     """Show what this cluster costs now, by cause and by topic, and what would make it cheaper."""
-    from raylog.costs.prices import SHIPPED, load
-    from raylog.costs.running import running_costs
 
     price_file = load(prices or SHIPPED)
     place = price_file.region(provider, region)
@@ -249,50 +240,32 @@ def show(
         )
 
 
-def _print(found: "Running") -> None:
+def _print(found: Running) -> None:
     rows = [(line.cause, *_hour_and_month(line.dollars), line.basis) for line in found.lines]
     print_table(("cause", "$ an hour", "$ a month", "amount"), [*rows, ("total", *_hour_and_month(found.dollars), "")])
-    print_table(
-        (
-            "topic",
-            "GiB",
-            "GiB of its table",
-            "storage, $ a month",
-            "of bytes written",
-            "that share of requests and zones, $ a month",
-        ),
-        [
-            (
-                topic.name,
-                f"{topic.stored_gib:,.3f}",
-                f"{topic.table_gib:,.3f}" if topic.table_gib else "-",
-                f"{topic.storage:,.2f}",
-                f"{topic.share:.0%}",
-                f"{topic.shared:,.2f}",
-            )
-            for topic in found.topics
-        ],
-        empty="There are no topics yet.",
-    )
+    topics = [
+        {
+            "topic": topic.name,
+            "GiB": f"{topic.stored_gib:,.3f}",
+            "GiB of its table": f"{topic.table_gib:,.3f}" if topic.table_gib else "-",
+            "storage, $ a month": f"{topic.storage:,.2f}",
+            "of bytes written": f"{topic.share:.0%}",
+            "that share of requests and zones, $ a month": f"{topic.shared:,.2f}",
+        }
+        for topic in found.topics
+    ]
+    print_rows(topics, empty="There are no topics yet.")
     for advice in found.advice:
         print(f"- {advice}")
 
 
-def _cluster_json(found: "Running") -> dict[str, Any]:
-    from raylog.costs.bill import MONTH_H
+def _cluster_json(found: Running) -> dict[str, Any]:
 
     return {
         "seconds": round(found.seconds, 3),
         "dollars_month": round(found.dollars, 4),
         "dollars_hour": round(found.dollars / MONTH_H, 6),
-        "causes": [
-            {
-                "cause": line.cause,
-                "dollars_month": None if line.dollars is None else round(line.dollars, 4),
-                "basis": line.basis,
-            }
-            for line in found.lines
-        ],
+        "causes": _causes(found.lines, digits=4),
         "topics": [
             {
                 "topic": topic.name,
@@ -309,12 +282,11 @@ def _cluster_json(found: "Running") -> dict[str, Any]:
 
 
 def _hour_and_month(dollars: float | None) -> tuple[str, str]:
-    from raylog.costs.bill import MONTH_H
 
     return ("not counted", "not counted") if dollars is None else (f"{dollars / MONTH_H:,.4f}", f"{dollars:,.2f}")
 
 
-def _machine(name: str, region: "Region") -> "Machine":
+def _machine(name: str, region: Region) -> Machine:
     for machine in region.machines:
         if machine.name == name:
             return machine
@@ -324,42 +296,24 @@ def _machine(name: str, region: "Region") -> "Machine":
     )
 
 
-def _look(cluster: Cluster, admin: "AdminClient", urls: Sequence[str]) -> "Look":
-    from raylog.costs.running import Look
+def _look(cluster: Cluster, admin: "AdminClient", urls: Sequence[str]) -> Look:
+    from raylog.console.readings import of_pages
 
-    counted: dict[str, dict[str, float]] = defaultdict(lambda: defaultdict(float))
     at_s = time.monotonic()
-    for url in urls:
-        _count(url, counted)
+    counted = of_pages(urls, SystemClock())()
+    appended: Counter[str] = Counter()
+    for (topic, _), end in end_offsets(cluster, admin, led_partitions(cluster.metadata(admin))).items():
+        appended[topic] += end
     return Look(
         at_s=at_s,
-        requests=dict(counted["raylog_store_requests_total"]),
-        written_bytes=counted["raylog_store_bytes_total"]["put_if_absent"],
-        crossed_bytes=dict(counted["raylog_gateway_zone_bytes_total"]),
-        appended=_appended(cluster, admin),
+        requests=counted.store_requests,
+        written_bytes=counted.store_written_bytes,
+        crossed_bytes=counted.crossed_bytes,
+        appended=appended,
     )
 
 
-def _count(url: str, counted: dict[str, dict[str, float]]) -> None:
-    """Add a node's counters, by kind of request or link."""
-    for one, value in read_metrics(url).items():
-        labels = dict(one.labels)
-        if labels.get("crosses", "yes") == "yes":
-            counted[one.name][labels.get("link") or labels.get("kind", "")] += value
-
-
-def _appended(cluster: Cluster, admin: "AdminClient") -> dict[str, int]:
-    from confluent_kafka.admin import OffsetSpec
-
-    ends = list_offsets(cluster, admin, led_partitions(cluster.metadata(admin)), OffsetSpec.latest())
-    found: Counter[str] = Counter()
-    for (topic, _), end in ends.items():
-        found[topic] += end
-    return found
-
-
-def _costs_of_topics(cluster: Cluster, admin: "AdminClient", metadata: "ClusterMetadata") -> dict[str, "Topic"]:
-    from raylog.costs.running import Topic
+def _costs_of_topics(cluster: Cluster, admin: "AdminClient", metadata: "ClusterMetadata") -> dict[str, Topic]:
 
     bounds = begin_and_end(cluster, admin, led_partitions(metadata))
     sizes = stored_sizes(cluster, metadata)

@@ -6,7 +6,7 @@ import sys
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import asdict
-from typing import TYPE_CHECKING, Annotated, Final
+from typing import Annotated, Final
 
 import typer
 
@@ -14,10 +14,10 @@ from raylog.cli.options import Json, on_cluster
 from raylog.cli.output import note, print_json
 from raylog.client.cluster import Cluster
 from raylog.client.connection import DEFAULT_BOOTSTRAP_SERVER
-
-if TYPE_CHECKING:
-    from raylog.doctor.facts import Branch, BucketFacts, ClusterFacts
-    from raylog.doctor.findings import Finding
+from raylog.doctor.checks.branches import described, is_forgotten
+from raylog.doctor.examine import examine
+from raylog.doctor.facts import BucketFacts, ClusterFacts
+from raylog.doctor.findings import Finding, Severity, command, quoted
 
 _ALIKE_MAX: Final = 5
 """Findings of one check that people are shown. A hundred late groups have one reason."""
@@ -53,8 +53,6 @@ def doctor(
 
     Exits with 1 if there is a fault, and with 0 if there are only warnings, unless --strict is given.
     """
-    from raylog.doctor.examine import examine
-    from raylog.doctor.findings import Severity
 
     facts: BucketFacts | ClusterFacts
     if store is not None:
@@ -71,30 +69,21 @@ def doctor(
         print_json({"findings": list(map(asdict, findings)), "branches": branches, "unseen": list(facts.unseen)})
     else:
         _print(findings, facts.unseen)
-        _print_branches(facts.branches)
+        for branch in facts.branches:
+            if not is_forgotten(branch):  # no finding has named it
+                note(f"The branch {quoted(branch.url)} {described(branch)}.")
     if any(strict or finding.severity is Severity.FAULT for finding in findings):
         raise typer.Exit(1)
 
 
 def _options(bootstrap: str) -> str:
     """What a command that is copied from a finding needs to reach the same cluster."""
-    from raylog.doctor.findings import command
 
     usual = os.environ.get("RAYLOG_BOOTSTRAP_SERVER", DEFAULT_BOOTSTRAP_SERVER)
     return "" if bootstrap == usual else command("-b", bootstrap)
 
 
-def _print_branches(branches: "Sequence[Branch]") -> None:
-    """Those that no finding has named."""
-    from raylog.doctor.checks.branches import described, is_forgotten
-    from raylog.doctor.findings import quoted
-
-    for branch in branches:
-        if not is_forgotten(branch):
-            note(f"The branch {quoted(branch.url)} {described(branch)}.")
-
-
-def _print(findings: "Sequence[Finding]", unseen: Sequence[str]) -> None:
+def _print(findings: Sequence[Finding], unseen: Sequence[str]) -> None:
     shown: Counter[str] = Counter()
     for finding in findings:
         shown[finding.check] += 1

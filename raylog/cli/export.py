@@ -1,28 +1,31 @@
 """``raylog export``: the way to Apache Kafka. It fills a folder that a broker of Kafka starts on."""
 
-import asyncio
 import sys
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
-from dataclasses import asdict, dataclass
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import AbstractContextManager, nullcontext
+from dataclasses import asdict
+from datetime import UTC, datetime
+from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
 from raylog.cli.options import Json, on_cluster
-from raylog.cli.output import note, print_json, print_table
+from raylog.cli.output import bytes_progress, note, print_json, print_table
 from raylog.client.cluster import Cluster
 from raylog.client.connection import ask
-from raylog.client.offsets import list_offsets
+from raylog.client.offsets import end_offsets
 from raylog.client.topics import settings_of
+from raylog.model.broker_config_keys import BROKER_CONFIGS
 from raylog.model.clock import SystemClock, system_random
+from raylog.model.config_key import ConfigSource
 from raylog.model.errors import InvalidError, RetryError
+from raylog.model.limits import Limits
+from raylog.model.patterns import compiled
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
-
     from confluent_kafka.admin import AdminClient
 
     from raylog.export.export_run import Finished
@@ -34,22 +37,8 @@ _LIMITS: Final = frozenset({"max.connections"})
 """Settings that a broker shows with a limit of Raylog as their value."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class _Choice:
-    """What the command line says."""
-
-    topics: str
-    to: Path
-    follow: bool
-    dry_run: bool
-    quiet_s: float
-    store: str | None
-    address: str | None
-    json: bool
-
-
 @on_cluster(10)
-def export(
+async def export(
     cluster: Cluster,
     to: Annotated[
         Path, typer.Option(metavar="FOLDER", help="The log folder of Apache Kafka's broker. Empty at first.")
@@ -87,87 +76,51 @@ def export(
 
     Reads the bucket alone, so no leader notices. Run again after any end, the command goes on where it was.
     """
-
-    choice = _Choice(
-        topics=topics,
-        to=to,
-        follow=follow,
-        dry_run=dry_run,
-        quiet_s=quiet,
-        store=store,
-        address=address,
-        json=json,
-    )
-    asyncio.run(_export(choice, ExportedCluster(cluster)))
-
-
-async def _export(choice: _Choice, cluster: "ExportedCluster") -> None:
     from raylog.bucket.source import Source
     from raylog.export.export_folder import ExportFolder
-    from raylog.export.export_run import check_space, read_speed
+    from raylog.export.export_run import ExportRun, check_space, read_speed
     from raylog.export.exporter import Exporter
-    from raylog.model.limits import Limits
-    from raylog.model.patterns import compiled
     from raylog.storage.stores.store_url import opened
 
     clock, rng = SystemClock(), system_random()
-    pattern = compiled(choice.topics)
-    folder = ExportFolder(choice.to)
+    pattern = compiled(topics)
+    folder = ExportFolder(to)
     folder.check()
-    url = choice.store or cluster.bucket()
+    exported = ExportedCluster(cluster)
+    url = store or exported.bucket()
     async with opened(url, "--store", clock, rng) as bucket:
         source = Source(bucket, clock=clock, rng=rng, limits=Limits().log)
         exporter = Exporter(source, folder, lambda name: pattern.fullmatch(name) is not None)
         await exporter.refresh()
         names = [topic.name for topic in source.metadata.topics.values()]
         if names and not any(map(pattern.fullmatch, names)):
-            raise InvalidError(
-                f"No topic's whole name matches '{choice.topics}': 'raylog topics list' shows the names."
-            )
+            raise InvalidError(f"No topic's whole name matches '{topics}': 'raylog topics list' shows the names.")
         speed = await read_speed(exporter, clock)
-        if choice.dry_run:
-            _print_plan(choice, exporter, speed)
-            return
-        static = cluster.static_settings() if choice.follow or choice.store is None else {}
+        if dry_run:
+            return _print_plan(exporter, speed, json=json)
+        from raylog.actors.batch_tasks import ray_copier
+
+        static = exported.static_settings() if follow or store is None else {}
         folder.open(source.metadata.cluster_id)
         try:
             await exporter.resume()
             check_space(folder.path, exporter.bytes_left)
             note(_plan(exporter, speed))
-            finished = await _run(choice, cluster, exporter, url, static)
+            with ray_copier(address, url, folder.path) as copier:
+                run = ExportRun(exporter, copier, copier.jobs_at_once, clock=clock, say=note)
+                with _progress(exporter.bytes_left) as on_copied:
+                    await run.catch_up(on_copied)
+                if follow:
+                    await run.follow(exported, quiet)
+                finished = run.finish(static)
         finally:
             folder.close()
-    _print_finished(choice, exporter, finished)
+    _print_finished(exporter, finished, follow=follow, json=json)
 
 
-async def _run(
-    choice: _Choice, cluster: "ExportedCluster", exporter: "Exporter", url: str, static: Mapping[str, str]
-) -> "Finished":
-    from raylog.actors.batch_tasks import ray_copier
-    from raylog.export.export_run import ExportRun
-
-    with ray_copier(choice.address, url, exporter.folder.path) as copier:
-        run = ExportRun(exporter, copier, copier.jobs_at_once, clock=SystemClock(), say=note)
-        with _progress(exporter.bytes_left) as on_copied:
-            await run.catch_up(on_copied)
-        if choice.follow:
-            await run.follow(cluster, choice.quiet_s)
-        return run.finish(static)
-
-
-@contextmanager
-def _progress(size: int) -> Iterator[Callable[[int], None]]:
+def _progress(size: int) -> AbstractContextManager[Callable[[int], None]]:
     """Show a bar on the terminal for the time of the context. Without a terminal, say how far it is from time to time."""
-    if not sys.stderr.isatty():
-        yield _tenths(size)
-        return
-    from rich.console import Console
-    from rich.progress import BarColumn, DownloadColumn, Progress, TimeRemainingColumn, TransferSpeedColumn
-
-    columns = (BarColumn(), DownloadColumn(), TransferSpeedColumn(), TimeRemainingColumn())
-    with Progress(*columns, console=Console(stderr=True), transient=True) as progress:
-        task = progress.add_task("", total=size)
-        yield lambda copied: progress.advance(task, copied)
+    return bytes_progress(size) if sys.stderr.isatty() else nullcontext(_tenths(size))
 
 
 def _tenths(size: int) -> Callable[[int], None]:
@@ -193,12 +146,11 @@ def _topics(exporter: "Exporter") -> list[dict[str, Any]]:
     ]
 
 
-def _print_plan(choice: _Choice, exporter: "Exporter", speed: float | None) -> None:
+def _print_plan(exporter: "Exporter", speed: float | None, *, json: bool) -> None:
     topics, size = _topics(exporter), exporter.bytes_left
-    if choice.json:
+    if json:
         seconds = round(size / speed, 1) if speed else 0
-        print_json({"to": str(exporter.folder.path), "bytes": size, "seconds": seconds, "topics": topics})
-        return
+        return print_json({"to": str(exporter.folder.path), "bytes": size, "seconds": seconds, "topics": topics})
     print_table(("topic", "partitions", "bytes"), [tuple(topic.values()) for topic in topics])
     typer.echo(_plan(exporter, speed))
 
@@ -210,15 +162,14 @@ def _plan(exporter: "Exporter", speed: float | None) -> str:
     return f"{size:,} bytes are to be copied to {exporter.folder.path}{duration}."
 
 
-def _print_finished(choice: _Choice, exporter: "Exporter", finished: "Finished") -> None:
-    from datetime import UTC, datetime
+def _print_finished(exporter: "Exporter", finished: "Finished", *, follow: bool, json: bool) -> None:
 
     from raylog.export.broker_files import SERVER_PROPERTIES
 
     path = exporter.folder.path
     as_of = datetime.fromtimestamp(finished.as_of_ms / 1000, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
-    if choice.json:
-        print_json(
+    if json:
+        return print_json(
             {
                 "to": str(path),
                 "as_of": as_of,
@@ -227,13 +178,12 @@ def _print_finished(choice: _Choice, exporter: "Exporter", finished: "Finished")
                 "open_transactions": finished.open_transactions,
             }
         )
-        return
     for setting in finished.left_out:
         note(str(setting))
     if finished.open_transactions:
         names = ", ".join(finished.open_transactions)
         note(f"Kafka ends these transactions, which are open: {names}. What they commit for groups is left out.")
-    what = "the cluster" if choice.follow else "the bucket"
+    what = "the cluster" if follow else "the bucket"
     typer.echo(
         f"{path} is complete as of {as_of}: each of {len(exporter.logs):,} partitions ends where it does in {what}. Start Apache "
         f"Kafka with {path / SERVER_PROPERTIES}."
@@ -243,7 +193,6 @@ def _print_finished(choice: _Choice, exporter: "Exporter", finished: "Finished")
 class ExportedCluster:
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
-        self._admin: AdminClient | None = None
 
     def bucket(self) -> str:
         """The URL of its bucket. Raises InvalidError, RetryError."""
@@ -258,24 +207,19 @@ class ExportedCluster:
             )
         return str(urls[0])
 
-    def ends(self, logs: "Iterable[tuple[str, int]]") -> dict[str, int]:
+    def ends(self, logs: Iterable[tuple[str, int]]) -> dict[str, int]:
         """Where these partitions end, by the folders of their logs. Raises RetryError."""
-        from confluent_kafka.admin import OffsetSpec
-
         try:
-            found = list_offsets(self._cluster, self._client(), logs, OffsetSpec.latest())
+            found = end_offsets(self._cluster, self._admin, logs)
         except InvalidError as error:
             raise RetryError(str(error)) from error  # a topic has been deleted since
         return {f"{topic}-{number}": end for (topic, number), end in found.items()}
 
     def static_settings(self) -> dict[str, str]:
         """The settings of brokers in Raylog's configuration file. Raises RetryError."""
-        from raylog.model.broker_config_keys import BROKER_CONFIGS
-        from raylog.model.config_key import ConfigSource
 
-        admin = self._client()
-        broker = str(next(iter(self._cluster.metadata(admin).brokers)))
-        entries: Mapping[str, Any] = settings_of(self._cluster, admin, [broker], of_brokers=True)[broker]
+        broker = str(next(iter(self._cluster.metadata(self._admin).brokers)))
+        entries: Mapping[str, Any] = settings_of(self._cluster, self._admin, [broker], of_brokers=True)[broker]
         return {
             name: entry.value
             for name, entry in entries.items()
@@ -285,6 +229,6 @@ class ExportedCluster:
             and name not in _LIMITS
         }
 
-    def _client(self) -> "AdminClient":
-        self._admin = self._admin or self._cluster.admin()
-        return self._admin
+    @cached_property
+    def _admin(self) -> "AdminClient":
+        return self._cluster.admin()

@@ -2,23 +2,19 @@
 any Kafka.
 """
 
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
 from raylog.cli.options import Json, Yes, confirm, on_cluster
 from raylog.cli.output import note, print_json, print_table
 from raylog.client.cluster import Cluster
-from raylog.client.group_moves import move, targets_of
+from raylog.client.group_moves import move, planned_moves
 from raylog.client.groups import Group, by_name, delete_groups, description, no_group, positions_of, rows_of
-from raylog.client.lag import shown_age
 from raylog.client.offsets import partitions_of
 from raylog.client.redrive import ROUNDS_MAX
+from raylog.model.ages import shown_age
 from raylog.model.errors import InvalidError
-
-if TYPE_CHECKING:
-    from raylog.client.redrive.queue import Place
-
 
 groups = typer.Typer(help="List, describe and delete groups, and move their offsets.", no_args_is_help=True)
 Name = Annotated[str, typer.Argument(metavar="GROUP", help="The group's id.")]
@@ -49,15 +45,12 @@ def describe(cluster: Cluster, names: Names, json: Json = False) -> None:
     if json:
         return print_json(described)
     for group in described:
-        members, offsets = group["members"], group["offsets"]
-        assert isinstance(members, list)
-        assert isinstance(offsets, list)
         title = f"{group['group']}  ({group['protocol']}, {group['state']}, coordinator {group['coordinator']})"
         print_table(
             ("member", "client", "host", "partitions"),
             [
                 (member["id"], member["client"], member["host"], _shown_partitions(member["partitions"]))
-                for member in members
+                for member in group["members"]
             ],
             title=title,
             empty=f"{title}: no members",
@@ -65,15 +58,8 @@ def describe(cluster: Cluster, names: Names, json: Json = False) -> None:
         print_table(
             ("topic", "partition", "committed", "end offset", "lag", "behind"),
             [
-                (
-                    row["topic"],
-                    row["partition"],
-                    row["committed"],
-                    row["end"],
-                    row["lag"],
-                    shown_age(row["lag_seconds"]),
-                )
-                for row in offsets
+                (at["topic"], at["partition"], at["committed"], at["end"], at["lag"], shown_age(at["lag_seconds"]))
+                for at in group["offsets"]
             ],
             empty=f"{group['group']}: no offsets committed",
         )
@@ -129,17 +115,12 @@ def reset_offsets(
     places = sorted(committed if all_topics else partitions_of(cluster, admin, topic or []))
     if not places:
         raise InvalidError(f"The group '{name}' has no committed offsets: name topics with --topic.")
-    targets = targets_of(cluster, admin, places, committed, to, by)
+    planned = planned_moves(cluster, admin, places, committed, to, by)
     if not dry_run:
-        move(cluster, admin, group, targets)
-    rows = [(*place, committed[place].offset if place in committed else None, targets[place]) for place in places]
+        move(cluster, admin, group, planned)
     if json:
-        return print_json(
-            [
-                {"topic": row[0], "partition": row[1], "before": row[2], "after": row[3], "done": not dry_run}
-                for row in rows
-            ]
-        )
+        return print_json([{**row, "done": not dry_run} for row in planned])
+    rows = [tuple(row.values()) for row in planned]
     print_table(("topic", "partition", "before", "after"), rows, title="would move" if dry_run else "moved")
 
 
@@ -185,10 +166,9 @@ def redrive(
     outcome = send_back(cluster, topic, name, only=only, to=to, rounds_max=rounds_max, dry_run=dry_run)
     if json:
         return print_json(outcome_json(outcome, topic, done=not dry_run))
-    sent = sorted(outcome.sent.items())
     print_table(
         ("topic", "records"),
-        sent,
+        sorted(outcome.sent.items()),
         title="would be sent back" if dry_run else "sent back",
         empty=f"No letter of '{name}' waits in '{topic}'.",
     )
@@ -197,7 +177,7 @@ def redrive(
         note(f"Left in the queue: {shown}. {reason}")
 
 
-def _place(text: str) -> "Place":
+def _place(text: str) -> tuple[int, int]:
     partition, _, offset = text.partition(":")
     if not (partition.isdecimal() and offset.isdecimal()):
         raise InvalidError(f"'{text}' is no letter: write it as PARTITION:OFFSET of the queue, such as 0:17.")

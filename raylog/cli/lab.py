@@ -12,11 +12,13 @@ import typer
 from raylog.cli.interrupts import Interrupts
 from raylog.cli.options import Json
 from raylog.cli.output import note, print_json, print_table
+from raylog.client.cluster import Cluster
+from raylog.client.controller import balance_of, links_of
+from raylog.client.moves import moves_under_way
 from raylog.model.clock import SystemClock
 from raylog.model.errors import InvalidError, RaylogError
 
 if TYPE_CHECKING:
-    from raylog.client.cluster import Cluster
     from raylog.lab.experiment import Experiment
     from raylog.lab.outcome import Outcome
     from raylog.lab.watch import Observe
@@ -184,9 +186,6 @@ def _pause(interrupts: Interrupts) -> Callable[[float], None]:
 def _observer(*, has_links: bool) -> "Observe":
     """Return a function that looks at a cluster by Kafka's protocol, as 'raylog status' and 'raylog balance' do, and 'raylog link
     status' if the cluster has links."""
-    from raylog.client.cluster import Cluster
-    from raylog.client.controller import balance_of
-    from raylog.client.moves import moves_under_way
     from raylog.lab.watch import Seen
 
     admins: dict[str, object] = {}
@@ -210,9 +209,8 @@ def _observer(*, has_links: bool) -> "Observe":
     return observe
 
 
-def _behind(cluster: "Cluster") -> tuple[int, float] | None:
+def _behind(cluster: Cluster) -> tuple[int, float] | None:
     """How many records and seconds the copies of all linked topics are behind."""
-    from raylog.client.controller import links_of
 
     topics = [topic for link in links_of(cluster) for topic in link["topics"]]
     if not topics or any(topic["records_behind"] is None for topic in topics):

@@ -1,9 +1,12 @@
 """Options that several commands share, and functions that parse them. A wrong value raises InvalidError with one sentence."""
 
+import asyncio
 import re
+import sys
 from collections.abc import Callable, Mapping
+from datetime import datetime
 from functools import wraps
-from inspect import Parameter, Signature, signature
+from inspect import Parameter, Signature, iscoroutine, signature
 from pathlib import Path
 from typing import Annotated, Any, Final
 
@@ -60,12 +63,13 @@ def with_options(
     options: Mapping[str, tuple[object, object]], make: Callable[..., object]
 ) -> Callable[[Command], Command]:
     """Give a command further options. ``options`` has the type and the default of each, by its parameter. The command's first
-    argument is what ``make`` makes of them."""
+    argument is what ``make`` makes of them. It may be a coroutine function."""
 
     def add(command: Command) -> Command:
         @wraps(command)
         def run(**chosen: Any) -> Any:
-            return command(make(**{name: chosen.pop(name) for name in options}), **chosen)
+            result = command(make(**{name: chosen.pop(name) for name in options}), **chosen)
+            return asyncio.run(result) if iscoroutine(result) else result
 
         _, *own = (each.replace(kind=Parameter.KEYWORD_ONLY) for each in signature(command).parameters.values())
         for name, (type_, default) in options.items():
@@ -94,7 +98,6 @@ def on_cluster(timeout_s: float, properties: object = Properties) -> Callable[[C
 def time_of(text: str, option: str) -> int:
     """Return the milliseconds since 1970 of a time in ISO 8601, or of one like '10 minutes ago'. A time without a zone is in
     this machine's."""
-    from datetime import datetime
 
     if (ago := _AGO.fullmatch(text)) is not None:
         return _after_1970(SystemClock().wall_ms() - 1000 * int(ago[1]) * _SECONDS_BY_INITIAL[ago[2][0]])
@@ -124,12 +127,6 @@ def confirm(question: str, *, yes: bool) -> None:
     """Ask on the terminal before something is destroyed. Without a terminal, --yes is required."""
     if yes:
         return
-    if not _stdin_is_terminal():
+    if sys.stdin is None or not sys.stdin.isatty():
         raise InvalidError(f"{question} Add --yes to say so, as there is no terminal to ask on.")
     typer.confirm(question, abort=True, err=True)
-
-
-def _stdin_is_terminal() -> bool:
-    import sys
-
-    return sys.stdin is not None and sys.stdin.isatty()

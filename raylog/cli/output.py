@@ -3,9 +3,10 @@
 import json
 import sys
 import threading
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from datetime import UTC, datetime
+from functools import partial
 
 from raylog.model.clock import SystemClock
 from raylog.model.errors import RetryError
@@ -37,6 +38,12 @@ def print_table(columns: Sequence[str], rows: Sequence[Sequence[object]], *, tit
     if not sys.stdout.isatty():
         console.width = 10_000
     console.print(table)
+
+
+def print_rows(rows: Iterable[Mapping[str, object]], *, title: str = "", empty: str) -> None:
+    """Print a table of rows that name their columns."""
+    found = list(rows)
+    print_table(list(found[0]) if found else (), [list(row.values()) for row in found], title=title, empty=empty)
 
 
 def note(text: str) -> None:
@@ -74,6 +81,17 @@ def progress() -> Iterator[Callable[[str, int, int | None], None]]:
     with Progress(*columns, console=Console(stderr=True), transient=True) as progress:
         task = progress.add_task("", total=None)
         yield lambda what, done, total: progress.update(task, description=what, completed=done, total=total)
+
+
+@contextmanager
+def bytes_progress(size: int | None, label: str = "") -> Iterator[Callable[[int], None]]:
+    """The same for bytes, with their rate. What it gives is told how many more there are."""
+    from rich.console import Console
+    from rich.progress import BarColumn, DownloadColumn, Progress, TimeRemainingColumn, TransferSpeedColumn
+
+    columns = (BarColumn(), DownloadColumn(), TransferSpeedColumn(), TimeRemainingColumn())
+    with Progress(*filter(None, [label]), *columns, console=Console(stderr=True), transient=True) as progress:
+        yield partial(progress.advance, progress.add_task("", total=size))
 
 
 def time_text(ms: int) -> str:

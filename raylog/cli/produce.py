@@ -3,16 +3,17 @@ record."""
 
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, BinaryIO
 
 import typer
 
 from raylog.cli.options import Bootstrap, Json, Properties, Topic
-from raylog.cli.output import note, print_json
-from raylog.client.cluster import Cluster, no_topic, pairs_of
+from raylog.cli.output import bytes_progress, note, print_json
+from raylog.client.cluster import Cluster, check_partition, no_topic, pairs_of
 from raylog.client.connection import DEFAULT_BOOTSTRAP_SERVER
+from raylog.doctor.findings import count
 from raylog.model.clock import SystemClock
 from raylog.model.errors import InvalidError
 from raylog.model.text_files import without_mark
@@ -63,7 +64,9 @@ def produce(
         raise InvalidError("The key separator is empty: name the text between key and value.")
     if whole and key_separator is not None:
         raise InvalidError("With --whole there are no lines for --key-separator to split: name the key with --key.")
-    headers = list(pairs_of(header, "--header").items())
+    options: dict[str, Any] = {"headers": list(pairs_of(header, "--header").items())} if header else {}
+    if partition is not None:
+        options["partition"] = partition
     cluster = Cluster.of(bootstrap_server, min(timeout, _CONNECT_S), properties)
     producer = cluster.producer(
         {
@@ -75,8 +78,8 @@ def produce(
     )
     clock = SystemClock()
     begun = clock.monotonic()
-    sending = Sending(cluster, producer, topic, headers, partition)
-    sending.check_topic()
+    sending = Sending(cluster, producer, topic, options)
+    sending.check_topic(partition)
     size = file.stat().st_size if file is not None and file.is_file() else None
     with _opened(file) as source, _progress(topic, size) as advance:
         for record_key, value, read_bytes in _records(source, key, key_separator, whole=whole):
@@ -88,51 +91,34 @@ def produce(
         return print_json(
             {"topic": topic, "records": sending.acknowledged, "bytes": sending.bytes, "seconds": round(seconds, 3)}
         )
-    records = "1 record" if sending.acknowledged == 1 else f"{sending.acknowledged:,} records"
-    note(f"Wrote {records} ({sending.bytes:,} bytes) to '{topic}' in {seconds:.1f} s.")
+    note(f"Wrote {count(sending.acknowledged, 'record')} ({sending.bytes:,} bytes) to '{topic}' in {seconds:.1f} s.")
 
 
 class Sending:
     """One run of a producer. It counts acknowledged records and keeps the first failure, which ends the run."""
 
-    def __init__(
-        self,
-        cluster: Cluster,
-        producer: "Producer",
-        topic: str,
-        headers: list[tuple[str, str]],
-        partition: int | None,
-    ) -> None:
+    def __init__(self, cluster: Cluster, producer: "Producer", topic: str, options: dict[str, Any]) -> None:
+        """``options`` are those of each record."""
         self._cluster = cluster
         self._producer = producer
         self._topic = topic
-        self._options: dict[str, Any] = {"headers": headers} if headers else {}
-        if partition is not None:
-            self._options["partition"] = partition
-        self._partition = partition
+        self._options = options
         self._failure: KafkaError | None = None
         self.acknowledged = 0
         self.bytes = 0
 
-    def check_topic(self) -> None:
+    def check_topic(self, partition: int | None) -> None:
         """Raises InvalidError if the topic or partition is missing and the cluster does not create topics by itself."""
         from confluent_kafka import KafkaError
 
-        with self._cluster.errors():
-            found = self._producer.list_topics(self._topic, timeout=self._cluster.timeout_s)
-        topic = found.topics[self._topic]
-        is_coming = topic.error is not None and topic.error.code() in (
-            KafkaError.LEADER_NOT_AVAILABLE,
-            KafkaError.UNKNOWN_TOPIC_OR_PART,
-        )
-        if is_coming and not self._is_created_now():
-            raise no_topic(self._topic)
-        if topic.error is not None and not is_coming:
-            raise self._cluster.sentence(topic.error, f"Topic '{self._topic}'")
-        if self._partition is not None and topic.partitions and self._partition not in topic.partitions:
-            raise InvalidError(
-                f"The topic '{self._topic}' has no partition {self._partition}: it has 0 to {len(topic.partitions) - 1}."
-            )
+        topic = self._described()
+        if topic.error is not None:
+            if topic.error.code() not in (KafkaError.LEADER_NOT_AVAILABLE, KafkaError.UNKNOWN_TOPIC_OR_PART):
+                raise self._cluster.sentence(topic.error, f"Topic '{self._topic}'")
+            if not self._is_created_now():
+                raise no_topic(self._topic)
+        if partition is not None and topic.partitions:
+            check_partition(self._topic, partition, topic.partitions)
 
     def send(self, key: bytes | None, value: bytes) -> None:
         self._raise_failure()
@@ -159,12 +145,14 @@ class Sending:
         clock = SystemClock()
         give_up = clock.monotonic() + min(5.0, self._cluster.timeout_s)
         while clock.monotonic() < give_up:
-            with self._cluster.errors():
-                found = self._producer.list_topics(self._topic, timeout=self._cluster.timeout_s)
-            if found.topics[self._topic].error is None:
+            if self._described().error is None:
                 return True
             self._producer.poll(_QUEUE_FULL_POLL_S)
         return False
+
+    def _described(self) -> Any:
+        with self._cluster.errors():
+            return self._producer.list_topics(self._topic, timeout=self._cluster.timeout_s).topics[self._topic]
 
     def _delivered(self, error: "KafkaError | None", _message: "Message") -> None:
         if error is None:
@@ -208,17 +196,11 @@ def _without_end(line: bytes) -> bytes:
     return line.removesuffix(b"\n").removesuffix(b"\r") if line.endswith(b"\n") else line
 
 
-@contextmanager
-def _opened(file: Path | None) -> Iterator[BinaryIO]:
-    if file is None:
-        yield sys.stdin.buffer
-        return
+def _opened(file: Path | None) -> AbstractContextManager[BinaryIO]:
     try:
-        source = file.open("rb")
+        return nullcontext(sys.stdin.buffer) if file is None else file.open("rb")
     except OSError as error:
         raise InvalidError(f"The file {file} cannot be read: {error.strerror}.") from error
-    with source:
-        yield source
 
 
 @contextmanager
@@ -227,26 +209,15 @@ def _progress(topic: str, size: int | None) -> Iterator[Any]:
     if not sys.stderr.isatty() or (size is None and sys.stdin.isatty()):
         yield lambda _bytes: None
         return
-    from rich.console import Console
-    from rich.progress import BarColumn, DownloadColumn, Progress, TextColumn, TimeRemainingColumn, TransferSpeedColumn
-
-    columns = (
-        TextColumn("to {task.description}"),
-        BarColumn(),
-        DownloadColumn(),
-        TransferSpeedColumn(),
-        TimeRemainingColumn(),
-    )
-    with Progress(*columns, console=Console(stderr=True), transient=True) as progress:
-        task = progress.add_task(topic, total=size)
+    with bytes_progress(size, f"to {topic}") as show:
         unseen = 0
 
         def advance(read_bytes: int) -> None:
             nonlocal unseen
             unseen += read_bytes
             if unseen >= _PROGRESS_EVERY_BYTES:
-                progress.advance(task, unseen)
+                show(unseen)
                 unseen = 0
 
         yield advance
-        progress.advance(task, unseen)
+        show(unseen)

@@ -5,7 +5,7 @@ the nodes of a Ray cluster on which Raylog runs, and where its leaders are.
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import asdict
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import Annotated, Any
 
 import typer
 
@@ -14,15 +14,11 @@ from raylog.cli.deployment import joined
 from raylog.cli.options import Json, on_cluster
 from raylog.cli.output import note, print_json, print_table
 from raylog.client.cluster import Cluster
-from raylog.client.controller import balance_of as look_at_balance
+from raylog.client.controller import balance_of
 from raylog.client.groups import all_groups
-from raylog.client.moves import moves_under_way, to_json
+from raylog.client.moves import moves_under_way
 from raylog.client.offsets import begin_and_end, led_partitions
 from raylog.model.errors import RaylogError
-
-if TYPE_CHECKING:
-    from confluent_kafka.admin import AdminClient
-
 
 _ZONE_COLUMNS = ("link", "zone", "peer_zone", "crosses", "sent_bytes", "received_bytes")
 
@@ -44,9 +40,8 @@ def status(
     Exits with 1 when a partition has no leader.
     """
     if address is not None:
-        show_nodes(address, json=json)
-        return
-    seen = _look(cluster, cluster.admin(), show_all=show_all)
+        return show_nodes(address, json=json)
+    seen = _look(cluster, show_all=show_all)
     if json:
         print_json(seen)
     else:
@@ -55,7 +50,8 @@ def status(
         raise typer.Exit(1)
 
 
-def _look(cluster: Cluster, admin: "AdminClient", *, show_all: bool) -> dict[str, Any]:
+def _look(cluster: Cluster, *, show_all: bool) -> dict[str, Any]:
+    admin = cluster.admin()
     described = cluster.result(admin.describe_cluster(request_timeout=cluster.timeout_s))
     metadata = cluster.metadata(admin)
     names = sorted(name for name in metadata.topics if show_all or not name.startswith("__"))
@@ -84,7 +80,7 @@ def _look(cluster: Cluster, admin: "AdminClient", *, show_all: bool) -> dict[str
         "topics": topics,
         "groups": [{"group": group.name, "state": group.state} for group in all_groups(cluster, admin)],
         "missing_nodes": _missing_nodes(cluster),
-        "moving": to_json(moves_under_way(cluster)),
+        "moving": moves_under_way(cluster),
         "leaderless": sum(len(metadata.topics[name].partitions) for name in names) - len(offsets),
     }
 
@@ -92,7 +88,7 @@ def _look(cluster: Cluster, admin: "AdminClient", *, show_all: bool) -> dict[str
 def _missing_nodes(cluster: Cluster) -> list[str]:
     """The nodes that should be there and are not. Only a Raylog tells them, to those who may ask."""
     with suppress(RaylogError):
-        return list(look_at_balance(cluster).get("missing_nodes", ()))
+        return list(balance_of(cluster).get("missing_nodes", ()))
     return []
 
 
@@ -103,8 +99,7 @@ def _print(seen: dict[str, Any]) -> None:
         [(row["id"], row["address"], row["rack"], row["id"] == seen["controller"]) for row in brokers],
         title=f"cluster {seen['cluster']}",
     )
-    if missing := missing_text(seen["missing_nodes"]):
-        print(missing)
+    _print_missing(seen["missing_nodes"])
     print_table(
         ("topic", "partitions", "records", "appended ever", "without leader"),
         [(row["name"], row["partitions"], row["records"], row["appended"], row["leaderless"]) for row in topics],
@@ -136,8 +131,7 @@ def show_nodes(address: str, *, json: bool) -> None:
         [_node(node, brokers.get(node["node"]), seen["leaders"]) for node in seen["nodes"]],
         title=f"cluster {seen['cluster_id']}",
     )
-    if missing := missing_text(seen.get("missing_nodes", ())):
-        print(missing)
+    _print_missing(seen.get("missing_nodes", ()))
     print_table(
         ("leader", "wal", "node", "partitions", "state"),
         [(row["leader_id"], row["wal"], row["node"], row["partitions"], _state(row)) for row in seen["leaders"]],
@@ -151,9 +145,9 @@ def show_nodes(address: str, *, json: bool) -> None:
         )
 
 
-def missing_text(names: Sequence[str]) -> str:
-    """A sentence about nodes that should be there. Empty if all are."""
-    return f"missing: {', '.join(names)}  ('raylog doctor' says what to do)" if names else ""
+def _print_missing(nodes: Sequence[str]) -> None:
+    if nodes:
+        print(f"missing: {', '.join(nodes)}  ('raylog doctor' says what to do)")
 
 
 def _node(node: dict[str, Any], broker: dict[str, Any] | None, leaders: list[dict[str, Any]]) -> tuple[object, ...]:

@@ -4,7 +4,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
 
 from raylog.client.cluster import Cluster
-from raylog.client.connection import ask
+from raylog.client.connection import ask, raise_refusal
 from raylog.model.acls import EVERYTHING, USER_PREFIX, Acl, Operation, Pattern, Permission, Resource
 from raylog.model.errors import InvalidError, RetryError
 from raylog.model.security import ITERATIONS, SCRAM_MECHANISMS, salted_passwords
@@ -27,8 +27,7 @@ NO_LIMIT: Final = "none"
 def known_users(cluster: Cluster) -> list[dict[str, Any]]:
     """Return the users and how they can log in. Raises RetryError."""
     answer = ask(cluster, _DESCRIBE_USERS, 0, users=None)
-    if answer.error_code:
-        raise RetryError(f"The users cannot be shown: {answer.error_message or answer.error_code.name}")
+    raise_refusal(answer, RetryError, "The users cannot be shown")
     return [
         {"user": result.user, "mechanisms": [SCRAM_MECHANISMS[info.mechanism] for info in result.credential_infos]}
         for result in answer.results
@@ -37,18 +36,16 @@ def known_users(cluster: Cluster) -> list[dict[str, Any]]:
 
 def set_password(cluster: Cluster, name: str, password: str) -> None:
     """Let a user log in with this password. Raises InvalidError."""
-    _alter_users(
-        cluster,
-        upsertions=[
-            {"name": name, "mechanism": number, "iterations": ITERATIONS, "salt": salt, "salted_password": salted}
-            for number, (salt, salted) in salted_passwords(password).items()
-        ],
-    )
+    upsertions = [
+        {"name": name, "mechanism": number, "iterations": ITERATIONS, "salt": salt, "salted_password": salted}
+        for number, (salt, salted) in salted_passwords(password).items()
+    ]
+    _alter_users(cluster, [], upsertions)
 
 
 def delete_user(cluster: Cluster, name: str) -> None:
     """Raises InvalidError if there is no such user."""
-    _alter_users(cluster, deletions=credentials_of(cluster, name))
+    _alter_users(cluster, credentials_of(cluster, name), [])
 
 
 def credentials_of(cluster: Cluster, name: str) -> list[dict[str, Any]]:
@@ -59,13 +56,9 @@ def credentials_of(cluster: Cluster, name: str) -> list[dict[str, Any]]:
     return [{"name": name, "mechanism": info.mechanism} for info in found.credential_infos]
 
 
-def _alter_users(
-    cluster: Cluster, *, deletions: Sequence[Mapping[str, Any]] = (), upsertions: Sequence[Mapping[str, Any]] = ()
-) -> None:
-    answer = ask(cluster, _ALTER_USERS, 0, deletions=deletions, upsertions=upsertions)
-    for result in answer.results:
-        if result.error_code:
-            raise InvalidError(f"User '{result.user}': {result.error_message or result.error_code.name}")
+def _alter_users(cluster: Cluster, deletions: list[dict[str, Any]], upsertions: list[dict[str, Any]]) -> None:
+    for result in ask(cluster, _ALTER_USERS, 0, deletions=deletions, upsertions=upsertions).results:
+        raise_refusal(result, InvalidError, f"User '{result.user}'")
 
 
 # ACLs
@@ -74,8 +67,7 @@ def _alter_users(
 def known_acls(cluster: Cluster) -> list[dict[str, Any]]:
     """Return who may do what. Raises InvalidError where nobody has to log in."""
     answer = ask(cluster, _DESCRIBE_ACLS, _ACLS_VERSION, **_filter(None))
-    if answer.error_code:
-        raise InvalidError(f"The ACLs cannot be shown: {answer.error_message or answer.error_code.name}")
+    raise_refusal(answer, InvalidError, "The ACLs cannot be shown")
     found = [
         Acl(
             each.resource_type,
@@ -114,57 +106,38 @@ def allow_user(
 ) -> None:
     """Add permissions, for all hosts if none is named. A name that ends with '*' is the beginning of names. Raises
     InvalidError."""
-    made = [
-        *(
-            _allowed(user, Resource.TOPIC, name, operation)
-            for name in produce
-            for operation in (Operation.WRITE, Operation.CREATE)
-        ),
-        *(_allowed(user, Resource.TOPIC, name, Operation.READ) for name in consume),
-        *(_allowed(user, Resource.GROUP, name, Operation.READ) for name in groups),
-        *(_allowed(user, Resource.TRANSACTIONAL_ID, name, Operation.WRITE) for name in transactional_ids),
+    wanted = [
+        *((Resource.TOPIC, name, operation) for name in produce for operation in (Operation.WRITE, Operation.CREATE)),
+        *((Resource.TOPIC, name, Operation.READ) for name in consume),
+        *((Resource.GROUP, name, Operation.READ) for name in groups),
+        *((Resource.TRANSACTIONAL_ID, name, Operation.WRITE) for name in transactional_ids),
     ]
-    if not made:
+    if not wanted:
         raise InvalidError("Say what to allow: --produce TOPIC, --consume TOPIC, --group GROUP, --transactional-id ID.")
-    creations = [
-        {
-            "resource_type": acl.resource,
-            "resource_name": acl.name,
-            "resource_pattern_type": acl.pattern,
-            "principal": acl.principal,
-            "host": address,
-            "operation": acl.operation,
-            "permission_type": acl.permission,
-        }
-        for acl in made
-        for address in hosts or (EVERYTHING,)
-    ]
-    answer = ask(cluster, _CREATE_ACLS, _ACLS_VERSION, creations=creations)
-    for result in answer.results:
-        if result.error_code:
-            raise InvalidError(f"The ACLs were not changed: {result.error_message or result.error_code.name}")
+    creations = [_allowed(user, host, *each) for each in wanted for host in hosts or (EVERYTHING,)]
+    for result in ask(cluster, _CREATE_ACLS, _ACLS_VERSION, creations=creations).results:
+        raise_refusal(result, InvalidError, "The ACLs were not changed")
 
 
 def remove_acls(cluster: Cluster, user: str) -> int:
     """Remove all ACLs of a user, and return how many there were. Raises RetryError."""
     filters = [_filter(USER_PREFIX + user)]
     (result,) = ask(cluster, _DELETE_ACLS, _ACLS_VERSION, filters=filters).filter_results
-    if result.error_code:
-        raise RetryError(f"No ACL was removed: {result.error_message or result.error_code.name}")
+    raise_refusal(result, RetryError, "No ACL was removed")
     return len(result.matching_acls)
 
 
-def _allowed(user: str, resource: Resource, name: str, operation: Operation) -> Acl:
+def _allowed(user: str, host: str, resource: Resource, name: str, operation: Operation) -> dict[str, Any]:
     is_prefix = name.endswith(EVERYTHING) and name != EVERYTHING
-    return Acl(
-        resource=resource,
-        name=name.removesuffix(EVERYTHING) if is_prefix else name,
-        pattern=Pattern.PREFIXED if is_prefix else Pattern.LITERAL,
-        principal=USER_PREFIX + user,
-        host=EVERYTHING,
-        operation=operation,
-        permission=Permission.ALLOW,
-    )
+    return {
+        "resource_type": resource,
+        "resource_name": name.removesuffix(EVERYTHING) if is_prefix else name,
+        "resource_pattern_type": Pattern.PREFIXED if is_prefix else Pattern.LITERAL,
+        "principal": USER_PREFIX + user,
+        "host": host,
+        "operation": operation,
+        "permission_type": Permission.ALLOW,
+    }
 
 
 def _filter(principal: str | None) -> dict[str, Any]:
@@ -186,8 +159,7 @@ def _filter(principal: str | None) -> dict[str, Any]:
 def known_quotas(cluster: Cluster) -> list[tuple[Entity, dict[str, float]]]:
     """Return the quotas of each entity. Raises RetryError."""
     answer = ask(cluster, _DESCRIBE_QUOTAS, _QUOTAS_VERSION, components=(), strict=False)
-    if answer.error_code:
-        raise RetryError(f"The quotas cannot be shown: {answer.error_message or answer.error_code.name}")
+    raise_refusal(answer, RetryError, "The quotas cannot be shown")
     return [
         ({part.entity_type: part.entity_name for part in entry.entity}, {each.key: each.value for each in entry.values})
         for entry in answer.entries or ()
@@ -201,8 +173,7 @@ def alter_quotas(cluster: Cluster, entity: Entity, changes: Mapping[str, float |
         "ops": [{"key": key, "value": rate or 0.0, "remove": rate is None} for key, rate in changes.items()],
     }
     (result,) = ask(cluster, _ALTER_QUOTAS, _QUOTAS_VERSION, entries=[entry], validate_only=False).entries
-    if result.error_code:
-        raise InvalidError(f"The quota was not changed: {result.error_message or result.error_code.name}")
+    raise_refusal(result, InvalidError, "The quota was not changed")
 
 
 def rate_of(text: str) -> float | None:

@@ -43,15 +43,15 @@ def reason(move: dict[str, Any], seen: dict[str, Any]) -> str:
     mean = next((pool["use"] for pool in seen["pools"] if move["to"] in pool["leaders"]), 0.0)
     return _REASONS[move["reason"]].format(
         **move,
-        from_percent=_percent(move["from_use"]),
-        to_percent=_percent(move["to_use"]),
-        mean_percent=_percent(mean),
+        from_percent=percent(move["from_use"]),
+        to_percent=percent(move["to_use"]),
+        mean_percent=percent(mean),
     )
 
 
 def verdict(pool: dict[str, Any], seen: dict[str, Any]) -> str:
     """Say why there are no more moves among a pool's leaders."""
-    text = _VERDICTS[pool["verdict"]].format(band_percent=_percent(seen["band"]), moves_max=seen["moves_max"])
+    text = _VERDICTS[pool["verdict"]].format(band_percent=percent(seen["band"]), moves_max=seen["moves_max"])
     full = " Together they have more load than they can take: add leaders." if pool["full"] else ""
     return f"WAL class {', '.join(pool['wal'])}: {text}.{full}"
 
@@ -72,18 +72,18 @@ def why_here(seen: dict[str, Any]) -> str:
         return "The partition has just been made or deleted: ask again."
     begin = (
         f"{one['topic']}:{one['partition']} is led by leader {one['leader']} (WAL class {one['wal']}). Its load is "
-        f"{round(one['load'] / 1024):,} KiB/s; the leader is at {_percent(one['leader_use'])} % of what it can take."
+        f"{round(one['load'] / 1024):,} KiB/s; the leader is at {percent(one['leader_use'])} % of what it can take."
     )
     if one["move"] is not None:
         return f"{begin}\nIt would move to leader {one['move']['to']}: {reason(one['move'], seen)}."
     text = _STAYS[one["stay"]].format(
         **one,
-        band_percent=_percent(seen["band"]),
+        band_percent=percent(seen["band"]),
         moves_max=seen["moves_max"],
         load_min_kib=round(seen["load_min"] / 1024),
     )
     return f"{begin}\nIt stays: {text}."
 
 
-def _percent(share: float) -> int:
+def percent(share: float) -> int:
     return round(100 * share)

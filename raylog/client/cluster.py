@@ -5,15 +5,14 @@ confluent_kafka is imported inside functions, so that ``raylog --help`` stays fa
 """
 
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from concurrent.futures import Future
-from concurrent.futures import TimeoutError as FutureTimeoutError
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
 from raylog.client.connection import ClosedError, Servers, greet
-from raylog.client.tokens import expiry_s, given_token, has_own_source, uses_token
+from raylog.client.tokens import has_own_source, token_and_end, uses_token
 from raylog.model.config import HostPort
 from raylog.model.errors import InvalidError, RaylogError, RetryError
 from raylog.source.login import TOKEN_URL
@@ -65,14 +64,15 @@ def patiently(
     return found
 
 
-def raise_first(found: Iterable[T | RaylogError]) -> list[T]:
-    """Return the results. Raises the first error among them."""
-    results = []
+def or_raise(found: T | RaylogError) -> T:
+    if isinstance(found, RaylogError):
+        raise found
+    return found
+
+
+def raise_first(found: Iterable[object]) -> None:
     for each in found:
-        if isinstance(each, RaylogError):
-            raise each
-        results.append(each)
-    return results
+        or_raise(each)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -154,10 +154,7 @@ class Cluster(Servers):
 
     def answer(self, request: "Callable[[], Future[T]]", what: str = "") -> T:
         """The same about one thing. Raises its error."""
-        found = self.answers(lambda _: {what: request()}, [what], lambda _: what)[what]
-        if isinstance(found, RaylogError):
-            raise found
-        return found
+        return or_raise(self.answers(lambda _: {what: request()}, [what], lambda _: what)[what])
 
     @contextmanager
     def errors(self, what: str = "") -> Iterator[None]:
@@ -167,7 +164,7 @@ class Cluster(Servers):
             yield
         except KafkaException as error:
             raise self.sentence(error.args[0], what) from error
-        except FutureTimeoutError as error:
+        except TimeoutError as error:
             raise self._silence() from error
         except (ValueError, TypeError) as error:
             raise InvalidError(f"{what or 'The request'} is not valid: {_sentence_end(str(error))}") from error
@@ -212,9 +209,9 @@ class Cluster(Servers):
     def _settings(self, settings: Mapping[str, object]) -> dict[str, object]:
         properties: dict[str, object] = {**self.properties}
         if uses_token(self.properties) and not has_own_source(self.properties):
-            _token_and_end(self.properties)  # so that a missing token is told at once
+            token_and_end(self.properties)  # so that a missing token is told at once
             properties.pop(TOKEN_URL, None)
-            properties["oauth_cb"] = lambda _: _token_and_end(self.properties)
+            properties["oauth_cb"] = lambda _: token_and_end(self.properties)
         return {
             "bootstrap.servers": self.bootstrap,
             "client.id": "raylog-cli",
@@ -252,11 +249,6 @@ def _passes(error: "KafkaError") -> bool:
     return any(code.value == error.code() and code.retriable for code in ErrorCode)
 
 
-def _token_and_end(properties: Mapping[str, str]) -> tuple[str, float]:
-    token = given_token(properties)
-    return token, expiry_s(token)
-
-
 def addresses_of(metadata: "ClusterMetadata") -> dict[int, str]:
     """Return the address of each broker, by its number."""
     brokers: dict[int, Any] = metadata.brokers
@@ -267,6 +259,11 @@ def no_topic(topic: str) -> InvalidError:
     return InvalidError(
         f"There is no topic '{topic}': create it with 'raylog topics create {topic}', or see 'raylog topics list'."
     )
+
+
+def check_partition(topic: str, number: int, numbers: Collection[int]) -> None:
+    if number not in numbers:
+        raise InvalidError(f"The topic '{topic}' has no partition {number}: it has 0 to {len(numbers) - 1}.")
 
 
 def _sentence_end(text: str) -> str:

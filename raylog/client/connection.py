@@ -9,11 +9,12 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
+from datetime import timedelta
 from typing import Any, Final, TypeVar
 
 from raylog.client.tokens import mechanism_of, new_token
 from raylog.model.config import HostPort
-from raylog.model.errors import InvalidError, RetryError
+from raylog.model.errors import InvalidError, RaylogError, RetryError
 from raylog.source.login import EXTENSIONS, OAUTHBEARER, log_in
 from raylog.source.settings import tls_context
 
@@ -22,7 +23,7 @@ T = TypeVar("T")
 DEFAULT_BOOTSTRAP_SERVER: Final = "127.0.0.1:9092"
 
 _SIZE_BYTES = 4
-_HANDSHAKE, _API_VERSIONS, _DESCRIBE_CONFIGS, _AUTHENTICATE = 17, 18, 32, 36
+_FETCH, _HANDSHAKE, _API_VERSIONS, _DESCRIBE_CONFIGS, _AUTHENTICATE = 1, 17, 18, 32, 36
 
 _START_S_MAX = 3.0
 """How long to wait for a broker that takes no connection. Another process of a node has its port sooner."""
@@ -37,6 +38,11 @@ class Servers:
     timeout_s: float
     properties: Mapping[str, str] = field(default_factory=dict)
     """librdkafka's settings."""
+
+    @property
+    def timeout(self) -> timedelta:
+        """For a field of a request, which has whole milliseconds."""
+        return timedelta(milliseconds=int(self.timeout_s * 1000))
 
     def away(self) -> RetryError:
         return RetryError(
@@ -54,12 +60,35 @@ class ClosedError(RetryError):
 
 
 def ask(servers: Servers, api_key: int, api_version: int, **values: Any) -> Any:
-    """Send a request of these plain values (``protocol.messages.request_of``) to the first bootstrap server that can be reached,
-    and return the answer. Raises RetryError when nobody answers, and InvalidError for wrong settings or credentials."""
-    request = _request(api_key, api_version, **values)
+    """Send a request of these plain values to the first bootstrap server that can be reached, and return the answer. Raises
+    RetryError when nobody answers, and InvalidError for wrong settings or credentials."""
+    request = request_of(api_key, api_version, **values)
     return _from_any(
         servers, lambda broker: ask_all(servers, broker, [request])[0], min(servers.timeout_s, _START_S_MAX)
     )
+
+
+def request_of(api_key: int, api_version: int, **values: Any) -> Any:
+    """A request of plain values. Kafka's schemas are imported only now, so that ``raylog --help`` stays fast."""
+    from raylog.protocol import messages
+
+    return messages.request_of(api_key, api_version, **values)
+
+
+def fetch_request(topic: str, offsets: Mapping[int, int], bytes_max: int, partition_bytes_max: int) -> Any:
+    """A request for what some partitions have from these offsets on. It waits for nothing."""
+    parts = [
+        {"partition": number, "fetch_offset": offset, "partition_max_bytes": partition_bytes_max}
+        for number, offset in offsets.items()
+    ]
+    topics = [{"topic": topic, "partitions": parts}]
+    return request_of(_FETCH, 4, max_wait=timedelta(0), min_bytes=0, max_bytes=bytes_max, topics=topics)
+
+
+def raise_refusal(answer: Any, error: type[RaylogError], begin: str) -> None:
+    """If an answer has an error, raise it in a sentence that begins so."""
+    if answer.error_code:
+        raise error(f"{begin}: {answer.error_message or answer.error_code.name}")
 
 
 def _from_any(servers: Servers, ask_one: Callable[[str], T], wait_s: float) -> T:
@@ -78,13 +107,13 @@ def _from_any(servers: Servers, ask_one: Callable[[str], T], wait_s: float) -> T
 
 def greet(servers: Servers) -> None:
     """Log in at the first server that takes a connection. Raises the errors of ``ask``, and waits for none to start."""
-    _from_any(servers, lambda broker: ask_all(servers, broker, [_request(_API_VERSIONS, 0)]), 0.0)
+    _from_any(servers, lambda broker: ask_all(servers, broker, [request_of(_API_VERSIONS, 0)]), 0.0)
 
 
 def newest_version(servers: Servers, broker: str, api_key: int, version_max: int) -> int:
     """Return the newest version of an API that the broker has, up to ``version_max``. Raises InvalidError if it has none, and the
     errors of ``ask``."""
-    (answer,) = ask_all(servers, broker, [_request(_API_VERSIONS, 0)])
+    (answer,) = ask_all(servers, broker, [request_of(_API_VERSIONS, 0)])
     for api in answer.api_keys:
         if api.api_key == api_key:
             return min(int(api.max_version), version_max)
@@ -152,24 +181,14 @@ def _log_in(connection: socket.socket, properties: Mapping[str, str]) -> None:
     token = next(login)
     with suppress(StopIteration):
         while True:
-            token = login.send(_send_token(connection, token))
-
-
-def _send_token(connection: socket.socket, token: str) -> str:
-    answer = _ask(connection, _AUTHENTICATE, 2, auth_bytes=token.encode())
-    if answer.error_code:
-        raise InvalidError(f"The login has failed: {answer.error_message}")
-    return bytes(answer.auth_bytes).decode()
+            answer = _ask(connection, _AUTHENTICATE, 2, auth_bytes=token.encode())
+            if answer.error_code:
+                raise InvalidError(f"The login has failed: {answer.error_message}")
+            token = login.send(bytes(answer.auth_bytes).decode())
 
 
 def _ask(connection: socket.socket, api_key: int, api_version: int, **values: Any) -> Any:
-    return _ask_all(connection, [_request(api_key, api_version, **values)])[0]
-
-
-def _request(api_key: int, api_version: int, **values: Any) -> Any:
-    from raylog.protocol.messages import request_of
-
-    return request_of(api_key, api_version, **values)
+    return _ask_all(connection, [request_of(api_key, api_version, **values)])[0]
 
 
 def _ask_all(connection: socket.socket, requests: Sequence[Any]) -> list[Any]:

@@ -35,22 +35,12 @@ _KINDS: Final = {
 def balance_of(cluster: Cluster, partition: str = "") -> dict[str, Any]:
     """Return what the controller sees and would do. For a partition (``topic:number``) this includes why it is where it is.
     Raises InvalidError if there is no such partition."""
-    seen: dict[str, Any] = _shown(cluster, BALANCE_RESOURCE, partition)
-    return seen
+    return dict(_shown(cluster, BALANCE_RESOURCE, partition))
 
 
 def move_now(cluster: Cluster) -> list[dict[str, object]]:
     """Have the controller make its moves now, and return the partitions that go. Raises RetryError."""
-    from raylog.protocol.values import ms
-
-    answer = ask(
-        cluster,
-        _ELECT_LEADERS,
-        2,
-        election_type=_PREFERRED,
-        topic_partitions=None,
-        timeout=ms(int(cluster.timeout_s * 1000)),
-    )
+    answer = ask(cluster, _ELECT_LEADERS, 2, election_type=_PREFERRED, topic_partitions=None, timeout=cluster.timeout)
     if answer.error_code:
         raise RetryError(
             "The controller does not answer, and nothing was ordered that is known of. Try again in a moment."
@@ -64,8 +54,7 @@ def move_now(cluster: Cluster) -> list[dict[str, object]]:
 
 def nodes_of(cluster: Cluster) -> list[dict[str, Any]]:
     """Return the nodes as ``raylog status --address auto --json`` shows them."""
-    seen: list[dict[str, Any]] = _shown(cluster, NODE_RESOURCE, "")
-    return seen
+    return list(_shown(cluster, NODE_RESOURCE, ""))
 
 
 def drain_node(cluster: Cluster, name: str, *, drain: bool) -> None:
@@ -98,8 +87,7 @@ def what_is_left(node: dict[str, Any]) -> str:
 
 def links_of(cluster: Cluster, name: str = "") -> list[dict[str, Any]]:
     """Return what the controller knows of one link, or of all. Raises InvalidError if there is no such link."""
-    seen: list[dict[str, Any]] = _shown(cluster, LINK_RESOURCE, name)
-    return seen
+    return list(_shown(cluster, LINK_RESOURCE, name))
 
 
 def order_link(cluster: Cluster, name: str, what: str, details: dict[str, Any]) -> None:
@@ -126,8 +114,7 @@ def branches_of(cluster: Cluster) -> tuple[str, list[Branch]]:
 
 def tables_of(cluster: Cluster) -> list[dict[str, Any]]:
     """Return how each topic that is kept as a table is: how far behind, how large, and what is wrong with it."""
-    seen: list[dict[str, Any]] = _shown(cluster, TABLE_RESOURCE, "")
-    return seen
+    return list(_shown(cluster, TABLE_RESOURCE, ""))
 
 
 def producers_of(cluster: Cluster) -> list[Producer]:
@@ -138,8 +125,7 @@ def producers_of(cluster: Cluster) -> list[Producer]:
 
 def versions_of(cluster: Cluster) -> dict[str, Any]:
     """Return what each process of the cluster runs, and what the end of an upgrade would change."""
-    seen: dict[str, Any] = _shown(cluster, UPGRADE_RESOURCE, "")
-    return seen
+    return dict(_shown(cluster, UPGRADE_RESOURCE, ""))
 
 
 def finish_upgrade(cluster: Cluster) -> None:

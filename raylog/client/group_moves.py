@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 from datetime import datetime, timedelta
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from raylog.client.cluster import Cluster
 from raylog.client.groups import SHARE, Group, move_share_group
@@ -15,15 +15,15 @@ if TYPE_CHECKING:
     from confluent_kafka.admin import AdminClient
 
 
-def targets_of(
+def planned_moves(
     cluster: Cluster,
     admin: "AdminClient",
     places: list[Partition],
     positions: Mapping[Partition, Position],
     to: str | None,
     by: int | None,
-) -> dict[Partition, int]:
-    """Return each partition's new offset, limited to the offsets that the partition has. Raises InvalidError."""
+) -> list[dict[str, Any]]:
+    """Return each partition's offset ``before`` and ``after``, which is one that the partition has. Raises InvalidError."""
     from confluent_kafka.admin import OffsetSpec
 
     bounds = begin_and_end(cluster, admin, places)
@@ -43,7 +43,15 @@ def targets_of(
     else:
         found = list_offsets(cluster, admin, places, OffsetSpec.for_timestamp(_milliseconds(to or "")))
         wanted = {place: found[place] if found[place] >= 0 else bounds[place][1] for place in places}
-    return {place: min(max(wanted[place], bounds[place][0]), bounds[place][1]) for place in places}
+    return [
+        {
+            "topic": place[0],
+            "partition": place[1],
+            "before": positions[place].offset if place in positions else None,
+            "after": min(max(wanted[place], begin), end),
+        }
+        for place, (begin, end) in bounds.items()
+    ]
 
 
 def _milliseconds(text: str) -> int:
@@ -60,10 +68,11 @@ def _milliseconds(text: str) -> int:
         ) from error
 
 
-def move(cluster: Cluster, admin: "AdminClient", group: Group, targets: Mapping[Partition, int]) -> None:
+def move(cluster: Cluster, admin: "AdminClient", group: Group, planned: list[dict[str, Any]]) -> None:
     """Let a group without members go on from these offsets. Raises InvalidError or RetryError."""
     from confluent_kafka import ConsumerGroupTopicPartitions, TopicPartition
 
+    targets = {(row["topic"], row["partition"]): row["after"] for row in planned}
     if group.kind == SHARE:
         move_share_group(cluster, group.name, targets)
         return

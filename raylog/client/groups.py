@@ -6,20 +6,19 @@ is in a group, and how share groups tell their offsets.
 
 import re
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from concurrent.futures import Future
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
-from raylog.client.cluster import Cluster, patiently, raise_first
-from raylog.client.connection import ask, ask_all, newest_version
-from raylog.client.lag import Lag, lags_of, longest
+from raylog.client.cluster import Cluster, or_raise, patiently, raise_first
+from raylog.client.connection import ask, ask_all, newest_version, request_of
+from raylog.client.lag import lags_of, longest
 from raylog.client.offsets import Partition, Position
 from raylog.model.config import HostPort
 from raylog.model.errors import InvalidError, RaylogError
 
 if TYPE_CHECKING:
-    from concurrent.futures import Future
-
     from confluent_kafka.admin import AdminClient
 
 SHARE: Final = "share"
@@ -36,6 +35,8 @@ _SHARE_LAGS: Final = 1
 """The first version of the description that counts the records that are not finished."""
 _OWN_NAMES: Final = {"PreparingRebalance": "preparing_rebalancing", "CompletingRebalance": "completing_rebalancing"}
 
+Positions = dict[Partition, Position]
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Group:
@@ -43,16 +44,6 @@ class Group:
     kind: str = "unknown"
     """classic, consumer, share or streams. Kafka before 3.8 does not say it."""
     state: str = "unknown"
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Members:
-    """Who is in a group."""
-
-    state: str
-    coordinator: str | None
-    assignor: str | None
-    members: list[dict[str, object]]
 
 
 def all_groups(cluster: Cluster, admin: "AdminClient") -> list[Group]:
@@ -90,97 +81,87 @@ def _state(text: str) -> str:
 # Where they are
 
 
-def readable_positions(
-    cluster: Cluster, admin: "AdminClient", groups: Iterable[Group]
-) -> dict[str, dict[Partition, Position]]:
+def readable_positions(cluster: Cluster, admin: "AdminClient", groups: Sequence[Group]) -> dict[str, Positions]:
     """Return where the groups are that the user may read."""
-    found = positions(cluster, admin, groups)
-    return {name: own for name, own in found.items() if not isinstance(own, RaylogError)}
+    return {name: own for name, own in _positions(cluster, admin, groups).items() if not isinstance(own, RaylogError)}
 
 
-def positions(
-    cluster: Cluster, admin: "AdminClient", groups: Iterable[Group]
-) -> dict[str, dict[Partition, Position] | RaylogError]:
+def positions_of(cluster: Cluster, admin: "AdminClient", group: Group) -> Positions:
+    return or_raise(_positions(cluster, admin, [group])[group.name])
+
+
+def _positions(cluster: Cluster, admin: "AdminClient", groups: Sequence[Group]) -> dict[str, Positions | RaylogError]:
     """Return where each group is in each partition, or why that is not known."""
-    known = list(groups)
-    found = share_positions(cluster, [group.name for group in known if group.kind == SHARE])
-    left = [group.name for group in known if group.kind != SHARE]
+    from confluent_kafka import ConsumerGroupTopicPartitions, KafkaException
+
+    def request(name: str) -> Future[Any]:
+        """librdkafka takes one group at a time. A name that it refuses does not hold up the others."""
+        try:
+            asked = [ConsumerGroupTopicPartitions(name)]
+            return admin.list_consumer_group_offsets(asked, request_timeout=cluster.attempt_s)[name]
+        except (KafkaException, ValueError, TypeError) as error:
+            refused: Future[Any] = Future()
+            refused.set_exception(error)
+            return refused
+
+    found = share_positions(cluster, [group.name for group in groups if group.kind == SHARE])
+    left = [group.name for group in groups if group.kind != SHARE]
     while left:
         some, left = left[:_AT_ONCE], left[_AT_ONCE:]
-        # librdkafka takes one group at a time.
-        found |= patiently(lambda names: _all_committed(cluster, admin, names), some, cluster.timeout_s)
+        answers = cluster.answers(lambda names: {name: request(name) for name in names}, some, "Group '{}'".format)
+        found |= {name: own if isinstance(own, RaylogError) else _committed(own) for name, own in answers.items()}
     return found
 
 
-def _all_committed(
-    cluster: Cluster, admin: "AdminClient", names: Iterable[str]
-) -> dict[str, dict[Partition, Position] | RaylogError]:
-    asked = {name: _ask_committed(cluster, admin, name) for name in names}
-    return {name: _committed(cluster, name, future) for name, future in asked.items()}
-
-
-def _ask_committed(cluster: Cluster, admin: "AdminClient", name: str) -> "Future[Any] | RaylogError":
-    from confluent_kafka import ConsumerGroupTopicPartitions
-
-    try:
-        with cluster.errors(f"Group '{name}'"):
-            asked = [ConsumerGroupTopicPartitions(name)]
-            return admin.list_consumer_group_offsets(asked, request_timeout=cluster.attempt_s)[name]
-    except RaylogError as error:
-        return error
-
-
-def _committed(
-    cluster: Cluster, name: str, asked: "Future[Any] | RaylogError"
-) -> dict[Partition, Position] | RaylogError:
-    if isinstance(asked, RaylogError):
-        return asked
-    try:
-        answer = cluster.result(asked, f"Group '{name}'")
-    except RaylogError as error:
-        return error
-    return {
-        (place.topic, place.partition): Position(place.offset) for place in answer.topic_partitions if place.offset >= 0
-    }
+def _committed(answer: Any) -> Positions:
+    return {(at.topic, at.partition): Position(at.offset) for at in answer.topic_partitions if at.offset >= 0}
 
 
 # Who is in them
 
 
-def members_of(cluster: Cluster, admin: "AdminClient", group: Group) -> Members:
-    """Raises InvalidError or RetryError."""
+def _members(cluster: Cluster, admin: "AdminClient", group: Group) -> dict[str, Any]:
+    """Return a group's state, coordinator, assignor and members. Raises InvalidError or RetryError."""
     if group.kind not in _DESCRIBE:
         return _classic_members(cluster, admin, group.name)
-    from raylog.protocol.wire import request_schema
-
-    schema: Any = request_schema(*_DESCRIBE[group.kind])
     coordinator = ""
 
     def request(broker: str, names: list[str]) -> Any:
         nonlocal coordinator
         coordinator = broker
-        return schema(group_ids=tuple(names), include_authorized_operations=False)
+        return request_of(*_DESCRIBE[group.kind], group_ids=names, include_authorized_operations=False)
 
-    found = ask_coordinators(cluster, [group.name], request)[group.name]
-    if isinstance(found, RaylogError):
-        raise found
-    return Members(
-        state=_state(found.group_state),
-        coordinator=coordinator,
-        assignor=getattr(found, "assignor_name", None) or None,
-        members=[
-            {
-                "id": member.member_id,
-                "instance": getattr(member, "instance_id", None),
-                "client": member.client_id,
-                "host": member.client_host,
-                "partitions": [
-                    {"topic": topic, "partition": number} for topic, number in sorted(_assigned(found, member))
-                ],
-            }
-            for member in found.members
+    found = or_raise(ask_coordinators(cluster, [group.name], request)[group.name])
+    return {
+        "state": _state(found.group_state),
+        "coordinator": coordinator,
+        "assignor": getattr(found, "assignor_name", None) or None,
+        "members": [
+            _member(one, getattr(one, "instance_id", None), one.client_host, sorted(_assigned(found, one)))
+            for one in found.members
         ],
+    }
+
+
+def _classic_members(cluster: Cluster, admin: "AdminClient", name: str) -> dict[str, Any]:
+    found = cluster.answer(
+        lambda: admin.describe_consumer_groups([name], request_timeout=cluster.attempt_s)[name], f"Group '{name}'"
     )
+    members = []
+    for one in found.members:
+        places = [(place.topic, place.partition) for place in one.assignment.topic_partitions]
+        members.append(_member(one, one.group_instance_id, one.host, places))
+    return {
+        "state": found.state.name.lower(),
+        "coordinator": None if found.coordinator is None else f"{found.coordinator.host}:{found.coordinator.port}",
+        "assignor": found.partition_assignor or None,
+        "members": members,
+    }
+
+
+def _member(one: Any, instance: str | None, host: str, places: Iterable[Partition]) -> dict[str, Any]:
+    partitions = [{"topic": topic, "partition": number} for topic, number in places]
+    return {"id": one.member_id, "instance": instance, "client": one.client_id, "host": host, "partitions": partitions}
 
 
 def _assigned(group: Any, member: Any) -> Iterator[Partition]:
@@ -189,43 +170,13 @@ def _assigned(group: Any, member: Any) -> Iterator[Partition]:
         for topic in member.assignment.topic_partitions:
             yield from ((str(topic.topic_name), int(number)) for number in topic.partitions)
         return
-    topics = _topics_of_tasks(group.topology)
-    for task in member.assignment.active_tasks:
-        yield from ((topic, int(number)) for topic in topics.get(task.subtopology_id, ()) for number in task.partitions)
-
-
-def _topics_of_tasks(topology: Any) -> Mapping[str, list[str]]:
-    """The topics that the tasks of each subtopology read."""
-    return {
-        part.subtopology_id: [
-            *map(str, part.source_topics),
-            *(str(each.name) for each in part.repartition_source_topics),
-        ]
-        for part in (topology.subtopologies if topology is not None else None) or ()
+    topics = {
+        part.subtopology_id: [*part.source_topics, *(each.name for each in part.repartition_source_topics)]
+        for part in (group.topology and group.topology.subtopologies) or ()
     }
-
-
-def _classic_members(cluster: Cluster, admin: "AdminClient", name: str) -> Members:
-    found = cluster.answer(
-        lambda: admin.describe_consumer_groups([name], request_timeout=cluster.attempt_s)[name], f"Group '{name}'"
-    )
-    return Members(
-        state=found.state.name.lower(),
-        coordinator=None if found.coordinator is None else f"{found.coordinator.host}:{found.coordinator.port}",
-        assignor=found.partition_assignor or None,
-        members=[
-            {
-                "id": member.member_id,
-                "instance": member.group_instance_id,
-                "client": member.client_id,
-                "host": member.host,
-                "partitions": [
-                    {"topic": place.topic, "partition": place.partition} for place in member.assignment.topic_partitions
-                ],
-            }
-            for member in found.members
-        ],
-    )
+    for task in member.assignment.active_tasks:
+        for topic in topics.get(task.subtopology_id, ()):
+            yield from ((str(topic), int(number)) for number in task.partitions)
 
 
 # As the commands and the console show them
@@ -237,9 +188,10 @@ def rows_of(cluster: Cluster, admin: "AdminClient") -> list[dict[str, Any]]:
     lags = lags_of(cluster, admin, readable_positions(cluster, admin, found))
     rows = []
     for group in found:
-        records, seconds = _total(lags.get(group.name, {}).values())
+        known = [lag for lag in lags.get(group.name, {}).values() if lag.records is not None]
+        records = sum(lag.records or 0 for lag in known) if known else None
         row = {"group": group.name, "state": group.state, "protocol": group.kind}
-        rows.append({**row, "lag": records, "lag_seconds": seconds})
+        rows.append({**row, "lag": records, "lag_seconds": longest(lag.seconds for lag in known)})
     return rows
 
 
@@ -247,27 +199,17 @@ def by_name(cluster: Cluster, admin: "AdminClient") -> dict[str, Group]:
     return {group.name: group for group in all_groups(cluster, admin)}
 
 
-def positions_of(cluster: Cluster, admin: "AdminClient", group: Group) -> dict[Partition, Position]:
-    found = positions(cluster, admin, [group])[group.name]
-    if isinstance(found, RaylogError):
-        raise found
-    return found
-
-
 def description(cluster: Cluster, admin: "AdminClient", group: Group) -> dict[str, Any]:
     """Return a group's members and offsets. Raises InvalidError if there is no such group."""
-    members = members_of(cluster, admin, group)
+    members = _members(cluster, admin, group)
     own = positions_of(cluster, admin, group)
-    if members.state == "dead" and not own:
+    if members["state"] == "dead" and not own:
         raise no_group(group.name)
     lags = lags_of(cluster, admin, {group.name: own})[group.name]
     return {
         "group": group.name,
         "protocol": group.kind,
-        "state": members.state,
-        "coordinator": members.coordinator,
-        "assignor": members.assignor,
-        "members": members.members,
+        **members,
         "offsets": [
             {
                 "topic": place[0],
@@ -295,12 +237,6 @@ def no_group(name: str) -> InvalidError:
     return InvalidError(f"There is no group '{name}': 'raylog groups list' shows those there are.")
 
 
-def _total(lags: Iterable[Lag]) -> tuple[int | None, float | None]:
-    """Return the group's lag in records, and the age of the oldest one. None: unknown."""
-    known = [lag for lag in lags if lag.records is not None]
-    return (sum(lag.records or 0 for lag in known) if known else None), longest(lag.seconds for lag in known)
-
-
 # What coordinators are asked
 
 
@@ -309,51 +245,34 @@ def ask_coordinators(
 ) -> dict[str, Any]:
     """Return what the coordinators say about each group, or the RaylogError that tells why one says nothing. ``request`` gets a
     coordinator's address and up to ``at_once`` groups. Coordinators that are on their way are waited for."""
-    return patiently(lambda left: _ask_once(cluster, left, request, at_once), groups, cluster.timeout_s)
 
+    def ask_once(left: list[str]) -> dict[str, Any]:
+        found: dict[str, Any] = {}
+        by_broker: defaultdict[str, list[str]] = defaultdict(list)
+        for place in ask(cluster, _FIND, _FIND_VERSION, coordinator_keys=left).coordinators:
+            if place.error_code:
+                found[str(place.key)] = complaint(cluster, place, f"Group '{place.key}'")
+            else:
+                by_broker[str(HostPort(host=place.host, port=place.port))].append(str(place.key))
+        for broker, own in by_broker.items():
+            for first in range(0, len(own), at_once):
+                some = own[first : first + at_once]
+                try:
+                    found |= _ask_about(cluster, broker, some, request(broker, some))
+                except RaylogError as error:
+                    found |= dict.fromkeys(some, error)
+        return found
 
-def _ask_once(
-    cluster: Cluster, groups: Iterable[str], request: Callable[[str, list[str]], Any], at_once: int
-) -> dict[str, Any]:
-    found: dict[str, Any] = {}
-    by_broker: defaultdict[str, list[str]] = defaultdict(list)
-    for group, place in _coordinators(cluster, groups).items():
-        if isinstance(place, RaylogError):
-            found[group] = place
-        else:
-            by_broker[place].append(group)
-    for broker, own in by_broker.items():
-        for first in range(0, len(own), at_once):
-            some = own[first : first + at_once]
-            try:
-                found |= _ask_about(cluster, broker, some, request(broker, some))
-            except RaylogError as error:
-                found |= dict.fromkeys(some, error)
-    return found
+    return patiently(ask_once, groups, cluster.timeout_s)
 
 
 def _ask_about(cluster: Cluster, broker: str, groups: list[str], request: Any) -> dict[str, Any]:
     """Return what a coordinator says about each group, or the RaylogError that it answers. An answer that is not by group is
     about the only one."""
     (answer,) = ask_all(cluster, broker, [request])
-    (first, *_) = groups
-    by_group = {str(own.group_id): own for own in answer.groups} if hasattr(answer, "groups") else {first: answer}
+    by_group = {str(own.group_id): own for own in answer.groups} if hasattr(answer, "groups") else {groups[0]: answer}
     return {
         group: complaint(cluster, own, f"Group '{group}'") if own.error_code else own for group, own in by_group.items()
-    }
-
-
-def _coordinators(cluster: Cluster, groups: Iterable[str]) -> dict[str, str | RaylogError]:
-    """Return the address of each group's coordinator, or why it has none."""
-    names = tuple(groups)
-    if not names:
-        return {}
-    answer = ask(cluster, _FIND, _FIND_VERSION, coordinator_keys=names)
-    return {
-        str(found.key): complaint(cluster, found, f"Group '{found.key}'")
-        if found.error_code
-        else str(HostPort(host=found.host, port=found.port))
-        for found in answer.coordinators
     }
 
 
@@ -365,21 +284,18 @@ def complaint(cluster: Cluster, answer: Any, what: str) -> RaylogError:
     return cluster.sentence(KafkaError(code, getattr(answer, "error_message", None) or KafkaError(code).str()), what)
 
 
-def share_positions(cluster: Cluster, names: Iterable[str]) -> dict[str, dict[Partition, Position] | RaylogError]:
+def share_positions(cluster: Cluster, names: Iterable[str]) -> dict[str, Positions | RaylogError]:
     """Return the first offset that each group has not finished in each partition, or why it is not known."""
-    from raylog.protocol.messages import request_of
 
     def request(broker: str, some: list[str]) -> Any:
         version = newest_version(cluster, broker, _SHARE_OFFSETS, _SHARE_LAGS)
         return request_of(_SHARE_OFFSETS, version, groups=[{"group_id": name, "topics": None} for name in some])
 
-    found: dict[str, dict[Partition, Position] | RaylogError] = {}
-    for group, answer in ask_coordinators(cluster, names, request, at_once=_AT_ONCE).items():
-        found[group] = answer if isinstance(answer, RaylogError) else _positions(answer)
-    return found
+    answers = ask_coordinators(cluster, names, request, at_once=_AT_ONCE)
+    return {name: own if isinstance(own, RaylogError) else _unfinished(own) for name, own in answers.items()}
 
 
-def _positions(answer: Any) -> dict[Partition, Position]:
+def _unfinished(answer: Any) -> Positions:
     return {
         (str(topic.topic_name), int(part.partition_index)): Position(int(part.start_offset), getattr(part, "lag", -1))
         for topic in answer.topics
@@ -390,18 +306,12 @@ def _positions(answer: Any) -> dict[Partition, Position]:
 
 def move_share_group(cluster: Cluster, name: str, targets: Mapping[Partition, int]) -> None:
     """Let the group begin at these offsets. Raises InvalidError or RetryError."""
-    from raylog.protocol.messages import request_of
-
     parts: defaultdict[str, list[Any]] = defaultdict(list)
     for (topic, number), offset in sorted(targets.items()):
         parts[topic].append({"partition_index": number, "start_offset": offset})
     topics = [{"topic_name": topic, "partitions": own} for topic, own in parts.items()]
     request = request_of(_ALTER_SHARE_OFFSETS, 0, group_id=name, topics=topics)
-    answer = ask_coordinators(cluster, [name], lambda _, __: request)[name]
-    if isinstance(answer, RaylogError):
-        raise answer
-    for topic in answer.responses:
+    for topic in or_raise(ask_coordinators(cluster, [name], lambda _, __: request)[name]).responses:
         for part in topic.partitions:
             if part.error_code:
-                what = f"Group '{name}', {topic.topic_name}-{part.partition_index}"
-                raise complaint(cluster, part, what)
+                raise complaint(cluster, part, f"Group '{name}', {topic.topic_name}-{part.partition_index}")

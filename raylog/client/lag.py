@@ -9,20 +9,17 @@ import sys
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 from raylog.client.cluster import Cluster, addresses_of
-from raylog.client.connection import ask_all
+from raylog.client.connection import ask_all, fetch_request
 from raylog.client.offsets import Partition, Position, list_offsets
-from raylog.model.ages import shown_age as shown_age
 from raylog.model.clock import SystemClock
 from raylog.model.errors import CorruptError, RaylogError
 
 if TYPE_CHECKING:
     from confluent_kafka.admin import AdminClient
 
-_FETCH: Final = 1
-_FETCH_VERSION: Final = 4
 _FETCHES_AT_ONCE: Final = 500
 
 Place = tuple[Partition, int]
@@ -76,9 +73,8 @@ def lags_of(
     }
 
 
-def _leaders(cluster: Cluster, admin: "AdminClient", partitions: Iterable[Partition]) -> dict[Partition, str]:
+def _leaders(cluster: Cluster, admin: "AdminClient", wanted: set[Partition]) -> dict[Partition, str]:
     """Return the address of each partition's leader. Partitions without one are left out."""
-    wanted = set(partitions)
     if not wanted:
         return {}
     metadata = cluster.metadata(admin)
@@ -116,7 +112,9 @@ def _fetched_times(cluster: Cluster, broker: str, places: Iterable[Place]) -> di
     found: dict[Place, int] = {}
     offsets = {place: place[1] for place in places}
     while offsets:
-        answers = ask_all(cluster, broker, [_one_batch(place[0], offset) for place, offset in offsets.items()])
+        # Asked for one byte, a broker gives the batch with the offset alone, however large it is.
+        requests = [fetch_request(topic, {number: offset}, 1, 1) for ((topic, number), _), offset in offsets.items()]
+        answers = ask_all(cluster, broker, requests)
         left: dict[Place, int] = {}
         for (place, offset), answer in zip(offsets.items(), answers, strict=True):
             (part,) = answer.responses[0].partitions
@@ -130,13 +128,3 @@ def _fetched_times(cluster: Cluster, broker: str, places: Iterable[Place]) -> di
                     found[place] = sys.maxsize  # there is no further record
         offsets = left
     return found
-
-
-def _one_batch(partition: Partition, offset: int) -> Any:
-    """A request for the batch with this offset alone, however large it is."""
-    from raylog.protocol.messages import request_of
-    from raylog.protocol.values import ms
-
-    part = {"partition": partition[1], "fetch_offset": offset, "partition_max_bytes": 1}
-    topic = {"topic": partition[0], "partitions": [part]}
-    return request_of(_FETCH, _FETCH_VERSION, max_wait=ms(0), min_bytes=0, max_bytes=1, topics=[topic])

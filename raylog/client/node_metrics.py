@@ -2,7 +2,6 @@
 
 from typing import TYPE_CHECKING, Final
 
-from raylog.doctor.facts import Series, series
 from raylog.model.errors import InvalidError, RetryError
 
 if TYPE_CHECKING:
@@ -11,11 +10,6 @@ if TYPE_CHECKING:
 METRICS: Final = "http://127.0.0.1:9404/metrics"
 """Where 'raylog serve' has them by default."""
 _TIMEOUT_S: Final = 5
-
-
-def read_metrics(url: str) -> dict[Series, float]:
-    """Return all samples by their series. Raises the errors of ``read_samples``."""
-    return {series(sample.name, **sample.labels): sample.value for sample in read_samples(url)}
 
 
 def read_samples(url: str) -> "list[Sample]":

@@ -4,7 +4,7 @@ from collections.abc import Iterable
 from itertools import count
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from raylog.client.cluster import Cluster, no_topic
+from raylog.client.cluster import Cluster, no_topic, raise_first
 from raylog.client.connection import ask
 from raylog.model.errors import InvalidError, RaylogError
 
@@ -70,25 +70,18 @@ def list_offsets(
     from confluent_kafka import TopicPartition
 
     asked = [TopicPartition(topic, number) for topic, number in partitions]
-    if not asked:
-        return {}
     level = {} if isolation_level is None else {"isolation_level": isolation_level}
     attempts = count()
 
     def request(left: "list[TopicPartition]") -> "dict[TopicPartition, Future[Any]]":
         if next(attempts):
             cluster.metadata(admin)  # librdkafka goes on with the leaders that it knew, and their epochs
-        wanted = dict.fromkeys(left, spec)
-        return admin.list_offsets(wanted, request_timeout=cluster.timeout_s, **level)
+        return admin.list_offsets(dict.fromkeys(left, spec), request_timeout=cluster.timeout_s, **level)
 
     answers = cluster.answers(request, asked, lambda place: f"Partition {place.topic}-{place.partition}")
-    found = {}
-    for place, result in answers.items():
-        if not isinstance(result, RaylogError):
-            found[place.topic, place.partition] = result.offset
-        elif not only_known:
-            raise result
-    return found
+    if not only_known:
+        raise_first(answers.values())
+    return {(at.topic, at.partition): own.offset for at, own in answers.items() if not isinstance(own, RaylogError)}
 
 
 def begin_and_end(
@@ -101,6 +94,14 @@ def begin_and_end(
     begins = list_offsets(cluster, admin, places, OffsetSpec.earliest())
     ends = list_offsets(cluster, admin, places, OffsetSpec.latest())
     return {place: (begins[place], ends[place]) for place in places}
+
+
+def end_offsets(
+    cluster: Cluster, admin: "AdminClient", partitions: Iterable[Partition], *, only_known: bool = False
+) -> dict[Partition, int]:
+    from confluent_kafka.admin import OffsetSpec
+
+    return list_offsets(cluster, admin, partitions, OffsetSpec.latest(), only_known=only_known)
 
 
 def stored_sizes(cluster: Cluster, metadata: "ClusterMetadata") -> dict[Partition, int]:

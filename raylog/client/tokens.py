@@ -54,8 +54,9 @@ def given_token(properties: Mapping[str, str]) -> str:
     return token
 
 
-def expiry_s(token: str) -> float:
-    """Return the time at which the token ends, in seconds since 1970. Raises InvalidError if it does not say, or has ended."""
+def token_and_end(properties: Mapping[str, str]) -> tuple[str, float]:
+    """Return the given token, and when it ends, in seconds since 1970. Raises InvalidError if it does not say, or has ended."""
+    token = given_token(properties)
     try:
         payload = token.split(".")[1]
         end_s = float(json.loads(base64.urlsafe_b64decode(payload + "=" * (-len(payload) % 4)))["exp"])
@@ -63,7 +64,7 @@ def expiry_s(token: str) -> float:
         raise InvalidError("The token to log in with is not a JWT that says when it ends.") from error
     if end_s <= SystemClock().wall_ms() / 1000:
         raise InvalidError("The token to log in with has expired: get a new one.")
-    return end_s
+    return token, end_s
 
 
 def new_token(properties: Mapping[str, str]) -> str:

@@ -2,10 +2,11 @@
 
 import time
 from dataclasses import replace
+from datetime import timedelta
 from typing import Any
 
 from raylog.client.cluster import Cluster
-from raylog.client.connection import ask
+from raylog.client.connection import ask, raise_refusal
 from raylog.model.errors import InvalidError, RetryError
 
 _LIST, _DESCRIBE, _FIND_COORDINATOR, _INIT_PRODUCER_ID = 66, 65, 10, 22
@@ -17,8 +18,7 @@ _TRIES = 50
 
 def known_transactions(cluster: Cluster, open_only: bool = False, matching: str = "") -> list[dict[str, Any]]:
     """Return the transactional ids, and of open transactions for how long they have been so and where."""
-    brokers = cluster.each_broker(cluster.metadata(cluster.admin()))
-    found = {state.transactional_id: state for broker in brokers for state in _listed(broker, open_only, matching)}
+    found = _listed(cluster, open_only, matching)
     described = _described(cluster, [name for name, state in found.items() if state.transaction_state in _OPEN])
     return [
         {
@@ -33,25 +33,23 @@ def known_transactions(cluster: Cluster, open_only: bool = False, matching: str 
 
 def abort_transaction(cluster: Cluster, transactional_id: str) -> None:
     """Returns once the transaction is aborted. Raises InvalidError and RetryError."""
-    from raylog.protocol.values import ms
-
-    brokers = cluster.each_broker(cluster.metadata(cluster.admin()))
-    if transactional_id not in {state.transactional_id for broker in brokers for state in _listed(broker)}:
+    if transactional_id not in _listed(cluster):
         raise InvalidError(
             f"There is no transactional id '{transactional_id}': 'raylog transactions list' shows those there are."
         )
     (found,) = ask(
         cluster, _FIND_COORDINATOR, 4, key_type=_TRANSACTION, coordinator_keys=(transactional_id,)
     ).coordinators
-    if found.error_code:
-        raise RetryError(
-            f"The coordinator of the transactional id is not available: {found.error_message or found.error_code.name}"
-        )
+    raise_refusal(found, RetryError, "The coordinator of the transactional id is not available")
     coordinator = replace(cluster, bootstrap=f"{found.host}:{found.port}")
     for _ in range(_TRIES):
         # A producer that takes over the id ends its open transaction.
         answer = ask(
-            coordinator, _INIT_PRODUCER_ID, 4, transactional_id=transactional_id, transaction_timeout=ms(60_000)
+            coordinator,
+            _INIT_PRODUCER_ID,
+            4,
+            transactional_id=transactional_id,
+            transaction_timeout=timedelta(minutes=1),
         )
         if not answer.error_code:
             return
@@ -61,15 +59,19 @@ def abort_transaction(cluster: Cluster, transactional_id: str) -> None:
     raise RetryError("The transaction is still being aborted. 'raylog transactions list' shows when it is done.")
 
 
-def _listed(broker: Cluster, open_only: bool = False, matching: str = "") -> tuple[Any, ...]:
+def _listed(cluster: Cluster, open_only: bool = False, matching: str = "") -> dict[str, Any]:
+    """Return what all brokers list, by transactional id."""
     version, pattern = (2, {"transactional_id_pattern": matching}) if matching else (0, {})
-    answer = ask(broker, _LIST, version, state_filters=_OPEN if open_only else (), producer_id_filters=(), **pattern)
-    if answer.error_code.name == "invalid_regular_expression":
-        raise InvalidError(f"'{matching}' is not a valid regular expression (RE2).")
-    if answer.error_code:
-        raise RetryError(f"Some transactions cannot be listed: {answer.error_code.name}. Try again in a moment.")
-    states: tuple[Any, ...] = answer.transaction_states
-    return states
+    states = _OPEN if open_only else ()
+    found: dict[str, Any] = {}
+    for broker in cluster.each_broker(cluster.metadata(cluster.admin())):
+        answer = ask(broker, _LIST, version, state_filters=states, producer_id_filters=(), **pattern)
+        if answer.error_code.name == "invalid_regular_expression":
+            raise InvalidError(f"'{matching}' is not a valid regular expression (RE2).")
+        if answer.error_code:
+            raise RetryError(f"Some transactions cannot be listed: {answer.error_code.name}. Try again in a moment.")
+        found |= {state.transactional_id: state for state in answer.transaction_states}
+    return found
 
 
 def _described(cluster: Cluster, names: list[str]) -> dict[str, dict[str, Any]]:

@@ -6,17 +6,17 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from queue import Empty, SimpleQueue
 from threading import Thread
-from time import monotonic
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
+
+from confluent_kafka.admin import AdminClient, ClusterMetadata
 
 from raylog.client.cluster import Cluster
 from raylog.client.connection import certificate_of
-from raylog.client.controller import balance_of as look_at_balance
-from raylog.client.controller import branches_of, links_of, producers_of, tables_of
+from raylog.client.controller import balance_of, branches_of, links_of, producers_of, tables_of
 from raylog.client.groups import all_groups, readable_positions
-from raylog.client.lag import lags_of, longest
-from raylog.client.node_metrics import read_metrics
-from raylog.client.offsets import Partition, led_partitions, list_offsets
+from raylog.client.lag import Lag, lags_of, longest
+from raylog.client.node_metrics import read_samples
+from raylog.client.offsets import Partition, end_offsets, led_partitions
 from raylog.client.tokens import mechanism_of
 from raylog.client.topics import is_override, settings_of
 from raylog.client.transactions import known_transactions
@@ -36,10 +36,6 @@ from raylog.doctor.facts import (
 )
 from raylog.model.errors import RaylogError
 
-if TYPE_CHECKING:
-    from confluent_kafka.admin import AdminClient, ClusterMetadata
-
-
 _PORT: Final = 9404
 _TIME: Final = series("raylog_node_time_seconds")
 SECONDS: Final = 6.0
@@ -55,35 +51,40 @@ _NO_MEMBERS: Final = frozenset(("empty", "dead"))
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeLook:
     url: str
-    at_s: float = 0.0
+    at_s: float
     """This machine's clock, which does not jump."""
     metrics: Mapping[Series, float]
-    clock_ahead_s: float | None = None
-    error: str = ""
+    clock_ahead_s: float | None
+
+    @property
+    def broker(self) -> str:
+        return next((dict(one.labels)["broker"] for one in self.metrics if one.name == INFO), "")
 
 
-def first_look(urls: Sequence[str] | None, brokers: Sequence[Broker]) -> list[NodeLook]:
+def first_look(urls: Sequence[str] | None, brokers: Sequence[Broker]) -> list[NodeLook | str]:
     """Read the metrics at these addresses; None: on the brokers' machines, at the usual port. Another cluster may have that port,
-    so a page must name one of the brokers. Nodes of an earlier version name none, and have to be given by address."""
+    so a page must name one of the brokers. Nodes of an earlier version name none, and have to be given by address. A text
+    says why a page is missing."""
     known = {broker.address for broker in brokers}
     if urls is None:
         urls = [f"http://{host}:{_PORT}/metrics" for host in dict.fromkeys(broker.host for broker in brokers)]
     else:
         known.add("")
+    foreign = "{} is about another cluster, or an older node: name this cluster's with --metrics."
     found = [_look(url) for url in urls if url]
-    return [look if look.error or _broker(look) in known else _foreign(look) for look in found]
+    return [look if isinstance(look, str) or look.broker in known else foreign.format(look.url) for look in found]
 
 
-def second_look(first: Sequence[NodeLook]) -> tuple[list[Node], list[str]]:
+def second_look(first: Sequence[NodeLook | str]) -> tuple[list[Node], list[str]]:
     """Return the nodes, and why others are missing."""
     nodes, unread = [], []
     for before in first:
-        after = before if before.error else _look(before.url)
-        if after.error:
-            unread.append(after.error)
+        after = before if isinstance(before, str) else _look(before.url)
+        if isinstance(before, str) or isinstance(after, str):
+            unread.append(f"Clocks, WAL volumes, zones and limits are not known: {after}")
             continue
         node = Node(
-            address=_broker(after) or after.url,
+            address=after.broker or after.url,
             first=before.metrics,
             last=after.metrics,
             seconds=after.at_s - before.at_s,
@@ -93,28 +94,16 @@ def second_look(first: Sequence[NodeLook]) -> tuple[list[Node], list[str]]:
     return nodes, unread
 
 
-def _look(url: str) -> NodeLook:
+def _look(url: str) -> NodeLook | str:
     asked_s = time.time()
     try:
-        metrics = read_metrics(url)
+        metrics = {series(sample.name, **sample.labels): sample.value for sample in read_samples(url)}
     except RaylogError as error:
-        return NodeLook(url=url, metrics={}, error=f"Clocks, WAL volumes, zones and limits are not known: {error}")
+        return str(error)
     told_s = metrics.get(_TIME)
-    answered_s = time.time()
-    ahead_s = None
-    if told_s is not None:
-        # The node told its time somewhere between question and answer.
-        ahead_s = min(0.0, told_s - asked_s) or max(0.0, told_s - answered_s)
+    # The node told its time somewhere between question and answer.
+    ahead_s = None if told_s is None else min(0.0, told_s - asked_s) or max(0.0, told_s - time.time())
     return NodeLook(url=url, at_s=time.monotonic(), metrics=metrics, clock_ahead_s=ahead_s)
-
-
-def _broker(look: NodeLook) -> str:
-    return next((dict(one.labels)["broker"] for one in look.metrics if one.name == INFO), "")
-
-
-def _foreign(look: NodeLook) -> NodeLook:
-    why = f"{look.url} is about another cluster, or an older node: name this cluster's with --metrics."
-    return NodeLook(url=look.url, metrics={}, error=f"Clocks, WAL volumes, zones and limits are not known: {why}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -141,11 +130,11 @@ def together(looks: Mapping[str, Callable[[], Any]], within_s: float) -> Seen:
     for name, look in looks.items():
         Thread(target=run, args=(name, look), name=f"look-{name}", daemon=True).start()
     seen = Seen()
-    until = monotonic() + within_s
+    until = time.monotonic() + within_s
     left = list(looks)
     while left:
         try:
-            name, result = answers.get(timeout=max(0.0, until - monotonic()))
+            name, result = answers.get(timeout=max(0.0, until - time.monotonic()))
         except Empty:
             seen.unseen.extend(f"No answer within {within_s:g} s about {name}." for name in left)
             break
@@ -164,26 +153,25 @@ def look_at_cluster(
     if no broker answers."""
     admin = cluster.admin()
     metadata = cluster.metadata(admin)
-    brokers = _brokers(cluster, admin)
+    described = cluster.result(admin.describe_cluster(request_timeout=cluster.timeout_s))
+    brokers = [Broker(host=node.host, port=node.port, zone=node.rack) for node in described.nodes]
     began = time.monotonic()
     within_s = _REQUESTS * cluster.timeout_s
     looks = {
-        "how far partitions go": lambda: _ends(cluster, admin, metadata),
+        "how far partitions go": lambda: end_offsets(cluster, admin, led_partitions(metadata), only_known=True),
         "settings of topics": lambda: settings_of(cluster, admin, metadata.topics, only_known=True),
         "settings of brokers": lambda: _broker_settings(cluster, admin, metadata),
         "transactions": lambda: _transactions(cluster),
-        "load": lambda: look_at_balance(cluster),
+        "load": lambda: balance_of(cluster),
         "certificates": lambda: _certificates(cluster, brokers),
         "nodes": lambda: first_look(metrics, brokers),
     }
     first = together(looks, within_s)
     time.sleep(max(0.0, began + seconds - time.monotonic()))
-    ends: Mapping[Partition, int] = first.found.get("how far partitions go", {})
-    node_looks: Sequence[NodeLook] = first.found.get("nodes", ())
     looks = {
         "leaders": lambda: _still_leaderless(cluster, admin, _leaderless(metadata), began),
-        "groups": lambda: _groups(cluster, admin, ends),
-        "metrics": lambda: second_look(node_looks),
+        "groups": lambda: _groups(cluster, admin, first.found.get("how far partitions go", {})),
+        "metrics": lambda: second_look(first.found.get("nodes", ())),
     }
     if "load" in first.found:  # only Raylog tells it, and what follows
         looks["links"] = lambda: links_of(cluster)
@@ -191,24 +179,12 @@ def look_at_cluster(
         looks["branches"] = lambda: branches_of(cluster)[1]
         looks["producers"] = lambda: producers_of(cluster)
     second = together(looks, max(within_s, 2 * _LASTING_S))
-    return _facts(cluster, metadata, brokers, first, second, time.monotonic() - began, options)
-
-
-def _facts(
-    cluster: Cluster,
-    metadata: "ClusterMetadata",
-    brokers: Sequence[Broker],
-    first: Seen,
-    second: Seen,
-    seconds: float,
-    options: str,
-) -> ClusterFacts:
     settings = first.found.get("settings of topics", {})
     leaderless = second.found.get("leaders", ())
     nodes, unread = second.found.get("metrics", ((), ()))
     return ClusterFacts(
         options=options,
-        seconds=seconds,
+        seconds=time.monotonic() - began,
         brokers=brokers,
         topics={
             name: Topic(
@@ -235,23 +211,13 @@ def _facts(
     )
 
 
-def _brokers(cluster: Cluster, admin: "AdminClient") -> list[Broker]:
-    described = cluster.result(admin.describe_cluster(request_timeout=cluster.timeout_s))
-    return [Broker(host=node.host, port=node.port, zone=node.rack) for node in described.nodes]
+def _leaderless(metadata: ClusterMetadata) -> set[Partition]:
+    partitions = {(name, number) for name, topic in metadata.topics.items() for number in topic.partitions}
+    return partitions.difference(led_partitions(metadata))
 
 
-def _leaderless(metadata: "ClusterMetadata") -> set[Partition]:
-    return {
-        (name, number)
-        for name, topic in metadata.topics.items()
-        for number, part in topic.partitions.items()
-        if part.leader < 0
-    }
-
-
-def _still_leaderless(cluster: Cluster, admin: "AdminClient", at_first: set[Partition], began: float) -> set[Partition]:
+def _still_leaderless(cluster: Cluster, admin: AdminClient, left: set[Partition], began: float) -> set[Partition]:
     """Return those that have had no leader all the time, however short the time between the looks is."""
-    left = at_first
     while left:
         left = left & _leaderless(cluster.metadata(admin))
         if time.monotonic() > began + _LASTING_S:
@@ -260,19 +226,13 @@ def _still_leaderless(cluster: Cluster, admin: "AdminClient", at_first: set[Part
     return left
 
 
-def _ends(cluster: Cluster, admin: "AdminClient", metadata: "ClusterMetadata") -> dict[Partition, int]:
-    from confluent_kafka.admin import OffsetSpec
-
-    return list_offsets(cluster, admin, led_partitions(metadata), OffsetSpec.latest(), only_known=True)
-
-
-def _broker_settings(cluster: Cluster, admin: "AdminClient", metadata: "ClusterMetadata") -> dict[str, str]:
+def _broker_settings(cluster: Cluster, admin: AdminClient, metadata: ClusterMetadata) -> dict[str, str]:
     one = str(min(metadata.brokers))
     entries = settings_of(cluster, admin, [one], of_brokers=True)[one].values()
     return {entry.name: entry.value for entry in entries if entry.value is not None}
 
 
-def _groups(cluster: Cluster, admin: "AdminClient", ends: Mapping[Partition, int]) -> list[Group]:
+def _groups(cluster: Cluster, admin: AdminClient, ends: Mapping[Partition, int]) -> list[Group]:
     found = all_groups(cluster, admin)
     committed = {
         # Whoever has committed what was there at the first look keeps up, whatever its records' timestamps say.
@@ -282,19 +242,16 @@ def _groups(cluster: Cluster, admin: "AdminClient", ends: Mapping[Partition, int
     lags = lags_of(cluster, admin, committed)
     groups = []
     for group in found:
-        name = group.name
-        by_topic: dict[str, list[Partition]] = {}
-        for place in committed.get(name, ()):
-            by_topic.setdefault(place[0], []).append(place)
+        by_topic: dict[str, list[Lag]] = {}
+        for (topic, _), lag in lags.get(group.name, {}).items():
+            by_topic.setdefault(topic, []).append(lag)
         waiting = [
             Waiting(
-                topic=topic,
-                records=sum(lags[name][place].records or 0 for place in places),
-                seconds=longest(lags[name][place].seconds for place in places),
+                topic=topic, records=sum(lag.records or 0 for lag in own), seconds=longest(lag.seconds for lag in own)
             )
-            for topic, places in by_topic.items()
+            for topic, own in by_topic.items()
         ]
-        groups.append(Group(name=name, has_members=group.state not in _NO_MEMBERS, waiting=waiting))
+        groups.append(Group(name=group.name, has_members=group.state not in _NO_MEMBERS, waiting=waiting))
     return groups
 
 

@@ -10,9 +10,11 @@ and Kafka's transactions keep both in step.
 """
 
 import re
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import Any, Final, cast
+
+from confluent_kafka import KafkaError, Message, TopicPartition
 
 from raylog.client.cluster import Cluster
 from raylog.client.connection import describe_resource
@@ -20,10 +22,6 @@ from raylog.model.clock import SystemClock
 from raylog.model.errors import InvalidError, RetryError
 from raylog.protocol.dead_letters import DeadLetter, read_letter
 from raylog.protocol.records import Record
-
-if TYPE_CHECKING:
-    from confluent_kafka import Message, TopicPartition
-
 
 _METADATA: Final = re.compile(r"settled:((?:\d+(?:-\d+)?)(?:,\d+(?:-\d+)?)*)")
 _METADATA_BYTES_MAX: Final = 4096
@@ -39,6 +37,7 @@ _GROUP: Final = 32
 _QUEUE: Final = "errors.deadletterqueue.topic.name"
 _RECORDS: Final = 500
 _POLL_S: Final = 0.5
+_AWAY: Final = (KafkaError._TRANSPORT, KafkaError._ALL_BROKERS_DOWN)
 
 Place = tuple[int, int]
 """A partition of the queue, and an offset in it."""
@@ -91,8 +90,7 @@ class Settled:
 
 def letter_of(record: Record) -> DeadLetter | None:
     """None: the record is no dead letter, or does not say where it belongs."""
-    readers: Sequence[Callable[[Record], DeadLetter | None]] = (read_letter, _read_spring, _read_connect)
-    found = [letter for read in readers if (letter := read(record)) is not None]
+    found = [letter for read in (read_letter, _read_spring, _read_connect) if (letter := read(record)) is not None]
     # A record may have been a letter before. Then the last writer's headers are behind the others.
     return max(found, key=lambda letter: -1 if letter.record is None else len(letter.record.headers), default=None)
 
@@ -180,7 +178,6 @@ class RecordReader:
 
     def records(self, topic: str, number: int, begin: int, end: int) -> Iterator[tuple[int, Record]]:
         """The committed records with these offsets. Raises RetryError if none comes for some time."""
-        from confluent_kafka import KafkaError, TopicPartition
 
         with self._cluster.errors():
             self.consumer.assign([TopicPartition(topic, number, begin)])
@@ -198,10 +195,7 @@ class RecordReader:
                     yield offset, _record(message)
                 elif error.code() == KafkaError._PARTITION_EOF:
                     return
-                elif not error.retriable() and error.code() not in (
-                    KafkaError._TRANSPORT,
-                    KafkaError._ALL_BROKERS_DOWN,
-                ):
+                elif not error.retriable() and error.code() not in _AWAY:
                     raise self._cluster.sentence(error, f"Topic '{topic}'")
             if messages:
                 last_s = self._clock.monotonic()
@@ -211,7 +205,7 @@ class RecordReader:
                 )
 
 
-def _record(message: "Message") -> Record:
+def _record(message: Message) -> Record:
     headers = cast("list[tuple[str, bytes | None]]", message.headers() or [])
     return Record(key=message.key(), value=message.value(), timestamp_ms=message.timestamp()[1], headers=tuple(headers))
 
@@ -246,10 +240,9 @@ class LetterQueue:
 
     def settled(self) -> dict[int, Settled]:
         """What needs nobody any more, by partition: what was sent back, or is no letter of this group."""
+        places = [TopicPartition(self.topic, number) for number in range(self.partitions[self.topic])]
         with self._cluster.errors():
-            committed = self._letters.consumer.committed(
-                [self._at(number) for number in range(self.partitions[self.topic])], timeout=self._cluster.timeout_s
-            )
+            committed = self._letters.consumer.committed(places, timeout=self._cluster.timeout_s)
         found = {}
         for each in committed:
             if each.error is not None:
@@ -263,7 +256,8 @@ class LetterQueue:
         """The group's letters in a partition that are not settled, some at a time, and the offsets of what is no letter of the
         group. ``only``: none but these are looked at."""
         with self._cluster.errors():
-            begin, end = self._letters.consumer.get_watermark_offsets(self._at(number), timeout=self._cluster.timeout_s)
+            place = TopicPartition(self.topic, number)
+            begin, end = self._letters.consumer.get_watermark_offsets(place, timeout=self._cluster.timeout_s)
         begin = max(begin, settled.begin if only is None else min(only))
         end = end if only is None else min(end, max(only) + 1)
         letters: list[Letter] = []
@@ -288,8 +282,3 @@ class LetterQueue:
             for _, record in self._originals.records(letter.topic, letter.partition, letter.offset, letter.offset + 1):
                 return record
         return None
-
-    def _at(self, number: int) -> "TopicPartition":
-        from confluent_kafka import TopicPartition
-
-        return TopicPartition(self.topic, number)

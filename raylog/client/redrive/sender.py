@@ -8,6 +8,8 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
+from confluent_kafka import TopicPartition
+
 from raylog.client.cluster import Cluster
 from raylog.client.redrive import ROUNDS_MAX
 from raylog.client.redrive.queue import Letter, LetterQueue, Place, Settled
@@ -46,13 +48,8 @@ class Sender:
         self._queue = queue
         self._to = to
         self._rounds_max = rounds_max
-        self._producer = (
-            None
-            if dry_run
-            else TransactionalProducer(
-                cluster, f"{queue.group}.redrive:{queue.topic}", **{"message.max.bytes": _RECORD_BYTES_MAX}
-            )
-        )
+        name, settings = f"{queue.group}.redrive:{queue.topic}", {"message.max.bytes": _RECORD_BYTES_MAX}
+        self._producer = None if dry_run else TransactionalProducer(cluster, name, **settings)
 
     def run(self, only: Collection[Place] | None = None) -> Outcome:
         """Send back what waits, or some letters only. Raises RetryError, InvalidError, and FencedError if somebody else does the
@@ -109,7 +106,8 @@ class Sender:
         after = settled.with_all(back.letter.offset for back in backs)
         if self._producer is not None:
             try:
-                self._producer.commit(lambda: self._produce(backs), [self._place(number, after)], self._queue.members)
+                place = TopicPartition(self._queue.topic, number, after.begin, metadata=after.metadata)
+                self._producer.commit(lambda: self._produce(backs), [place], self._queue.members)
             except InvalidError as error:
                 if not (backs and self._producer.was_refused):
                     raise
@@ -124,19 +122,8 @@ class Sender:
     def _produce(self, backs: Sequence[_Back]) -> None:
         assert self._producer is not None
         for back in backs:
-            record = back.record
-            self._producer.produce(
-                back.topic,
-                partition=back.partition,
-                key=record.key,
-                value=record.value,
-                headers=list(record.headers),
-            )
-
-    def _place(self, number: int, settled: Settled) -> Any:
-        from confluent_kafka import TopicPartition
-
-        return TopicPartition(self._queue.topic, number, settled.begin, metadata=settled.metadata)
+            key, value, headers = back.record.key, back.record.value, list(back.record.headers)
+            self._producer.produce(back.topic, partition=back.partition, key=key, value=value, headers=headers)
 
     def _leave(self, letter: Letter, reason: str) -> None:
         self.outcome.left.setdefault(reason, []).append((letter.partition, letter.offset))
