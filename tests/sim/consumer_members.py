@@ -40,6 +40,8 @@ class ConsumerMember(Member):
         """The partitions that it has, each with the number of its use."""
         self._names: dict[UUID, str] = {}
         self._says_all = True
+        self._lost = 0
+        """The answers that it may have missed since the last one that it took."""
 
     async def run(self) -> None:
         while not self._world.is_over:
@@ -47,12 +49,13 @@ class ConsumerMember(Member):
                 await self._live()
             except Gone:
                 self._says_all = True
+                self._lost += 1
                 self._client.hang_up()
             await self._client.rest(0.3)
 
     def _forget(self) -> None:
         """It has no part in the group, and joins anew."""
-        self._generation, self._owned, self._assigned, self._says_all = 0, {}, {}, True
+        self._generation, self._owned, self._assigned, self._says_all, self._lost = 0, {}, {}, True, 0
 
     async def _live(self) -> None:
         chance = self._client.rng.random()
@@ -78,15 +81,16 @@ class ConsumerMember(Member):
             raise Gone  # The answer is lost.
         error = answer.error_code
         self._world.trace.event("beat", f"{self._client.name} epoch {self._generation} {error.name}")
-        if error is ErrorCode.unknown_member_id:
-            self._forget()
+        if error is ErrorCode.unknown_member_id or (error is ErrorCode.fenced_member_epoch and self._lost > 1):
+            self._forget()  # Coordinators know the epoch before the present one, but none before that.
         elif error is not ErrorCode.none:
             self._says_all = True  # as Kafka's clients do: it may have been heard all the same
+            self._lost += 1
             if error not in GROUP_NOT_NOW:
                 self._world.odd(f"{self._client.name} was told {error.name} by ConsumerGroupHeartbeat")
             return False
         else:
-            self._generation, self._says_all = answer.member_epoch, False
+            self._generation, self._says_all, self._lost = answer.member_epoch, False, 0
             if answer.assignment is not None:
                 await self._take(answer.assignment.topic_partitions)
         return error is ErrorCode.none
