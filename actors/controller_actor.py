@@ -12,14 +12,13 @@ from typing import TYPE_CHECKING, Any
 
 from raylog.actors.asking import ask_ray, in_a_thread
 from raylog.actors.lasting_errors import tell_end
-from raylog.actors.launcher import close_roles
+from raylog.actors.launcher import close_roles, settings_of
 from raylog.actors.loop_thread import LoopThread, keep_what_is_here
 from raylog.actors.main_thread import let_main_thread_sleep, sleep_until_called
 from raylog.actors.nodes import LOOK_EVERY_S, RayAutoscaler, RayNodeProbe, RayNodes, follow_nodes
 from raylog.actors.past import RayPast
 from raylog.actors.role import RoleSetup, set_up_role
 from raylog.actors.settings import CALL_DELAY_S
-from raylog.actors.settings_in_force import settings_of
 from raylog.actors.tables import RayTables
 from raylog.actors.this_node import this_node
 from raylog.model.admin import CALLS

@@ -102,7 +102,7 @@ class JoinedCluster:
 
     def settings(self) -> ClusterConfig | None:
         """What the Raylog that runs here goes by. None while it starts, and if an earlier version started it."""
-        from raylog.actors.settings_in_force import present_settings
+        from raylog.actors.launcher import present_settings
 
         return present_settings()
 
@@ -112,7 +112,7 @@ class JoinedCluster:
         if the controller does not answer."""
         import ray
 
-        from raylog.actors.settings_in_force import replace_settings
+        from raylog.actors.launcher import replace_settings
 
         before = self._status_when(lambda _: True)
         controller = self._controller()

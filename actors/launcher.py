@@ -2,12 +2,17 @@
 
 A leader's actor is named after its incarnation. ``ensure_leader`` keeps the newest running, and ``replace_leader`` starts the
 next one beside it.
+
+Ray starts an actor again with the arguments of its first start. So Ray's GCS keeps the settings that the controller goes by.
+Whoever gives a running cluster other settings puts them there, and has the controller start again.
 """
 
+import pickle
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any
+from typing import Any, Final
 
 import ray
+from ray.experimental import internal_kv
 from ray.util import list_named_actors
 from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
@@ -24,7 +29,6 @@ from raylog.actors.settings import (
     leader_name,
     newest_incarnation,
 )
-from raylog.actors.settings_in_force import forget_settings
 from raylog.controller.ports import LeaderSite
 from raylog.model.config import ClusterConfig
 from raylog.model.errors import RetryError
@@ -41,6 +45,7 @@ _EVERYWHERE = "node:__internal_implicit_resource_raylog"
 """Every node has this resource, as Ray says of all names that begin so. For an actor that needs none Ray asks any node for a
 place, even one that has just lost its power. For others it asks the controller's."""
 _MAX_CONCURRENCY = 1000  # Ray's default for async actors: the controller's long polls, two for each gateway and leader
+_SETTINGS_KEY: Final = "settings"
 
 
 class RayLauncher:
@@ -200,3 +205,40 @@ def close_roles(step: Callable[[str], None]) -> None:
     # Until the controller is closed, it starts what it misses.
     close_actors([name for name in list_named_actors() if name.startswith(roles)], CLOSE_S_MAX)
     forget_settings()
+
+
+def settings_of(deployment_id: str, first: ClusterConfig) -> ClusterConfig:
+    """What the deployment's controller is to go by. Nobody else has given it settings if these are the ``first`` ones."""
+    kept = _kept_settings()
+    if kept is not None and kept[0] == deployment_id:
+        return kept[1]
+    _keep_settings(deployment_id, first)
+    return first
+
+
+def present_settings() -> ClusterConfig | None:
+    """Those of the deployment that runs. None if its controller has yet to start, or is of an earlier version."""
+    kept = _kept_settings()
+    return None if kept is None else kept[1]
+
+
+def replace_settings(config: ClusterConfig) -> None:
+    """The controller goes by them from its next start on."""
+    kept = _kept_settings()
+    assert kept is not None, "these settings come from the present ones"
+    _keep_settings(kept[0], config)
+
+
+def forget_settings() -> None:
+    """The deployment has ended."""
+    internal_kv._internal_kv_del(_SETTINGS_KEY, namespace=NAMESPACE)
+
+
+def _keep_settings(deployment_id: str, config: ClusterConfig) -> None:
+    internal_kv._internal_kv_put(_SETTINGS_KEY, pickle.dumps((deployment_id, config)), namespace=NAMESPACE)
+
+
+def _kept_settings() -> tuple[str, ClusterConfig] | None:
+    text = internal_kv._internal_kv_get(_SETTINGS_KEY, namespace=NAMESPACE)
+    kept: tuple[str, ClusterConfig] | None = None if text is None else pickle.loads(text)
+    return kept

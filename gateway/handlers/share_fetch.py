@@ -34,8 +34,8 @@ from raylog.gateway.handlers.partitions import EARLIEST, LATEST, log_offsets, pl
 from raylog.gateway.registry import handles
 from raylog.model import group_config
 from raylog.model.acls import Operation, Resource
+from raylog.model.group_config import offset_reset
 from raylog.model.ids import TopicPartition
-from raylog.model.offset_reset import offset_reset
 from raylog.protocol.gather import RecordsParts
 from raylog.protocol.kafka.share_groups import (
     AcknowledgedLeader,

@@ -9,7 +9,7 @@ from raylog.client.groups import SHARE, Group, move_share_group
 from raylog.client.offsets import Partition, Position, begin_and_end, list_offsets
 from raylog.model.clock import SystemClock
 from raylog.model.errors import InvalidError
-from raylog.model.offset_reset import duration_of
+from raylog.model.group_config import duration_of
 
 if TYPE_CHECKING:
     from confluent_kafka.admin import AdminClient

@@ -2,8 +2,10 @@
 group or a streams group. The cluster's broker settings ``group.consumer.*``, ``group.share.*`` and ``group.streams.*`` give the
 numbers their defaults and bounds."""
 
+import re
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from datetime import timedelta
 from typing import Final
 
 from raylog.model.admin import ConfigChange
@@ -23,7 +25,6 @@ from raylog.model.config_key import (
     table,
 )
 from raylog.model.errors import InvalidError
-from raylog.model.offset_reset import EARLIEST, LATEST, offset_reset
 from raylog.model.topic_config import topic_name_fault
 
 SESSION_TIMEOUT: Final = "consumer.session.timeout.ms"
@@ -50,6 +51,14 @@ _READ_UNCOMMITTED: Final = "read_uncommitted"
 _ASSIGNMENT_INTERVALS: Final = tuple(f"{kind}.assignment.interval.ms" for kind in ("consumer", "share", "streams"))
 _BOUND_NAMES: Final = {(STREAMS_STANDBYS, "max"): "group.streams.max.standby.replicas"}
 """Broker settings that bound a setting and are not named like it."""
+EARLIEST: Final = "earliest"
+LATEST: Final = "latest"
+_BY_DURATION: Final = "by_duration:"
+_DURATION: Final = re.compile(
+    r"P(?:(?P<days>\d{1,7})D)?(?:T(?=\d)(?:(?P<hours>\d{1,9})H)?(?:(?P<minutes>\d{1,9})M)?(?:(?P<seconds>\d{1,9}(?:\.\d{1,9})?)S)?)?",
+    re.IGNORECASE,
+)
+"""As ``java.time.Duration`` reads it, but for signs."""
 
 
 def _number(name: str, doc: str, least: int = 1) -> ConfigKey:
@@ -176,3 +185,21 @@ def _bound_name(name: str, end: str) -> str:
     """The broker setting that bounds a setting: ``group.consumer.min.session.timeout.ms``."""
     kind, _, rest = name.partition(".")
     return _BOUND_NAMES.get((name, end), f"group.{kind}.{end}.{rest}")
+
+
+def offset_reset(text: str) -> timedelta | str:
+    """Where a group begins with a partition that it has no offset for (KIP-932, KIP-1106): ``EARLIEST``, ``LATEST``, or how old
+    the first record may be. Raises InvalidError."""
+    if text.lower() in (EARLIEST, LATEST):
+        return text.lower()
+    duration = duration_of(text[len(_BY_DURATION) :]) if text.lower().startswith(_BY_DURATION) else None
+    if duration is None:
+        raise InvalidError(f"It must be {EARLIEST}, {LATEST}, or {_BY_DURATION} and an ISO 8601 duration such as PT1H.")
+    return duration
+
+
+def duration_of(text: str) -> timedelta | None:
+    """An ISO 8601 duration such as PT1H. None: the text is none."""
+    found = _DURATION.fullmatch(text)
+    parts = {} if found is None else {name: float(value) for name, value in found.groupdict().items() if value}
+    return timedelta(**parts) if parts else None
