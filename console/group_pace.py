@@ -4,9 +4,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
-from raylog.client.ages import age
 from raylog.client.offsets import Partition
 from raylog.doctor.findings import count
+from raylog.model.ages import age
 
 LOOKS_MAX: Final = 12
 _SURE_S: Final = 12.0

@@ -94,8 +94,8 @@ async def _create(
 @branch.command(name="list")
 def list_(parent: _Parent, json: Json = False) -> None:
     """Show a cluster's branches, each with what it keeps from being deleted."""
-    from raylog.client.ages import age
     from raylog.costs.prices import load
+    from raylog.model.ages import age
 
     branches, cost, now_ms = asyncio.run(_list(parent)), load().region_of(parent).storing, SystemClock().wall_ms()
     if json:

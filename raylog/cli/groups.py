@@ -8,12 +8,12 @@ import typer
 
 from raylog.cli.options import Json, Yes, confirm, on_cluster
 from raylog.cli.output import note, print_json, print_table
-from raylog.client.ages import shown_age
 from raylog.client.cluster import Cluster
 from raylog.client.group_moves import move, planned_moves
 from raylog.client.groups import Group, by_name, delete_groups, description, no_group, positions_of, rows_of
 from raylog.client.offsets import partitions_of
 from raylog.client.redrive import ROUNDS_MAX
+from raylog.model.ages import shown_age
 from raylog.model.errors import InvalidError
 
 groups = typer.Typer(help="List, describe and delete groups, and move their offsets.", no_args_is_help=True)

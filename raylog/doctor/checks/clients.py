@@ -5,10 +5,10 @@ that use another zone's brokers, and who can get in.
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from raylog.client.ages import age
 from raylog.doctor.facts import ClusterFacts, Group, Waiting
 from raylog.doctor.findings import Finding, Severity, checks, count, quoted, size, some
 from raylog.doctor.producer_advice import advice
+from raylog.model.ages import age
 from raylog.model.hosts import is_loopback
 from raylog.model.producers import Producer
 from raylog.model.security import unverified_claims

@@ -5,9 +5,9 @@ other clusters that do not work.
 from collections.abc import Callable, Iterator
 from typing import Final
 
-from raylog.client.ages import age
 from raylog.doctor.facts import ClusterFacts, Topic
 from raylog.doctor.findings import Finding, Severity, checks, count, quoted, some
+from raylog.model.ages import age
 
 _LATE_S: Final = 300.0
 """A table may be this much later than its delay: a round takes half a minute, and now and then files are merged."""
