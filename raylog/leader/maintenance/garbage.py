@@ -34,6 +34,7 @@ from raylog.storage.in_parallel import in_parallel
 from raylog.storage.keys import (
     LEADERS_PREFIX,
     METADATA_PREFIX,
+    NEEDED_BY_BRANCHES_PREFIX,
     SEGMENTS_PREFIX,
     SELF_TEST_PREFIX,
     UPLOADS_PREFIX,
@@ -229,9 +230,11 @@ async def collect_garbage(
 
 
 async def collectable(store: ObjectStore, *, clock: Clock, limits: Limits) -> Mapping[str, int]:
-    """Up to which slot each log may be collected now. Raises RetryError."""
-    oldest_ms = await oldest_kept(store, clock, limits) or clock.wall_ms()
-    return await floors(store, aged_before_ms=oldest_ms - _grace_ms(limits))
+    """Up to which slot each log may be collected now, and the old lists of what branches need: a round deletes that of a topic
+    that came back, and only the next one what it has kept. Raises RetryError."""
+    aged_before_ms = (await oldest_kept(store, clock, limits) or clock.wall_ms()) - _grace_ms(limits)
+    lists = await _Lister(store, aged_before_ms).between(NEEDED_BY_BRANCHES_PREFIX)
+    return await floors(store, aged_before_ms=aged_before_ms) | {found.key: 0 for found in lists}
 
 
 async def oldest_kept(store: ObjectStore, clock: Clock, limits: Limits) -> int | None:

@@ -6,6 +6,7 @@ from raylog.leader.maintenance.garbage import collect_garbage, collectable
 from raylog.model.errors import RetryError
 from raylog.model.limits import Limits
 from raylog.model.logs import role_logger
+from raylog.storage.branch import Branch, put_branch
 from raylog.storage.branch_history import (
     CLOCKS_MS,
     Past,
@@ -16,7 +17,8 @@ from raylog.storage.branch_history import (
     kept_since,
     oldest_moment,
 )
-from raylog.storage.keys import METADATA_PREFIX, begun_branch_key, checkpoint_key, segment_key
+from raylog.storage.key_set import KeySet
+from raylog.storage.keys import METADATA_PREFIX, begun_branch_key, checkpoint_key, needed_by_branch_key, segment_key
 from raylog.storage.stores.memory_store import MemoryStore
 from tests.harness.clocks import ManualClock
 
@@ -96,3 +98,19 @@ async def test_a_deletion_holds_the_floors_for_the_grace_and_no_longer():
     assert await collectable(store, clock=clock, limits=limits) == {}
     clock.now_s += 1
     assert await collectable(store, clock=clock, limits=limits) == {METADATA_PREFIX: 7}
+
+
+async def test_what_a_restored_topic_has_kept_is_news_until_it_is_gone():
+    clock, limits, rng = ManualClock(), Limits(), Random(1)
+    store = MemoryStore(clock)
+    await store.put(segment_key(1), [b"its topic was deleted again"])
+    await put_branch(store, needed_by_branch_key(5), Branch(number=5, url="", keys=KeySet.of([segment_key(1)])), rng)
+    known = await collectable(store, clock=clock, limits=limits)
+    clock.now_s += limits.garbage.grace_s
+    deleted = []
+    while known != (known := await collectable(store, clock=clock, limits=limits)):
+        collected = await collect_garbage(
+            store, led=(), clock=clock, rng=rng, limits=limits, logger=role_logger("test")
+        )
+        deleted.append(collected.deleted)
+    assert deleted == [0, 1]
