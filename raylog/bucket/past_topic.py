@@ -163,7 +163,9 @@ class _Past:
             )
         cores = [core for _, core in source.partitions(topic) if core is not None]
         if len(cores) < len(topic.partitions):
-            raise RetryError("A partition was on its way to another leader then: choose a moment some seconds earlier.")
+            raise InvalidError(
+                "A partition was on its way to another leader then: choose a moment some seconds earlier."
+            )
         return topic, cores
 
     async def _as_it_ended(self, is_meant: Callable[[TopicState], bool]) -> _Found | None:
