@@ -5,7 +5,7 @@ import json
 import os
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from random import Random
 
@@ -19,7 +19,7 @@ from raylog.model.clock import SystemClock
 from raylog.model.errors import RetryError
 from raylog.model.limits import LeaderLimits, Limits
 from raylog.model.logs import role_logger
-from raylog.storage.keys import DELETIONS_PREFIX, LEADERS_PREFIX
+from raylog.storage.keys import DELETIONS_PREFIX, LEADERS_PREFIX, segment_key
 from raylog.storage.stores.store_url import open_store
 from tests.harness.steady_producer import PARTITIONS, SteadyProducer, read_all
 from tests.wire.test_branches import Later, a_second_passes, collected, with_a_topic
@@ -40,7 +40,8 @@ def size_of(written):
 def grow_old(folder):
     """The age of the bucket's objects does not keep them any more. Returns a moment after all of them."""
     for path in (folder / "bucket").rglob("0*"):
-        os.utime(path, (0, 0))
+        with suppress(FileNotFoundError):  # a trim has taken it
+            os.utime(path, (0, 0))
     return "2020-01-01T00:00:00Z"
 
 
@@ -120,6 +121,9 @@ def test_an_earlier_state_comes_back_beside_the_present_one_and_after_the_deleti
 def test_a_deletion_keeps_old_objects_from_trims_and_from_a_collection_that_began_before(make_cluster, tmp_path):
     cluster = make_cluster(**OPTIONS)
     _, written = with_a_topic(cluster)
+    garbage = tmp_path / "bucket" / segment_key(1)
+    garbage.parent.mkdir(exist_ok=True)
+    garbage.write_bytes(b"nothing needs it")
     then = grow_old(tmp_path)
     with collection(cluster, SystemClock(), stops_before=f"list {LEADERS_PREFIX}") as earlier:
         assert topics(cluster, "delete", "old", "--yes") == 0
@@ -128,7 +132,8 @@ def test_a_deletion_keeps_old_objects_from_trims_and_from_a_collection_that_bega
         earlier.result()
     with collection(cluster, SystemClock(), stops_before="list") as later:
         pass
-    assert later.result().deleted, "other garbage goes"
+    assert later.result().deleted
+    assert not garbage.exists()
     assert topics(cluster, "restore", "old") == 0
     assert topics(cluster, "restore", "old", "--at", then, "--as", "older") == 0
     cluster.stop()
