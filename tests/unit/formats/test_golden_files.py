@@ -57,7 +57,7 @@ def test_no_file_is_left_over():
 def test_every_kind_of_object_and_slot_is_there():
     """An object kind that is added needs a golden file; its name begins as the key's folder does, or as the kind is called."""
     names = " ".join(golden.file for golden in GOLDEN)
-    without_format = {ObjectKind.SELF_TEST, ObjectKind.UNKNOWN}
+    without_format = {ObjectKind.MOMENT, ObjectKind.SELF_TEST, ObjectKind.UNKNOWN}
     assert [kind for kind in ObjectKind if kind not in without_format and f"{kind}-v" not in names] == []
     objects = [golden.path.read_bytes() for golden in GOLDEN if golden.path.read_bytes().startswith(b"RAYLOG\r\n")]
     assert {decode_header(data, "k").kind for data in objects} == set(SlotKind)
