@@ -156,6 +156,6 @@ def _check(result: Any, kind: int) -> None:
             "earlier version."
         )
     if result.error_code.name == "request_timed_out":
-        raise RetryError(f"The controller does not answer: {result.error_message} Try again in a moment.")
+        raise RetryError(f"That cannot be done now. {result.error_message} Try again in a moment.")
     remedy = " 'raylog topics list' shows what there is." if kind == BALANCE_RESOURCE else ""
     raise InvalidError(f"{result.error_message}{remedy}")
