@@ -20,6 +20,8 @@ SEEDS = 50
 """``.ci/run`` goes on behind these."""
 DIRECTED_SEEDS = 3
 """Of each scenario. ``.ci/run`` goes on behind these, too."""
+MORE_SEEDS = {"balanced": 8}
+"""The balance moves partitions in only one seed of three."""
 TROUBLE = ["kill", "pause", "resume", "usurp", "silence", "break", "weather", "move", "fenced", "trimmed", "catch-up"]
 HAPPENED = {
     "balanced": {"balance": 2, "wants": 4},
@@ -67,7 +69,8 @@ def test_nothing_is_lost_whatever_happens() -> None:
 @pytest.mark.parametrize("scenario", sorted(SCENARIOS.keys() - {"outage", "short_tails", "spilling_outages"}))
 def test_directed_trouble_happens_and_loses_nothing(scenario: str) -> None:
     """The others have tests of their own."""
-    seen = _events_of_sound(run_seeds(f"{scenario}/{seed}" for seed in range(DIRECTED_SEEDS)))
+    seeds = range(MORE_SEEDS.get(scenario, DIRECTED_SEEDS))
+    seen = _events_of_sound(run_seeds(f"{scenario}/{seed}" for seed in seeds))
     assert all(seen[what] >= count for what, count in HAPPENED.get(scenario, {}).items()), seen
 
 
