@@ -103,6 +103,7 @@ class LightLoad:
     name: str = "light-load"
 
     def run(self, server: Server, effort: Effort) -> Figures:
+        time.sleep(_SPARES_S)
         with topic_of(server, self.partitions) as topic:
             used_s, begun = server.cpu_seconds(), time.perf_counter()
             result = _latency(server, effort, topic, self.partitions, 100, self.rate_hz, single=True)
