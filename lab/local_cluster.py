@@ -2,6 +2,7 @@
 the experiment. Or it runs already: then the lab loads and observes it by its Kafka port, and drains nodes by ``raylog drain``.
 """
 
+import contextlib
 import json
 import threading
 from collections.abc import Callable, Mapping
@@ -27,6 +28,8 @@ _IDLE_S: Final = 6.0
 _PAUSE_S: Final = 0.2
 _LOOKS: Final = 100
 """So often a process is looked for that an event concerns."""
+_REFUSALS_MAX: Final = 12
+_REFUSED_PAUSE_S: Final = 3.0
 
 Say = Callable[[str], None]
 _REAL_DRAIN_S_MAX = 600
@@ -124,13 +127,23 @@ class LocalLab:
             node = self._nodes[name]
             if not node.family():
                 continue
-            self._drain(name)
+            self._once_ready(partial(self._drain, name))
+            node.shut_down()
             if name == HEAD:
                 self._ray.kill_gcs()()  # the GCS starts again by itself, and the node comes back as one like the others
-            node.kill()
             with self._adding:
                 self._nodes[name] = self._ray.add_node(name, port=node.port)
-        self._ray.raylog("upgrade", "finish", "--yes", "--bootstrap-server", self.bootstrap)
+        self._once_ready(partial(self._ray.raylog, "upgrade", "finish", "--yes", "--bootstrap-server", self.bootstrap))
+
+    def _once_ready(self, step: Callable[[], object]) -> None:
+        """Repeat a step of the upgrade while the cluster refuses it: it does until the node before has its roles again."""
+        for _ in range(_REFUSALS_MAX):
+            with contextlib.suppress(RetryError):
+                step()
+                return
+            if self._ended.wait(_REFUSED_PAUSE_S):
+                break
+        step()
 
     def _start_nodes(self) -> None:
         if self._spec.earlier:

@@ -10,6 +10,7 @@ Its GCS keeps its state in a store. So the GCS can go away and come back, as it 
 import contextlib
 import json
 import os
+import signal
 import subprocess
 import sys
 from collections.abc import Callable, Mapping, Sequence
@@ -20,13 +21,14 @@ import psutil
 
 from raylog.actors.settings import PRELOAD_VARIABLE, prepare_environment, require_token
 from raylog.lab.command import last_line, raylog
-from raylog.lab.faults import cut_power
+from raylog.lab.faults import cut_power, send
 from raylog.lab.guardian import MARK_VARIABLE, kill_marked, marked, start_guardian
 from raylog.lab.ports import free_port
 from raylog.model.errors import RetryError
 
 _START_S = 180
 _COMMAND_S = 150
+_SHUTDOWN_S_MAX = 10
 _OF_SOURCES = ("PYTHONPATH", "PYTHONSAFEPATH")
 
 StartRaylog = Callable[..., None]
@@ -213,6 +215,13 @@ class RayNode:
     def kill(self) -> None:
         """Kill the raylet and all of its workers at once, as if the machine lost its power."""
         cut_power(self.family())
+
+    def shut_down(self) -> None:
+        """End the node as the shutdown of its machine does. The raylet tells Ray, which takes 40 s to miss a node by itself."""
+        family = self.family()
+        send(signal.SIGTERM, [self.raylet])
+        psutil.wait_procs([self.raylet], timeout=_SHUTDOWN_S_MAX)
+        cut_power(family)
 
 
 def node_labels(name: str, port: int, **others: str) -> dict[str, str]:
