@@ -26,6 +26,8 @@ _TOPICS: Final[dict[int, str]] = {_GROUP: GroupsTopic, _TRANSACTION: Transaction
 
 @handles(FindCoordinatorRequest, 0, 6, left_out="Kafka's coordinators of share groups' state, for which no client asks")
 async def find_coordinator(context: RequestContext, request: FindCoordinatorRequest) -> FindCoordinatorResponse:
+    # librdkafka asks for its id on a connection of the coordinator's own, and for Metadata on this one.
+    context.client.has_producer_id |= request.key_type == _TRANSACTION
     found = [await _find(context, request.key_type, key) for key in request.coordinator_keys]
     return FindCoordinatorResponse(throttle_time=NO_THROTTLE, coordinators=tuple(found))
 

@@ -37,3 +37,19 @@ def test_an_idempotent_librdkafka_goes_on_in_order_when_it_hears_of_more_brokers
         everything = AdminClient({"bootstrap.servers": cluster.bootstrap}).list_topics()
         assert list(everything.brokers) == [1]
         assert {partition.leader for partition in everything.topics[topic].partitions.values()} == {1}
+
+
+def test_a_transactional_librdkafka_sees_more_brokers_from_its_first_transaction_on(tmp_path):
+    with running(tmp_path, wal={"object": "object:?interval_ms=20"}, default_wal="object") as cluster:
+        topic = topic_maker(cluster)(PARTITIONS)
+        producer = Producer({"bootstrap.servers": cluster.bootstrap, "transactional.id": "early", "linger.ms": 0})
+        producer.init_transactions(30)
+        leaders = {partition.leader for partition in producer.list_topics(topic, 30).topics[topic].partitions.values()}
+        assert len(leaders) == 2
+        for sent in range(3):
+            producer.begin_transaction()
+            for partition in range(PARTITIONS):
+                producer.produce(topic, b"%d" % sent, partition=partition)
+            producer.commit_transaction(30)
+        found = [(one.partition(), int(one.value())) for one in whole_log(cluster.bootstrap, topic, range(PARTITIONS))]
+        assert sorted(found) == [(partition, sent) for partition in range(PARTITIONS) for sent in range(3)]
