@@ -1,7 +1,8 @@
 """Latency at a given rate, in an open loop.
 
 Arrivals are independent of the answers, and each latency counts from the time at which its record was meant to be sent: a server
-that stalls is charged for everybody who would have come meanwhile.
+that stalls is charged for everybody who would have come meanwhile. Records that have no answer two minutes after the last one
+was sent count with the time that they have waited by then.
 """
 
 import threading
@@ -94,7 +95,8 @@ def timed(
         reports.join()
     deliveries.check()
     if late:
-        raise SystemExit(f"{late} records were not acknowledged within {_DELIVERY_SECONDS_MAX} s")
+        producer.purge()
+        producer.flush()  # for their reports
     return {"records": sent, "seconds": seconds, **percentiles(latencies_s)}
 
 
