@@ -25,7 +25,7 @@ from raylog.partition.partition import Partition
 from raylog.storage.checkpoint import Checkpoint
 from raylog.storage.in_parallel import in_parallel
 from raylog.storage.keys import METADATA_PREFIX
-from raylog.storage.log_follower import LogFollower
+from raylog.storage.log_replay import LogFollower
 from raylog.storage.log_store import LogStore
 from raylog.storage.slot_format import Slot
 from raylog.storage.stores.object_store import ObjectStore

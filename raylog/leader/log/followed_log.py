@@ -12,7 +12,7 @@ from raylog.model.limits import LogLimits
 from raylog.storage.checkpoint import Checkpoint
 from raylog.storage.data_object import decode_meta
 from raylog.storage.keys import handover_key, leader_prefix
-from raylog.storage.log_follower import LogFollower
+from raylog.storage.log_replay import LogFollower
 from raylog.storage.log_store import LogStore
 from raylog.storage.slot_events import TakeOver
 from raylog.storage.slot_format import Slot, SlotKind

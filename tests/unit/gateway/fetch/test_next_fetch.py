@@ -8,7 +8,7 @@ import pytest
 
 from raylog.gateway.fetch import next_fetch
 from raylog.protocol.internal import PLAN_BIT
-from raylog.storage.stores import file_ranges
+from raylog.storage.stores import local_store
 from raylog.storage.stores.local_store import LocalStore
 from tests.unit.gateway.fetch.old_log import BATCH_VALUE_BYTES, BLOCK, OldLog
 from tests.unit.gateway.fetch.test_fetch import fetch, records_of
@@ -210,7 +210,7 @@ async def test_what_is_ready_is_no_older_than_its_plan(reading):
 
 @pytest.mark.parametrize("is_gone", [False, True])
 async def test_files_are_not_kept_open_for_who_asks_no_more_or_is_gone(old, store, looked_up, monkeypatch, is_gone):
-    monkeypatch.setattr(file_ranges, "_UNUSED_S", 0.01)
+    monkeypatch.setattr(local_store, "_UNUSED_S", 0.01)
     monkeypatch.setattr(next_fetch, "_UNUSED_S", 100.0 if is_gone else 0.01)
     world, _, log = await old(20, store=store)
     log.ahead_bytes = 30 * BATCH_VALUE_BYTES

@@ -14,7 +14,7 @@ import pytest
 
 from raylog.model.errors import AlreadyExistsError, InvalidError, NotFoundError, RetryError
 from raylog.protocol.gather import FILE_BYTES_MIN
-from raylog.storage.stores import file_ranges
+from raylog.storage.stores import local_store
 from raylog.storage.stores.local_store import BYPASS_BYTES_MIN, TEMP_FOLDER, LocalStore
 
 
@@ -412,7 +412,7 @@ async def test_so_many_files_are_open_for_parts_of_them_and_none_when_the_store_
 async def test_a_file_stays_open_while_it_is_used_again_and_is_closed_soon_after(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(file_ranges, "_UNUSED_S", 0.01)
+    monkeypatch.setattr(local_store, "_UNUSED_S", 0.01)
     store = await LocalStore.open(tmp_path)
     used, unused = _write_files(tmp_path, 2)
     before = _open_files()

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from raylog.storage.stores.object_store import Priority
-from raylog.storage.stores.request_gate import AGEING, RequestGate
+from raylog.storage.stores.retrying_store import AGEING, RequestGate
 
 
 class Visitors:
