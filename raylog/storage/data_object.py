@@ -12,7 +12,7 @@ import json
 import struct
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
-from itertools import starmap
+from itertools import islice, starmap
 from typing import Any, NamedTuple
 from uuid import UUID
 
@@ -31,6 +31,7 @@ from raylog.storage.slot_events import (
     event_from_json,
     event_to_json,
 )
+from raylog.storage.slot_format import RECORD_BYTES
 
 META_VERSION = 3
 _VERSION_WITHOUT_MOVES = 2
@@ -78,14 +79,16 @@ class _TableEncoder:
 
     def __init__(self, schema: Any) -> None:
         self._batches = BatchEncoder(schema)
+        self._column_count = len(schema)
         self._schema_bytes = schema.serialize().to_pybytes()
 
-    def encode(self, rows: Iterable[tuple[Any, ...]]) -> bytes:
-        """No rows become no bytes."""
-        columns = tuple(zip(*rows, strict=True))
-        if not columns:
+    def encode(self, rows: Sequence[tuple[Any, ...]]) -> bytes:
+        """A row begins with the schema's columns, in their order. No rows become no bytes."""
+        if not rows:
             return b""
-        return b"".join((self._schema_bytes, self._batches.batch(columns).serialize(), _END_OF_STREAM))
+        topic_ids, *numbers = islice(zip(*rows, strict=True), self._column_count)
+        batch = self._batches.batch(([topic_id.bytes for topic_id in topic_ids], *numbers))
+        return b"".join((self._schema_bytes, batch.serialize(), _END_OF_STREAM))
 
 
 _INDEX = _TableEncoder(_INDEX_SCHEMA)
@@ -158,11 +161,11 @@ class SlotMeta:
         swapped = sum(len(event.new_rows) for event in self.events if isinstance(event, Swap | Clean))
         return len(self.index) + len(self.producers) + swapped
 
-    def validate(self, body_bytes: int, body_start: int = 64) -> None:
+    def validate(self, body_bytes: int) -> None:
         """Assert the rules for every writer: runs lie inside the body, and the offsets of each partition rise."""
         next_offset: dict[TopicPartition, int] = {}
         for row in self.index:
-            is_inside = body_start <= row.position and row.position + row.size_bytes <= body_start + body_bytes
+            is_inside = row.position >= RECORD_BYTES and row.position + row.size_bytes <= RECORD_BYTES + body_bytes
             assert is_inside or row.upload, row
             assert row.first_offset <= row.last_offset and row.size_bytes > 0, row
             partition = TopicPartition(row.topic_id, row.partition)
@@ -176,35 +179,8 @@ def encode_meta(meta: SlotMeta) -> bytes:
     version = _VERSION_WITHOUT_MOVES if has_uploads else _VERSION_WITHOUT_UPLOADS
     if any(isinstance(event, HandOver | TakeOver) for event in meta.events):
         version, has_uploads = META_VERSION, True
-    index = (_UPLOADS if has_uploads else _INDEX).encode(
-        (
-            r.topic_id.bytes,
-            r.partition,
-            r.first_offset,
-            r.last_offset,
-            r.position,
-            r.size_bytes,
-            r.max_timestamp_ms,
-            r.record_count,
-            r.leader_epoch,
-            r.upload,
-        )[: None if has_uploads else -1]
-        for r in meta.index
-    )
-    producers = _PRODUCERS.encode(
-        (
-            r.topic_id.bytes,
-            r.partition,
-            r.producer_id,
-            r.producer_epoch,
-            r.base_sequence,
-            r.last_sequence,
-            r.base_offset,
-            r.last_offset,
-            r.timestamp_ms,
-        )
-        for r in meta.producers
-    )
+    index = (_UPLOADS if has_uploads else _INDEX).encode(meta.index)
+    producers = _PRODUCERS.encode(meta.producers)
     events = b""
     if meta.events:
         events = json.dumps([event_to_json(e) for e in meta.events], separators=(",", ":")).encode()
@@ -246,11 +222,5 @@ def _decode_table(schema: Any, data: memoryview, topic_ids: dict[bytes, TopicId]
         return ()
     table = pa.ipc.open_stream(pa.py_buffer(data)).read_all()
     raw, *columns = (table.column(field.name).to_pylist() for field in schema)
-    return zip([_topic_id(id_, topic_ids) for id_ in raw], *columns, strict=True)
-
-
-def _topic_id(raw: bytes, known: dict[bytes, TopicId]) -> TopicId:
-    topic_id = known.get(raw)
-    if topic_id is None:
-        topic_id = known[raw] = TopicId(UUID(bytes=raw))
-    return topic_id
+    topic_ids.update((id_, TopicId(UUID(bytes=id_))) for id_ in set(raw) if id_ not in topic_ids)
+    return zip([topic_ids[id_] for id_ in raw], *columns, strict=True)
