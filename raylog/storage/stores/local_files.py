@@ -30,18 +30,19 @@ def read_range(path: Path, start: int | None, length: int | None) -> bytes:
         if start is None:
             start = max(0, size - (length or 0))
         wanted = max(0, size - start) if length is None else min(length, max(0, size - start))
-        parts = []
-        while wanted > 0:
-            # A single pread for all but bodies above 2 GiB, which Linux cuts.
-            part = os.pread(fd, wanted, start)
-            if not part:
-                break
-            parts.append(part)
-            start += len(part)
-            wanted -= len(part)
-        return parts[0] if len(parts) == 1 else b"".join(parts)
+        return read_at(fd, start, wanted)
     finally:
         os.close(fd)
+
+
+def read_at(fd: int, position: int, length: int) -> bytes:
+    """Fewer bytes only at the file's end. It takes a single pread for all but ranges above 2 GiB, which Linux cuts."""
+    parts: list[bytes] = []
+    while length > 0 and (part := os.pread(fd, length, position)):
+        parts.append(part)
+        position += len(part)
+        length -= len(part)
+    return parts[0] if len(parts) == 1 else b"".join(parts)
 
 
 def read_in_memory(path: Path, start: int | None, scratch: memoryview) -> bytes | None:

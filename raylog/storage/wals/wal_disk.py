@@ -19,7 +19,7 @@ from typing import Protocol
 
 from raylog.model.buffers import Buffer
 from raylog.storage.gathered_write import write_at
-from raylog.storage.stores.local_files import sync_folder
+from raylog.storage.stores.local_files import read_at, sync_folder
 from raylog.storage.wals.wal_format import FENCE_BYTES
 
 _FENCE_NAME = "fence"
@@ -102,12 +102,7 @@ class PosixSegment:
         os.fdatasync(self._fd)
 
     def read(self, position: int, length: int) -> bytes:
-        parts: list[bytes] = []
-        while length > 0 and (part := os.pread(self._fd, length, position)):
-            parts.append(part)
-            position += len(part)
-            length -= len(part)
-        return parts[0] if len(parts) == 1 else b"".join(parts)
+        return read_at(self._fd, position, length)
 
     def close(self) -> None:
         if self._fd >= 0:

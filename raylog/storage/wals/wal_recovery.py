@@ -12,6 +12,7 @@ Rules:
 """
 
 from collections.abc import Iterator
+from contextlib import closing
 from dataclasses import dataclass
 from itertools import takewhile
 
@@ -96,11 +97,8 @@ def find_leftovers(disk: WalDisk, leader_id: LeaderId, epoch: LogEpoch) -> Lefto
 
 
 def _look(disk: WalDisk, name: str) -> _OldSegment | None:
-    file = disk.open(name)
-    try:
+    with closing(disk.open(name)) as file:
         header = _header(file)
-    finally:
-        file.close()
     return None if header is None else _OldSegment(name=name, header=header)
 
 
@@ -127,7 +125,7 @@ def read_segment(disk: WalDisk, old: OldEpoch, index: int, next_lsn: Lsn) -> lis
         file = disk.open(segment.name)
     except FileNotFoundError:
         return None
-    try:
+    with closing(file):
         entries = _entries(file, segment.header, next_lsn)
         taken = list(takewhile(lambda entry: old.last_lsn is None or entry.lsn <= old.last_lsn, entries))
         # A writer that does not know yet that it is fenced may have written since the opening, without a sync.
@@ -137,8 +135,6 @@ def read_segment(disk: WalDisk, old: OldEpoch, index: int, next_lsn: Lsn) -> lis
         if not is_last and end_lsn != old.segments[index + 1].header.first_lsn and _header(file) != segment.header:
             return None
         return taken
-    finally:
-        file.close()
 
 
 def _entries(file: SegmentFile, header: SegmentHeader, lsn: Lsn) -> Iterator[WalEntry]:
