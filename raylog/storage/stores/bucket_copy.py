@@ -15,7 +15,7 @@ file WAL holds beside it, and docs/decisions/0014 what was rejected.
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import nullcontext
 from dataclasses import dataclass
 
@@ -101,9 +101,10 @@ async def _check_target(
             f"{target.url} has {younger[0]}, which is younger than the copy is to be: copy to an empty place, or take a later "
             "time."
         )
-    for prefix, newest in _newest_slots(there).items():
-        own = _newest_slots(listing).get(prefix)
-        is_ahead = own is None or object_name(newest).number > object_name(own).number
+    own = _newest_slots(listing)
+    for prefix, number in _newest_slots(there).items():
+        newest = slot_key(prefix, number)
+        is_ahead = number > own.get(prefix, 0)
         # A slot that the source has trimmed meanwhile cannot be compared, and lies below its checkpoint.
         if is_ahead or (newest in listing and await _header(source, newest) != await _header(target, newest)):
             raise _opened(target, newest)
@@ -138,16 +139,13 @@ def _check_whole(source: ObjectStore, chosen: Sequence[ObjectMeta]) -> None:
             )
 
 
-def _newest_slots(listing: Mapping[str, ObjectMeta]) -> dict[str, str]:
-    """The key of the highest slot, by log."""
-    newest: dict[str, str] = {}
-    numbers: dict[str, int] = defaultdict(int)
-    for key in listing:
-        name = object_name(key)
-        if name.kind is ObjectKind.SLOT and name.number > numbers[name.log]:
+def _newest_slots(keys: Iterable[str]) -> dict[str, int]:
+    """The number of the highest slot, by log."""
+    numbers: dict[str, int] = {}
+    for name in map(object_name, keys):
+        if name.kind is ObjectKind.SLOT and name.number > numbers.get(name.log, 0):
             numbers[name.log] = name.number
-            newest[name.log] = key
-    return newest
+    return numbers
 
 
 async def _header(store: ObjectStore, key: str) -> bytes:
