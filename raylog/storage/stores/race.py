@@ -8,7 +8,6 @@ from typing import Any, TypeVar
 from raylog.model.errors import RetryError
 
 _WINDOW = 200
-_SAMPLES_MIN = 20
 _REFRESH = 20
 _PERCENTILE = 0.95
 
@@ -32,7 +31,7 @@ class HedgeDelay:
         """Record the time of a PUT, hedged or not, from its start to its success."""
         self._recent_s.append(seconds)
         self._recorded += 1
-        if self._recorded % _REFRESH == 0 and len(self._recent_s) >= _SAMPLES_MIN:
+        if self._recorded % _REFRESH == 0:
             ordered = sorted(self._recent_s)
             percentile_s = ordered[int(len(ordered) * _PERCENTILE)]
             self.current_s = min(self._max_s, max(self._min_s, percentile_s))

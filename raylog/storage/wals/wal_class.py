@@ -35,7 +35,7 @@ from raylog.storage.wals.file_wal import FileWal, FileWalLimits
 from raylog.storage.wals.object_wal import ObjectWal
 from raylog.storage.wals.wal import FlushPolicy, Wal
 from raylog.storage.wals.wal_disk import PosixDisk
-from raylog.storage.wals.wal_pool import Offload, ThreadOffload
+from raylog.storage.wals.wal_pool import ThreadOffload
 from raylog.storage.wals.zone_wal import ZoneWal, ZoneWalLimits
 
 _UNITS = {"": 1, "B": 1, "KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30, "TiB": 1 << 40}
@@ -104,11 +104,9 @@ def open_wal(
     *,
     clock: Clock,
     rng: Random | None = None,
-    offload: Offload | None = None,
     bucket: Path | None = None,
 ) -> Wal:
-    """The WAL of one leader of this class, not open yet. ``offload`` runs its blocking calls. By default these are threads of
-    its own. ``bucket`` is the bucket's folder, if it has one."""
+    """The WAL of one leader of this class, not open yet. ``bucket`` is the bucket's folder, if it has one."""
     rng = rng or system_random()
     if wal_class.kind == "object":
         return ObjectWal(flush_policy=wal_class.flush_policy)
@@ -130,7 +128,7 @@ def open_wal(
         limits=wal_class.limits,
         flush_policy=wal_class.flush_policy,
         clock=clock,
-        offload=offload or ThreadOffload(f"wal-{leader_id}"),
+        offload=ThreadOffload(f"wal-{leader_id}"),
         shares_disk=bucket is not None and _are_on_one_disk(bucket, wal_class.mount),
         has_room=partial(_has_room, wal_class.mount),
     )
@@ -218,11 +216,7 @@ def _file_class(name: str, url: str, parts: SplitResult, parameters: Mapping[str
         raise InvalidError(
             f"WAL class {name} has a capacity of {limits.capacity_bytes} bytes; it needs 256MiB and four segments at least."
         )
-    policy = FlushPolicy(
-        interval_ms=int(values.get("flush_interval_ms", 10_000)),
-        max_bytes=_flush_bytes(name, values.get("flush_bytes", 64 << 20)),
-        immediate=False,
-    )
+    policy = _unhurried_policy(name, values, default_interval_ms=10_000)
     return WalClass(
         name=name, url=url, kind="file", flush_policy=policy, mount=Path(unquote(parts.path)), limits=limits
     )
@@ -273,11 +267,7 @@ def _zones_class(name: str, url: str) -> WalClass:
         name=name,
         url=url,
         kind="zones",
-        flush_policy=FlushPolicy(
-            interval_ms=int(values.get("flush_interval_ms", 3000)),
-            max_bytes=_flush_bytes(name, values.get("flush_bytes", 64 << 20)),
-            immediate=False,
-        ),
+        flush_policy=_unhurried_policy(name, values, default_interval_ms=3000),
         buckets=buckets,
         zone_limits=replace(
             limits, interval_s=values.get("interval_ms", limits.interval_s * 1000) / 1000, capacity_bytes=capacity_bytes
@@ -302,6 +292,15 @@ def _with_options(bucket: str, options: Mapping[str, str]) -> str:
     place, _, query = bucket.partition("?")
     merged = {**options, **dict(parse_qsl(query, keep_blank_values=True))}
     return f"{place}?{urlencode(merged)}" if merged else place
+
+
+def _unhurried_policy(name: str, values: Mapping[str, float], *, default_interval_ms: int) -> FlushPolicy:
+    """The policy of a WAL whose acknowledgements do not wait for slots."""
+    return FlushPolicy(
+        interval_ms=int(values.get("flush_interval_ms", default_interval_ms)),
+        max_bytes=_flush_bytes(name, values.get("flush_bytes", 64 << 20)),
+        immediate=False,
+    )
 
 
 def _flush_bytes(name: str, value: float) -> int:
