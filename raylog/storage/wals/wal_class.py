@@ -57,7 +57,6 @@ class WalClass:
     """One entry of the configuration, checked."""
 
     name: str
-    url: str
     kind: Literal["file", "object", "zones"]
     flush_policy: FlushPolicy
     mount: Path | None = None
@@ -217,9 +216,7 @@ def _file_class(name: str, url: str, parts: SplitResult, parameters: Mapping[str
             f"WAL class {name} has a capacity of {limits.capacity_bytes} bytes; it needs 256MiB and four segments at least."
         )
     policy = _unhurried_policy(name, values, default_interval_ms=10_000)
-    return WalClass(
-        name=name, url=url, kind="file", flush_policy=policy, mount=Path(unquote(parts.path)), limits=limits
-    )
+    return WalClass(name=name, kind="file", flush_policy=policy, mount=Path(unquote(parts.path)), limits=limits)
 
 
 def _object_class(name: str, url: str, parts: SplitResult, parameters: Mapping[str, str]) -> WalClass:
@@ -236,7 +233,7 @@ def _object_class(name: str, url: str, parts: SplitResult, parameters: Mapping[s
         max_bytes=_flush_bytes(name, values.get("max_bytes", DEFAULT_OBJECT_POLICY.max_bytes)),
         early_bytes=int(values.get("early_bytes", DEFAULT_OBJECT_POLICY.early_bytes)),
     )
-    return WalClass(name=name, url=url, kind="object", flush_policy=policy)
+    return WalClass(name=name, kind="object", flush_policy=policy)
 
 
 def _zones_class(name: str, url: str) -> WalClass:
@@ -265,7 +262,6 @@ def _zones_class(name: str, url: str) -> WalClass:
         raise InvalidError(f"WAL class {name} has a capacity of {capacity_bytes} bytes; it needs 256MiB at least.")
     return WalClass(
         name=name,
-        url=url,
         kind="zones",
         flush_policy=_unhurried_policy(name, values, default_interval_ms=3000),
         buckets=buckets,
