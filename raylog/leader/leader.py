@@ -10,7 +10,7 @@ from prometheus_client import CollectorRegistry
 from raylog.leader.environment import Environment
 from raylog.leader.links.parent import OpenParent
 from raylog.leader.log.recovery import recover
-from raylog.leader.maintenance.compactor import Compactor, CompactorBySize, StoreCompactor
+from raylog.leader.maintenance.compactor import Compactor, StoreCompactor
 from raylog.leader.metrics import LeaderMetrics
 from raylog.leader.parts import LeaderParts
 from raylog.leader.peers import Peers
@@ -75,15 +75,18 @@ class Leader:
         self._logger = self._environment.logger
         self._node_id = node_id
         self._wal = wal
-        self._controller = controller
-        self._peers = peers
         self._run_dir = run_dir
         self._other_nodes = other_nodes
-        own = StoreCompactor(store, limits)
-        self._compactor = CompactorBySize(own, compactor or own, limits.compaction.own_bytes_max)
-        self._usage = usage
-        self._open_source = open_source or partial(SourceCluster, clock=clock, limits=limits.links)
-        self._open_parent = open_parent
+        self._make_parts = partial(
+            LeaderParts,
+            controller=controller,
+            peers=peers,
+            compactor=StoreCompactor(store, limits, large=compactor),
+            usage=usage,
+            open_source=open_source or partial(SourceCluster, clock=clock, limits=limits.links),
+            open_parent=open_parent,
+            on_broker_configs=self._configure,
+        )
         self._tasks = Tasks(self.fail)
         self._parts: LeaderParts | None = None
         self._is_configured = False
@@ -106,17 +109,7 @@ class Leader:
         if self._is_closing:
             await recovered.log.close()
             raise StaleRouteError("The leader was closed while it started.")
-        parts = self._parts = LeaderParts(
-            environment,
-            recovered,
-            self._wal,
-            controller=self._controller,
-            peers=self._peers,
-            compactor=self._compactor,
-            usage=self._usage,
-            open_source=self._open_source,
-            open_parent=self._open_parent,
-        )
+        parts = self._parts = self._make_parts(environment, recovered, self._wal)
         parts.start()
         endpoint = await self._listen(parts)
         for work in parts.background():
@@ -157,7 +150,7 @@ class Leader:
             parts.stop(StaleRouteError("The leader is closed."))
             await parts.flush.join()
             await parts.links.close()
-            parts.maintenance.housekeeping.publish()
+            parts.maintenance.publish()
         await self._wal.close()
         if parts is not None:
             await self._close_log(parts)
@@ -203,12 +196,9 @@ class Leader:
     async def _follow_assignments(
         self, parts: LeaderParts, endpoint: LeaderEndpoint, registered: asyncio.Future[None]
     ) -> None:
-        follower = parts.leadership.follower(
-            endpoint, parts.loads, on_broker_configs=self._configure, on_links=parts.links.configure
-        )
-        version = await follower.register()
+        version = await parts.leadership.register(endpoint)
         registered.set_result(None)
-        await follower.run(version)
+        await parts.leadership.run(endpoint, version)
 
     def _configure(self, broker_configs: Mapping[str, str]) -> None:
         parts = self._parts

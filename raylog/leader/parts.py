@@ -47,6 +47,7 @@ class LeaderParts:
         usage: Callable[[], ProcessUsage],
         open_source: OpenSource,
         open_parent: OpenParent | None,
+        on_broker_configs: Callable[[Mapping[str, str]], None],
     ) -> None:
         self.environment = environment
         self._wal = wal
@@ -81,16 +82,6 @@ class LeaderParts:
             reader=self.read.batches,
             open_parent=open_parent,
         )
-        self.leadership = Leadership(
-            environment,
-            controller,
-            partitions,
-            recovered,
-            self.flush,
-            self.write,
-            before_stop=self.links.finish,
-            on_stopped=self.read.fetcher.failed,
-        )
         self.loads = LoadMeter(
             partitions,
             environment.clock,
@@ -98,6 +89,19 @@ class LeaderParts:
             usage,
             requests=lambda: environment.metrics.requests_ever,
             is_busy=lambda: self.coordinators.transactions.open_count > 0 or self.links.has_work,
+        )
+        self.leadership = Leadership(
+            environment,
+            controller,
+            partitions,
+            recovered,
+            self.flush,
+            self.write,
+            self.loads,
+            before_stop=self.links.finish,
+            on_stopped=self.read.fetcher.failed,
+            on_broker_configs=on_broker_configs,
+            on_links=self.links.configure,
         )
         self.maintenance = Maintenance(
             environment,
@@ -150,7 +154,7 @@ class LeaderParts:
         yield self.coordinators.transactions.run()
         yield self.checkpoints.run()
         yield self.flush.moments.run()
-        yield self.maintenance.housekeeping.run()
+        yield self.maintenance.run()
         yield self._lags.run()
         yield self.leadership.prefetch.run()
         yield from self.links.background()
@@ -163,7 +167,7 @@ class LeaderParts:
     def configure(self, broker_configs: Mapping[str, str]) -> None:
         """The cluster's settings as they are now. Raises InvalidError."""
         self.coordinators.configure(broker_configs)
-        self.maintenance.configure(broker_configs)
+        self.maintenance.retention.configure(broker_configs)
         self._lags.configure(broker_configs)
 
     def stop(self, error: Exception) -> None:

@@ -64,6 +64,11 @@ class CleaningPlan:
         """The objects that it reads."""
         return {(row.source, row.number) for row in self.rows}
 
+    @property
+    def size_bytes(self) -> int:
+        """The bytes that it reads."""
+        return sum(row.size_bytes for row in self.rows)
+
 
 def plan_cleaning(
     partition: TopicPartition,

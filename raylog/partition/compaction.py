@@ -69,6 +69,11 @@ class CompactionPlan:
         """The objects that it reads."""
         return {(row.source, row.number) for piece in self.pieces for row in piece.rows}
 
+    @property
+    def size_bytes(self) -> int:
+        """The bytes that it reads."""
+        return sum(piece.size_bytes for piece in self.pieces)
+
 
 class _Run(NamedTuple):
     """A short run, as a range of rows of its partition's index."""

@@ -6,7 +6,7 @@ from typing import Any
 from unittest.mock import patch
 
 from raylog.leader.leadership.handovers import Handovers
-from raylog.leader.leadership.leadership import AssignmentFollower
+from raylog.leader.leadership.leadership import Leadership
 from raylog.leader.log import recovery
 from raylog.leader.log.checkpoints import Checkpoints
 from raylog.leader.log.log_state import LogState
@@ -82,16 +82,16 @@ def releases_are_remembered() -> Iterator[None]:
 @mutation
 def epoch_above_the_last_leaders() -> Iterator[None]:
     """Whoever takes a partition over begins its leader epochs with its own log's, as for a new partition."""
-    right = AssignmentFollower._adopt
+    right = Leadership._adopt
 
-    async def adopt(self: AssignmentFollower, assigned: Any) -> None:
+    async def adopt(self: Leadership, assigned: Any) -> None:
         low = [
-            replace(a, taken_from=a.taken_from._replace(leader_epoch=-1, epoch_base=-self._endpoint.log_epoch - 1))
+            replace(a, taken_from=a.taken_from._replace(leader_epoch=-1, epoch_base=-self._log_epoch - 1))
             if a.taken_from
             else a
             for a in assigned
         ]
         await right(self, low)
 
-    with patch.object(AssignmentFollower, "_adopt", adopt):
+    with patch.object(Leadership, "_adopt", adopt):
         yield

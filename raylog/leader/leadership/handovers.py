@@ -25,14 +25,13 @@ from raylog.leader.flush.flush_path import FlushPath
 from raylog.leader.log.checkpoint_format import encode_checkpoint
 from raylog.leader.log.checkpoints import first_slot_of
 from raylog.leader.log.log_state import snapshot_of
-from raylog.leader.log.releases import Releases
+from raylog.leader.log.recovery import Recovered
 from raylog.leader.partitions.hosted import HostedPartition, HostedPartitions
 from raylog.model.admin import ControllerClient, Released
 from raylog.model.errors import RetryError
 from raylog.model.ids import TopicPartition
 from raylog.model.logs import fields
 from raylog.partition.flushed_state import PartitionSnapshot
-from raylog.storage.fenced_log import FencedLog
 from raylog.storage.handover import NUMBER_BITS, Handover, write_handover
 from raylog.storage.slot_events import HandOver, Release, SlotEvent, WalPosition
 
@@ -43,8 +42,7 @@ class Handovers:
         environment: Environment,
         controller: ControllerClient,
         partitions: HostedPartitions,
-        releases: Releases,
-        log: FencedLog,
+        recovered: Recovered,
         flush: FlushPath,
         *,
         before_stop: Callable[[Sequence[HostedPartition]], Awaitable[None]],
@@ -59,8 +57,8 @@ class Handovers:
         """Half of the age at which garbage collection takes an object that nothing names."""
         self._controller = controller
         self._partitions = partitions
-        self._releases = releases
-        self._log = log
+        self._releases = recovered.releases
+        self._log = recovered.log
         self._buffer = flush.buffer
         self._flusher = flush.flusher
         self._before_stop = before_stop

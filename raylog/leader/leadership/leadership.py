@@ -12,7 +12,6 @@ from raylog.leader.leadership.handovers import Handovers
 from raylog.leader.log.recovery import Recovered
 from raylog.leader.partitions.hosted import HostedPartition, HostedPartitions
 from raylog.leader.partitions.load_meter import LoadMeter
-from raylog.leader.write.takeover_queue import TakeoverQueue
 from raylog.leader.write.write_path import WritePath
 from raylog.model.admin import Adopted, Assignment, ControllerClient, LeaderAssignments
 from raylog.model.errors import CorruptError, RetryError
@@ -21,7 +20,7 @@ from raylog.model.logs import fields
 from raylog.model.routing import LeaderEndpoint
 
 
-class AssignmentFollower:
+class Leadership:
     """Keeps the led partitions in line with the controller's assignments: the leader registers once, and then follows by long
     poll.
 
@@ -42,34 +41,39 @@ class AssignmentFollower:
         environment: Environment,
         controller: ControllerClient,
         partitions: HostedPartitions,
-        *,
-        endpoint: LeaderEndpoint,
-        adoptions: Adoptions,
-        handovers: Handovers,
-        prefetch: HandoverPrefetch,
-        takeover_queue: TakeoverQueue,
+        recovered: Recovered,
+        flush: FlushPath,
+        write: WritePath,
         loads: LoadMeter,
+        *,
+        before_stop: Callable[[Sequence[HostedPartition]], Awaitable[None]],
+        on_stopped: Callable[[HostedPartition], None],
         on_broker_configs: Callable[[Mapping[str, str]], None],
         on_links: Callable[[LeaderAssignments], None],
     ) -> None:
+        """``before_stop`` is awaited before partitions go to other leaders. ``on_stopped`` is told of each partition that is not
+        served any more. ``on_links`` is told of all assignments, as they name all links."""
+        self._leader_id = environment.leader_id
+        self._log_epoch = epoch = recovered.log.epoch
         self._clock = environment.clock
         self._rng = environment.rng
         self._backoff_s_max = environment.limits.leader.register_backoff_s_max
         self._logger = environment.logger
         self._controller = controller
         self._partitions = partitions
-        self._endpoint = endpoint
-        self._adoptions = adoptions
-        self._handovers = handovers
-        self._prefetch = prefetch
-        self._takeover_queue = takeover_queue
+        self._takeover_queue = write.takeover_queue
         self._loads = loads
         self._on_broker_configs = on_broker_configs
         self._on_links = on_links
+        self.adoptions = Adoptions(environment, partitions, recovered.releases, epoch, write.appender, flush.flusher)
+        self.handovers = Handovers(
+            environment, controller, partitions, recovered, flush, before_stop=before_stop, on_stopped=on_stopped
+        )
+        self.prefetch = HandoverPrefetch(environment, controller, epoch, write.takeover_queue)
         self._unreported: list[HostedPartition] = []
         """Adopted, and not yet said so."""
 
-    async def register(self, version: int = -1) -> int:
+    async def register(self, endpoint: LeaderEndpoint, version: int = -1) -> int:
         """Tell the controller where this leader is and do what it says; returns the version of that.
 
         Waits while the controller is away, or knows less than ``version``: a predecessor that has not noticed its fence, by which
@@ -77,7 +81,7 @@ class AssignmentFollower:
         """
         for pause in backoff(self._rng, self._backoff_s_max):
             try:
-                assignments = await self._controller.register_leader(self._endpoint)
+                assignments = await self._controller.register_leader(endpoint)
                 if assignments.version < version:
                     raise RetryError(
                         f"The controller that answers is at version {assignments.version}, below {version}."
@@ -91,12 +95,12 @@ class AssignmentFollower:
                 await self._clock.sleep(pause)
         raise AssertionError("pauses never end")
 
-    async def run(self, version: int) -> None:
+    async def run(self, endpoint: LeaderEndpoint, version: int) -> None:
         """Follow the assignments from ``version`` on, for ever. Raises FencedError."""
         while True:
             try:
                 assignments = await self._controller.watch_assignments(
-                    self._endpoint.leader_id, self._endpoint.log_epoch, version, self._loads.take()
+                    self._leader_id, self._log_epoch, version, self._loads.take()
                 )
                 if assignments is not None:
                     await self._follow(assignments)
@@ -106,12 +110,12 @@ class AssignmentFollower:
                 self._logger.warning("the controller is away, the leader goes on", extra=fields(error=error))
                 await self._clock.sleep(self._backoff_s_max * self._rng.random())
                 # The one that comes back may not have heard of this leader.
-                version = await self.register(version)
+                version = await self.register(endpoint, version)
 
     async def _follow(self, assignments: LeaderAssignments) -> None:
         """Bring what is led in line with what is assigned."""
         wanted = {assigned.partition: assigned for assigned in assignments.partitions}
-        self._adoptions.configure(
+        self.adoptions.configure(
             {partition: assigned.configs for partition, assigned in wanted.items()},
             assignments.broker_configs,
             self._on_broker_configs,
@@ -120,10 +124,10 @@ class AssignmentFollower:
         handing_over = dict.fromkeys(assignments.handing_over)
         mine = [*handing_over, *(partition for partition, assigned in wanted.items() if assigned.adopted)]
         self._check_known(mine, wanted)
-        self._handovers.forget_all_but(mine)
+        self.handovers.forget_all_but(mine)
         await self._report_released(mine)  # of an earlier open: they are led nowhere
         if handing_over:
-            await self._handovers.hand_over([hosted for hosted in self._partitions if hosted.partition in handing_over])
+            await self.handovers.hand_over([hosted for hosted in self._partitions if hosted.partition in handing_over])
             await self._report_released(mine)
         await self._release_deleted([hosted for hosted in self._partitions if hosted.partition not in wanted])
         await self._adopt([a for a in assignments.partitions if not a.adopted and a.partition not in self._partitions])
@@ -138,26 +142,26 @@ class AssignmentFollower:
                     "a partition is assigned to nobody, and its topic is there: it is led as before",
                     extra=fields(topic=hosted.topic_name, partition=hosted.partition.partition),
                 )
-        await self._handovers.release([hosted for hosted in unassigned if hosted.partition in deleted])
+        await self.handovers.release([hosted for hosted in unassigned if hosted.partition in deleted])
 
     def _check_known(self, mine: Sequence[TopicPartition], wanted: Mapping[TopicPartition, Assignment]) -> None:
         """Raises CorruptError for a partition that this log has adopted, as it seems, and neither leads nor has handed over: to
         begin it again at offset 0 would hide what was acknowledged."""
         for partition in mine:
-            if partition not in self._partitions and not self._handovers.untold([partition]):
+            if partition not in self._partitions and not self.handovers.untold([partition]):
                 topic = f"'{wanted[partition].topic_name}'" if partition in wanted else str(partition.topic_id)
                 raise CorruptError(
-                    f"The log of leader {self._endpoint.leader_id} does not know partition {partition.partition} of topic "
+                    f"The log of leader {self._leader_id} does not know partition {partition.partition} of topic "
                     f"{topic}, which it has adopted: objects are missing in the bucket. Restore them."
                 )
 
     async def _adopt(self, assigned: Sequence[Assignment]) -> None:
         """Returns once the adoptions are in durable slots."""
-        states = await self._prefetch.states(assigned)
+        states = await self.prefetch.states(assigned)
         written = [
-            self._adoptions.adopt(a)
+            self.adoptions.adopt(a)
             if a.taken_from is None
-            else self._adoptions.take_over(a, a.taken_from, states[a.partition])
+            else self.adoptions.take_over(a, a.taken_from, states[a.partition])
             for a in assigned
         ]
         self._takeover_queue.serve_ready()
@@ -166,74 +170,14 @@ class AssignmentFollower:
 
     async def _report_released(self, partitions: Sequence[TopicPartition]) -> None:
         """Tell of those that this log has released; they are forgotten when the next assignments show that it is known."""
-        released = self._handovers.untold(partitions)
+        released = self.handovers.untold(partitions)
         if released:
-            await self._controller.report_released(self._endpoint.leader_id, self._endpoint.log_epoch, released)
+            await self._controller.report_released(self._leader_id, self._log_epoch, released)
 
     async def _report(self) -> None:
         """Tell of adoptions in durable slots; one that recovery has found in the WAL alone is told of with a later poll."""
         report = [hosted for hosted in self._unreported if hosted.is_adopted]
         if report:
             adopted = [Adopted(partition=hosted.partition, epoch_base=hosted.epoch_base) for hosted in report]
-            await self._controller.report_adopted(self._endpoint.leader_id, self._endpoint.log_epoch, adopted)
+            await self._controller.report_adopted(self._leader_id, self._log_epoch, adopted)
             self._unreported = [hosted for hosted in self._unreported if not hosted.is_adopted]
-
-
-class Leadership:
-    def __init__(
-        self,
-        environment: Environment,
-        controller: ControllerClient,
-        partitions: HostedPartitions,
-        recovered: Recovered,
-        flush: FlushPath,
-        write: WritePath,
-        *,
-        before_stop: Callable[[Sequence[HostedPartition]], Awaitable[None]],
-        on_stopped: Callable[[HostedPartition], None],
-    ) -> None:
-        """``before_stop`` is awaited before partitions go to other leaders. ``on_stopped`` is told of each partition that is not
-        served any more."""
-        self._environment = environment
-        self._controller = controller
-        self._partitions = partitions
-        self._takeover_queue = write.takeover_queue
-        log = recovered.log
-        self.adoptions = Adoptions(
-            environment, partitions, recovered.releases, log.epoch, write.appender, flush.flusher
-        )
-        self.handovers = Handovers(
-            environment,
-            controller,
-            partitions,
-            recovered.releases,
-            log,
-            flush,
-            before_stop=before_stop,
-            on_stopped=on_stopped,
-        )
-        self.prefetch = HandoverPrefetch(environment, controller, log.epoch, write.takeover_queue)
-
-    def follower(
-        self,
-        endpoint: LeaderEndpoint,
-        loads: LoadMeter,
-        *,
-        on_broker_configs: Callable[[Mapping[str, str]], None],
-        on_links: Callable[[LeaderAssignments], None],
-    ) -> AssignmentFollower:
-        """Keeps the partitions in line with the assignments of the leader at ``endpoint``. ``on_links`` is told of
-        each of these, as they name all links."""
-        return AssignmentFollower(
-            self._environment,
-            self._controller,
-            self._partitions,
-            endpoint=endpoint,
-            adoptions=self.adoptions,
-            handovers=self.handovers,
-            prefetch=self.prefetch,
-            takeover_queue=self._takeover_queue,
-            loads=loads,
-            on_broker_configs=on_broker_configs,
-            on_links=on_links,
-        )

@@ -12,6 +12,7 @@ the log after that, and keeps what is announced. So a job may take as long as it
 import asyncio
 from collections.abc import Iterator
 from dataclasses import replace
+from functools import partial
 from itertools import islice
 
 from raylog.leader.environment import Environment
@@ -26,9 +27,8 @@ from raylog.model.logs import fields
 from raylog.model.routing import COORDINATED_TOPICS
 from raylog.partition.cleaning import CleaningPlan, plan_cleaning
 from raylog.partition.compaction import CompactionPlan, ObjectId, plan_compaction
-from raylog.partition.offset_index import IndexSnapshot
 from raylog.storage.segment import next_number, segment_number
-from raylog.storage.slot_events import Clean, SlotEvent, Swap
+from raylog.storage.slot_events import Clean, Swap
 from raylog.storage.slot_format import WRITER_ID_BYTES
 
 
@@ -72,8 +72,7 @@ class Compaction:
         covered = self._checkpoints.newest_slot
         done = 0
         if covered != self._nothing_due_at:
-            indexes = await self._copy()
-            plans = await asyncio.get_running_loop().run_in_executor(None, self._plan, indexes, covered)
+            plans = await self._plan(covered)
             if not plans:
                 self._nothing_due_at = covered
             for plan in plans:
@@ -101,21 +100,15 @@ class Compaction:
             aborted=core.aborted_transactions(core.log_start_offset, core.last_stable_offset),
         )
 
-    def _plan(self, indexes: dict[TopicPartition, IndexSnapshot], covered_slot: int) -> list[CompactionPlan]:
-        return plan_compaction(
-            indexes,
-            leader_id=self._leader_id,
-            covered_slot=covered_slot,
-            limits=self._limits,
-            avoid=self._avoid,
-        )
-
-    async def _copy(self) -> dict[TopicPartition, IndexSnapshot]:
-        """The indexes. They may change while they are copied; the swap looks at that."""
+    async def _plan(self, covered: int) -> list[CompactionPlan]:
+        """Plans in a thread, on copies of the indexes. These may change while they are copied; the swap looks at that."""
         indexes = {}
         async for hosted in yielding(list(self._partitions), self._clock):
             indexes[hosted.partition] = hosted.core.index.snapshot()
-        return indexes
+        plan = partial(
+            plan_compaction, leader_id=self._leader_id, covered_slot=covered, limits=self._limits, avoid=self._avoid
+        )
+        return await asyncio.get_running_loop().run_in_executor(None, plan, indexes)
 
     async def _do(self, plan: CompactionPlan | CleaningPlan) -> bool:
         if not self._has_room(plan):
@@ -145,7 +138,7 @@ class Compaction:
 
     def _has_room(self, plan: CompactionPlan | CleaningPlan) -> bool:
         room = self._store.room()
-        lacks_room = room is not None and _size_of(plan) > room.left_bytes
+        lacks_room = room is not None and plan.size_bytes > room.left_bytes
         if lacks_room and not self._lacks_room:
             self._logger.warning("the bucket's disk has no room to compact records, they wait")
         self._lacks_room = lacks_room
@@ -155,7 +148,7 @@ class Compaction:
         """A job makes no more segments than this. Records that stay may be compressed less well than before."""
         if isinstance(plan, CompactionPlan):
             return 1
-        return 1 + 2 * _size_of(plan) // self._limits.segment_bytes
+        return 1 + 2 * plan.size_bytes // self._limits.segment_bytes
 
     def _leave_alone(self, plan: CompactionPlan | CleaningPlan, reason: object) -> None:
         self._avoid |= plan.sources
@@ -180,15 +173,9 @@ class Compaction:
         hosted = self._partitions.get(partition)
         return hosted is not None and not hosted.is_leaving
 
-    async def _write(self, event: SlotEvent) -> None:
+    async def _write(self, event: Swap | Clean) -> None:
         """Returns once the event is durable and has taken effect."""
         await asyncio.shield(self._flusher.write(event))
-
-
-def _size_of(plan: CompactionPlan | CleaningPlan) -> int:
-    """The bytes that a job reads."""
-    rows = plan.rows if isinstance(plan, CleaningPlan) else (row for piece in plan.pieces for row in piece.rows)
-    return sum(row.size_bytes for row in rows)
 
 
 def _numbers_from(number: int) -> Iterator[int]:

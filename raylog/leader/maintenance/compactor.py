@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from raylog.leader.maintenance.log_cleaner import clean_log
-from raylog.leader.maintenance.segment_writer import write_segment
+from raylog.leader.maintenance.segment_writer import SegmentWriter
 from raylog.model.ids import LogEpoch
 from raylog.model.limits import Limits
 from raylog.partition.cleaning import CleaningPlan
@@ -36,9 +36,7 @@ class CompactionJob:
     @property
     def work_bytes(self) -> int:
         """The size of the job's work: that of the batches to merge. Those to clean count more, as each record is looked at."""
-        if isinstance(self.plan, CleaningPlan):
-            return _CLEANING_WORK * sum(row.size_bytes for row in self.plan.rows)
-        return sum(piece.size_bytes for piece in self.plan.pieces)
+        return self.plan.size_bytes * (_CLEANING_WORK if isinstance(self.plan, CleaningPlan) else 1)
 
 
 class Compactor(Protocol):
@@ -51,42 +49,19 @@ class Compactor(Protocol):
         ...
 
 
-class CompactorBySize:
-    """Gives each job to one of two compactors."""
-
-    def __init__(self, small: Compactor, large: Compactor, small_bytes_max: int) -> None:
-        self._small = small
-        self._large = large
-        self._small_bytes_max = small_bytes_max
-
-    async def compact(self, job: CompactionJob) -> Swap | Clean:
-        compactor = self._small if job.work_bytes <= self._small_bytes_max else self._large
-        return await compactor.compact(job)
-
-
 class StoreCompactor:
-    """Does it in this process. All work that grows with the job is done by threads, so the event loop goes on."""
+    """Does jobs in this process. All work that grows with the job is done by threads, so the event loop goes on."""
 
-    def __init__(self, store: ObjectStore, limits: Limits) -> None:
+    def __init__(self, store: ObjectStore, limits: Limits, *, large: Compactor | None = None) -> None:
+        """``large`` gets the jobs above ``own_bytes_max``. None: these are done here, too."""
         self._store = store
         self._limits = limits
+        self._large = large
 
     async def compact(self, job: CompactionJob) -> Swap | Clean:
+        if self._large is not None and job.work_bytes > self._limits.compaction.own_bytes_max:
+            return await self._large.compact(job)
+        writer = SegmentWriter(store=self._store, limits=self._limits, epoch=job.epoch, writer_id=job.writer_id)
         if isinstance(job.plan, CleaningPlan):
-            return await clean_log(
-                self._store,
-                job.plan,
-                number=job.number,
-                epoch=job.epoch,
-                writer_id=job.writer_id,
-                limits=self._limits,
-            )
-        return await write_segment(
-            self._store,
-            job.plan,
-            number=job.number,
-            epoch=job.epoch,
-            writer_id=job.writer_id,
-            row_bytes_max=self._limits.leader.plan_run_bytes_max,
-            reads_max=self._limits.compaction.reads_max,
-        )
+            return await clean_log(writer, job.plan, job.number)
+        return await writer.merge(job.plan, job.number)

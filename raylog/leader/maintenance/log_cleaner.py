@@ -9,11 +9,9 @@ from collections import deque
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
 
-from raylog.leader.maintenance.checked_rows import read_rows
-from raylog.leader.maintenance.segment_writer import add_row, put_segment
+from raylog.leader.maintenance.segment_writer import SegmentWriter, add_row, read_rows
 from raylog.model.buffers import Buffer
-from raylog.model.ids import LogEpoch, TopicPartition
-from raylog.model.limits import Limits
+from raylog.model.ids import TopicPartition
 from raylog.partition.cleaning import CleaningPlan, LatestOffsets, cleaned
 from raylog.partition.offset_index import IndexEntry
 from raylog.protocol.batch import headers, read_header
@@ -26,26 +24,24 @@ _READ_BYTES = 8 * 1024 * 1024
 """The largest range that is read of an object at once."""
 
 
-async def clean_log(
-    store: ObjectStore, plan: CleaningPlan, *, number: int, epoch: LogEpoch, writer_id: bytes, limits: Limits
-) -> Clean:
+async def clean_log(writer: SegmentWriter, plan: CleaningPlan, number: int) -> Clean:
     """Returns the event that is to be written to the leader log. ``number`` is the first segment's.
 
     Raises CorruptError, NotFoundError, RetryError.
     """
     run = asyncio.get_running_loop().run_in_executor
-    reads_max = limits.compaction.reads_max
+    store, limits = writer.store, writer.limits.compaction
     latest = LatestOffsets(plan.aborted)
     rows = list(plan.rows[: plan.clean_rows])
-    async with aclosing(_read_in_order(store, plan.rows[plan.clean_rows :], reads_max)) as dirty:
+    async with aclosing(_read_in_order(store, plan.rows[plan.clean_rows :], limits.reads_max)) as dirty:
         async for row, batches in dirty:
             await run(None, _remember, latest, batches)
             rows.append(row)
-            if len(latest) >= limits.compaction.cleaning_keys_max:
+            if len(latest) >= limits.cleaning_keys_max:
                 break
-    output = _Output(store, plan.partition, number, epoch, writer_id, limits)
+    output = _Output(writer, plan.partition, number)
     last_offset = rows[-1].last_offset
-    async with aclosing(_read_in_order(store, rows, reads_max)) as everything:
+    async with aclosing(_read_in_order(store, rows, limits.reads_max)) as everything:
         async for row, batches in everything:
             for batch in await run(None, _cleaned, latest, plan, last_offset, batches):
                 await output.add(batch, row.leader_epoch)
@@ -73,22 +69,12 @@ def _cleaned(latest: LatestOffsets, plan: CleaningPlan, last_offset: int, batche
 class _Output:
     """Cleaned batches, in offset order, on their way into segments."""
 
-    def __init__(
-        self,
-        store: ObjectStore,
-        partition: TopicPartition,
-        number: int,
-        epoch: LogEpoch,
-        writer_id: bytes,
-        limits: Limits,
-    ) -> None:
-        self._store = store
+    def __init__(self, writer: SegmentWriter, partition: TopicPartition, number: int) -> None:
+        self._writer = writer
         self._partition = partition
         self._number = number
-        self._epoch = epoch
-        self._writer_id = writer_id
-        self._row_bytes_max = limits.leader.plan_run_bytes_max
-        self._segment_bytes = limits.compaction.segment_bytes
+        self._row_bytes_max = writer.limits.leader.plan_run_bytes_max
+        self._segment_bytes = writer.limits.compaction.segment_bytes
         self._body: list[Buffer] = []
         self._rows: list[SwapRow] = []
         self._position = RECORD_BYTES
@@ -119,8 +105,7 @@ class _Output:
 
     async def _put(self) -> None:
         rows = tuple(self._rows)
-        parts = [SwapPart(self._partition, rows)]
-        await put_segment(self._store, self._number, parts, self._body, epoch=self._epoch, writer_id=self._writer_id)
+        await self._writer.put(self._number, [SwapPart(self._partition, rows)], self._body)
         self._segments.append(CleanedSegment(self._number, rows))
         self._number = next_number(self._number)
         self._body, self._rows, self._position = [], [], RECORD_BYTES

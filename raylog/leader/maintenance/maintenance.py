@@ -1,7 +1,5 @@
 """Work that a leader does beside its requests."""
 
-from collections.abc import Mapping
-
 from raylog.leader.coordinators.leader_coordinators import LeaderCoordinators
 from raylog.leader.environment import Environment
 from raylog.leader.flush.flusher import Flusher
@@ -20,18 +18,24 @@ _EXPIRY_ROUNDS = 60
 """Rounds over which the producers of all partitions are looked at once, a share of them in each."""
 
 
-class Housekeeping:
-    """A leader's chores, once a second: it publishes metrics, measures the event loop's lag and its load, retries requests that
-    wait for room, forgets idle producers, and sees to it that a checkpoint falls due by time."""
+class Maintenance:
+    """Has the parts that run by themselves, and does a leader's chores once a second: it publishes metrics, measures the event
+    loop's lag and its load, retries requests that wait for room, forgets idle producers, and sees to it that a checkpoint falls
+    due by time."""
 
     def __init__(
         self,
         environment: Environment,
         partitions: HostedPartitions,
+        *,
+        log_epoch: LogEpoch,
+        flusher: Flusher,
         write: WritePath,
+        reader: BatchReader,
         coordinators: LeaderCoordinators,
         checkpoints: Checkpoints,
         loads: LoadMeter,
+        compactor: Compactor,
     ) -> None:
         self._clock = environment.clock
         self._metrics = environment.metrics
@@ -40,9 +44,11 @@ class Housekeeping:
         self._coordinators = coordinators
         self._checkpoints = checkpoints
         self._loads = loads
+        self.retention = Retention(environment, partitions, reader, write.log_starts)
+        self.compaction = Compaction(environment, partitions, log_epoch, flusher, checkpoints, compactor)
 
     async def run(self) -> None:
-        """For ever, once a second."""
+        """Do the chores, for ever."""
         round_number = 0
         while True:
             slept_at = self._clock.monotonic()
@@ -72,27 +78,3 @@ class Housekeeping:
         for number, hosted in enumerate(self._partitions):
             if number % _EXPIRY_ROUNDS == share:
                 hosted.core.expire_producers(now_ms)
-
-
-class Maintenance:
-    def __init__(
-        self,
-        environment: Environment,
-        partitions: HostedPartitions,
-        *,
-        log_epoch: LogEpoch,
-        flusher: Flusher,
-        write: WritePath,
-        reader: BatchReader,
-        coordinators: LeaderCoordinators,
-        checkpoints: Checkpoints,
-        loads: LoadMeter,
-        compactor: Compactor,
-    ) -> None:
-        self.housekeeping = Housekeeping(environment, partitions, write, coordinators, checkpoints, loads)
-        self.retention = Retention(environment, partitions, reader, write.log_starts)
-        self.compaction = Compaction(environment, partitions, log_epoch, flusher, checkpoints, compactor)
-
-    def configure(self, broker_configs: Mapping[str, str]) -> None:
-        """The cluster's settings as they are now. Raises InvalidError."""
-        self.retention.configure(broker_configs)

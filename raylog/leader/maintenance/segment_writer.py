@@ -8,76 +8,67 @@ it stay as they are. The batches keep their bytes; only those from uploads get t
 import asyncio
 from collections import defaultdict
 from collections.abc import Sequence
+from dataclasses import dataclass
 from functools import partial
 from itertools import pairwise
 
-from raylog.leader.maintenance.checked_rows import read_rows
+from raylog.leader.log.row_location import object_key, placed
 from raylog.model.buffers import Buffer
+from raylog.model.errors import CorruptError
 from raylog.model.ids import LeaderEpoch, LogEpoch
+from raylog.model.limits import Limits
 from raylog.partition.compaction import GAP_BYTES_MAX, CompactionPlan, Piece
-from raylog.partition.offset_index import IndexEntry
+from raylog.partition.offset_index import SEGMENT, IndexEntry
+from raylog.protocol.batch import has_valid_crc, headers
 from raylog.storage.data_object import IndexRow
 from raylog.storage.in_parallel import in_parallel
 from raylog.storage.keys import segment_key
-from raylog.storage.segment import encode_segment
+from raylog.storage.segment import encode_segment, is_cleaned
 from raylog.storage.slot_events import Swap, SwapPart, SwapRow
 from raylog.storage.slot_format import RECORD_BYTES
 from raylog.storage.stores.object_store import ObjectStore, Priority
 
 
-async def write_segment(
-    store: ObjectStore,
-    plan: CompactionPlan,
-    *,
-    number: int,
-    epoch: LogEpoch,
-    writer_id: bytes,
-    row_bytes_max: int,
-    reads_max: int,
-) -> Swap:
-    """Returns the event that is to be written to the leader log. Rows of the segment have at most ``row_bytes_max`` bytes,
-    unless a source's row has more. Raises CorruptError, NotFoundError, RetryError."""
-    found = await read_pieces(store, plan.pieces, reads_max)
-    body: list[Buffer] = [found[row] for piece in plan.pieces for row in piece.rows]
-    parts = await asyncio.get_running_loop().run_in_executor(None, arrange, plan.pieces, row_bytes_max)
-    await put_segment(store, number, parts, body, epoch=epoch, writer_id=writer_id)
-    return Swap(segment=number, parts=parts)
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SegmentWriter:
+    """Writes the segments of one job. Their rows have at most ``plan_run_bytes_max`` bytes, unless a source's row has more."""
 
+    store: ObjectStore
+    limits: Limits
+    epoch: LogEpoch
+    writer_id: bytes
 
-async def put_segment(
-    store: ObjectStore,
-    number: int,
-    parts: Sequence[SwapPart],
-    body: Sequence[Buffer],
-    *,
-    epoch: LogEpoch,
-    writer_id: bytes,
-) -> None:
-    """Write the segment whose batches, ``body``, lie as ``parts`` say. Raises RetryError."""
-    encode = partial(_encode, number, parts, body, epoch, writer_id)
-    segment = await asyncio.get_running_loop().run_in_executor(None, encode)
-    await store.put_if_absent(segment_key(number), segment, priority=Priority.BACKGROUND)
+    async def merge(self, plan: CompactionPlan, number: int) -> Swap:
+        """Returns the event that is to be written to the leader log. Raises CorruptError, NotFoundError, RetryError."""
+        found = await read_pieces(self.store, plan.pieces, self.limits.compaction.reads_max)
+        body: list[Buffer] = [found[row] for piece in plan.pieces for row in piece.rows]
+        row_bytes_max = self.limits.leader.plan_run_bytes_max
+        parts = await asyncio.get_running_loop().run_in_executor(None, arrange, plan.pieces, row_bytes_max)
+        await self.put(number, parts, body)
+        return Swap(segment=number, parts=parts)
 
+    async def put(self, number: int, parts: Sequence[SwapPart], body: Sequence[Buffer]) -> None:
+        """Write the segment whose batches, ``body``, lie as ``parts`` say. Raises RetryError."""
+        segment = await asyncio.get_running_loop().run_in_executor(None, self._encode, number, parts, body)
+        await self.store.put_if_absent(segment_key(number), segment, priority=Priority.BACKGROUND)
 
-def _encode(
-    number: int, parts: Sequence[SwapPart], body: Sequence[Buffer], epoch: LogEpoch, writer_id: bytes
-) -> list[Buffer]:
-    rows = [
-        IndexRow(
-            part.partition.topic_id,
-            part.partition.partition,
-            row.first_offset,
-            row.last_offset,
-            row.position,
-            row.size_bytes,
-            row.max_timestamp_ms,
-            row.record_count,
-            LeaderEpoch(row.leader_epoch),
-        )
-        for part in parts
-        for row in part.rows
-    ]
-    return encode_segment(number=number, epoch=epoch, writer_id=writer_id, body=body, rows=rows)
+    def _encode(self, number: int, parts: Sequence[SwapPart], body: Sequence[Buffer]) -> list[Buffer]:
+        rows = [
+            IndexRow(
+                part.partition.topic_id,
+                part.partition.partition,
+                row.first_offset,
+                row.last_offset,
+                row.position,
+                row.size_bytes,
+                row.max_timestamp_ms,
+                row.record_count,
+                LeaderEpoch(row.leader_epoch),
+            )
+            for part in parts
+            for row in part.rows
+        ]
+        return encode_segment(number=number, epoch=self.epoch, writer_id=self.writer_id, body=body, rows=rows)
 
 
 def arrange(pieces: Sequence[Piece], row_bytes_max: int) -> tuple[SwapPart, ...]:
@@ -137,3 +128,33 @@ def _ranges(pieces: Sequence[Piece]) -> list[list[IndexEntry]]:
                 ranges.append([])
             ranges[-1].append(row)
     return ranges
+
+
+async def read_rows(store: ObjectStore, rows: Sequence[IndexEntry]) -> dict[IndexEntry, bytes]:
+    """The batches of each row, read at once: the rows are in one object, in the order of their positions. Raises CorruptError."""
+    key, start = object_key(rows[0]), rows[0].position
+    length = rows[-1].position + rows[-1].size_bytes - start
+    data = await store.get(key, start=start, length=length, priority=Priority.BACKGROUND)
+    return await asyncio.get_running_loop().run_in_executor(None, _checked_rows, key, rows, data)
+
+
+def _checked_rows(key: str, rows: Sequence[IndexEntry], data: bytes) -> dict[IndexEntry, bytes]:
+    """The batches of each row. ``data`` begins at the first row's position in the object ``key``. Raises CorruptError."""
+    found = {}
+    for row in rows:
+        start = row.position - rows[0].position
+        run = placed(row, data[start : start + row.size_bytes])  # no copy if it is all of them
+        may_have_gaps = row.source == SEGMENT and is_cleaned(row.number)
+        next_offset, records = row.first_offset, 0
+        for header in headers(run):
+            is_next = header.base_offset == next_offset or (may_have_gaps and header.base_offset > next_offset)
+            if not is_next or not has_valid_crc(run, header):
+                raise CorruptError(
+                    f"In '{key}' the batch at byte {row.position + header.position} is not the one of offset {next_offset}, "
+                    "or does not match its CRC-32C: 'raylog store check --verify' says more."
+                )
+            next_offset, records = header.last_offset + 1, records + header.record_count
+        if next_offset != row.last_offset + 1 or records != row.record_count or len(run) != row.size_bytes:
+            raise CorruptError(f"In '{key}' the batches at byte {row.position} do not end at offset {row.last_offset}.")
+        found[row] = run
+    return found

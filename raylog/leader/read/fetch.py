@@ -22,12 +22,11 @@ from typing import Any, Final
 
 from kio.schema.errors import ErrorCode
 
+from raylog.leader.environment import Environment
 from raylog.leader.flush.unflushed_reader import Found, UnflushedReader
 from raylog.leader.log.row_location import object_key
-from raylog.leader.metrics import LeaderMetrics
 from raylog.leader.partitions.hosted import HostedPartition, HostedPartitions
 from raylog.leader.requests.call import Call
-from raylog.model.clock import Clock
 from raylog.model.limits import LeaderLimits
 from raylog.partition.fetch_waits import FetchWaits
 from raylog.partition.offset_index import UPLOAD
@@ -38,25 +37,34 @@ from raylog.protocol.messages import make, response_types
 from raylog.protocol.values import NO_THROTTLE, to_ms
 from raylog.protocol.writer import Written
 from raylog.storage.read_plan import ObjectRange, encode_read_plan
-from raylog.storage.stores.object_store import ObjectStore
 
 _FETCH: Final = 1
 _FIRST_VERSION_WITH_LOG_START: Final = 5
 _FIRST_VERSION_WITH_PREFERRED_REPLICA: Final = 11
 _FIRST_FLEXIBLE_VERSION: Final = 12
+_FIRST_VERSION_WITH_TOPIC_IDS: Final = 13
+_READ_COMMITTED: Final = 1
 _PLAIN_FIELDS: Final = 7
 """Every answer has these. A read plan or a diverging epoch is one more."""
 _I32: Final = struct.Struct(">i")
 _OFFSETS: Final = struct.Struct(">ihqqq")
+_IS_PLAN: Final = -2
+"""In ``preferred_read_replica``: the records are a read plan."""
+_AHEAD_WAIT_S_MAX: Final = 0.5
+"""The longest wait of a fetch that is ahead of a copy. It does not count the bytes before its offset, so nothing wakes it."""
+_CLOSE_BEHIND_MS: Final = 10_000
+"""The age of records up to which their consumers are close behind the producers. Others may read the same again and again. They
+are better served from a file, even if the first of them has to wait for the disk."""
+_PLAN_RANGES_MAX: Final = 4096
+"""The most ranges in a plan, however small they are. Writing or reading so many takes some milliseconds, in which all else
+waits."""
 
 
 class PartitionAnswers:
-    """The partitions in an answer to a Fetch.
+    """The partitions in an answer to a Fetch of one version.
 
     Most have no error, no aborted transactions and no read plan. A consumer that waits gets many of these in each answer, so they
     are packed at once, in a sixth of the time that an entity and its codec take.
-
-    Those of one version of Fetch.
     """
 
     __slots__ = ("_behind_offsets", "_is_flexible", "_no_records", "_type")
@@ -106,10 +114,6 @@ def _uvarint(value: int) -> bytes:
 @cache
 def partition_answers(version: int) -> PartitionAnswers:
     return PartitionAnswers(version)
-
-
-_FIRST_VERSION_WITH_TOPIC_IDS: Final = 13
-_READ_COMMITTED: Final = 1
 
 
 class Fetch:
@@ -167,20 +171,6 @@ def has_all(part: Any, hosted: HostedPartition | None) -> bool:
     )
 
 
-IS_PLAN: Final = -2
-"""In ``preferred_read_replica``: the records are a read plan."""
-
-_KEY: Final = 1
-_AHEAD_WAIT_S_MAX: Final = 0.5
-"""The longest wait of a fetch that is ahead of a copy. It does not count the bytes before its offset, so nothing wakes it."""
-_CLOSE_BEHIND_MS: Final = 10_000
-"""The age of records up to which their consumers are close behind the producers. Others may read the same again and again. They
-are better served from a file, even if the first of them has to wait for the disk."""
-_PLAN_RANGES_MAX: Final = 4096
-"""The most ranges in a plan, however small they are. Writing or reading so many takes some milliseconds, in which all else
-waits."""
-
-
 class _Collected:
     """An answer that is being put together."""
 
@@ -204,31 +194,18 @@ class _Collected:
 
 
 class Fetcher:
-    def __init__(
-        self,
-        partitions: HostedPartitions,
-        unflushed: UnflushedReader,
-        clock: Clock,
-        limits: LeaderLimits,
-        metrics: LeaderMetrics,
-        store: ObjectStore,
-    ) -> None:
-        self._store = store
+    def __init__(self, environment: Environment, partitions: HostedPartitions, unflushed: UnflushedReader) -> None:
+        self._store = environment.store
+        self._clock = environment.clock
+        self._limits = environment.limits.leader
+        self._metrics = environment.metrics
         self._partitions = partitions
         self._unflushed = unflushed
-        self._clock = clock
-        self._limits = limits
-        self._metrics = metrics
-        self._waits: FetchWaits[HostedPartition, Fetch] = FetchWaits(limits.fetch_waits_max)
+        self._waits: FetchWaits[HostedPartition, Fetch] = FetchWaits(self._limits.fetch_waits_max)
         self._ready: list[Fetch] = []
         self._timer: asyncio.TimerHandle | None = None
         self._timer_at = 0.0
         self._is_stopped = False
-
-    @property
-    def waiting(self) -> int:
-        """The number of fetches that wait for bytes."""
-        return len(self._waits)
 
     def serve(self, call: Call) -> None:
         """Answer now, or when there are enough bytes or the time is over."""
@@ -412,7 +389,7 @@ class Fetcher:
             ]
             self._store.expect_read(ranges[0].key)
             values["records"] = encode_read_plan(ranges)
-            values["preferred_read_replica"] = IS_PLAN
+            values["preferred_read_replica"] = _IS_PLAN
             found.has_plan = found.must_answer = True
             self._metrics.tail_misses.add(1)
         found.size_bytes += size
@@ -454,7 +431,7 @@ class Fetcher:
         self._metrics.tail_misses.add(1)
         if fetch.is_unreadable:
             values["error_code"] = ErrorCode.kafka_storage_error
-            self._metrics.error(_KEY, ErrorCode.kafka_storage_error.name)
+            self._metrics.error(_FETCH, ErrorCode.kafka_storage_error.name)
             return 0, bounds.offset
         # Once the answer has records, nothing more is read back for it. One of the client's next fetches begins with those
         # batches.
@@ -472,7 +449,7 @@ class Fetcher:
         self, found: _Collected, part: Any, code: ErrorCode, hosted: HostedPartition | None = None
     ) -> dict[str, object]:
         found.must_answer = True
-        self._metrics.error(_KEY, code.name)
+        self._metrics.error(_FETCH, code.name)
         return {
             "partition_index": part.partition,
             "error_code": code,

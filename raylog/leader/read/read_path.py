@@ -11,11 +11,4 @@ class ReadPath:
     def __init__(self, environment: Environment, partitions: HostedPartitions, unflushed: UnflushedReader) -> None:
         self.unflushed = unflushed
         self.batches = BatchReader(environment.store, unflushed)
-        self.fetcher = Fetcher(
-            partitions,
-            unflushed,
-            environment.clock,
-            environment.limits.leader,
-            environment.metrics,
-            environment.store,
-        )
+        self.fetcher = Fetcher(environment, partitions, unflushed)

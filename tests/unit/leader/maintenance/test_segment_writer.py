@@ -8,10 +8,11 @@ from uuid import UUID
 
 import pytest
 
-from raylog.leader.maintenance.segment_writer import arrange, write_segment
+from raylog.leader.maintenance.segment_writer import SegmentWriter, arrange
 from raylog.model.clock import SystemClock
 from raylog.model.errors import AlreadyExistsError, CorruptError, NotFoundError
 from raylog.model.ids import LeaderId, LogEpoch, TopicId, TopicPartition
+from raylog.model.limits import CompactionLimits, Limits
 from raylog.partition import compaction
 from raylog.partition.compaction import CompactionPlan, Piece
 from raylog.partition.offset_index import UPLOAD, IndexEntry
@@ -64,16 +65,9 @@ async def slots(store: MemoryStore, count: int, *, gap: int = 0, epoch_of: Any =
     return CompactionPlan(level=1, pieces=tuple(pieces))
 
 
-async def write(store: MemoryStore, plan: CompactionPlan, row_bytes_max: int = 1 << 20) -> Swap:
-    return await write_segment(
-        store,
-        plan,
-        number=NUMBER,
-        epoch=LogEpoch(2),
-        writer_id=bytes(16),
-        row_bytes_max=row_bytes_max,
-        reads_max=2,
-    )
+async def write(store: MemoryStore, plan: CompactionPlan) -> Swap:
+    limits = Limits(compaction=CompactionLimits(reads_max=2))
+    return await SegmentWriter(store=store, limits=limits, epoch=LogEpoch(2), writer_id=bytes(16)).merge(plan, NUMBER)
 
 
 async def test_each_source_is_read_once_and_rows_name_the_same_batches(store):

@@ -158,7 +158,7 @@ async def test_counts_reach_the_registry(cluster: Any, kit: Any) -> None:
     await client.ask(kit.fetch_request({0: 0}))
     await client.ask(kit.fetch_request({9: 0}))
     leader = cluster.leaders[-1]
-    leader._parts.maintenance.housekeeping.publish()
+    leader._parts.maintenance.publish()
     registry = leader._parts.environment.metrics._registry
 
     def sample(name: str, **labels: str) -> float | None:
