@@ -95,9 +95,8 @@ def is_end_of(partition: PartitionView, last: BatchHeader) -> bool:
     newest_ms = partition.newest_ms
     if newest_ms <= 0 or not last.record_count:
         return True  # the copy ends with a gap
-    is_young = (
-        last.max_timestamp_ms > newest_ms and not partition.config.compacted
-    )  # there the newest record may be gone
+    # In a compacted log the newest record may be gone.
+    is_young = last.max_timestamp_ms > newest_ms and not partition.config.compacted
     return last.last_offset == partition.log_end_offset - 1 and not is_young
 
 

@@ -10,31 +10,23 @@
 
 import heapq
 from collections.abc import Hashable, Iterable
+from dataclasses import dataclass
 from typing import Generic, TypeVar
 
 P = TypeVar("P", bound=Hashable)
 W = TypeVar("W")
+_SLACK = 64
 
 
-class Wait(Generic[P, W]):
-    """One waiting fetch. It is ``over`` once it was returned or cancelled."""
+@dataclass(slots=True, eq=False)
+class _Wait(Generic[P, W]):
+    """One waiting fetch. It is ``over`` once it was returned."""
 
-    __slots__ = ("_lacking_bytes", "_partitions", "deadline", "over", "read_committed", "waiter")
-
-    def __init__(
-        self,
-        waiter: W,
-        partitions: tuple[P, ...],
-        lacking_bytes: int,
-        deadline: float,
-        read_committed: bool,
-    ) -> None:
-        self.waiter = waiter
-        self.deadline = deadline
-        self.read_committed = read_committed
-        self.over = False
-        self._partitions = partitions
-        self._lacking_bytes = lacking_bytes
+    waiter: W
+    partitions: tuple[P, ...]
+    lacking_bytes: int
+    read_committed: bool
+    over: bool = False
 
 
 class FetchWaits(Generic[P, W]):
@@ -45,8 +37,8 @@ class FetchWaits(Generic[P, W]):
         self._count = 0
         self._sequence = 0
         # A dict serves as an ordered set, as waits of a partition become ready in the order in which they came.
-        self._by_partition: dict[P, dict[Wait[P, W], None]] = {}
-        self._by_deadline: list[tuple[float, int, Wait[P, W]]] = []
+        self._by_partition: dict[P, dict[_Wait[P, W], None]] = {}
+        self._by_deadline: list[tuple[float, int, _Wait[P, W]]] = []
 
     def __len__(self) -> int:
         return self._count
@@ -63,24 +55,17 @@ class FetchWaits(Generic[P, W]):
         return self._by_deadline[0][0] if self._by_deadline else None
 
     def add(
-        self,
-        waiter: W,
-        partitions: Iterable[P],
-        *,
-        lacking_bytes: int,
-        deadline: float,
-        read_committed: bool = False,
-    ) -> Wait[P, W]:
+        self, waiter: W, partitions: Iterable[P], *, lacking_bytes: int, deadline: float, read_committed: bool = False
+    ) -> None:
         """Wait until ``partitions`` have gained ``lacking_bytes``, or until ``deadline``. That is the fetch's minimum less the
         bytes that are there."""
         assert self.has_room and lacking_bytes > 0
-        wait = Wait(waiter, tuple(dict.fromkeys(partitions)), lacking_bytes, deadline, read_committed)
-        for partition in wait._partitions:
+        wait = _Wait(waiter, tuple(dict.fromkeys(partitions)), lacking_bytes, read_committed)
+        for partition in wait.partitions:
             self._by_partition.setdefault(partition, {})[wait] = None
         self._sequence += 1
         heapq.heappush(self._by_deadline, (deadline, self._sequence, wait))
         self._count += 1
-        return wait
 
     def gained(self, partition: P, size_bytes: int, stable_bytes: int) -> list[W]:
         """The high watermark has passed ``size_bytes`` of batches, and the last stable offset ``stable_bytes``. Returns the
@@ -92,8 +77,8 @@ class FetchWaits(Generic[P, W]):
             return []
         ready = []
         for wait in waits:
-            wait._lacking_bytes -= stable_bytes if wait.read_committed else size_bytes
-            if wait._lacking_bytes <= 0:
+            wait.lacking_bytes -= stable_bytes if wait.read_committed else size_bytes
+            if wait.lacking_bytes <= 0:
                 ready.append(wait)
         return self._finish(ready)
 
@@ -110,11 +95,6 @@ class FetchWaits(Generic[P, W]):
                 expired.append(wait)
         return self._finish(expired)
 
-    def cancel(self, wait: Wait[P, W]) -> None:
-        """The wait's connection is gone. Nothing happens if the wait is over already."""
-        if not wait.over:
-            self._finish([wait])
-
     def close(self) -> list[W]:
         """Returns all waits, as the leader stops."""
         return self._finish([wait for _, _, wait in sorted(self._by_deadline) if not wait.over])
@@ -124,13 +104,13 @@ class FetchWaits(Generic[P, W]):
         assert len(waits) == self._count <= self._waits_max
         assert len(self._by_deadline) <= 2 * self._count + _SLACK
         for partition, members in self._by_partition.items():
-            assert members and all(wait in waits and partition in wait._partitions for wait in members), partition
-        assert all(wait in self._by_partition[partition] for wait in waits for partition in wait._partitions)
+            assert members and all(wait in waits and partition in wait.partitions for wait in members), partition
+        assert all(wait in self._by_partition[partition] for wait in waits for partition in wait.partitions)
 
-    def _finish(self, waits: list[Wait[P, W]]) -> list[W]:
+    def _finish(self, waits: list[_Wait[P, W]]) -> list[W]:
         for wait in waits:
             wait.over = True
-            for partition in wait._partitions:
+            for partition in wait.partitions:
                 members = self._by_partition[partition]
                 members.pop(wait, None)
                 if not members:
@@ -142,6 +122,3 @@ class FetchWaits(Generic[P, W]):
             self._by_deadline = [item for item in self._by_deadline if not item[2].over]
             heapq.heapify(self._by_deadline)
         return [wait.waiter for wait in waits]
-
-
-_SLACK = 64

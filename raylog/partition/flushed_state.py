@@ -39,8 +39,7 @@ class FlushedState:
         self.log_start_offset = snapshot.log_start_offset
         self.end_offset = snapshot.end_offset
         self.epochs = LeaderEpochs(snapshot.leader_epochs)
-        self.producers = ProducerStates(producers_max)
-        self.producers.restore(snapshot.producers)
+        self.producers = ProducerStates(producers_max, snapshot.producers)
         self.transactions = Transactions(snapshot.transactions)
         self.index = OffsetIndex(snapshot.index)
 
@@ -56,18 +55,7 @@ class FlushedState:
         ended."""
         begins_at = self.end_offset
         for row in rows:
-            (
-                _,
-                partition,
-                first_offset,
-                last_offset,
-                position,
-                size_bytes,
-                max_timestamp_ms,
-                record_count,
-                epoch,
-                upload,
-            ) = row
+            _, partition, first_offset, last_offset, position, size_bytes, newest_ms, record_count, epoch, upload = row
             if first_offset != self.end_offset and not self.end_offset < first_offset == self.log_start_offset:
                 raise CorruptError(
                     f"Slot {slot} of leader {leader_id} continues partition {partition} of topic {row.topic_id} at"
@@ -83,7 +71,7 @@ class FlushedState:
                     size_bytes,
                     first_offset,
                     last_offset,
-                    max_timestamp_ms,
+                    newest_ms,
                     epoch,
                     record_count,
                 )
@@ -116,11 +104,11 @@ class FlushedState:
         self.transactions.trim(event.last_offset + 1)
         return True
 
-    def set_log_start(self, offset: int) -> list[IndexEntry]:
-        """Forget everything below ``offset``, even if a later slot brings it. Returns the rows that nothing needs any more."""
+    def set_log_start(self, offset: int) -> None:
+        """Forget everything below ``offset``, even if a later slot brings it."""
         assert self.log_start_offset <= offset, (self.log_start_offset, offset)
         self.log_start_offset = offset
-        return self._trim()
+        self._trim()
 
     def snapshot(self) -> PartitionSnapshot:
         return PartitionSnapshot(
@@ -142,10 +130,10 @@ class FlushedState:
             assert self.index.last_offset == self.end_offset - 1
             assert self.index[0].last_offset >= self.log_start_offset
 
-    def _trim(self) -> list[IndexEntry]:
+    def _trim(self) -> None:
         self.epochs.trim(min(self.log_start_offset, self.end_offset))
         self.transactions.trim(self.log_start_offset)
-        return self.index.trim(self.log_start_offset)
+        self.index.trim(self.log_start_offset)
 
 
 def _entries(segment: int, rows: Sequence[SwapRow]) -> Iterator[IndexEntry]:

@@ -66,9 +66,6 @@ class LeaderEpochs:
         del self._epochs[:drop], self._starts[:drop]
         self._starts[0] = log_start_offset
 
-    def copy(self) -> "LeaderEpochs":
-        return LeaderEpochs(self.entries())
-
     def validate(self) -> None:
         for column in (self._epochs, self._starts):
             assert all(a < b for a, b in pairwise(column)), self.entries()

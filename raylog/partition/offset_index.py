@@ -80,11 +80,6 @@ class OffsetIndex:
         return self._size_bytes
 
     @property
-    def first_offset(self) -> int:
-        """-1 when the index is empty."""
-        return self._columns[_FIRST][0] if self._lasts else -1
-
-    @property
     def last_offset(self) -> int:
         """-1 when the index is empty."""
         return self._lasts[-1] if self._lasts else -1
@@ -147,15 +142,13 @@ class OffsetIndex:
             found.append(self[row])
         return found
 
-    def trim(self, log_start_offset: int) -> list[IndexEntry]:
-        """Forget the rows that are wholly below the log's start. Returns them."""
+    def trim(self, log_start_offset: int) -> None:
+        """Forget the rows that are wholly below the log's start."""
         keep = self.row_of(log_start_offset)
-        gone = [self[row] for row in range(keep)]
-        if gone:
+        if keep:
             for column in self._columns:
                 del column[:keep]
             self._refresh()
-        return gone
 
     def holds(self, first_offset: int, last_offset: int, size_bytes: int, record_count: int) -> bool:
         """Whether there are rows that begin and end at exactly these offsets, and together have this many bytes and records."""

@@ -1,8 +1,8 @@
 """The answers of a partition, as plain values. Those that each append makes are tuples, which cost a fifth of a frozen
 dataclass.
 
-Every produce outcome has ``answer_after``. The answer may leave only once the high watermark has reached it, even for errors and
-duplicates, so that no answer reveals what is not yet durable (invariant 2). 0 means: at once.
+The answer to a produce may leave only once all that was appended before it is durable, even for errors and duplicates, so that it
+reveals nothing that a crash could take back (invariant 2). ``raylog.leader.write.acks`` sees to that.
 """
 
 from dataclasses import dataclass
@@ -86,10 +86,6 @@ class Appended(NamedTuple):
     batches: tuple[PlacedBatch, ...]
     size_bytes: int
 
-    @property
-    def answer_after(self) -> int:
-        return self.last_offset + 1
-
 
 class Duplicate(NamedTuple):
     """One of the producer's last five batches was sent again. It gets the same answer as the first time."""
@@ -97,10 +93,6 @@ class Duplicate(NamedTuple):
     base_offset: int
     last_offset: int
     log_append_time_ms: int
-
-    @property
-    def answer_after(self) -> int:
-        return self.last_offset + 1
 
 
 class RecordFault(NamedTuple):
@@ -114,7 +106,6 @@ class RecordFault(NamedTuple):
 class Rejected(NamedTuple):
     error_code: ErrorCode
     message: str
-    answer_after: int = 0
     record_faults: tuple[RecordFault, ...] = ()
 
 

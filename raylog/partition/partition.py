@@ -8,8 +8,7 @@ These rules are kept here:
 
 - Offsets are contiguous at append, never reused and never reordered (invariant 5). A batch gets the log end offset, and a replay
   accepts only batches that continue the log.
-- Nothing at or above the high watermark is shown (invariant 2). It limits every fetch, listing and epoch end, and each produce
-  outcome says which high watermark its answer must wait for.
+- Nothing at or above the high watermark is shown (invariant 2). It limits every fetch, listing and epoch end.
 - log start offset <= last stable offset <= high watermark <= log end offset; flushed end offset <= log end offset.
 - Deciding and doing are one step: a rejected append has changed nothing.
 """
@@ -25,7 +24,6 @@ from raylog.model.ids import Changes, LeaderEpoch
 from raylog.partition.changes import changes_since
 from raylog.partition.copied import CopiedBatch, marker_in
 from raylog.partition.flushed_state import producer_batch
-from raylog.partition.offset_index import IndexEntry
 from raylog.partition.outcomes import (
     NO_EPOCH,
     NO_TIMESTAMP_MS,
@@ -149,8 +147,8 @@ class Partition(PartitionView):
             if rejected is not None:
                 return rejected
             if known is not None:
-                return Rejected(known.error_code, known.message, self._log_end_offset)
-            if header.producer_id >= 0 and (rejected := self.gate.check(header, self._log_end_offset)) is not None:
+                return known
+            if header.producer_id >= 0 and (rejected := self.gate.check(header)) is not None:
                 return rejected
         base_offset = self._log_end_offset
         if config.log_append_time:
@@ -179,8 +177,8 @@ class Partition(PartitionView):
         if rejected is not None:
             return rejected
         if known is not None:
-            return Rejected(known.error_code, known.message, self._log_end_offset)
-        if header.producer_id >= 0 and (rejected := self.gate.check(header, self._log_end_offset)) is not None:
+            return known
+        if header.producer_id >= 0 and (rejected := self.gate.check(header)) is not None:
             return rejected
         batch = self._placed(header, (), self._log_end_offset, self._leader_epoch, now_ms, upload, position)
         return Appended(batch.base_offset, batch.last_offset, NO_TIMESTAMP_MS, (batch,), batch.size_bytes)
@@ -262,14 +260,13 @@ class Partition(PartitionView):
         """The flushed records in the index row of ``offset`` turn out to be no older than this."""
         self._flushed.index.set_newest(offset, timestamp_ms)
 
-    def log_start_durable(self, offset: int) -> list[IndexEntry]:
-        """The LogStart event is durable, so move the log start. Returns the index rows that nothing needs any more."""
+    def log_start_durable(self, offset: int) -> None:
+        """The LogStart event is durable, so move the log start."""
         assert offset <= self._high_watermark, (offset, self._high_watermark)
-        if offset <= self.log_start_offset:
-            return []
-        self._epochs.trim(offset)
-        self._transactions.trim(offset)
-        return self._flushed.set_log_start(offset)
+        if offset > self.log_start_offset:
+            self._epochs.trim(offset)
+            self._transactions.trim(offset)
+            self._flushed.set_log_start(offset)
 
     def validate(self) -> None:
         """Assert every rule of this module and its parts."""

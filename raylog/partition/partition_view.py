@@ -60,8 +60,7 @@ class PartitionView:
         self.config = config
         self._flushed = FlushedState(snapshot, producers_max=config.producers_max)
         self._epochs = LeaderEpochs(snapshot.leader_epochs)
-        self._producers = ProducerStates(config.producers_max)
-        self._producers.restore(snapshot.producers)
+        self._producers = ProducerStates(config.producers_max, snapshot.producers)
         self._transactions = Transactions(snapshot.transactions)
         self._tail = Tail()
         self.gate = TransactionGate(self._producers, self._transactions)

@@ -20,6 +20,7 @@ from typing import Final, NamedTuple
 
 from kio.schema.errors import ErrorCode
 
+from raylog.partition.outcomes import Rejected
 from raylog.protocol.batch import BatchHeader
 from raylog.storage.slot_events import Marker, TransactionsChanged
 
@@ -38,11 +39,6 @@ class ProducerBatch(NamedTuple):
     last_offset: int
     timestamp_ms: int
     """The broker's time of the append."""
-
-
-class SequenceFault(NamedTuple):
-    error_code: ErrorCode
-    message: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -75,7 +71,7 @@ class ProducerEntry:
         self.coordinator_epoch = -1
         self.transaction_first_offset = -1
         self.last_offset = -1
-        """The timestamp of its last batch or marker."""
+        """The last offset of its last batch or marker."""
         self.last_timestamp_ms = -1
         """The time of the same, by the broker's clock."""
 
@@ -89,9 +85,18 @@ class ProducerStates:
 
     __slots__ = ("_entries", "_entries_max")
 
-    def __init__(self, entries_max: int) -> None:
+    def __init__(self, entries_max: int, producers: Iterable[ProducerSnapshot] = ()) -> None:
+        """It begins with a snapshot's ``producers``. If there are too many, the idle ones are forgotten."""
         self._entries: dict[int, ProducerEntry] = {}
         self._entries_max = entries_max
+        for producer in producers:
+            if len(self._entries) >= self._entries_max:
+                self._forget_idle()
+            entry = self._entries[producer.producer_id] = ProducerEntry(producer.producer_epoch)
+            for batch in producer.batches:
+                entry.add(batch)
+            entry.coordinator_epoch = producer.coordinator_epoch
+            entry.transaction_first_offset = producer.transaction_first_offset
 
     def __len__(self) -> int:
         return len(self._entries)
@@ -99,7 +104,7 @@ class ProducerStates:
     def get(self, producer_id: int) -> ProducerEntry | None:
         return self._entries.get(producer_id)
 
-    def check(self, header: BatchHeader) -> ProducerBatch | SequenceFault | None:
+    def check(self, header: BatchHeader) -> ProducerBatch | Rejected | None:
         """Check the batch of an idempotent producer. Returns None if it comes next, the original if it is a duplicate, and
         otherwise the error."""
         entry = self._entries.get(header.producer_id)
@@ -115,17 +120,17 @@ class ProducerStates:
             for batch in reversed(batches):
                 if batch.base_sequence == first and batch.last_sequence == last:
                     return batch
-            return SequenceFault(
+            return Rejected(
                 ErrorCode.out_of_order_sequence_number,
                 f"Producer {header.producer_id} sent sequence number {first}, where {next_sequence} comes next.",
             )
         if epoch < entry.epoch:
-            return SequenceFault(
+            return Rejected(
                 ErrorCode.invalid_producer_epoch,
                 f"Producer {header.producer_id} is at epoch {entry.epoch}: a batch of epoch {epoch} comes too late.",
             )
         if first != 0:
-            return SequenceFault(
+            return Rejected(
                 ErrorCode.out_of_order_sequence_number,
                 f"Producer {header.producer_id} began its epoch {epoch} with sequence number {first}, not 0.",
             )
@@ -179,18 +184,6 @@ class ProducerStates:
             self.end(marker)
         for begun in changed.begun:
             self.begin(*begun)
-
-    def restore(self, producers: Iterable[ProducerSnapshot]) -> None:
-        """Take over a snapshot's producers. There were none before. If there are too many, the idle ones are forgotten."""
-        assert not self._entries
-        for producer in producers:
-            if len(self._entries) >= self._entries_max:
-                self._forget_idle()
-            entry = self._entries[producer.producer_id] = ProducerEntry(producer.producer_epoch)
-            for batch in producer.batches:
-                entry.add(batch)
-            entry.coordinator_epoch = producer.coordinator_epoch
-            entry.transaction_first_offset = producer.transaction_first_offset
 
     def in_transaction(self) -> dict[int, int]:
         """The producers with an open transaction, and its first offset."""

@@ -50,7 +50,7 @@ class TransactionGate:
                 return True
         return self._has_joined(header) or isinstance(self._producers.check(header), ProducerBatch)
 
-    def check(self, header: BatchHeader, log_end_offset: int) -> Rejected | None:
+    def check(self, header: BatchHeader) -> Rejected | None:
         """The error for a batch that comes next in its producer's sequence: INVALID_TXN_STATE or
         OUT_OF_ORDER_SEQUENCE_NUMBER."""
         first_offset = self._transactions.first_offset(header.producer_id)
@@ -69,7 +69,6 @@ class TransactionGate:
             return Rejected(
                 ErrorCode.out_of_order_sequence_number,
                 f"Producer {header.producer_id} began its transaction with sequence number {header.base_sequence}, not 0.",
-                log_end_offset,
             )
         return None
 

@@ -60,15 +60,6 @@ def test_the_next_deadline_is_never_that_of_a_wait_that_is_over(waits):
     assert waits.next_deadline == 2.0
 
 
-def test_a_cancelled_wait_is_never_given_back(waits):
-    wait = waits.add("w", [A], lacking_bytes=1, deadline=1.0)
-    waits.cancel(wait)
-    waits.cancel(wait)
-    assert waits.gained(A, 1, 1) == []
-    assert waits.expire(5.0) == []
-    assert waits.next_deadline is None
-
-
 def test_a_partition_named_twice_counts_once(waits):
     waits.add("w", [A, A], lacking_bytes=10, deadline=1.0)
     assert waits.gained(A, 5, 5) == []
@@ -99,12 +90,12 @@ class FetchWaitsMachine(RuleBasedStateMachine):
     def __init__(self):
         super().__init__()
         self.waits = FetchWaits(waits_max=8)
-        self.lacking, self.handles = {}, {}
+        self.lacking = {}
         self.now, self.number = 0.0, 0
 
     def take(self, ready):
         for number in ready:
-            del self.lacking[number], self.handles[number]
+            del self.lacking[number]
 
     @precondition(lambda self: self.waits.has_room)
     @rule(
@@ -117,9 +108,7 @@ class FetchWaitsMachine(RuleBasedStateMachine):
         self.number += 1
         deadline = self.now + patience
         self.lacking[self.number] = [lacking, partitions, deadline, committed]
-        self.handles[self.number] = self.waits.add(
-            self.number, partitions, lacking_bytes=lacking, deadline=deadline, read_committed=committed
-        )
+        self.waits.add(self.number, partitions, lacking_bytes=lacking, deadline=deadline, read_committed=committed)
 
     @rule(partition=st.sampled_from([A, B, C]), size=st.integers(0, 20), stable=st.integers(0, 20))
     def gained(self, partition, size, stable):
@@ -145,13 +134,6 @@ class FetchWaitsMachine(RuleBasedStateMachine):
         found = self.waits.expire(self.now)
         assert set(found) == wanted and len(found) == len(wanted)
         self.take(found)
-
-    @precondition(lambda self: self.handles)
-    @rule(data=st.data())
-    def cancel(self, data):
-        number = data.draw(st.sampled_from(sorted(self.handles)))
-        self.waits.cancel(self.handles[number])
-        self.take([number])
 
     @invariant()
     def deadlines_and_count_are_right(self):

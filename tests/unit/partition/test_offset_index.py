@@ -54,18 +54,18 @@ def test_a_plan_has_no_row_that_begins_at_the_end_or_after_it(index):
 
 
 def test_trimming_keeps_the_row_that_holds_the_logs_start(index):
-    gone = index.trim(15)
-    assert [e.last_offset for e in gone] == [9]
-    assert index.first_offset == 10
+    index.trim(15)
+    assert [e.first_offset for e in index] == [10, 20, 21]
     assert index.size_bytes == 300
     index.validate()
-    assert index.trim(15) == []
+    index.trim(15)
+    assert len(index) == 3
 
 
 def test_trimming_all_leaves_an_empty_index(index):
     index.trim(40)
     assert len(index) == 0
-    assert index.first_offset == index.last_offset == -1
+    assert index.last_offset == -1
     index.append(entry(50, 51))
     index.validate()
 

@@ -36,12 +36,12 @@ def test_several_batches_of_a_request_lie_one_after_another(lab):
     outcome = lab.append(partition, lab.batch(2), lab.batch(3))
     assert [(batch.base_offset, batch.last_offset) for batch in outcome.batches] == [(0, 1), (2, 4)]
     assert outcome.size_bytes == len(lab.joined(outcome.batches))
-    assert outcome.answer_after == 5
+    assert outcome.last_offset == 4
 
 
-def test_an_append_waits_for_its_own_records_to_be_durable(lab):
+def test_an_append_does_not_move_the_high_watermark(lab):
     partition = lab.partition()
-    assert lab.append(partition, lab.batch(3)).answer_after == 3
+    assert lab.append(partition, lab.batch(3)).last_offset == 2
     assert partition.high_watermark == 0
 
 
@@ -54,14 +54,13 @@ def test_the_high_watermark_never_falls_and_never_passes_the_end(lab):
             partition.durable(wrong)
 
 
-def test_a_duplicate_is_answered_with_its_first_offsets_once_the_original_is_durable(lab):
+def test_a_duplicate_is_answered_with_its_first_offsets(lab):
     partition = lab.partition()
     batch = lab.batch(2, producer=(9, 0, 0))
     lab.append(partition, lab.batch(5))
     lab.append(partition, batch)
     again = lab.append(partition, batch)
     assert again == Duplicate(5, 6, -1)
-    assert again.answer_after == 7
     assert partition.log_end_offset == 7
 
 
@@ -73,12 +72,11 @@ def test_a_duplicate_is_a_success_even_if_its_batch_would_be_refused_today(lab):
     assert isinstance(lab.append(partition, batch), Duplicate)
 
 
-def test_a_sequence_error_waits_for_the_state_that_it_reveals(lab):
+def test_a_gap_in_the_sequence_is_refused(lab):
     partition = lab.partition()
     lab.append(partition, lab.batch(2, producer=(9, 0, 0)))
     rejected = lab.append(partition, lab.batch(2, producer=(9, 0, 5)))
     assert rejected.error_code == ErrorCode.out_of_order_sequence_number
-    assert rejected.answer_after == 2
     assert partition.log_end_offset == 2
 
 
@@ -142,7 +140,6 @@ class TestCreateTime:
         outcome = lab.append(partition, lab.batch([lab.now_ms, lab.now_ms + 101]))
         assert outcome.error_code == ErrorCode.invalid_timestamp
         assert outcome.record_faults == (RecordFault(1, outcome.message),)
-        assert outcome.answer_after == 0
 
     def test_a_record_too_far_in_the_past_is_refused_wherever_it_is_in_the_batch(self, lab):
         partition = lab.partition(config=PartitionConfig(timestamp_before_max_ms=100))

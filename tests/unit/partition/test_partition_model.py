@@ -92,7 +92,6 @@ class PartitionMachine(RuleBasedStateMachine):
         else:
             assert isinstance(outcome, Rejected)
             assert outcome.error_code == wanted
-            assert outcome.answer_after == end
 
     @rule(count=st.integers(1, 3))
     def send_plain(self, count):

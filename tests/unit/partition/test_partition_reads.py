@@ -113,15 +113,16 @@ class TestDeleteRecords:
 
     def test_a_later_lower_offset_changes_nothing(self, partition):
         partition.log_start_durable(8)
-        assert partition.log_start_durable(6) == []
+        partition.log_start_durable(6)
         assert partition.log_start_offset == 8
         partition.validate()
 
-    def test_rows_that_nothing_needs_any_more_are_given_back(self, lab):
+    def test_rows_that_nothing_needs_any_more_are_forgotten(self, lab):
         partition, bucket = lab.partition(), lab.Bucket()
         placed = lab.fill(partition, *[lab.batch(2) for _ in range(4)])
         lab.flush(partition, bucket, placed, row_bytes=1)
-        assert [row.first_offset for row in partition.log_start_durable(5)] == [0, 2]
+        partition.log_start_durable(5)
+        assert [row.first_offset for row in partition.index] == [4, 6]
         partition.validate()
 
     def test_all_may_be_deleted_while_it_is_not_yet_flushed(self, lab):

@@ -146,7 +146,7 @@ def test_the_log_start_comes_back_with_its_event(lab, bucket):
     second.become_leader(LeaderEpoch(1))
     second.validate()
     assert (second.log_start_offset, second.log_end_offset) == (5, 8)
-    assert second.index.first_offset == 4
+    assert second.index[0].first_offset == 4
 
 
 def test_a_log_start_above_what_slots_hold_waits_for_the_rows_below_it(lab, bucket):
@@ -160,7 +160,7 @@ def test_a_log_start_above_what_slots_hold_waits_for_the_rows_below_it(lab, buck
     second.become_leader(LeaderEpoch(1))
     second.validate()
     assert (second.log_start_offset, second.log_end_offset) == (5, 8)
-    assert second.index.first_offset == 4
+    assert second.index[0].first_offset == 4
 
 
 class TestDeletedTailIsLost:

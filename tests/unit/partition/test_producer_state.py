@@ -1,7 +1,8 @@
 import pytest
 from kio.schema.errors import ErrorCode
 
-from raylog.partition.producer_state import ProducerBatch, ProducerStates, SequenceFault
+from raylog.partition.outcomes import Rejected
+from raylog.partition.producer_state import ProducerBatch, ProducerStates
 from raylog.protocol.batch import headers
 
 LIMIT = 2**31
@@ -33,7 +34,7 @@ def send(states, header, base_offset, timestamp_ms=0):
 
 def fault(states, header):
     found = states.check(header)
-    assert isinstance(found, SequenceFault)
+    assert isinstance(found, Rejected)
     return found.error_code
 
 
@@ -123,7 +124,6 @@ def test_a_snapshot_keeps_windows_epochs_and_order(states, header):
     send(states, header(3, producer_id=2, epoch=5), 6)
     states.get(2).coordinator_epoch = 8
     states.get(2).transaction_first_offset = 6
-    restored = ProducerStates(entries_max=3)
-    restored.restore(states.snapshot())
+    restored = ProducerStates(entries_max=3, producers=states.snapshot())
     assert restored.snapshot() == states.snapshot()
     assert fault(restored, header(9, producer_id=1)) == OUT_OF_ORDER
