@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from raylog.leader.log.checkpoint_format import encode_checkpoint
-from raylog.leader.log.log_mark import mark_leader_log
+from raylog.leader.log.followed_log import mark_leader_log
 from raylog.leader.log.log_state import Led, LedSnapshot
 from raylog.leader.log.recovery import state_at
 from raylog.model.clock import Random, SystemClock, system_random

@@ -15,8 +15,8 @@ from raylog.controller.metadata.metadata_log import checkpoint_records, slot_rec
 from raylog.controller.metadata.records import decode_records
 from raylog.controller.metadata.state import MetadataState
 from raylog.leader.log.checkpoint_format import decode_checkpoint_state
+from raylog.leader.log.followed_log import mark_leader_log
 from raylog.leader.log.handover_reader import HandoverReader, Source
-from raylog.leader.log.log_mark import mark_leader_log
 from raylog.leader.log.row_location import object_key
 from raylog.model.clock import Clock, Random
 from raylog.model.errors import CorruptError, NotFoundError, RetryError

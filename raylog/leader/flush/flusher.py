@@ -88,11 +88,6 @@ class Flusher:
         self.poke()
 
     @property
-    def in_flight(self) -> int:
-        """Slots under way."""
-        return len(self._slots)
-
-    @property
     def under_way_bytes(self) -> int:
         return sum(slot.cut.body_bytes for slot in self._slots)
 

@@ -8,7 +8,7 @@ from kio.schema.errors import ErrorCode
 
 from raylog.leader.context import LeaderContext
 from raylog.leader.partitions.hosted import HostedPartition
-from raylog.leader.read.first_record import first_record
+from raylog.leader.read.batch_reader import first_record
 from raylog.leader.requests.call import Call
 from raylog.leader.requests.registry import handles
 from raylog.model.errors import CorruptError, RetryError

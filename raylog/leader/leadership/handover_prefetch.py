@@ -8,7 +8,7 @@ when the partition is taken over, is offered anew, or has not come for a minute.
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from raylog.leader.backoff import backoff
+from raylog.leader.backoff import Retries, backoff
 from raylog.leader.environment import Environment
 from raylog.leader.log.handover_reader import HandoverReader, Source, as_released
 from raylog.leader.write.takeover_queue import TakeoverQueue
@@ -41,6 +41,7 @@ class HandoverPrefetch:
         self._clock = environment.clock
         self._rng = environment.rng
         self._logger = environment.logger
+        self._retries = Retries(environment.clock, environment.rng, environment.logger)
         self._controller = controller
         self._log_epoch = log_epoch
         self._takeover_queue = takeover_queue
@@ -75,19 +76,16 @@ class HandoverPrefetch:
                 unread.append(source)
             else:
                 states[a.partition] = as_released(handed, source)
-        reader = HandoverReader(self._store)
-        return states | await reader.patiently(unread, self._clock, self._rng, self._logger)
+        return states | await HandoverReader(self._store).patiently(unread, self._retries)
 
     def _take(self, partition: TopicPartition, source: TakenFrom) -> PartitionSnapshot | None:
         """The partition's state, if its handover has been read early. That is forgotten: the partition is here now."""
         self._takeover_queue.forget(partition)
         expected = self._expected.pop(partition, None)
-        if expected is None or (expected.offer.leader_id, expected.offer.handover) != (
-            source.leader_id,
-            source.handover,
-        ):
+        if expected is None:
             return None
-        return expected.state
+        is_same = expected.offer.leader_id == source.leader_id and expected.offer.handover == source.handover
+        return expected.state if is_same else None
 
     async def _read(self, offer: HandoverOffer) -> None:
         now_s = self._clock.monotonic()

@@ -17,9 +17,10 @@ Rules:
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Sequence
+from functools import partial
 from typing import NamedTuple
 
-from raylog.leader.backoff import backoff
+from raylog.leader.backoff import Retries
 from raylog.leader.environment import Environment
 from raylog.leader.flush.flush_path import FlushPath
 from raylog.leader.log.checkpoint_format import encode_checkpoint
@@ -34,6 +35,16 @@ from raylog.model.logs import fields
 from raylog.partition.flushed_state import PartitionSnapshot
 from raylog.storage.handover import NUMBER_BITS, Handover, write_handover
 from raylog.storage.slot_events import HandOver, Release, SlotEvent, WalPosition
+
+
+class _Written(NamedTuple):
+    handover: Handover
+    partitions: dict[TopicPartition, PartitionSnapshot]
+    """The states that the handover has."""
+    slot: int
+    """Later changes are in slots above this one."""
+    began_s: float
+    """The boottime at which the handover began to be written."""
 
 
 class Handovers:
@@ -53,6 +64,7 @@ class Handovers:
         self._clock = environment.clock
         self._rng = environment.rng
         self._logger = environment.logger
+        self._retries = Retries(environment.clock, environment.rng, environment.logger)
         self._naming_s_max = environment.limits.log.trim_grace_s / 2
         """Half of the age at which garbage collection takes an object that nothing names."""
         self._controller = controller
@@ -123,7 +135,7 @@ class Handovers:
     def _wal_position(self) -> WalPosition:
         return WalPosition(epoch=self._log.epoch, lsn=self._buffer.last_lsn)
 
-    def _event(self, hosted: HostedPartition, written: "_Written") -> HandOver:
+    def _event(self, hosted: HostedPartition, written: _Written) -> HandOver:
         handed, end_offset = written.partitions[hosted.partition], hosted.core.log_end_offset
         first_slot = first_slot_of(self._leader_id, handed.index)
         if not first_slot and handed.end_offset < end_offset:
@@ -147,7 +159,7 @@ class Handovers:
         except RetryError as error:
             self._logger.warning("a handover could not be offered, it is read later", extra=fields(error=error))
 
-    async def _write(self, leaving: Sequence[HostedPartition]) -> "_Written":
+    async def _write(self, leaving: Sequence[HostedPartition]) -> _Written:
         """One handover of these as they are in slots now."""
         slot = self._log.acknowledged_slot
         await self._flusher.drain()
@@ -165,23 +177,8 @@ class Handovers:
         return _Written(handover, {led.partition: led.state for led in snapshots}, slot, written_s)
 
     async def _put(self, handover: Handover, *, is_there: bool = False) -> None:
-        for pause in backoff(self._rng):
-            try:
-                return await write_handover(self._store, handover, is_there=is_there)
-            except RetryError as error:
-                self._logger.warning("a handover cannot be written now, trying again", extra=fields(error=error))
-                await self._clock.sleep(pause)
-        raise AssertionError("pauses never end")
+        write = partial(write_handover, self._store, handover, is_there=is_there)
+        await self._retries.run(write, "a handover cannot be written now, trying again")
 
-    def _is_late(self, written: "_Written") -> bool:
+    def _is_late(self, written: _Written) -> bool:
         return self._clock.boottime() - written.began_s >= self._naming_s_max
-
-
-class _Written(NamedTuple):
-    handover: Handover
-    partitions: dict[TopicPartition, PartitionSnapshot]
-    """The states that the handover has."""
-    slot: int
-    """Later changes are in slots above this one."""
-    began_s: float
-    """The boottime at which the handover began to be written."""

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 
-from raylog.leader.backoff import backoff
+from raylog.leader.backoff import Retries
 from raylog.leader.environment import Environment
 from raylog.leader.flush.flush_path import FlushPath
 from raylog.leader.leadership.adoptions import Adoptions
@@ -59,6 +59,7 @@ class Leadership:
         self._rng = environment.rng
         self._backoff_s_max = environment.limits.leader.register_backoff_s_max
         self._logger = environment.logger
+        self._retries = Retries(environment.clock, environment.rng, environment.logger)
         self._controller = controller
         self._partitions = partitions
         self._takeover_queue = write.takeover_queue
@@ -79,21 +80,17 @@ class Leadership:
         Waits while the controller is away, or knows less than ``version``: a predecessor that has not noticed its fence, by which
         nothing may be released. Raises FencedError when a later open of this leader is registered.
         """
-        for pause in backoff(self._rng, self._backoff_s_max):
-            try:
-                assignments = await self._controller.register_leader(endpoint)
-                if assignments.version < version:
-                    raise RetryError(
-                        f"The controller that answers is at version {assignments.version}, below {version}."
-                    )
-                await self._follow(assignments)
-                self._unreported = [hosted for hosted in self._partitions if hosted.is_serving]
-                await self._report()
-                return assignments.version
-            except RetryError as error:
-                self._logger.warning("the controller is away, registering again", extra=fields(error=error))
-                await self._clock.sleep(pause)
-        raise AssertionError("pauses never end")
+
+        async def attempt() -> int:
+            assignments = await self._controller.register_leader(endpoint)
+            if assignments.version < version:
+                raise RetryError(f"The controller that answers is at version {assignments.version}, below {version}.")
+            await self._follow(assignments)
+            self._unreported = [hosted for hosted in self._partitions if hosted.is_serving]
+            await self._report()
+            return assignments.version
+
+        return await self._retries.run(attempt, "the controller is away, registering again", self._backoff_s_max)
 
     async def run(self, endpoint: LeaderEndpoint, version: int) -> None:
         """Follow the assignments from ``version`` on, for ever. Raises FencedError."""

@@ -4,5 +4,5 @@
 ``checkpoints`` writes a new one now and then, as ``checkpoint_format`` encodes it, so that the next recovery is short.
 
 ``releases`` remembers partitions that went to other leaders, ``handover_reader`` reads what came from them. ``row_location`` says
-where in the bucket an index row points. ``log_mark`` reads a log without taking it over, for garbage collection.
+where in the bucket an index row points. ``followed_log`` reads a log without taking it over, as garbage collection does.
 """

@@ -4,13 +4,11 @@ import asyncio
 from collections.abc import Collection, Iterable, Sequence
 from typing import NamedTuple
 
-from raylog.leader.backoff import backoff
+from raylog.leader.backoff import Retries
 from raylog.leader.log.checkpoint_format import decode_checkpoint_state
 from raylog.leader.log.log_state import LedSnapshot
-from raylog.model.clock import Clock, Random
 from raylog.model.errors import CorruptError, NotFoundError, RetryError, reading
 from raylog.model.ids import Changes, LeaderId, TopicPartition
-from raylog.model.logs import RoleLogger, fields
 from raylog.partition.changes import with_changes
 from raylog.partition.flushed_state import PartitionSnapshot
 from raylog.storage.checkpoint import list_checkpoints
@@ -85,17 +83,12 @@ class HandoverReader:
             states[partition] = as_released(found[partition].state, source)
         return states
 
-    async def patiently(self, wanted: Sequence[Source], clock: Clock, rng: Random, logger: RoleLogger) -> Partitions:
+    async def patiently(self, wanted: Sequence[Source], retries: Retries) -> Partitions:
         """The same for the partitions' new leader, which waits while the bucket is away. Raises CorruptError alone."""
-        for pause in backoff(rng):
-            try:
-                return await self.states(wanted)
-            except RetryError as error:
-                logger.warning("a handover cannot be read now, trying again", extra=fields(error=error))
-                await clock.sleep(pause)
-            except NotFoundError as error:
-                raise CorruptError(f"What an earlier leader handed over is not there: {error}") from error
-        raise AssertionError("pauses never end")
+        try:
+            return await retries.run(lambda: self.states(wanted), "a handover cannot be read now, trying again")
+        except NotFoundError as error:
+            raise CorruptError(f"What an earlier leader handed over is not there: {error}") from error
 
     async def handed_to(self, prefix: str, slot: int, events: Collection[TakeOver]) -> Partitions:
         """The same for a replay's events, which a slot of the log under ``prefix`` has.

@@ -4,6 +4,7 @@ A checkpoint is written while the leader goes on, so its partitions may be newer
 slot it is, and older slots do not change it. Rows of a partition that the log has released are skipped.
 """
 
+from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from types import MappingProxyType
@@ -84,14 +85,7 @@ class LogState:
         self.on_deleted: Callable[[Partition], None] = lambda _: None
         """It is told of each partition whose topic is deleted, with all that it had."""
         for snapshot in checkpoint.partitions:
-            self._add(
-                snapshot.partition,
-                snapshot.topic_name,
-                snapshot.epoch_base,
-                snapshot.configs,
-                snapshot.as_of_slot,
-                snapshot.state,
-            )
+            self._add(snapshot, snapshot.state, snapshot.as_of_slot)
 
     def taken_over(self, meta: SlotMeta) -> list[TakeOver]:
         """The slot's events whose handovers must be known before it is applied."""
@@ -106,16 +100,20 @@ class LogState:
             self._apply_event(slot, event, handed)
         producers, transactions = _by_partition(meta.producers), meta.transactions
         for partition, rows in _by_partition(meta.index).items():
-            led = self.partitions.get(partition)
-            if led is not None and slot > led.as_of_slot:
+            if (led := self._behind(partition, slot)) is not None:
                 own = producers.get(partition, ())
                 led.core.replay_slot(self._leader_id, slot, rows, own, transactions.get(partition))
         for event in meta.handed_over:
             self._hand_over(slot, event)
 
+    def _behind(self, partition: TopicPartition, slot: int) -> Led | None:
+        """The partition, if it is led and does not have the slot yet."""
+        led = self.partitions.get(partition)
+        return led if led is not None and slot > led.as_of_slot else None
+
     def _hand_over(self, slot: int, event: HandOver) -> None:
-        led = self.partitions.get(event.partition)
-        if led is None or slot <= led.as_of_slot:
+        led = self._behind(event.partition, slot)
+        if led is None:
             # Led again since, or it left while the checkpoint was made, whose releases have it as long as it is untold.
             self.releases.points_at(event.first_slot)
         else:
@@ -128,28 +126,24 @@ class LogState:
                 self.releases.led_again(event.partition)
                 if event.partition not in self.partitions:
                     state = handed[event.partition] if isinstance(event, TakeOver) else None
-                    self._add(event.partition, event.topic_name, event.epoch_base, event.configs, slot - 1, state)
+                    self._add(event, state, slot - 1)
             case Release() | Delete():
-                led = self.partitions.get(event.partition)
                 # A checkpoint's partition that is newer than this was led again since.
-                if led is not None and slot > led.as_of_slot:
+                if self._behind(event.partition, slot) is not None:
                     self.on_deleted(self.partitions.pop(event.partition).core)
             case LogStart():
-                led = self.partitions.get(event.partition)
-                if led is not None and slot > led.as_of_slot:
+                if (led := self._behind(event.partition, slot)) is not None:
                     led.core.replay_log_start(event.offset)
             case SegmentPut():
                 self.announced.add(event.segment)
             case Swap():
                 self.announced.discard(event.segment)
                 for part in event.parts:
-                    led = self.partitions.get(part.partition)
-                    if led is not None and slot > led.as_of_slot:
+                    if (led := self._behind(part.partition, slot)) is not None:
                         led.core.swap(event.segment, part.rows)
             case Clean():
                 self.announced.difference_update(event.written)
-                led = self.partitions.get(event.partition)
-                if led is not None and slot > led.as_of_slot:
+                if (led := self._behind(event.partition, slot)) is not None:
                     led.core.clean(event)
             case WalPosition():
                 self.releases.wal_is_here(event)
@@ -158,31 +152,21 @@ class LogState:
 
     def take_over(self, event: TakeOver, handed: PartitionSnapshot, *, as_of_slot: int) -> None:
         """An adoption that is in the WAL alone: the next slots will have it."""
-        self._add(event.partition, event.topic_name, event.epoch_base, event.configs, as_of_slot, handed)
+        self._add(event, handed, as_of_slot)
 
-    def _add(
-        self,
-        partition: TopicPartition,
-        topic_name: str,
-        epoch_base: int,
-        configs: Mapping[str, str],
-        as_of_slot: int,
-        snapshot: PartitionSnapshot | None,
-    ) -> None:
-        core = Partition(partition=partition, topic_name=topic_name, config=config_of(configs, {}), snapshot=snapshot)
-        self.partitions[partition] = Led(core=core, epoch_base=epoch_base, configs=dict(configs), as_of_slot=as_of_slot)
+    def _add(self, of: Adopt | TakeOver | LedSnapshot, state: PartitionSnapshot | None, as_of_slot: int) -> None:
+        config = config_of(of.configs, {})
+        core = Partition(partition=of.partition, topic_name=of.topic_name, config=config, snapshot=state)
+        self.partitions[of.partition] = Led(
+            core=core, epoch_base=of.epoch_base, configs=dict(of.configs), as_of_slot=as_of_slot
+        )
 
 
 _Row = TypeVar("_Row", IndexRow, ProducerRow)
 
 
 def _by_partition(rows: Sequence[_Row]) -> dict[TopicPartition, list[_Row]]:
-    found: dict[TopicPartition, list[_Row]] = {}
+    found: defaultdict[TopicPartition, list[_Row]] = defaultdict(list)
     for row in rows:
-        partition = TopicPartition(row[0], row[1])
-        own = found.get(partition)
-        if own is None:
-            found[partition] = [row]
-        else:
-            own.append(row)
+        found[TopicPartition(row[0], row[1])].append(row)
     return found

@@ -14,14 +14,14 @@ them.
 from contextlib import aclosing
 from dataclasses import dataclass
 
-from raylog.leader.backoff import backoff
+from raylog.leader.backoff import Retries
 from raylog.leader.flush.write_buffer import WriteBuffer
 from raylog.leader.log.checkpoint_format import decode_checkpoint_state
 from raylog.leader.log.handover_reader import HandoverReader, source_of
 from raylog.leader.log.log_state import Led, LogState
 from raylog.leader.log.releases import Releases
 from raylog.model.clock import Clock, Random
-from raylog.model.errors import RetryError, reading
+from raylog.model.errors import reading
 from raylog.model.ids import LeaderEpoch, LeaderId, Lsn, TopicPartition
 from raylog.model.limits import LeaderLimits, Limits, LogLimits
 from raylog.model.logs import RoleLogger, fields
@@ -69,18 +69,17 @@ async def recover(
 ) -> Recovered:
     """Raises FencedError when another process takes the same leader over meanwhile, CorruptError."""
     began_s = clock.monotonic()
-    log, state, slots, rows, has_written = await _open_log(leader_id, store, clock, rng, limits.log, logger)
+    retries = Retries(clock, rng, logger)
+    log, state, slots, rows, has_written = await retries.run(
+        lambda: _open_log(leader_id, store, clock, rng, limits.log), "the leader log cannot be read now, trying again"
+    )
     logger.info(
         "the leader log is replayed",
         extra=fields(epoch=log.epoch, slots=slots, rows=rows, seconds=round(clock.monotonic() - began_s, 3)),
     )
-    for pause in backoff(rng):
-        try:
-            await wal.open(log.epoch, expected=has_written)
-            break
-        except RetryError as error:
-            logger.warning("the WAL is not reachable, the leader waits for it", extra=fields(error=error))
-            await clock.sleep(pause)
+    await retries.run(
+        lambda: wal.open(log.epoch, expected=has_written), "the WAL is not reachable, the leader waits for it"
+    )
     tail = _Tail(leader_id, log, state, limits.leader)
     if not has_written and state.partitions:
         await tail.begin()
@@ -88,7 +87,7 @@ async def recover(
     now_ms = clock.wall_ms()
     async for entry in wal.recover():
         if entry.is_take_over:
-            await _replay_take_over(entry, state, tail, reader, clock, rng, logger)
+            await _replay_take_over(entry, state, tail, reader, retries)
         else:
             await _replay_batches(entry, state, tail, now_ms)
     for led in state.partitions.values():
@@ -106,34 +105,28 @@ async def recover(
 
 
 async def _open_log(
-    leader_id: LeaderId, store: ObjectStore, clock: Clock, rng: Random, limits: LogLimits, logger: RoleLogger
+    leader_id: LeaderId, store: ObjectStore, clock: Clock, rng: Random, limits: LogLimits
 ) -> tuple[FencedLog, LogState, int, int, bool]:
-    """The open log, its state, the slots replayed and their rows, and whether an earlier epoch got as far as its WAL."""
+    """The open log, its state, the slots replayed and their rows, and whether an earlier epoch got as far as its WAL.
+    Raises RetryError."""
     prefix = leader_prefix(leader_id)
-    for pause in backoff(rng):
-        log = FencedLog(store, prefix, writer_id=rng.randbytes(WRITER_ID_BYTES), clock=clock, rng=rng, limits=limits)
-        try:
-            checkpoint = await log.latest_checkpoint()
-            state = state_at(leader_id, checkpoint)
-            reader = HandoverReader(store)
-            slots = rows = 0
-            has_written = checkpoint is not None and checkpoint.writer_id != NOBODY
-            async with aclosing(log.open(checkpoint)) as replay:
-                async for slot in replay:
-                    slots += 1
-                    if slot.kind is SlotKind.APPEND:
-                        has_written = True
-                        with reading(f"'{slot.key}'"):
-                            meta = decode_meta(slot.meta)
-                        rows += meta.row_count
-                        handed = await reader.handed_to(prefix, slot.number, state.taken_over(meta))
-                        state.apply(slot.number, meta, handed)
-        except RetryError as error:
-            logger.warning("the leader log cannot be read now, trying again", extra=fields(error=error))
-            await clock.sleep(pause)
-            continue
-        return log, state, slots, rows, has_written
-    raise AssertionError("pauses never end")
+    log = FencedLog(store, prefix, writer_id=rng.randbytes(WRITER_ID_BYTES), clock=clock, rng=rng, limits=limits)
+    checkpoint = await log.latest_checkpoint()
+    state = state_at(leader_id, checkpoint)
+    reader = HandoverReader(store)
+    slots = rows = 0
+    has_written = checkpoint is not None and checkpoint.writer_id != NOBODY
+    async with aclosing(log.open(checkpoint)) as replay:
+        async for slot in replay:
+            slots += 1
+            if slot.kind is SlotKind.APPEND:
+                has_written = True
+                with reading(f"'{slot.key}'"):
+                    meta = decode_meta(slot.meta)
+                rows += meta.row_count
+                handed = await reader.handed_to(prefix, slot.number, state.taken_over(meta))
+                state.apply(slot.number, meta, handed)
+    return log, state, slots, rows, has_written
 
 
 def state_at(leader_id: LeaderId, checkpoint: Checkpoint | None) -> LogState:
@@ -195,7 +188,7 @@ async def _replay_batches(entry: WalEntry, state: LogState, tail: _Tail, now_ms:
     led = state.partitions.get(entry.partition)
     if led is None:
         # Released or deleted after the entry was written. Had the bucket lost the adoption instead, the leader ends when it
-        # registers (``assignments``), before a flush of others' entries lets the WAL go.
+        # registers (``leadership``), before a flush of others' entries lets the WAL go.
         return
     records = entry.parts[0] if len(entry.parts) == 1 else b"".join(entry.parts)
     batches = led.core.replay_batches(records, list(headers(records)), now_ms=now_ms)
@@ -204,13 +197,13 @@ async def _replay_batches(entry: WalEntry, state: LogState, tail: _Tail, now_ms:
 
 
 async def _replay_take_over(
-    entry: WalEntry, state: LogState, tail: _Tail, reader: HandoverReader, clock: Clock, rng: Random, logger: RoleLogger
+    entry: WalEntry, state: LogState, tail: _Tail, reader: HandoverReader, retries: Retries
 ) -> None:
     """A partition that served before its adoption was in a slot, unless the log has had that. Waits while the bucket is away."""
     with reading("The WAL"):
         event, epoch = decode_take_over(b"".join(entry.parts))
     if event.partition in state.partitions or state.releases.has_had(epoch, entry.lsn):
         return
-    handed = await reader.patiently([source_of(event)], clock, rng, logger)
+    handed = await reader.patiently([source_of(event)], retries)
     state.take_over(event, handed[event.partition], as_of_slot=tail.last_slot)
     tail.taken_over.append(event)

@@ -20,7 +20,7 @@ from dataclasses import dataclass, field
 from itertools import chain
 from typing import Final
 
-from raylog.leader.log.log_mark import LeaderMark, mark_leader_log
+from raylog.leader.log.followed_log import LeaderMark, mark_leader_log
 from raylog.model.clock import Clock, Random
 from raylog.model.errors import RetryError
 from raylog.model.ids import LeaderId, TopicPartition

@@ -1,6 +1,7 @@
 """The partitions that a leader leads, by id and by name. Observers hear of each that comes or goes."""
 
 from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import Final, Protocol
 
@@ -58,7 +59,7 @@ class PartitionWork:
     A rate's first estimate is that of the first whole interval, not a climb from zero. So a partition that has just moved, or
     whose leader has just started, is not taken for an idle one.
 
-    Counts since the last sample, and what was made of those before.
+    It has the counts since the last sample, and what was made of those before.
     """
 
     __slots__ = ("_bytes_in", "_bytes_out", "_is_new", "_requests", "_seen", "bytes_in", "bytes_out", "requests")
@@ -102,46 +103,30 @@ _Items = tuple[tuple[str, str], ...]
 _NONE: "Mapping[int, HostedPartition]" = {}
 
 
+@dataclass(slots=True, kw_only=True, eq=False)
 class HostedPartition:
     """One led partition: its state machine, and what the leader keeps beside it."""
 
-    __slots__ = (
-        "_ahead",
-        "configs",
-        "core",
-        "epoch_base",
-        "found_end_offset",
-        "is_adopted",
-        "is_leaving",
-        "is_serving",
-        "since_s",
-        "tail",
-        "was_returned",
-        "work",
-    )
-
-    def __init__(self, core: Partition, tail: PartitionTail, *, epoch_base: int, configs: Mapping[str, str]) -> None:
-        self.core = core
-        self.tail = tail
-        self.epoch_base = epoch_base
-        self.configs = dict(configs)
-        """The topic's own settings."""
-        self.work = PartitionWork()
-        self.found_end_offset = core.log_end_offset
-        """Records below were there when the partition came here."""
-        self.since_s = 0.0
-        """The monotonic time at which this leader began to lead it."""
-        self.is_serving = True
-        """False once it is being released: nothing more is appended or read, and earlier appends become durable."""
-        self.is_adopted = True
-        """False while no durable slot has the adoption. The partition serves already: the WAL has the adoption before its
-        batches."""
-        self.is_leaving = False
-        """Its handover is being written, or was: its batches must stay where they are."""
-        self.was_returned = False
-        """It was promoted, and its source has decided again since. That may have markers where this log has others, and both know
-        the producers of transactions by other sequence numbers."""
-        self._ahead: ReadAhead | None = None
+    core: Partition
+    tail: PartitionTail
+    epoch_base: int
+    configs: dict[str, str]
+    """The topic's own settings."""
+    found_end_offset: int
+    """Records below were there when the partition came here."""
+    since_s: float
+    """The monotonic time at which this leader began to lead it."""
+    work: PartitionWork = field(default_factory=PartitionWork)
+    is_serving: bool = True
+    """False once it is being released: nothing more is appended or read, and earlier appends become durable."""
+    is_adopted: bool = True
+    """False while no durable slot has the adoption. The partition serves already: the WAL has the adoption before its batches."""
+    is_leaving: bool = False
+    """Its handover is being written, or was: its batches must stay where they are."""
+    was_returned: bool = False
+    """It was promoted, and its source has decided again since. That may have markers where this log has others, and both know
+    the producers of transactions by other sequence numbers."""
+    _ahead: ReadAhead | None = None
 
     @property
     def partition(self) -> TopicPartition:
@@ -226,9 +211,14 @@ class HostedPartitions:
 
     def open(self, core: Partition, *, epoch_base: int, configs: Mapping[str, str]) -> HostedPartition:
         """The partition serves from now on. What the WAL has beyond its flushed end is still to be appended to its tail."""
-        tail = self.cache.open(core.flushed_end_offset)
-        hosted = HostedPartition(core, tail, epoch_base=epoch_base, configs=configs)
-        hosted.since_s = self._clock.monotonic()
+        hosted = HostedPartition(
+            core=core,
+            tail=self.cache.open(core.flushed_end_offset),
+            epoch_base=epoch_base,
+            configs=dict(configs),
+            found_end_offset=core.log_end_offset,
+            since_s=self._clock.monotonic(),
+        )
         self._all[hosted.partition] = hosted
         topic_id, number = hosted.partition
         of_topic = self._serving.setdefault(topic_id, {})

@@ -89,8 +89,6 @@ class TailCache:
     def __init__(self, budget_bytes: int) -> None:
         self.budget_bytes = budget_bytes
         self.used_bytes = 0
-        self.hits = 0
-        self.misses = 0
         self._in_order: deque[PartitionTail] = deque()
         """One item for each batch kept, in the order in which they came."""
         self._closed = 0

@@ -11,8 +11,9 @@ from raylog.leader.log.row_location import object_key, placed
 from raylog.leader.partitions.hosted import HostedPartition
 from raylog.model.buffers import Buffer
 from raylog.model.errors import CorruptError, NotFoundError
-from raylog.partition.list_offsets import Chunk
+from raylog.partition.list_offsets import NO_SUCH_RECORD, Chunk, first_record_in
 from raylog.partition.offset_index import IndexEntry
+from raylog.partition.outcomes import ListedOffset
 from raylog.protocol.batch import headers
 from raylog.storage.in_parallel import in_parallel
 from raylog.storage.stores.object_store import ObjectStore, Priority
@@ -21,6 +22,8 @@ _ATTEMPTS = 3
 """An object may be gone when it is read, because another has just replaced it in the index."""
 _ROWS_AT_ONCE = 16
 """A coordinator's log lies in many small runs, and its clients wait until it has been read."""
+_CHUNK_BYTES = 16 * 1024 * 1024
+"""More than any run in the tail cache has, so that a chunk is read whole."""
 
 
 class BatchReader:
@@ -83,6 +86,25 @@ class BatchReader:
         return placed(row, data)
 
 
+async def first_record(reader: BatchReader, hosted: HostedPartition, offset: int) -> ListedOffset:
+    """Return the first record that a consumer gets from ``offset`` on, or NO_SUCH_RECORD. The markers of transactions are no
+    records, and those of open transactions count. Raises RetryError and CorruptError."""
+    core = hosted.core
+    offset = max(offset, core.log_start_offset)
+    while offset < core.high_watermark:
+        batches = await reader.read(hosted, offset, core.high_watermark, 1)
+        found, end_offset = first_record_in(batches, offset)
+        if found is not None:
+            return found
+        if end_offset == offset:  # a gap that cleaning has left at the end of a row
+            rows = core.index.plan(offset, core.high_watermark, 1)
+            if not rows:
+                break
+            end_offset = rows[-1].last_offset + 1
+        offset = end_offset
+    return NO_SUCH_RECORD
+
+
 async def _read_back(reading: "asyncio.Task[None]") -> None:
     """Wait for a task for which others may wait, too. Raises CorruptError when the WAL cannot be read back, as it then counts as
     lost."""
@@ -90,10 +112,6 @@ async def _read_back(reading: "asyncio.Task[None]") -> None:
         await asyncio.shield(reading)
     except OSError as error:
         raise CorruptError(f"The WAL cannot be read back: {error}") from error
-
-
-_CHUNK_BYTES = 16 * 1024 * 1024
-"""More than any run in the tail cache has, so that a chunk is read whole."""
 
 
 def _between(records: bytes, offset: int, end_offset: int) -> Buffer:

@@ -87,15 +87,11 @@ class LeaderConnection(FrameProtocol):
             is_typed = api is not None and api.is_typed
             request = read_request(frame, head) if is_typed else decode_request(frame, head)[1]
         except InvalidError as error:
-            self._warn("a connection sent a request that cannot be read", error)
-            self.close()
+            self._hang_up("a connection sent a request that cannot be read", error)
             return
         if api is None or not api.min_version <= head.api_version <= api.max_version:
-            self._warn(
-                "a connection asked for what leaders do not serve",
-                InvalidError(f"{api_name(head.api_key)} version {head.api_version} is not served by leaders."),
-            )
-            self.close()
+            unserved = InvalidError(f"{api_name(head.api_key)} version {head.api_version} is not served by leaders.")
+            self._hang_up("a connection asked for what leaders do not serve", unserved)
             return
         self._recogniser.learn(frame, head, request)
         self._serve(api, Call(self, head, request, len(frame)))
@@ -107,8 +103,7 @@ class LeaderConnection(FrameProtocol):
         try:
             request = shared.read(frame, self._environment.limits.leader.frame_bytes_max)
         except InvalidError as error:
-            self._warn("a connection referred to a request that cannot be read", error)
-            self.close()
+            self._hang_up("a connection referred to a request that cannot be read", error)
             return
         if request is None:
             self.abort()
@@ -169,8 +164,6 @@ class LeaderConnection(FrameProtocol):
     async def _run(self, api: LeaderApi, call: Call) -> None:
         try:
             response = await api.handler(self._leader, call)  # type: ignore[misc]
-        except asyncio.CancelledError:
-            raise
         except Exception as error:  # noqa: BLE001 (whatever it is ends this connection, and is logged)
             self._failed(call.head, error)
         else:
@@ -189,6 +182,10 @@ class LeaderConnection(FrameProtocol):
                 ),
             )
         self.abort()
+
+    def _hang_up(self, message: str, error: Exception) -> None:
+        self._warn(message, error)
+        self.close()
 
     def _warn(self, message: str, error: Exception) -> None:
         self._environment.logger.warning(message, extra=fields(peer=self.peer_name, error=error))

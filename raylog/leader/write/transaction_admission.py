@@ -17,12 +17,12 @@ from raylog.coordination.effects import Place
 from raylog.leader.partitions.hosted import HostedPartition, HostedPartitions
 from raylog.leader.requests.call import Call
 from raylog.leader.tasks import Tasks
+from raylog.leader.write.produce_answers import name_of
 from raylog.leader.write.transaction_verifier import RETRIABLE, TransactionVerifier, Writer
 from raylog.model.buffers import Buffer
 from raylog.model.errors import CorruptError
 from raylog.partition.outcomes import Joined, Rejected
 from raylog.protocol.batch import BatchHeader, read_header
-from raylog.protocol.topic_produce import FIRST_VERSION_WITH_TOPIC_IDS
 from raylog.protocol.values import to_ms
 from raylog.storage.reference import decode_reference, is_reference
 
@@ -116,9 +116,8 @@ class TransactionAdmission:
         return [write for write in self._writes(call) if not write.hosted.core.gate.may_judge(write.header)]
 
     def _writes(self, call: Call) -> Iterator[_Write]:
-        by_id = call.head.api_version >= FIRST_VERSION_WITH_TOPIC_IDS
         for topic in call.request.topic_data:
-            name = topic.topic_id if by_id else topic.name
+            name = name_of(call, topic)
             for part in topic.partition_data:
                 hosted = self._partitions.find(name, part.index)
                 header = _header(part.records)

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from raylog.leader.log.log_mark import mark_leader_log
+from raylog.leader.log.followed_log import mark_leader_log
 from raylog.leader.maintenance.compaction import Compaction
 from raylog.leader.maintenance.compactor import CompactionJob, StoreCompactor
 from raylog.leader.maintenance.garbage import collect_garbage

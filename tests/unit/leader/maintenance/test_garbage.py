@@ -13,8 +13,8 @@ from uuid import UUID
 import pytest
 
 from raylog.leader.log.checkpoint_format import encode_checkpoint
+from raylog.leader.log.followed_log import mark_leader_log
 from raylog.leader.log.handover_reader import HandoverReader
-from raylog.leader.log.log_mark import mark_leader_log
 from raylog.leader.log.log_state import LedSnapshot, LogState
 from raylog.leader.log.row_location import object_key
 from raylog.leader.maintenance.garbage import Collected, collect_garbage

@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from raylog.leader.read.first_record import first_record
+from raylog.leader.read.batch_reader import first_record
 from raylog.partition.list_offsets import NO_SUCH_RECORD
 from raylog.protocol.records import Record, encode_batch
 
