@@ -16,8 +16,7 @@ from asn1crypto.core import ObjectIdentifier
 from asn1crypto.x509 import Certificate
 
 from raylog.model.errors import InvalidError
-from raylog.model.principal_mapping import PrincipalMapping
-from raylog.model.security import ListenerSecurity
+from raylog.model.security import ListenerSecurity, PrincipalMapping
 
 
 class Tls:

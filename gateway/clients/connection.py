@@ -40,8 +40,7 @@ from raylog.model.config import HostPort
 from raylog.model.errors import InvalidError, RetryError, StaleRouteError
 from raylog.model.features import GROUPS_SINCE
 from raylog.model.hosts import java_host
-from raylog.model.principal_mapping import principal_mapping
-from raylog.model.security import ANONYMOUS
+from raylog.model.security import ANONYMOUS, principal_mapping
 from raylog.protocol.frame_memory import SIZE_BYTES
 from raylog.protocol.framing import FrameProtocol
 from raylog.protocol.internal import CORRELATION_ID_MASK, ERROR_BIT

@@ -21,7 +21,7 @@ from raylog.model.admin import ControllerClient
 from raylog.model.clock import Clock
 from raylog.model.errors import RetryError
 from raylog.model.limits import Limits, stretch
-from raylog.model.producers import Producer
+from raylog.model.load import Producer
 from raylog.model.routing import TopicRoute
 
 _FULL_SHARE_MIN: Final = 0.6

@@ -13,7 +13,7 @@ from raylog.doctor.facts import Branch
 from raylog.model.admin import BALANCE_RESOURCE, BRANCH_RESOURCE, NODE_RESOURCE, PAST_RESOURCE, UPGRADE_RESOURCE
 from raylog.model.errors import InvalidError, RetryError
 from raylog.model.links import LINK_RESOURCE
-from raylog.model.producers import PRODUCER_RESOURCE, Producer, by_client
+from raylog.model.load import PRODUCER_RESOURCE, Producer, by_client
 from raylog.model.tables import TABLE_RESOURCE
 
 _ELECT_LEADERS: Final = 43

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
 
 from raylog.doctor.findings import command
-from raylog.model.producers import Producer
+from raylog.model.load import Producer
 from raylog.storage.stores.bucket_settings import BucketSettings
 
 INFO: Final = "raylog_node_info"

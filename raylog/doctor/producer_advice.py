@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import Final
 
-from raylog.model.producers import Producer
+from raylog.model.load import Producer
 
 _MIB: Final = 1 << 20
 _LARGE_BYTES: Final = 0.5 * _MIB

@@ -326,7 +326,7 @@ class ControllerClient(Protocol):
 
     @_waits(Patience.ONCE)
     async def report_producers(self, node_id: str, index: int, producers: Sequence[Mapping[str, object]]) -> None:
-        """A gateway tells of its busiest producers (``raylog.model.producers.Producer``, as a dict). A report replaces the one
+        """A gateway tells of its busiest producers (``raylog.model.load.Producer``, as a dict). A report replaces the one
         before."""
         ...
 

@@ -23,8 +23,14 @@ from raylog.model.config_key import (
 )
 from raylog.model.config_key import setting as _key
 from raylog.model.errors import InvalidError
-from raylog.model.principal_mapping import principal_mapping
-from raylog.model.security import AUDIENCE, ISSUER, UNVERIFIED_AUDIENCE, UNVERIFIED_ISSUER, complaint_of_keys_url
+from raylog.model.security import (
+    AUDIENCE,
+    ISSUER,
+    UNVERIFIED_AUDIENCE,
+    UNVERIFIED_ISSUER,
+    complaint_of_keys_url,
+    principal_mapping,
+)
 from raylog.model.topic_config import NO_TIERS, TOPIC_CONFIGS
 
 _NO_KERBEROS = "clients do not log in by Kerberos."

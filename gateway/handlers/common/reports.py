@@ -27,7 +27,7 @@ from raylog.model.config_key import ConfigEntry, ConfigSource, ConfigType
 from raylog.model.errors import CorruptError, InvalidError, NotFoundError, RetryError
 from raylog.model.features import BROUGHT, METADATA_VERSION
 from raylog.model.links import LINK_RESOURCE, Link, LinkDeletion, Promotion, Return, When
-from raylog.model.producers import PRODUCER_RESOURCE
+from raylog.model.load import PRODUCER_RESOURCE
 from raylog.model.tables import TABLE_RESOURCE
 from raylog.storage.branch import list_branches, read_branch
 from raylog.storage.keys import PARENT_KEY

@@ -10,7 +10,7 @@ from raylog.doctor.findings import Finding, Severity, checks, count, quoted, siz
 from raylog.doctor.producer_advice import advice
 from raylog.model.ages import age
 from raylog.model.hosts import is_loopback
-from raylog.model.producers import Producer
+from raylog.model.load import Producer
 from raylog.model.security import unverified_claims
 
 _LATE_S: Final = 600

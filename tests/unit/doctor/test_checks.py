@@ -21,7 +21,7 @@ from raylog.doctor.facts import (
     series,
 )
 from raylog.doctor.findings import registered
-from raylog.model.producers import Producer
+from raylog.model.load import Producer
 from raylog.model.security import ISSUER, KEYS_URL, UNVERIFIED_AUDIENCE
 from raylog.storage.stores.bucket_settings import BucketSettings, LifecycleRule
 

@@ -4,7 +4,7 @@ import pytest
 
 from raylog.model import broker_config
 from raylog.model.errors import InvalidError
-from raylog.model.principal_mapping import PrincipalMapping
+from raylog.model.security import PrincipalMapping
 
 DUKE = "CN=Duke,OU=ServiceUsers,O=Org,C=US"
 ADMIN = "CN=duke,OU=SME,O=mycp,L=Fulton,ST=MD,C=US"

@@ -10,7 +10,7 @@ from cryptography.hazmat.primitives.serialization import Encoding
 
 from raylog.gateway.authentication.tls import certificate_user, distinguished_name
 from raylog.model.errors import InvalidError
-from raylog.model.principal_mapping import PrincipalMapping
+from raylog.model.security import PrincipalMapping
 
 OF_JAVA = {
     "305e310b30090603550406130244453111300f06035504080c08486f6c737465696e310d300b06035504070c044b69656c3110300e060355040a0c07457861"

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 from kio.schema.errors import ErrorCode
 
 from raylog.gateway.producers.watch import QUEUE_TIME
-from raylog.model.producers import PRODUCER_RESOURCE, Producer, by_client
+from raylog.model.load import PRODUCER_RESOURCE, Producer, by_client
 from raylog.protocol.messages import request_types
 from raylog.protocol.values import i8
 from tests.unit.gateway.handlers.test_telemetry import gauge, push, pushed, subscribe

@@ -9,7 +9,7 @@ from prometheus_client import CollectorRegistry
 from raylog.gateway.metrics import GatewayMetrics
 from raylog.gateway.producers.pipeline import Pipeline
 from raylog.gateway.producers.watch import ProducerWatch
-from raylog.model.producers import Producer
+from raylog.model.load import Producer
 
 _LOOK_S = 10.0
 _PARTITION = SimpleNamespace(records=bytes(61))
