@@ -14,6 +14,7 @@ from typing import Any, ParamSpec, TypeVar
 
 import ray
 
+from raylog.actors.settings import TASK_OPTIONS
 from raylog.model.errors import RetryError
 
 
@@ -40,6 +41,12 @@ async def ask_ray(work: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
         return await in_a_thread(work, *args, **kwargs)
     except (ray.exceptions.RayError, RuntimeError, ConnectionError) as error:
         raise RetryError(f"Ray does not answer ({type(error).__name__}).") from error
+
+
+def submit_task(task: Callable[..., Any], *args: object, **options: object) -> Any:
+    """Start a function as a Ray task for batch work. ``options`` are Ray's, beside those of all such tasks."""
+    remote: Any = ray.remote(task)
+    return remote.options(**TASK_OPTIONS, **options).remote(*args)
 
 
 async def task_result(submit: Callable[[], Any], lost: str) -> Any:

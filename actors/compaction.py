@@ -5,13 +5,10 @@ Ray retries nothing: the leader plans anew. Brokers come first (actors/nice_task
 behind all others of its process.
 """
 
-from typing import Any
+from functools import partial
 
-import ray
-
-from raylog.actors.asking import task_result
+from raylog.actors.asking import submit_task, task_result
 from raylog.actors.role import set_up_role
-from raylog.actors.settings import TASK_OPTIONS
 from raylog.actors.this_node import this_node
 from raylog.leader.maintenance.compactor import CompactionJob, StoreCompactor
 from raylog.model.config import ClusterConfig
@@ -30,13 +27,10 @@ class RayCompactor:
         self._leader_id = leader_id
 
     async def compact(self, job: CompactionJob) -> Swap | Clean:
-        event = await task_result(lambda: self._submit(job), "The task that compacts was lost")
+        submit = partial(submit_task, compact_in_task, self._config, self._leader_id, job)
+        event = await task_result(submit, "The task that compacts was lost")
         assert isinstance(event, Swap | Clean)
         return event
-
-    def _submit(self, job: CompactionJob) -> Any:
-        task: Any = ray.remote(compact_in_task)
-        return task.options(**TASK_OPTIONS).remote(self._config, self._leader_id, job)
 
 
 def compact_in_task(config: ClusterConfig, leader_id: LeaderId, job: CompactionJob) -> Outcome:

@@ -16,7 +16,6 @@ from raylog.actors.launcher import close_roles, settings_of
 from raylog.actors.loop_thread import LoopThread, keep_what_is_here
 from raylog.actors.main_thread import let_main_thread_sleep, sleep_until_called
 from raylog.actors.nodes import LOOK_EVERY_S, RayAutoscaler, RayNodeProbe, RayNodes, follow_nodes
-from raylog.actors.past import RayPast
 from raylog.actors.role import RoleSetup, set_up_role
 from raylog.actors.settings import CALL_DELAY_S
 from raylog.actors.tables import RayTables
@@ -29,7 +28,7 @@ from raylog.model.logs import fields
 from raylog.protocol.handshake import NO_SECRET
 
 from .calls import Outcome, no_method
-from .garbage import RayCollection
+from .garbage import RayCollection, RayPast
 from .launcher import RayLauncher
 
 if TYPE_CHECKING:

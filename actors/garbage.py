@@ -1,22 +1,24 @@
-"""Garbage collection as a Ray task. Ray chooses the node, as a round talks to the bucket alone. The work itself is in
-raylog/bucket/ and raylog/leader/. Ray retries nothing: the next round does what this one has not.
+"""The controller's work on the whole bucket, as Ray tasks: collecting garbage, and reading the past that is not collected yet.
+The logs of a large cluster would hold the controller up. Ray chooses the node, as a task talks to the bucket alone. The work
+itself is in raylog/bucket/ and raylog/leader/.
+
+Ray retries nothing: the next round collects what this one has not, and whoever wants a topic back asks again.
 """
 
 import asyncio
-from typing import Any
+from functools import partial
 
-import ray
-
-from raylog.actors.asking import task_result
+from raylog.actors.asking import submit_task, task_result
 from raylog.actors.nodes import RayNodes
 from raylog.actors.role import set_up_role
-from raylog.actors.settings import TASK_OPTIONS
 from raylog.actors.this_node import this_node
+from raylog.controller.ports import PastTopic
 from raylog.model.config import ClusterConfig
 from raylog.model.errors import RaylogError
-from raylog.model.ids import TopicPartition
+from raylog.model.ids import TopicId, TopicPartition
 
 from .calls import Outcome
+from .nice_task import run_nicely
 
 
 class RayCollection:
@@ -29,11 +31,8 @@ class RayCollection:
     async def collect(self, led: frozenset[TopicPartition]) -> None:
         """One round. Raises the errors of ``raylog.bucket.collection.collect_bucket``, and RetryError if the task was
         lost."""
-        await task_result(lambda: self._submit(led), "The task that collects garbage was lost")
-
-    def _submit(self, led: frozenset[TopicPartition]) -> Any:
-        task: Any = ray.remote(collect_in_task)
-        return task.options(**TASK_OPTIONS, **self._nodes.for_batch_work()).remote(self._config, led)
+        submit = partial(submit_task, collect_in_task, self._config, led, **self._nodes.for_batch_work())
+        await task_result(submit, "The task that collects garbage was lost")
 
 
 def collect_in_task(config: ClusterConfig, led: frozenset[TopicPartition]) -> Outcome:
@@ -56,3 +55,33 @@ async def _collect(config: ClusterConfig, led: frozenset[TopicPartition]) -> int
     finally:
         await store.close()
     return collected.deleted
+
+
+class RayPast:
+    """The port of the same name. See ``raylog.controller.ports``."""
+
+    def __init__(self, config: ClusterConfig, nodes: RayNodes) -> None:
+        self._config = config
+        self._nodes = nodes
+
+    async def find_topic(self, name: str, at_ms: int, topic_id: TopicId) -> PastTopic:
+        submit = partial(submit_task, find_in_task, self._config, name, at_ms, topic_id, **self._nodes.for_batch_work())
+        found = await task_result(submit, "The task that looks for the topic was lost")
+        assert isinstance(found, PastTopic)
+        return found
+
+
+def find_in_task(config: ClusterConfig, name: str, at_ms: int, topic_id: TopicId) -> Outcome:
+    """The task: it returns an error as a value."""
+    return run_nicely(lambda: _find(config, name, at_ms, topic_id), "past")
+
+
+async def _find(config: ClusterConfig, name: str, at_ms: int, topic_id: TopicId) -> PastTopic:
+    setup = set_up_role(config, "past", this_node().name)
+    from raylog.bucket.past_topic import find_topic
+
+    store = await setup.open_store(is_proven=True)
+    try:
+        return await find_topic(store, name, at_ms, topic_id, clock=setup.clock, rng=setup.rng, limits=setup.limits)
+    finally:
+        await store.close()

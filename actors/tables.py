@@ -5,16 +5,13 @@ work itself is in raylog/tables.
 import asyncio
 from collections.abc import AsyncGenerator, Collection, Iterator
 from contextlib import aclosing
-from typing import Any
+from functools import partial
 
-import ray
-
-from raylog.actors.asking import LostTaskError, task_results
+from raylog.actors.asking import LostTaskError, submit_task, task_results
 from raylog.actors.calls import Outcome
 from raylog.actors.nice_task import iterate_nicely
 from raylog.actors.nodes import RayNodes
 from raylog.actors.role import set_up_role
-from raylog.actors.settings import TASK_OPTIONS
 from raylog.actors.this_node import this_node
 from raylog.model.config import ClusterConfig
 from raylog.model.errors import RaylogError
@@ -37,9 +34,11 @@ class RayTables:
         """One task. It tells of each table when it is done with it. Raises InvalidError if no table can be written, and
         RetryError."""
         left, begun = set(topics), set[TopicId]()
+        options = {**self._nodes.for_batch_work(), "num_returns": "streaming"}
+        submit = partial(submit_task, write_in_task, self._config, topics, **options)
         lost = "The task that writes the table was lost"
         try:
-            async with aclosing(task_results(lambda: self._submit(topics), lost, _TABLE_S_MAX)) as told:
+            async with aclosing(task_results(submit, lost, _TABLE_S_MAX)) as told:
                 async for topic, outcome in told:
                     begun.add(topic)
                     if outcome is not None:
@@ -50,12 +49,6 @@ class RayTables:
             for topic in left:
                 is_lost = topic in suspects
                 yield topic, TableOutcome(is_behind=True, is_lost=is_lost, fault=str(error) if is_lost else "")
-
-    def _submit(self, topics: Collection[TopicId]) -> Any:
-        task: Any = ray.remote(write_in_task)
-        return task.options(**TASK_OPTIONS, **self._nodes.for_batch_work(), num_returns="streaming").remote(
-            self._config, topics
-        )
 
 
 def write_in_task(config: ClusterConfig, topics: Collection[TopicId]) -> Iterator[Outcome]:

@@ -1,5 +1,5 @@
 """What others do for the controller: they start and end leaders, the roles of nodes, and nodes, and read what was in the bucket.
-Ray does it in a real cluster (``actors/launcher.py``, ``actors/nodes.py``, ``actors/past.py``).
+Ray does it in a real cluster (``actors/launcher.py``, ``actors/nodes.py``, ``actors/garbage.py``).
 
 Calls may be repeated. They raise RetryError if that is impossible now.
 """
