@@ -7,14 +7,15 @@ Batch work is a question, too: a Ray task does it, and the caller waits for its 
 """
 
 import asyncio
-from collections.abc import AsyncGenerator, Callable
+from collections.abc import AsyncGenerator, Callable, Collection
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from functools import partial
 from typing import Any, ParamSpec, TypeVar
 
 import ray
 
-from raylog.actors.settings import TASK_OPTIONS
+from raylog.actors.settings import NAMESPACE, TASK_OPTIONS
 from raylog.model.errors import RetryError
 
 
@@ -41,6 +42,24 @@ async def ask_ray(work: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
         return await in_a_thread(work, *args, **kwargs)
     except (ray.exceptions.RayError, RuntimeError, ConnectionError) as error:
         raise RetryError(f"Ray does not answer ({type(error).__name__}).") from error
+
+
+def find_actor(name: str) -> Any:
+    """The handle of a role's actor. None if there is none of this name."""
+    try:
+        return ray.get_actor(name, NAMESPACE)
+    except ValueError:
+        return None
+
+
+def answers_to(asked: Collection[Any], within_s: float) -> dict[Any, Any]:
+    """The results of calls and tasks, by Ray's references. Those that fail or take longer are left out."""
+    answered, _ = ray.wait(list(asked), num_returns=len(asked), timeout=within_s) if asked else ([], [])
+    answers = {}
+    for ref in answered:
+        with suppress(ray.exceptions.RayError):
+            answers[ref] = ray.get(ref)
+    return answers
 
 
 def submit_task(task: Callable[..., Any], *args: object, **options: object) -> Any:

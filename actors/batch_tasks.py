@@ -131,13 +131,14 @@ def _cpus(node: dict[str, Any]) -> float:
 def _nodes_that_see(folder: Path) -> list[dict[str, Any]]:
     import ray
 
+    from raylog.actors.asking import answers_to
+
     mark = folder / f".{_MARK}-{uuid.uuid4().hex}"
     mark.touch()
     try:
         nodes = [node for node in ray.nodes() if node["Alive"]]
         asked = {_submit(node["NodeID"], _sees, str(mark)): node for node in nodes}
-        answered, _ = ray.wait(list(asked), num_returns=len(asked), timeout=_PROBE_S_MAX)
-        found = [asked[answer] for answer in answered if _is_true(answer)]
+        found = [asked[ref] for ref, sees in answers_to(asked, _PROBE_S_MAX).items() if sees]
     finally:
         mark.unlink(missing_ok=True)
     if not found:
@@ -145,15 +146,6 @@ def _nodes_that_see(folder: Path) -> list[dict[str, Any]]:
             f"No node of this Ray cluster sees {folder}: run the command on one of its nodes, or leave --address out."
         )
     return found
-
-
-def _is_true(answer: Any) -> bool:
-    import ray
-
-    try:
-        return bool(ray.get(answer))
-    except ray.exceptions.RayError:
-        return False
 
 
 def _sees(path: str) -> bool:

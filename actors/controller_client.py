@@ -16,11 +16,11 @@ import ray
 from ray.exceptions import RayError
 from ray.util import list_named_actors
 
-from raylog.actors.asking import ask_ray, in_a_thread
+from raylog.actors.asking import answers_to, ask_ray, find_actor, in_a_thread
 from raylog.actors.calls import Outcome, no_method
 from raylog.actors.main_thread import announce_call
 from raylog.actors.settings import CONTROLLER_NAME, GATEWAY_PREFIX, LEADER_PREFIX, NAMESPACE
-from raylog.actors.this_node import NODE_LABEL
+from raylog.actors.this_node import name_of
 from raylog.model.admin import CALLS, Patience
 from raylog.model.clock import Clock
 from raylog.model.errors import InvalidError, RetryError
@@ -40,32 +40,20 @@ minutes. To ask again then does no harm."""
 
 def role_versions() -> list[RoleVersion]:
     """The versions of all roles of this Ray. A role that does not answer has an unknown one."""
-    nodes = {
-        str(row["NodeID"]): row["Labels"].get(NODE_LABEL) or row["NodeName"] or row["NodeManagerAddress"]
-        for row in ray.nodes()
-    }
+    nodes = {str(row["NodeID"]): name_of(row) for row in ray.nodes()}
     asked: dict[Any, tuple[str, str]] = {}
     for name in list_named_actors():
-        if name.startswith((CONTROLLER_NAME, GATEWAY_PREFIX, LEADER_PREFIX)):
-            try:
-                actor: Any = ray.get_actor(name, NAMESPACE)
-            except ValueError:  # it has ended since
-                continue
+        if (
+            name.startswith((CONTROLLER_NAME, GATEWAY_PREFIX, LEADER_PREFIX))
+            and (actor := find_actor(name)) is not None
+        ):
             place = ray._private.state.actors(actor._actor_id.hex()).get("Address", {}).get("NodeID", "")
             version = actor.__ray_call__.remote(getattr, _ATTRIBUTE, METADATA_VERSION_MIN)
-            asked[version] = name, str(nodes.get(place, ""))
-    answered, _ = ray.wait(list(asked), num_returns=len(asked), timeout=_VERSIONS_S_MAX) if asked else ([], [])
+            asked[version] = name, nodes.get(place, "")
+    versions = answers_to(asked, _VERSIONS_S_MAX)
     return [
-        RoleVersion(role=role, node=node, metadata_version=_answer(ref) if ref in answered else 0)
-        for ref, (role, node) in asked.items()
+        RoleVersion(role=role, node=node, metadata_version=versions.get(ref, 0)) for ref, (role, node) in asked.items()
     ]
-
-
-def _answer(ref: Any) -> int:
-    try:
-        return int(ray.get(ref))
-    except ray.exceptions.RayError:
-        return 0
 
 
 class RayControllerClient:

@@ -3,14 +3,13 @@ status, and whether clients are served. Commands import this module, so it impor
 """
 
 import socket
-import threading
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, Final
 
 from raylog.actors.lasting_errors import forget_errors, last_reason, raise_told_error
-from raylog.actors.settings import CONTROLLER_NAME, NAMESPACE
-from raylog.model.clock import Clock, SystemClock, system_random
+from raylog.actors.settings import CONTROLLER_NAME
+from raylog.model.clock import Clock, SystemClock, block, system_random
 from raylog.model.config import ClusterConfig, HostPort
 from raylog.model.errors import RetryError
 from raylog.model.security import OPEN, ListenerSecurity
@@ -26,6 +25,7 @@ _START_BYTES: Final = 8 << 20
 READY_TIMEOUT_S = 120.0
 POLL_S = 0.05
 _ORDER_S_MAX = 10.0
+RESTARTING: Final = "Raylog's controller does not answer just now: it is being restarted, so try again."
 
 Step = Callable[[str], None]
 """It is told what is being done, for a person who waits."""
@@ -135,9 +135,7 @@ def ask_controller(controller: Any, method: str, *args: object, **kwargs: object
     try:
         outcome = ray.get(controller.call.remote(method, args, kwargs), timeout=_ORDER_S_MAX)
     except ray.exceptions.RayError as error:
-        raise RetryError(
-            "Raylog's controller does not answer just now: it is being restarted, so try again."
-        ) from error
+        raise RetryError(RESTARTING) from error
     return outcome.unwrap()
 
 
@@ -161,13 +159,10 @@ def bucket_of(cluster_id: str) -> str | None:
     """The URL of the cluster's bucket, if that cluster runs on the Ray that this process is connected to."""
     import ray
 
-    if not ray.is_initialized():
-        return None
-    try:
-        controller = ray.get_actor(CONTROLLER_NAME, NAMESPACE)
-    except ValueError:
-        return None
-    if controller_status(controller).get("cluster_id") != cluster_id:
+    from raylog.actors.asking import find_actor
+
+    controller = find_actor(CONTROLLER_NAME) if ray.is_initialized() else None
+    if controller is None or controller_status(controller).get("cluster_id") != cluster_id:
         return None
     try:
         # Not a method: the call of one that an earlier version does not have would end its process.
@@ -208,7 +203,7 @@ def wait_until_serving(
         status = controller_status(controller)
         if is_ready(status) and are_served(status):
             return status
-        pause(poll_s)
+        block(poll_s)
     reason = last_reason(Path(run_dir))
     raise RetryError(
         f"Raylog was not ready within {READY_TIMEOUT_S:.0f} s; the logs in {run_dir}/logs {logs_say}."
@@ -226,28 +221,19 @@ def check_store(config: ClusterConfig) -> None:
     from raylog.storage.stores.store_url import open_store
     from raylog.storage.wals.wal_class import check_buckets
 
+    clock, rng, limits = SystemClock(), system_random(), Limits.from_mapping(config.limits)
+
     async def check() -> None:
-        store = await open_store(
-            config.store,
-            clock=SystemClock(),
-            rng=system_random(),
-            limits=Limits.from_mapping(config.limits),
-            registry=None,
-        )
+        store = await open_store(config.store, clock=clock, rng=rng, limits=limits)
         try:
-            await self_test(store, rng=system_random())
+            await self_test(store, rng=rng)
             await store.check_whole()
-            await check_buckets(config.wal, SystemClock(), system_random())
+            await check_buckets(config.wal, clock, rng)
             if config.follow:
                 from raylog.bucket.follower import check_follower
 
-                limits = Limits.from_mapping(config.limits)
-                await check_follower(store, config.follow, clock=SystemClock(), rng=system_random(), limits=limits)
+                await check_follower(store, config.follow, clock=clock, rng=rng, limits=limits)
         finally:
             await store.close()
 
     asyncio.run(check())
-
-
-def pause(seconds: float) -> None:
-    threading.Event().wait(seconds)

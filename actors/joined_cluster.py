@@ -1,7 +1,6 @@
 """Raylog on a Ray cluster that runs already. Its roles are detached actors on all nodes, and outlive the command that starts
 them."""
 
-import contextlib
 import os
 import socket
 import tempfile
@@ -11,6 +10,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from raylog.actors.deployment import (
+    RESTARTING,
     Check,
     Step,
     ask_controller,
@@ -18,14 +18,13 @@ from raylog.actors.deployment import (
     clients_are_served,
     controller_status,
     first_line,
-    pause,
     require_room,
     start_controller,
     wait_until_serving,
 )
 from raylog.actors.lasting_errors import raise_told_end
 from raylog.actors.settings import CONTROLLER_NAME, GATEWAY_PREFIX, NAMESPACE, prepare_environment
-from raylog.model.clock import Clock
+from raylog.model.clock import Clock, block
 from raylog.model.config import ClusterConfig, HostPort
 from raylog.model.errors import AlreadyExistsError, InvalidError, NotFoundError, RetryError
 from raylog.model.security import CredentialAlteration
@@ -130,8 +129,8 @@ class JoinedCluster:
             status = controller_status(self._controller())
             if status and is_reached(status):
                 return status
-            pause(_POLL_S)
-        raise _restarting()
+            block(_POLL_S)
+        raise RetryError(RESTARTING)
 
     @property
     def is_deployed(self) -> bool:
@@ -167,28 +166,20 @@ class JoinedCluster:
         self.check()
         status = controller_status(self._controller())
         if not status:
-            raise _restarting()
+            raise RetryError(RESTARTING)
         return status
 
     def zone_bytes(self) -> "list[ZoneBytes]":
         """The bytes that went over the connections of each gateway since it started, by zones. Gateways that do not answer are
         left out."""
-        import ray
         from ray.util import list_named_actors
 
+        from raylog.actors.asking import answers_to, find_actor
         from raylog.gateway.leaders.zone_traffic import added_up
 
-        found: list[ZoneBytes] = []
-        asked: list[Any] = []
-        for name in list_named_actors():
-            if name.startswith(GATEWAY_PREFIX):
-                with contextlib.suppress(ValueError):  # the gateway has ended since
-                    asked.append(ray.get_actor(name, NAMESPACE).zone_bytes.remote())
-        answered, _ = ray.wait(asked, num_returns=len(asked), timeout=_ASK_S_MAX) if asked else ([], [])
-        for answer in answered:
-            with contextlib.suppress(ray.exceptions.RayError):
-                found += ray.get(answer)
-        return added_up(found)
+        gateways = [find_actor(name) for name in list_named_actors() if name.startswith(GATEWAY_PREFIX)]
+        asked = [gateway.zone_bytes.remote() for gateway in gateways if gateway is not None]
+        return added_up([each for answer in answers_to(asked, _ASK_S_MAX).values() for each in answer])
 
     def drain(self, node: str, *, drain: bool) -> None:
         """Empty a node, or take that back. May be repeated. Raises InvalidError if that is impossible, and the errors of
@@ -202,7 +193,7 @@ class JoinedCluster:
         if self._controller() is None:
             if self._run_dir is not None:
                 raise_told_end(self._run_dir)
-            raise _not_here()
+            raise NotFoundError("Raylog does not run on this Ray: start it with 'raylog start --address ADDRESS'.")
 
     def stop(self, step: Step) -> None:
         """Close and end every role gracefully. Roles that are not there are skipped."""
@@ -216,12 +207,9 @@ class JoinedCluster:
         ray.shutdown()
 
     def _controller(self) -> Any:
-        import ray
+        from raylog.actors.asking import find_actor
 
-        try:
-            return ray.get_actor(CONTROLLER_NAME, NAMESPACE)
-        except ValueError:
-            return None
+        return find_actor(CONTROLLER_NAME)
 
 
 def _connect(address: str) -> None:
@@ -235,11 +223,3 @@ def _own_head() -> str | None:
 
     of_ray: Any = services
     return of_ray.canonicalize_bootstrap_address("auto") or None
-
-
-def _not_here() -> NotFoundError:
-    return NotFoundError("Raylog does not run on this Ray: start it with 'raylog start --address ADDRESS'.")
-
-
-def _restarting() -> RetryError:
-    return RetryError("Raylog's controller does not answer just now: it is being restarted, so try again.")

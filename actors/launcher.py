@@ -16,7 +16,7 @@ from ray.experimental import internal_kv
 from ray.util import list_named_actors
 from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
-from raylog.actors.asking import ask_ray
+from raylog.actors.asking import ask_ray, find_actor
 from raylog.actors.nodes import ANY_NODE, RAY_ID_LABEL, SOME_RESOURCE, Placement, RayNode, RayNodes
 from raylog.actors.settings import (
     CLOSE_S_MAX,
@@ -84,7 +84,7 @@ class RayLauncher:
         start_actor(LeaderActor, name, *args, placement=placement)
 
     def _is_starting(self, leader_id: LeaderId, away: frozenset[str]) -> bool:
-        actor = _find(leader_name(leader_id, newest_incarnation(list_named_actors(), leader_id)))
+        actor = find_actor(leader_name(leader_id, newest_incarnation(list_named_actors(), leader_id)))
         if actor is None:
             return False
         seen = ray._private.state.actors(actor._actor_id.hex())
@@ -176,20 +176,13 @@ def start_actor(actor_class: type, name: str, *args: object, placement: Placemen
 
 def close_actors(names: Sequence[str], timeout_s: float) -> None:
     """Ask named actors to close gracefully, all at once, and then end them for good. Actors that are not there are skipped."""
-    actors = [actor for name in names if (actor := _find(name)) is not None]
+    actors = [actor for name in names if (actor := find_actor(name)) is not None]
     closing = [actor.close.remote() for actor in actors]
     if closing:
         ray.wait(closing, num_returns=len(closing), timeout=timeout_s)
     end_for_good: Any = ray.kill
     for actor in actors:
         end_for_good(actor, no_restart=True)
-
-
-def _find(name: str) -> Any:
-    try:
-        return ray.get_actor(name, NAMESPACE)
-    except ValueError:
-        return None
 
 
 def close_roles(step: Callable[[str], None]) -> None:

@@ -21,16 +21,15 @@ from raylog.actors.deployment import (
     ask_controller,
     check_store,
     clients_are_served,
-    pause,
     require_room,
     start_controller,
     wait_until_serving,
 )
 from raylog.actors.lasting_errors import raise_told_end
 from raylog.actors.ray_start import check_processes, end_processes, start_ray
-from raylog.actors.settings import CLOSE_S_MAX, keep_others_out, prepare_environment
+from raylog.actors.settings import keep_others_out, prepare_environment
 from raylog.actors.this_node import NODE_LABEL
-from raylog.model.clock import Clock
+from raylog.model.clock import Clock, block
 from raylog.model.config import ClusterConfig, HostPort
 from raylog.model.errors import InvalidError, RetryError
 from raylog.model.security import CredentialAlteration
@@ -163,7 +162,7 @@ class LocalCluster:
         except (RetryError, ray.exceptions.RayError):  # Ray may answer with an error before its end is seen.
             step("ending all processes")
             listen = HostPort.parse(self.config.listen)
-            end_processes(lambda: _is_free(listen), lambda: pause(POLL_S), int(CLOSE_S_MAX / POLL_S))
+            end_processes(lambda: _is_free(listen))
         finally:
             ray.shutdown()
             if self._lock >= 0:
@@ -243,5 +242,5 @@ def _result(doing: "Future[T]", check: Check) -> T:
     """Wait for the work that ``_begin`` has begun. ``check`` is called meanwhile, and an error that it raises ends the wait."""
     while not doing.done():
         check()
-        pause(POLL_S)
+        block(POLL_S)
     return doing.result()

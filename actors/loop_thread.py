@@ -75,9 +75,7 @@ class LoopThread:
         sys.setswitchinterval(_SWITCH_INTERVAL_S)
         collect_seldom()
         self._loop = uvloop.new_event_loop()
-        self._life: asyncio.Future[None] | None = None
-        self._thread = threading.Thread(target=self._loop.run_forever, name=name, daemon=True)
-        self._thread.start()
+        threading.Thread(target=self._loop.run_forever, name=name, daemon=True).start()
 
     async def call(self, work: Coroutine[Any, Any, T]) -> T:
         """Run ``work`` on this loop and await its result from another loop."""

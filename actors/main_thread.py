@@ -20,6 +20,8 @@ from typing import Final
 
 import ray
 
+from raylog.actors.settings import SOCKETS_FOLDER
+
 _LOOK_S = 0.00003
 """The time from the end of a sleep to the next signal. That signal's handler runs at Ray's next look, 10 ms later, and calls
 that have arrived during the sleep begin in between. The signal must come after the handler has returned, but while the thread is
@@ -28,7 +30,7 @@ _BUSY_S = 1.0
 """The time to the next signal, after one that found the main thread at work."""
 _CALLED_S = 0.2
 """An announced call arrives within this time."""
-_CALLED = "sockets/controller.pid"
+_CALLED = Path(SOCKETS_FOLDER, "controller.pid")
 _WAKE: Final = signal.SIGURG
 """A process without a handler for this signal ignores it. The process id may belong to such a process by now."""
 

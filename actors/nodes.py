@@ -18,7 +18,7 @@ from ray.exceptions import RayError
 
 from raylog.actors.asking import ask_ray, in_a_thread
 from raylog.actors.settings import NAMESPACE, gateway_name
-from raylog.actors.this_node import GROUP_LABEL, NODE_LABEL, WILDCARDS, listen_address, zone_of
+from raylog.actors.this_node import GROUP_LABEL, NODE_LABEL, WILDCARDS, listen_address, name_of, zone_of
 from raylog.controller.placement.node import Node
 from raylog.controller.ports import NodeRequest, SizeRequest
 from raylog.model.clock import Clock, SystemClock
@@ -159,11 +159,11 @@ async def without_former_starts(table: list[dict[str, Any]]) -> list[dict[str, A
     """Leave out nodes that have started again, where Ray still counts the former start as alive. Nothing listens there any
     more."""
     alive = [row for row in table if row["Alive"]]
-    names = Counter(_name(row) for row in alive)
-    doubled = [row for row in alive if names[_name(row)] > 1]
+    names = Counter(name_of(row) for row in alive)
+    doubled = [row for row in alive if names[name_of(row)] > 1]
     answers = await asyncio.gather(*(accepts(_raylet(row), CONNECT_S_MAX) for row in doubled))
-    there = {_name(row) for row, answered in zip(doubled, answers, strict=True) if answered}
-    former = [row for row, answered in zip(doubled, answers, strict=True) if not answered and _name(row) in there]
+    there = {name_of(row) for row, answered in zip(doubled, answers, strict=True) if answered}
+    former = [row for row, answered in zip(doubled, answers, strict=True) if not answered and name_of(row) in there]
     return [row for row in alive if row not in former]
 
 
@@ -199,10 +199,6 @@ def _draining(node: RayNode) -> RayNode:
     return replace(node, node=replace(node.node, is_draining=True))
 
 
-def _name(row: Mapping[str, Any]) -> str:
-    return row["Labels"].get(NODE_LABEL) or str(row["NodeName"]) or str(row["NodeManagerAddress"])
-
-
 def _raylet(row: Mapping[str, Any]) -> HostPort:
     return HostPort(host=str(row["NodeManagerAddress"]), port=int(row["NodeManagerPort"]))
 
@@ -215,7 +211,7 @@ def _read_node(row: Mapping[str, Any], config: ClusterConfig) -> RayNode:
     listen = listen_address(config, labels)
     reached_at = HostPort(host=address if listen.host in WILDCARDS else listen.host, port=listen.port)
     node = Node(
-        name=_name(row),
+        name=name_of(row),
         address=str(reached_at),
         zone=zone_of(labels, config),
         group=labels.get(GROUP_LABEL, ""),

@@ -34,9 +34,9 @@ from unittest.mock import patch
 import psutil
 import yaml
 
-from raylog.actors.deployment import POLL_S, READY_TIMEOUT_S, first_line, pause
-from raylog.actors.settings import NAMESPACE, prepare_environment
-from raylog.model.clock import SystemClock
+from raylog.actors.deployment import POLL_S, READY_TIMEOUT_S, first_line
+from raylog.actors.settings import CLOSE_S_MAX, NAMESPACE, prepare_environment
+from raylog.model.clock import SystemClock, block
 from raylog.model.errors import RetryError
 
 _OBJECT_STORE_BYTES = 80 << 20  # Ray's minimum is 75 MiB, and Raylog does not use it
@@ -144,7 +144,7 @@ def _processes(kind: str) -> list[Any]:
     return [] if node is None else node.all_processes.get(kind, [])
 
 
-def end_processes(is_free: Callable[[], bool], pause: Callable[[], None], pauses_max: int) -> None:
+def end_processes(is_free: Callable[[], bool]) -> None:
     """Kill all of them with SIGKILL. Then wait until the roles have ended (``end_with_parent``) and their port ``is_free``. Ray's
     own agents may look for the GCS for a minute before they end, but they serve no client.
     """
@@ -153,10 +153,10 @@ def end_processes(is_free: Callable[[], bool], pause: Callable[[], None], pauses
     node: Any = ray._private.worker._global_node
     if node is not None:
         node.kill_all_processes(check_alive=False, allow_graceful=False, wait=True)
-    for _ in range(pauses_max):
+    for _ in range(int(CLOSE_S_MAX / POLL_S)):
         if is_free():
             return
-        pause()
+        block(POLL_S)
 
 
 def run_ray(arguments: Sequence[str]) -> None:
@@ -226,7 +226,7 @@ def _patient(ask: Callable[[str, str], Any]) -> Callable[[str, str], Any]:
             except RuntimeError:  # the node has not registered yet
                 if not _has_raylet() or clock.monotonic() > until_s:
                     raise
-            pause(POLL_S)
+            block(POLL_S)
 
     return get_node
 
@@ -298,7 +298,7 @@ def _outlive_head(arguments: Sequence[str]) -> None:
     while clock.monotonic() < until_s:
         if _heads() - former:
             return
-        pause(_LOOK_EVERY_S)
+        block(_LOOK_EVERY_S)
     _stop_ray_on(workers, config)
 
 

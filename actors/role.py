@@ -13,6 +13,9 @@ from logging.handlers import RotatingFileHandler
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+import psutil
+
+from raylog.actors.settings import SOCKETS_FOLDER
 from raylog.model.clock import Clock, Random, SystemClock, system_random
 from raylog.model.config import ClusterConfig
 from raylog.model.errors import InvalidError
@@ -56,7 +59,7 @@ class RoleSetup:
     @property
     def sockets_dir(self) -> Path:
         """The folder where the roles of a node find each other. Only their user can enter it."""
-        return self.run_dir / "sockets"
+        return self.run_dir / SOCKETS_FOLDER
 
     async def open_store(self, *, is_proven: bool = False) -> "BranchStore":
         """``RetryingStore`` explains ``is_proven``."""
@@ -134,18 +137,8 @@ def _forget_gauges_of_the_dead(folder: Path) -> None:
     # prometheus-client's ``mark_process_dead`` fails if two processes that start at the same time find the same dead one.
     for path in folder.iterdir():
         found = _LIVE_GAUGE.fullmatch(path.name)
-        if found is not None and not _is_alive(int(found["pid"])):
+        if found is not None and not psutil.pid_exists(int(found["pid"])):
             path.unlink(missing_ok=True)
-
-
-def _is_alive(pid: int) -> bool:
-    try:
-        os.kill(pid, 0)
-    except ProcessLookupError:
-        return False
-    except PermissionError:
-        return True
-    return True
 
 
 def allow_open_files(connections_max: int, log: RoleLogger) -> int:

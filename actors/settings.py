@@ -22,6 +22,9 @@ CONTROLLER_NAME = "raylog-controller"
 LEADER_PREFIX = "raylog-leader-"
 GATEWAY_PREFIX = "raylog-gateway-"
 
+SOCKETS_FOLDER = "sockets"
+"""In a node's run folder: where its roles find each other."""
+
 CALL_DELAY_S = 0.5
 """How long a call to a role's actor may wait, as its main thread sleeps (actors/main_thread.py)."""
 

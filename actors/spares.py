@@ -27,6 +27,7 @@ import ray
 
 from raylog.actors.main_thread import wake_main_thread
 from raylog.actors.settings import PRELOAD_VARIABLE, WARM_MODULES
+from raylog.actors.this_node import own_row
 from raylog.model.clock import Clock
 from raylog.model.errors import RetryError
 from raylog.model.logs import RoleLogger, fields
@@ -189,11 +190,10 @@ def _start_spare() -> None:
 
 
 def _raylet_address() -> str:
-    here = ray.get_runtime_context().get_node_id()
-    for node in ray.nodes():
-        if node["NodeID"] == here:
-            return f"{node['NodeManagerAddress']}:{node['NodeManagerPort']}"
-    raise RetryError("Ray does not know this node yet.")
+    node = own_row()
+    if not node:
+        raise RetryError("Ray does not know this node yet.")
+    return f"{node['NodeManagerAddress']}:{node['NodeManagerPort']}"
 
 
 async def delete_old_logs(clock: Clock, log: RoleLogger) -> None:

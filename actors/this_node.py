@@ -40,7 +40,7 @@ def this_node() -> ThisNode:
 
     labels: Any = ray.get_runtime_context().get_node_labels()  # a dict of strings, whatever its annotation says
     address = str(ray.util.get_node_ip_address())
-    return ThisNode(name=labels.get(NODE_LABEL) or _named_at_start() or address, address=address, labels=labels)
+    return ThisNode(name=labels.get(NODE_LABEL) or own_row().get("NodeName") or address, address=address, labels=labels)
 
 
 def ray_address() -> str:
@@ -50,11 +50,17 @@ def ray_address() -> str:
     return str(ray.get_runtime_context().gcs_address)
 
 
-def _named_at_start() -> str | None:
+def own_row() -> Mapping[str, Any]:
+    """This node in Ray's table of nodes. Empty if Ray does not know it yet."""
     import ray
 
     own = ray.get_runtime_context().get_node_id()
-    return next((str(row["NodeName"]) for row in ray.nodes() if row["NodeID"] == own), None)
+    return next((row for row in ray.nodes() if row["NodeID"] == own), {})
+
+
+def name_of(row: Mapping[str, Any]) -> str:
+    """The name of a node in Ray's table."""
+    return str(row["Labels"].get(NODE_LABEL) or row["NodeName"] or row["NodeManagerAddress"])
 
 
 def zone_of(labels: Mapping[str, str], config: ClusterConfig) -> str | None:
