@@ -123,7 +123,7 @@ def start_controller(config: ClusterConfig, *, is_alone: bool) -> Any:
     secret = None if is_alone else ClusterSecret.new()
     # On the head: while that is away, nobody could start the controller elsewhere. And the loss of another node does not take the
     # controller along, which starts that node's leaders elsewhere long before Ray has seen the loss.
-    placement = None if is_alone else leader_placement({}, HEAD_RESOURCE, None)
+    placement = {} if is_alone else leader_placement({}, HEAD_RESOURCE, None)
     deployment_id = new_deployment_id(SystemClock().wall_ms(), system_random())
     return start_actor(ControllerActor, CONTROLLER_NAME, config, deployment_id, secret, placement=placement)
 

@@ -156,7 +156,7 @@ def leader_placement(
     return placement
 
 
-def start_actor(actor_class: type, name: str, *args: object, placement: Placement | None = None) -> Any:
+def start_actor(actor_class: type, name: str, *args: object, placement: Placement) -> Any:
     """A handle to the named actor, which is started unless it exists. The actor outlives its creator and is always restarted. It
     reserves no CPUs, as the roles share them. Calls run at once, as long polls wait inside, and Ray never repeats them.
     """
@@ -170,7 +170,7 @@ def start_actor(actor_class: type, name: str, *args: object, placement: Placemen
         max_restarts=-1,
         max_task_retries=0,
         max_concurrency=_MAX_CONCURRENCY,
-        **(placement or {}),
+        **placement,
     ).remote(*args)
 
 

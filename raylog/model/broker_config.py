@@ -33,7 +33,6 @@ class BrokerConfig:
     leader_imbalance_check_interval_seconds: int
     leader_imbalance_per_broker_percentage: int
     num_partitions: int
-    offsets_topic_num_partitions: int
     offsets_topic_replication_factor: int
     producer_id_expiration_ms: int
     quota_window_num: int

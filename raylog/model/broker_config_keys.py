@@ -66,12 +66,12 @@ def _at_start(
     effect: Effect = Effect.ACTS,
 ) -> ConfigKey:
     """The setting decides who may do what, so no client may change it."""
-    return replace(_key(name, type_, default, doc, effect, check, dynamic=False), at_start=True)
+    return _key(name, type_, default, doc, effect, check, dynamic=False, at_start=True)
 
 
 def _of_one_broker(name: str, type_: ConfigType, default: str | int | None, reason: str) -> ConfigKey:
     """A setting without effect, which Kafka takes for one broker and not for the cluster."""
-    return replace(_key(name, type_, default, reason, Effect.MEANINGLESS), of_one_broker=True)
+    return _key(name, type_, default, reason, Effect.MEANINGLESS, of_one_broker=True)
 
 
 def _complaint_of_mapping(value: object) -> str | None:

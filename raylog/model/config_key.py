@@ -138,8 +138,9 @@ def setting(
 ) -> ConfigKey:
     """``how``: the fields that say in which ways it can be set."""
     text = None if default is None else str(default)
-    given = {"name": name, "type": type_, "default": text, "doc": doc, "effect": effect, "check": check}
-    return ConfigKey(**given, synonyms=tuple(synonyms), **how)  # type: ignore[arg-type]
+    return ConfigKey(
+        name=name, type=type_, default=text, doc=doc, effect=effect, check=check, synonyms=tuple(synonyms), **how
+    )
 
 
 def entry(

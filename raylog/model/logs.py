@@ -5,7 +5,6 @@
 """
 
 import logging
-import sys
 from collections.abc import Mapping, MutableMapping
 from typing import Any
 
@@ -57,9 +56,8 @@ def _quoted(text: str) -> str:
     return f'"{escaped}"'
 
 
-def configure_logs(level: str = "WARNING", handler: logging.Handler | None = None) -> None:
-    """Send Raylog's log lines of ``level`` and above to ``handler`` (standard error by default)."""
-    handler = handler or logging.StreamHandler(sys.stderr)
+def configure_logs(level: str, handler: logging.Handler) -> None:
+    """Send Raylog's log lines of ``level`` and above to ``handler``."""
     handler.setFormatter(LogfmtFormatter())
     logger = logging.getLogger("raylog")
     logger.handlers = [handler]

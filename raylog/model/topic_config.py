@@ -232,7 +232,6 @@ class TopicConfig:
     segment_ms: int
     wal: str
     """Empty: the cluster's default class."""
-    leader: Literal["shared", "dedicated"]
     produce_path: Literal["leader", "bucket"]
     table: Literal["off", "iceberg"]
     table_delay_ms: int
@@ -259,10 +258,6 @@ class TopicConfig:
         """Whether leaders only need the headers of batches, and not the records."""
         return self.produce_path == "bucket" and not self.compacted and not self.log_append_time
 
-    @property
-    def dedicated_leader(self) -> bool:
-        return self.leader == "dedicated"
-
 
 _FIELDS: Final = {
     field: key
@@ -278,7 +273,7 @@ def effective(overrides: Mapping[str, str], broker_overrides: Mapping[str, str] 
 
 
 def wants_dedicated_leaders(overrides: Mapping[str, str]) -> bool:
-    """The same as ``effective(overrides).dedicated_leader``, but fast for many topics. No broker setting stands for this one."""
+    """Whether each partition is to have a leader of its own. This is fast for many topics: no broker setting stands for it."""
     return overrides.get("raylog.leader") == "dedicated"
 
 

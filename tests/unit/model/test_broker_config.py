@@ -39,7 +39,6 @@ def test_typed_values() -> None:
     assert not config.auto_create_topics_enable
     assert config.delete_topic_enable
     assert config.num_partitions == 12
-    assert config.offsets_topic_num_partitions == 50
 
 
 @pytest.mark.parametrize(

@@ -5,7 +5,7 @@ import pytest
 from raylog.model.admin import ConfigChange
 from raylog.model.config_key import ConfigSource, ConfigType, Effect
 from raylog.model.errors import InvalidError
-from raylog.model.topic_config import TOPIC_CONFIGS, altered, describe, effective, validate
+from raylog.model.topic_config import TOPIC_CONFIGS, altered, describe, effective, validate, wants_dedicated_leaders
 
 KAFKA_4_4_TOPIC_CONFIGS = """
 cleanup.policy compression.gzip.level compression.lz4.level compression.type compression.zstd.level delete.retention.ms
@@ -64,17 +64,12 @@ def test_any_time_below_0_is_for_ever(name: str, value: str) -> None:
 
 
 def test_typed_values() -> None:
-    config = effective(
-        {"cleanup.policy": "compact, delete", "message.timestamp.type": "LogAppendTime", "raylog.leader": "dedicated"}
-    )
-    assert (config.compacted, config.deletable, config.log_append_time, config.dedicated_leader) == (True,) * 4
+    config = effective({"cleanup.policy": "compact, delete", "message.timestamp.type": "LogAppendTime"})
+    assert (config.compacted, config.deletable, config.log_append_time) == (True, True, True)
+    assert wants_dedicated_leaders({"raylog.leader": "dedicated"})
     config = effective({})
-    assert (config.compacted, config.deletable, config.log_append_time, config.dedicated_leader) == (
-        False,
-        True,
-        False,
-        False,
-    )
+    assert (config.compacted, config.deletable, config.log_append_time) == (False, True, False)
+    assert not wants_dedicated_leaders({})
 
 
 @pytest.mark.parametrize(
