@@ -49,8 +49,7 @@ class MetadataLog:
     def __init__(
         self,
         log: FencedLog,
-        planned: MetadataState,
-        durable: MetadataState,
+        state: MetadataState,
         *,
         version: int,
         slots_replayed: int,
@@ -61,8 +60,8 @@ class MetadataLog:
     ) -> None:
         self.version = version
         """What the log can say. It rises when an upgrade is finished."""
-        self._planned = planned
-        self._durable = durable
+        self._planned = state.copy()
+        self._durable = state
         self._log = log
         self._clock = clock
         self._slot_seconds = slot_seconds
@@ -243,9 +242,7 @@ async def open_metadata_log(
         log = FencedLog(
             store, METADATA_PREFIX, writer_id=rng.randbytes(WRITER_ID_BYTES), clock=clock, rng=rng, limits=limits
         )
-        state = MetadataState()
         slots = 0
-        newest = b""
         try:
             checkpoint = await log.latest_checkpoint()
             records = checkpoint_records(checkpoint)
@@ -258,11 +255,11 @@ async def open_metadata_log(
             role_log.warning("the metadata log cannot be opened, trying again", extra=fields(error=error))
             await clock.sleep(_REOPEN_S)
             continue
+        state = MetadataState()
         for record in records:
             state.apply(record)
         return MetadataLog(
             log,
-            state.copy(),
             state,
             version=max(version_of(newest), METADATA_VERSION_MIN) if newest else METADATA_VERSION,
             slots_replayed=slots,

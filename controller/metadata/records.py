@@ -442,14 +442,10 @@ def _from_json(values: Mapping[str, Any]) -> Record:
     known = {f.name for f in fields(record_type)}
     needed = {f.name for f in fields(record_type) if f.default is MISSING}
     given = values.keys() - {"type"}
-    if given - known or needed - given:
-        names = ", ".join(sorted((given - known) | (needed - given)))
+    if wrong := (given - known) | (needed - given):
+        names = ", ".join(sorted(wrong))
         raise CorruptError(f"A '{name}' record of the metadata log has unknown or missing fields: {names}.")
-    return record_type(**{key: _DECODED.get(key, _as_is)(values[key]) for key in given})
-
-
-def _as_is(value: Any) -> Any:
-    return value
+    return record_type(**{key: _DECODED[key](values[key]) if key in _DECODED else values[key] for key in given})
 
 
 def as_of(records: Iterable[Record], version: int) -> list[Record]:

@@ -244,7 +244,7 @@ class MetadataState:
             case _ if isinstance(record, records.LinkRecord):
                 if isinstance(record, records.LinkDeleted):
                     self.followed.pop(record.name, None)
-                return frozenset(self.leaders) if apply_to_links(self.links, self.topics, record) else _NOBODY
+                return frozenset(self.leaders) if _apply_to_links(self.links, self.topics, record) else _NOBODY
         return _NOBODY
 
     def _start_deployment(self, deployment_id: str) -> None:
@@ -344,7 +344,7 @@ class MetadataState:
 
     def _delete_topic(self, topic_id: TopicId) -> frozenset[LeaderId]:
         topic = self.topics.pop(topic_id)
-        forget_topic(self.links, topic)
+        _forget_topic(self.links, topic)
         del self.topic_ids[topic.name]
         for number, partition in enumerate(topic.partitions):
             self._expect_no_more(TopicPartition(topic_id, number), partition)
@@ -402,7 +402,7 @@ def _take_out(
         del by_leader[leader_id]
 
 
-def apply_to_links(links: dict[str, Link], topics: dict[TopicId, TopicState], record: records.LinkRecord) -> bool:
+def _apply_to_links(links: dict[str, Link], topics: dict[TopicId, TopicState], record: records.LinkRecord) -> bool:
     """Returns whether leaders have to hear of it. Topics that have been deleted meanwhile do not count."""
     match record:
         case records.LinkConfigured():
@@ -447,7 +447,7 @@ def apply_to_links(links: dict[str, Link], topics: dict[TopicId, TopicState], re
     return bool(own) and not isinstance(record, records.TopicsToPromote | records.SourceKept)
 
 
-def forget_topic(links: dict[str, Link], topic: TopicState) -> None:
+def _forget_topic(links: dict[str, Link], topic: TopicState) -> None:
     """The topic is deleted. Its link leaves the source's topic of that name alone from here on."""
     for link in list(links.values()):
         if topic.is_of(link):

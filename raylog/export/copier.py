@@ -73,7 +73,7 @@ class StoreCopier:
         ends: dict[str, int] = {}
         for portion in _portions(job.pieces):
             found = await read_pieces(self._store, [one.piece for one in portion], _READS_MAX)
-            ends |= await asyncio.get_running_loop().run_in_executor(None, _append, portion, found)
+            ends |= await asyncio.to_thread(_append, portion, found)
         return ends
 
 

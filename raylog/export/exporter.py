@@ -166,19 +166,19 @@ class Exporter:
                     continue
                 log = self.logs[name] = LogCopy(topic=topic.name, number=number, source=partition, rules=rules)
                 if self.folder.is_open:
-                    log.next_offset = await self._copied(log)
+                    log.next_offset = await asyncio.to_thread(self._copied, log)
 
     async def resume(self) -> None:
         """Find out how far earlier commands have copied the logs. The folder has been opened since the last refresh."""
         for log in self.logs.values():
-            log.next_offset = await self._copied(log)
+            log.next_offset = await asyncio.to_thread(self._copied, log)
 
     async def copy(self, copier: Copier, jobs_at_once: int, on_copied: Callable[[int], None]) -> None:
         """Copy what the last refresh has found. Where objects have gone meanwhile, the next round does the rest. ``on_copied`` is
         told of bytes. Raises CorruptError, RetryError."""
         for log in self.logs.values():
             if log.is_uncertain:
-                log.next_offset, log.is_uncertain = await self._copied(log), False
+                log.next_offset, log.is_uncertain = await asyncio.to_thread(self._copied, log), False
         self._begin_anew()
         waiting = deque(log for log in self.logs.values() if log.rows_left)
         running: dict[asyncio.Task[Ends], CopyJob] = {}
@@ -233,10 +233,8 @@ class Exporter:
         if cleaned != before:
             self.folder.save()
 
-    async def _copied(self, log: LogCopy) -> int:
-        return await asyncio.get_running_loop().run_in_executor(None, self._read_copied, log)
-
-    def _read_copied(self, log: LogCopy) -> int:
+    def _copied(self, log: LogCopy) -> int:
+        """The offset up to which the folder has the log. This reads files."""
         path = self.folder.log(log.folder)
         if not path.is_dir():
             return 0
