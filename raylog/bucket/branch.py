@@ -186,8 +186,8 @@ async def _check_empty(target: ObjectStore) -> None:
     others = (ObjectKind.UNKNOWN, ObjectKind.SELF_TEST)
     if found := [found.key async for found in target.list("") if object_name(found.key).kind not in others]:
         raise InvalidError(
-            f"{target.url} is not empty ({found[0]}): name an empty place for the branch, or run 'raylog branch delete "
-            f"{target.url}' if the creation of a branch was cut off there."
+            f"{target.url} is not empty ({found[0]}): name an empty place for the branch, or run 'raylog branch delete' "
+            "on it if the creation of a branch was cut off there."
         )
 
 

@@ -127,7 +127,7 @@ async def release_branch(parent: ObjectStore, url: str) -> None:
     """Let the parent delete what it has kept for a branch whose bucket is gone. Raises InvalidError if it has no such branch."""
     numbers = [branch.number for _, branch in await list_branches(parent) if branch.url == url]
     if not numbers:
-        raise InvalidError(f"{parent.url} has no branch {url}: 'raylog branch list {parent.url}' shows them.")
+        raise InvalidError(f"{parent.url} has no branch {url}: 'raylog branch list' shows those that it has.")
     await parent.delete([needed_by_branch_key(number) for number in numbers])
 
 
@@ -140,6 +140,4 @@ async def _origin(store: ObjectStore) -> tuple[Branch, ObjectStore]:
 
 async def _check_childless(store: ObjectStore) -> None:
     if await list_branches(store):
-        raise InvalidError(
-            f"{store.url} has branches itself: delete or detach them first ('raylog branch list {store.url}')."
-        )
+        raise InvalidError(f"{store.url} has branches itself: delete or detach them first ('raylog branch list').")

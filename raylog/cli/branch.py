@@ -1,6 +1,7 @@
 """``raylog branch``: clusters that begin with what another one had at a moment, without a copy of its records."""
 
 import asyncio
+import shlex
 from dataclasses import asdict
 from typing import TYPE_CHECKING, Annotated
 
@@ -62,7 +63,7 @@ def create(
         f"{count(created.objects, 'object')} there."
     )
     note_unsure(created.unsure)
-    note(f"  try  raylog serve --store {target}")
+    note(f"  try  raylog serve --store {shlex.quote(target)}")
 
 
 async def _create(

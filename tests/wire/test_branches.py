@@ -65,6 +65,12 @@ def test_a_branch_has_what_was_acknowledged_before_and_both_clusters_go_on(make_
         assert kept[partition] == everything[partition]
 
 
+def test_the_command_that_serves_a_new_branch_can_be_pasted_into_a_shell(make_cluster, tmp_path, capsys):
+    target = f"{(tmp_path / 'branch').as_uri()}?hedge=false&direct=false"
+    branched(make_cluster(default_wal="object"), target)
+    assert f"raylog serve --store '{target}'" in capsys.readouterr().err
+
+
 class Later(SystemClock):
     """To it, everything that is there is old."""
 

@@ -54,7 +54,7 @@ class BranchStore(StoreWrapper):
         """Raises InvalidError if the creation of the branch, or its deletion, was cut off. Raises what ``origin`` does, too."""
         if await self.origin() is not None and await first_object(self.own, METADATA_PREFIX) is None:
             raise InvalidError(
-                f"The creation of the branch {self.url} was cut off: run 'raylog branch delete {self.url}', and create it again."
+                f"The creation of the branch {self.url} was cut off: run 'raylog branch delete' on it, and create it again."
             )
 
     async def shared(self) -> AsyncIterator[ObjectMeta]:
