@@ -5,8 +5,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from raylog.client.offsets import Partition
-from raylog.doctor.findings import count
-from raylog.model.ages import age
+from raylog.doctor.findings import age, count
 
 LOOKS_MAX: Final = 12
 _SURE_S: Final = 12.0

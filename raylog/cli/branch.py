@@ -10,7 +10,7 @@ import typer
 from raylog.cli.options import Json, Yes, confirm, seconds_of, time_of
 from raylog.cli.output import note, print_json, print_table, progress, time_text
 from raylog.cli.store import AtOnce, note_unsure
-from raylog.doctor.findings import count
+from raylog.doctor.findings import age, count
 from raylog.model.clock import SystemClock, system_random
 from raylog.model.errors import InvalidError
 
@@ -96,7 +96,6 @@ async def _create(
 def list_(parent: _Parent, json: Json = False) -> None:
     """Show a cluster's branches, each with what it keeps from being deleted."""
     from raylog.costs.prices import load
-    from raylog.model.ages import age
 
     branches, cost, now_ms = asyncio.run(_list(parent)), load().region_of(parent).storing, SystemClock().wall_ms()
     if json:

@@ -13,7 +13,7 @@ from raylog.client.group_moves import move, planned_moves
 from raylog.client.groups import Group, by_name, delete_groups, description, no_group, positions_of, rows_of
 from raylog.client.offsets import partitions_of
 from raylog.client.redrive import ROUNDS_MAX
-from raylog.model.ages import shown_age
+from raylog.doctor.findings import age
 from raylog.model.errors import InvalidError
 
 groups = typer.Typer(help="List, describe and delete groups, and move their offsets.", no_args_is_help=True)
@@ -30,7 +30,7 @@ def list_groups(cluster: Cluster, json: Json = False) -> None:
         return print_json(rows)
     print_table(
         ("group", "state", "protocol", "lag", "behind"),
-        [(row["group"], row["state"], row["protocol"], row["lag"], shown_age(row["lag_seconds"])) for row in rows],
+        [(row["group"], row["state"], row["protocol"], row["lag"], _shown_age(row["lag_seconds"])) for row in rows],
         empty="There are no groups.",
     )
 
@@ -58,7 +58,7 @@ def describe(cluster: Cluster, names: Names, json: Json = False) -> None:
         print_table(
             ("topic", "partition", "committed", "end offset", "lag", "behind"),
             [
-                (at["topic"], at["partition"], at["committed"], at["end"], at["lag"], shown_age(at["lag_seconds"]))
+                (at["topic"], at["partition"], at["committed"], at["end"], at["lag"], _shown_age(at["lag_seconds"]))
                 for at in group["offsets"]
             ],
             empty=f"{group['group']}: no offsets committed",
@@ -182,3 +182,7 @@ def _place(text: str) -> tuple[int, int]:
     if not (partition.isdecimal() and offset.isdecimal()):
         raise InvalidError(f"'{text}' is no letter: write it as PARTITION:OFFSET of the queue, such as 0:17.")
     return int(partition), int(offset)
+
+
+def _shown_age(seconds: float | None) -> str | None:
+    return None if seconds is None else age(seconds)

@@ -7,10 +7,12 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
+from itertools import pairwise
 from typing import Any, Final, TypeVar
 
 _NAMED_MAX: Final = 3
 _UNITS: Final = ("bytes", "KiB", "MiB", "GiB", "TiB")
+_AGE_UNITS: Final = (("d", 86_400), ("h", 3_600), ("min", 60), ("s", 1))
 FactsT = TypeVar("FactsT")
 
 
@@ -37,6 +39,15 @@ def size(number: float) -> str:
             return f"{number:,.0f} {unit}" if unit == _UNITS[0] else f"{number:,.1f} {unit}"
         number /= 1024
     return f"{number:,.1f} {_UNITS[-1]}"
+
+
+def age(seconds: float) -> str:
+    """An age as people say it: ``2 h 5 min``."""
+    for (name, unit_s), (smaller, smaller_s) in pairwise(_AGE_UNITS):
+        whole, left = divmod(int(seconds), unit_s)
+        if whole:
+            return f"{whole} {name} {left // smaller_s} {smaller}"
+    return f"{int(seconds)} s"
 
 
 def percent(share: float) -> str:

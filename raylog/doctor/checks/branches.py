@@ -4,8 +4,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from raylog.doctor.facts import Branch, BucketFacts, ClusterFacts
-from raylog.doctor.findings import Finding, Severity, checks, command, percent, quoted, size
-from raylog.model.ages import age
+from raylog.doctor.findings import Finding, Severity, age, checks, command, percent, quoted, size
 
 _OLD_S: Final = 14 * 86_400
 """Experiments and rehearsals are over by then. With Kafka's usual retention of a week, all that it reads is kept for it alone."""

@@ -6,9 +6,8 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from raylog.doctor.facts import ClusterFacts, Group, Waiting
-from raylog.doctor.findings import Finding, Severity, checks, count, quoted, size, some
+from raylog.doctor.findings import Finding, Severity, age, checks, count, quoted, size, some
 from raylog.doctor.producer_advice import advice
-from raylog.model.ages import age
 from raylog.model.hosts import is_loopback
 from raylog.model.load import Producer
 from raylog.model.security import unverified_claims

@@ -6,8 +6,7 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 from raylog.doctor.facts import ClusterFacts, Topic
-from raylog.doctor.findings import Finding, Severity, checks, count, quoted, some
-from raylog.model.ages import age
+from raylog.doctor.findings import Finding, Severity, age, checks, count, quoted, some
 
 _LATE_S: Final = 300.0
 """A table may be this much later than its delay: a round takes half a minute, and now and then files are merged."""
