@@ -124,8 +124,8 @@ class GatewayActor:
         """The bytes that went over the gateway's connections since its process started, by zones."""
         return [] if self._gateway is None else self._gateway.zone_bytes()
 
-    async def reaches_bucket(self) -> bool:
-        """Whether the bucket answers this node."""
+    async def reaches_bucket(self, **_tracing: object) -> bool:
+        """Whether the bucket answers this node. Ray's tracing has no wrapper here (``launcher.remote_class``)."""
         return self._store is None or await self._thread.call(answers(self._store))
 
     async def close(self) -> None:

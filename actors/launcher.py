@@ -45,6 +45,7 @@ _EVERYWHERE = "node:__internal_implicit_resource_raylog"
 """Every node has this resource, as Ray says of all names that begin so. For an actor that needs none Ray asks any node for a
 place, even one that has just lost its power. For others it asks the controller's."""
 _MAX_CONCURRENCY = 1000  # Ray's default for async actors: the controller's long polls, two for each gateway and leader
+_METHODS_OF_EVERY_VERSION: Final = frozenset({"__init__", "call", "close", "ready", "zone_bytes"})
 _SETTINGS_KEY: Final = "settings"
 
 
@@ -156,22 +157,39 @@ def leader_placement(
     return placement
 
 
+def remote_class(actor_class: type) -> Any:
+    """Ray's class for a role, which nodes of every version can load.
+
+    Ray sends a subclass with a wrapper of each method, for its tracing. A wrapper names its method and the types in that one's
+    signature, and a node that lacks one of them cannot start the actor. Without the wrapper it inherits the method that it has.
+    """
+    remote: Any = ray.remote(actor_class)
+    sent = remote.__ray_metadata__.modified_class
+    for name in (vars(sent).keys() & vars(actor_class).keys()) - _METHODS_OF_EVERY_VERSION:
+        if callable(getattr(sent, name)):
+            delattr(sent, name)
+    return remote
+
+
 def start_actor(actor_class: type, name: str, *args: object, placement: Placement) -> Any:
     """A handle to the named actor, which is started unless it exists. The actor outlives its creator and is always restarted. It
     reserves no CPUs, as the roles share them. Calls run at once, as long polls wait inside, and Ray never repeats them.
     """
-    remote_class: Any = ray.remote(actor_class)
-    return remote_class.options(
-        name=name,
-        namespace=NAMESPACE,
-        lifetime="detached",
-        get_if_exists=True,
-        num_cpus=0,
-        max_restarts=-1,
-        max_task_retries=0,
-        max_concurrency=_MAX_CONCURRENCY,
-        **placement,
-    ).remote(*args)
+    return (
+        remote_class(actor_class)
+        .options(
+            name=name,
+            namespace=NAMESPACE,
+            lifetime="detached",
+            get_if_exists=True,
+            num_cpus=0,
+            max_restarts=-1,
+            max_task_retries=0,
+            max_concurrency=_MAX_CONCURRENCY,
+            **placement,
+        )
+        .remote(*args)
+    )
 
 
 def close_actors(names: Sequence[str], timeout_s: float) -> None:

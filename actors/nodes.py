@@ -295,8 +295,10 @@ class RayNodeProbe:
 def _reaches_bucket(gateway: str) -> bool:
     try:
         actor: Any = ray.get_actor(gateway, NAMESPACE)
+        if not ray.get(actor.__ray_call__.remote(hasattr, "reaches_bucket"), timeout=_BUCKET_S_MAX):
+            return True  # it is of an earlier Raylog, whose process the call would end
         return bool(ray.get(actor.reaches_bucket.remote(), timeout=_BUCKET_S_MAX))
-    except (RayError, ValueError, AttributeError):  # it does not answer, is gone, or is of an earlier Raylog
+    except (RayError, ValueError, AttributeError):  # it does not answer, is gone, or an earlier Raylog has started it
         return True
 
 

@@ -69,7 +69,7 @@ def gateway_name(node_id: str, index: int) -> str:
 
 PRELOAD_VARIABLE = "RAY_preload_python_modules"
 WARM_MODULE = "raylog.actors.warm"
-WARM_MODULES = frozenset({WARM_MODULE, "raylog.actors.warm"})
+WARM_MODULES = frozenset({WARM_MODULE, "actors.warm"})
 """Two names count, as Ray may have been started with the settings of an earlier version."""
 _CLIENTS = {
     "s3": "raylog.storage.stores.s3.s3_store",

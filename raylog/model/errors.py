@@ -31,6 +31,10 @@ class RefusedDeploymentError(RaylogError):
     """The deployment must not use the bucket: another cluster keeps it, or the settings do not do. The whole deployment ends."""
 
 
+BucketTakenError = RefusedDeploymentError
+"""Ray needs this name to restart a controller that an earlier version has started."""
+
+
 class InvalidError(RaylogError):
     """The caller's input is wrong. Asking again changes nothing."""
 

@@ -1,4 +1,4 @@
-"""A cluster of Raylog 0.1 gets this version node by node, under load and through kills. That takes three minutes on two cores."""
+"""A cluster of a released version gets this one node by node, under load and through kills. Each takes two minutes."""
 
 import subprocess
 from pathlib import Path
@@ -8,8 +8,8 @@ import pytest
 from raylog.lab.command import raylog
 from raylog.lab.report.html import outcome_of
 
-RELEASED = "e163bbd"
-"""The commit of Raylog 0.1."""
+RELEASED = ("e163bbd", "3734e0ec")
+"""The commits of Raylog 0.1, and of an earlier build of 0.2."""
 ROOT = Path(__file__).parents[2]
 
 pytestmark = [pytest.mark.timeout(900), pytest.mark.variant]
@@ -34,12 +34,12 @@ events:
 """
 
 
-@pytest.fixture
-def released(tmp_path: Path) -> Path:
-    """The sources of Raylog 0.1, from git's history."""
-    archive = subprocess.run(["git", "archive", RELEASED], cwd=ROOT, capture_output=True, check=False)
+@pytest.fixture(params=RELEASED)
+def released(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
+    """The sources of such a version, from git's history."""
+    archive = subprocess.run(["git", "archive", request.param], cwd=ROOT, capture_output=True, check=False)
     if archive.returncode != 0:
-        pytest.skip(f"this clone has no commit {RELEASED}: 'git fetch --unshallow' brings the whole history")
+        pytest.skip(f"this clone has no commit {request.param}: 'git fetch --unshallow' brings the whole history")
     sources = tmp_path / "released"
     sources.mkdir()
     subprocess.run(["tar", "-x", "-C", str(sources)], input=archive.stdout, check=True)
