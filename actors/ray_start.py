@@ -6,35 +6,21 @@ A busy machine needs longer.
 Of an embedded Ray, this module sees when a process has ended, and can then end the rest. A raylet that has ended starts no role
 again, and a GCS without an outside store loses what it knew. But the bucket and the WAL hold everything that matters. So the
 way back is to start everything anew, as after a power cut, which takes seconds.
-
-``ray up`` may start Ray on machines that are there already, by the provider ``local``. ``ray down`` stops Ray on the head alone
-there, and a node whose head is gone waits for it, and serves. So the head ends its workers itself, by ssh, as it has started
-them. For that it runs this module as a process that ``ray stop`` ends with Ray's own ones, by SIGTERM. If no head starts on the
-machine within a minute, as one does by ``ray up``, this process stops Ray on the workers. A head that is killed or loses its
-power ends nothing.
 """
 
-import ctypes
 import functools
-import logging
 import os
 import resource
-import signal
 import socket
-import subprocess
-import sys
-import tempfile
 from collections.abc import Callable, Iterator, Mapping, MutableMapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
-from pathlib import Path
-from typing import Any, Final
+from typing import Any
 from unittest.mock import patch
 
 import psutil
-import yaml
 
 from raylog.actors.deployment import POLL_S, READY_TIMEOUT_S, first_line
+from raylog.actors.ray_down import end_workers_after_head
 from raylog.actors.settings import CLOSE_S_MAX, NAMESPACE, prepare_environment
 from raylog.model.clock import SystemClock, block
 from raylog.model.errors import RetryError
@@ -48,17 +34,6 @@ _AGENTS_PORTS = ("metrics_agent_port", "metrics_export_port", "runtime_env_agent
 """Ray's names of them, in its parameters and in the files' names."""
 _NO_AGENT = 'sh -c "exec cat"'
 """A raylet does not run without an agent. This one only waits for the raylet's end, which closes its standard input."""
-
-_HEAD: Final = "--head"
-_CONFIG_OPTION: Final = "--autoscaling-config"
-_COMES_BACK_S_MAX: Final = 60.0
-_LOOK_EVERY_S: Final = 1.0
-_STOP_S_MAX: Final = 60
-_OF_RAY: Final = b"ray::workers"
-"""``ray stop`` ends processes whose names begin so."""
-_OWN: Final = b"raylog-ray-down"
-_SET_NAME: Final = 15
-_DOWN_LOG: Final = "raylog-ray-down.log"
 
 
 def start_ray(cpus: int, labels: Mapping[str, str] | None = None, *, workers: int | None = None) -> None:
@@ -163,7 +138,7 @@ def run_ray(arguments: Sequence[str]) -> None:
     """Run Ray's own command line in this process, which ends with it."""
     prepare_environment(os.environ)
     if arguments[:1] == ["start"]:
-        if _HEAD in arguments:
+        if "--head" in arguments:
             keep_gcs(os.environ)
             end_workers_after_head(arguments)
         _allow_open_files()
@@ -251,89 +226,3 @@ def _has_raylet() -> bool:
             if child.name() == "raylet" and child.status() != psutil.STATUS_ZOMBIE:
                 return True
     return False
-
-
-def end_workers_after_head(arguments: Sequence[str]) -> None:
-    """Start the process that ends the workers, if these arguments of ``ray start`` are those of a head that has to."""
-    if not workers_of(arguments):
-        return
-    with (Path(tempfile.gettempdir()) / _DOWN_LOG).open("ab") as log:
-        subprocess.Popen(
-            [sys.executable, "-m", __name__, *(word for word in arguments if word != _HEAD)],
-            stdin=subprocess.DEVNULL,
-            stdout=log,
-            stderr=log,
-            start_new_session=True,
-        )
-
-
-def workers_of(arguments: Sequence[str]) -> list[str]:
-    """The addresses of the workers. Empty if there are none, or something else ends them."""
-    provider = _config(arguments).get("provider") or {}
-    return list(provider.get("worker_ips", ())) if provider.get("type") == "local" else []
-
-
-def _config(arguments: Sequence[str]) -> Mapping[str, Any]:
-    """What ``ray up`` was told. Empty if the head was started by hand."""
-    words = iter(arguments)
-    for word in words:
-        name, _, value = word.partition("=")
-        if name == _CONFIG_OPTION:
-            with suppress(OSError, ValueError, TypeError, yaml.YAMLError):  # Ray itself says what is wrong with it
-                return dict(yaml.safe_load(Path(value or next(words, "")).expanduser().read_text(encoding="utf-8")))
-    return {}
-
-
-def _outlive_head(arguments: Sequence[str]) -> None:
-    workers, config = workers_of(arguments), _config(arguments)
-    _call_itself(_OF_RAY)
-    signal.sigwait({signal.SIGTERM})
-    if os.fork():
-        return  # 'ray stop' waits for this process
-    os.setsid()
-    _call_itself(_OWN)
-    signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGTERM})  # the machine may be shut down
-    former, clock = _heads(), SystemClock()
-    until_s = clock.monotonic() + _COMES_BACK_S_MAX
-    while clock.monotonic() < until_s:
-        if _heads() - former:
-            return
-        block(_LOOK_EVERY_S)
-    _stop_ray_on(workers, config)
-
-
-def _call_itself(name: bytes) -> None:
-    ctypes.CDLL(None).prctl(_SET_NAME, name)
-
-
-def _heads() -> set[psutil.Process]:
-    """What runs for a head on this machine, or starts one."""
-    found = set()
-    for process in psutil.process_iter():
-        with suppress(psutil.Error):
-            if process.name() == "gcs_server" or _HEAD in process.cmdline():
-                found.add(process)
-    return found
-
-
-def _stop_ray_on(workers: Sequence[str], config: Mapping[str, Any]) -> None:
-    from ray.autoscaler._private import providers
-
-    of_ray: Any = providers
-    provider = of_ray._get_node_provider(config["provider"], config["cluster_name"])
-
-    def stop(worker: str) -> None:
-        shell = provider.get_command_runner(
-            f"{worker}: ", worker, config["auth"], config["cluster_name"], subprocess, use_internal_ip=True
-        )
-        shell.run("ray stop", timeout=_STOP_S_MAX)
-
-    with ThreadPoolExecutor() as pool:
-        for outcome in [pool.submit(stop, worker) for worker in workers]:
-            if error := outcome.exception():
-                logging.getLogger(__name__).error("Ray cannot be stopped on a worker: %s", error)
-
-
-if __name__ == "__main__":
-    signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM})
-    _outlive_head(sys.argv[1:])
