@@ -131,6 +131,10 @@ class LeaderService:
         is_news = await self._metadata.wait_until(news, poll_s_max)
         return self._assignments(leader_id) if is_news else None
 
+    async def time_and_slot(self, leader_id: LeaderId, log_epoch: LogEpoch) -> tuple[int, int]:
+        registration(self._metadata.planned, leader_id, log_epoch)  # a leader that has a successor speaks for no log
+        return self._context.clock.wall_ms(), self._metadata.slot
+
     async def report_adopted(self, leader_id: LeaderId, log_epoch: LogEpoch, adopted: Sequence[Adopted]) -> None:
         state = self._metadata.planned
         registration(state, leader_id, log_epoch)

@@ -148,9 +148,10 @@ async def beginning(
         begun_ms = (await parent.head(begun)).modified_ms
         present = Present() if flushed is None else await flushed_present(flushed, clock, step)
         moment_ms = present.moment_ms or await _moment(parent, begun_ms, at_ms)
-        await clock.sleep(max(0.0, SETTLE_S + min(moment_ms - begun_ms, CLOCKS_MS) / 1000))
+        if present.ends is None:
+            await clock.sleep(max(0.0, SETTLE_S + min(moment_ms - begun_ms, CLOCKS_MS) / 1000))
         step("reading the logs")
-        moment = Moment(parent, moment_ms)
+        moment = Moment(parent, moment_ms, present.ends)
         source = Source(moment, clock=clock, rng=rng, limits=limits.log)
         await source.refresh()
         await in_parallel(lambda log: _check_whole(moment, *log), _ends(source), at_once=_LOGS_AT_ONCE)

@@ -61,8 +61,7 @@ async def check_stopped(store: ObjectStore, clock: Clock, step: Callable[[str], 
     await _check_childless(store)
     if await first_object(store, log_prefix(METADATA_PREFIX)) is not None:  # or no cluster was ever started on it
         step("looking whether its cluster is at work")
-        _, answers = await ask(store, bool, clock)
-        if answers:
+        if (await ask(store, bool, clock)).answers:
             raise InvalidError(f"A cluster is at work on {store.url}: stop it first.")
 
 

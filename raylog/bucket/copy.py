@@ -62,7 +62,7 @@ async def copy_and_check(
                 present = await flushed_present(now, clock, lambda what: step(what, 0, None))
         cut_ms = (present.moment_ms or clock.wall_ms()) if until_ms is None else until_ms
         await clock.sleep(SETTLE_S if present.moment_ms else max(0.0, SETTLE_S - (clock.wall_ms() - cut_ms) / 1000))
-        rounds.append(await copy_bucket(source, target, cut_ms=cut_ms, step=step))
+        rounds.append(await copy_bucket(source, target, cut_ms=cut_ms, ends=present.ends, step=step))
         if until_ms is not None and not rounds[-1].objects and not rounds[-1].present:
             raise InvalidError(
                 f"{source.url} has no object from that moment or before: choose a later one with --until."

@@ -1,6 +1,6 @@
 """The present moment of a bucket whose cluster may have acknowledged records that only its WALs have."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
 from typing import Final
 
@@ -8,28 +8,70 @@ from raylog.bucket.source import Source
 from raylog.controller.metadata.state import MetadataState
 from raylog.model.clock import Clock
 from raylog.model.ids import LeaderId
-from raylog.storage.common_moment import common_moment
+from raylog.storage.branch_history import surely_before
+from raylog.storage.checkpoint import list_checkpoints
+from raylog.storage.common_moment import NOTICE_S, Answer, ask
+from raylog.storage.in_parallel import in_parallel
+from raylog.storage.keys import METADATA_PREFIX, leader_prefix, log_prefix, slot_key
+from raylog.storage.stores.moment import LogEnds
+from raylog.storage.stores.object_store import ObjectStore
 
 _OBJECT_WAL: Final = "object"
+_ATTEMPTS: Final = 3
+_LOGS_AT_ONCE: Final = 16
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Present:
     moment_ms: int | None = None
-    """By the store's clock. None: no leader has to flush, or none was asked to."""
+    """None: no leader has to flush, or none was asked to."""
+    ends: LogEnds | None = None
+    """Where the logs ended then. None: the store's times say so."""
     vouching: frozenset[LeaderId] = frozenset()
-    """The leaders that had acknowledged nothing then that the bucket lacked."""
+    """The leaders that had acknowledged nothing then beyond these ends."""
 
     def unsure(self, metadata: MetadataState) -> frozenset[LeaderId]:
         """The leaders that may have had more in their WALs."""
-        leading = {leader_id for topic in metadata.topics.values() for leader_id in topic.leaders}
-        return frozenset(one for one in leading - self.vouching if metadata.leaders[one].wal_class != _OBJECT_WAL)
+        return frozenset(
+            one for one in _leading(metadata) - self.vouching if metadata.leaders[one].wal_class != _OBJECT_WAL
+        )
 
 
 async def flushed_present(source: Source, clock: Clock, step: Callable[[str], None]) -> Present:
-    """Have the leaders flush that need to. The source has read the metadata. Raises the store's errors."""
-    if not (leaders := Present().unsure(source.metadata)):
+    """Have the leaders cut their logs at one moment, if any of them needs to flush. If they fail to, it is a moment after they
+    have flushed. The source has read the metadata. Raises the store's errors."""
+    if not Present().unsure(source.metadata):
         return Present()
     step("waiting until the leaders have flushed")
-    moment_ms, vouching = await common_moment(source.store, leaders, clock)
-    return Present(moment_ms=moment_ms, vouching=vouching)
+    for _ in range(_ATTEMPTS):
+        leaders = set(source.metadata.leaders)
+        question, answers, until_ms = await ask(source.store, _leading(source.metadata).issubset, clock)
+        if not answers:
+            break
+        await source.refresh_metadata()
+        if ends := await _ends(source.store, leaders.union(source.metadata.leaders), answers, surely_before(question)):
+            return Present(moment_ms=question.modified_ms + 1000 * NOTICE_S, ends=ends, vouching=frozenset(answers))
+    return Present(moment_ms=until_ms)
+
+
+def _leading(metadata: MetadataState) -> set[LeaderId]:
+    return {leader_id for topic in metadata.topics.values() for leader_id in topic.leaders}
+
+
+async def _ends(
+    store: ObjectStore, leaders: Collection[LeaderId], answers: Mapping[LeaderId, Answer], before_ms: int
+) -> LogEnds | None:
+    """None: a leader has missed the moment, or has been at work and has not answered."""
+
+    async def has_written(leader_id: LeaderId) -> bool:
+        prefix = leader_prefix(leader_id)
+        old = [slot async for slot, found in list_checkpoints(store, prefix) if found.modified_ms <= before_ms]
+        slots = store.list(log_prefix(prefix), start_after=slot_key(prefix, max(old, default=0)))
+        return any([found.modified_ms > before_ms async for found in slots])
+
+    slots = {leader_prefix(leader_id): answer.slot for leader_id, answer in answers.items() if answer.slot is not None}
+    metadata_slot, *others = {answer.metadata_slot for answer in answers.values()}
+    silent = sorted(set(leaders) - answers.keys())
+    if metadata_slot is None or others or any(await in_parallel(has_written, silent, at_once=_LOGS_AT_ONCE)):
+        return None
+    return LogEnds(slots | {METADATA_PREFIX: metadata_slot}, before_ms)

@@ -53,7 +53,7 @@ class DurabilityEvents:
         self._wal = wal
         self._partitions = partitions
         self._rest = flush.rest
-        self._moments = flush.moments
+        self._buffer = flush.buffer
         self._unflushed = flush.unflushed
         self._fetcher = read.fetcher
         self._acks = write.acks
@@ -62,17 +62,26 @@ class DurabilityEvents:
         self._log_starts = write.log_starts
         self._adoptions = adoptions
         self._checkpoints = checkpoints
+        self._wal_lsn = Lsn(0)
+        self._lsn_max: Lsn | None = None
         self._is_stopped = False
 
     def stop(self) -> None:
         """Nothing is settled any more."""
         self._is_stopped = True
 
+    def limit(self, lsn: Lsn | None) -> None:
+        """Entries after ``lsn`` count as durable only when the limit is None again."""
+        self._lsn_max = lsn
+        if lsn is None and self._wal_lsn > self._acks.durable_lsn:
+            self.durable(self._wal_lsn)
+
     def durable(self, lsn: Lsn) -> None:
         """The WAL has everything up to ``lsn``."""
         if self._is_stopped:
             return
-        self._acks.durable(lsn, self._advance)
+        self._wal_lsn = lsn
+        self._acks.durable(lsn if self._lsn_max is None else min(lsn, self._lsn_max), self._advance)
         self._fetcher.answer_ready()
         self._admission.retry()
         self._rest.look()
@@ -98,10 +107,10 @@ class DurabilityEvents:
             assert hosted is not None, partition
             hosted.core.slot_flushed(self._leader_id, slot, *settled)
         self._wal.flushed(cut.last_lsn)  # shows consumers what only the index can lead them to
-        self._moments.flushed(cut.last_lsn)
         for handed_over in cut.meta.handed_over:
             self._adoptions.handed_over(handed_over)
         self._unflushed.settled(cut.draft)
+        self._buffer.settled(slot, cut)
         self._appender.flushed(cut)
         self._checkpoints.settled(slot, cut.body_bytes, cut.meta.row_count)
         self._metrics.flush_bytes.observe(cut.body_bytes)

@@ -18,6 +18,7 @@ from raylog.leader.log.recovery import Recovered
 from raylog.leader.maintenance.compactor import Compactor
 from raylog.leader.maintenance.group_lags import GroupLagMeter
 from raylog.leader.maintenance.maintenance import Maintenance
+from raylog.leader.moments import Moments
 from raylog.leader.partitions.hosted import HostedPartitions
 from raylog.leader.partitions.load_meter import LoadMeter
 from raylog.leader.partitions.tail_cache import TailCache
@@ -126,6 +127,7 @@ class LeaderParts:
             adoptions=self.leadership.adoptions,
             checkpoints=self.checkpoints,
         )
+        self._moments = Moments(environment, controller, self.log, self.flush, self._events)
         context = LeaderContext(
             environment=environment,
             partitions=partitions,
@@ -143,8 +145,7 @@ class LeaderParts:
 
     def start(self) -> None:
         """Write to WAL and log from now on."""
-        self.flush.moments.start(self._events.durable)
-        self._wal.start(self.flush.moments.durable, self.environment.fail)
+        self._wal.start(self._events.durable, self.environment.fail)
         self.flush.flusher.start(self._events.flushed)
 
     def background(self) -> Iterator[Coroutine[Any, Any, None]]:
@@ -153,7 +154,7 @@ class LeaderParts:
         yield self.coordinators.groups.run()
         yield self.coordinators.transactions.run()
         yield self.checkpoints.run()
-        yield self.flush.moments.run()
+        yield self._moments.run()
         yield self.maintenance.run()
         yield self._lags.run()
         yield self.leadership.prefetch.run()

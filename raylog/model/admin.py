@@ -309,6 +309,11 @@ class ControllerClient(Protocol):
         ...
 
     @_waits(Patience.ONCE)
+    async def time_and_slot(self, leader_id: LeaderId, log_epoch: LogEpoch) -> tuple[int, int]:
+        """The controller's wall clock, and the last durable slot of its log. By these a leader finds a moment that all share."""
+        ...
+
+    @_waits(Patience.ONCE)
     async def wake_leader(self, leader_id: LeaderId) -> None:
         """A gateway has a request for a leader that accepts no connections. The leader is started if it rests, perhaps only
         after this returns. For a leader that does not rest, nothing happens."""

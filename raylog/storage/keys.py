@@ -36,8 +36,8 @@
     In a cluster that follows another one, or has done so. The operator's. Put if absent, then immutable. A slot of kind BRANCH
     without objects: the cluster is to stand alone, after it has caught up (2) or at once (3).
 ``moment/asked``, ``moment/kept/{leader:020d}``
-    Put again and again, and deleted soon: by whoever asks for a moment of all leaders, and by each leader that answers. Only
-    their times count (``common_moment``).
+    Put again and again, and deleted soon: by whoever asks for a moment of all leaders, and by each leader that answers. Of the
+    question only the time counts, and an answer is JSON (``common_moment``).
 ``tables/…``
     Topics as Iceberg tables (``raylog.tables``), if their catalog does not put them elsewhere. All others leave them alone.
 ``self-test/…``

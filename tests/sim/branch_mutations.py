@@ -4,12 +4,13 @@ from collections.abc import Iterator
 from typing import Any
 from unittest.mock import patch
 
-from raylog.bucket import branch
+from raylog.bucket import branch, present
 from raylog.controller.admin import past_topics
-from raylog.leader.flush.moments import Moments
 from raylog.leader.maintenance import garbage
+from raylog.leader.moments import Moments
 from raylog.storage import fenced_log
 from raylog.storage.branch import list_branches
+from raylog.storage.stores.moment import LogEnds
 from raylog.storage.stores.object_store import ObjectStore
 from tests.sim.mutations import mutation
 
@@ -18,7 +19,10 @@ SCENARIO_OF = {
     "nothing_is_collected_while_a_branch_is_begun": "branched",
     "a_creation_looks_whether_it_was_waited_for": "branched",
     "logs_with_branches_are_not_trimmed": "branched",
-    "answers_wait_for_slots_around_a_moment": "branched_file_wals",
+    "leaders_go_by_the_controllers_clock": "branched_file_wals",
+    "checkpoints_after_a_moment_are_left_out": "branched_file_wals",
+    "a_leader_that_does_not_answer_has_written_nothing": "branched_file_wals",
+    "the_metadata_do_not_change_around_a_moment": "branched_file_wals",
     "a_deletion_leaves_a_sign": "restored",
 }
 """The directed trouble that notices each."""
@@ -29,9 +33,44 @@ async def _none(*_: Any, **__: Any) -> Any:
 
 
 @mutation
-def answers_wait_for_slots_around_a_moment() -> Iterator[None]:
-    """A leader flushes once for a moment, and goes on to acknowledge what its WAL has."""
-    with patch.object(Moments, "_change", lambda *_, **__: None):
+def leaders_go_by_the_controllers_clock() -> Iterator[None]:
+    """Each leader cuts its log by its own."""
+    read = Moments._read
+
+    async def by_own_clock(self: Moments, moment_ms: int) -> Any:
+        span = await read(self, moment_ms)
+        time_s = self._clock.boottime() + (moment_ms - self._clock.wall_ms()) / 1000
+        return span._replace(earliest_s=time_s - 0.002, latest_s=time_s + 0.002)
+
+    with patch.object(Moments, "_read", by_own_clock):
+        yield
+
+
+@mutation
+def checkpoints_after_a_moment_are_left_out() -> Iterator[None]:
+    """A log that its leader has cut is read from the newest checkpoint."""
+    has = LogEnds.has
+    with patch.object(LogEnds, "has", lambda self, found: "/checkpoint/" in found.key or has(self, found)):
+        yield
+
+
+@mutation
+def a_leader_that_does_not_answer_has_written_nothing() -> Iterator[None]:
+    """Nobody looks whether it has."""
+    with patch.object(present, "in_parallel", _none):
+        yield
+
+
+@mutation
+def the_metadata_do_not_change_around_a_moment() -> Iterator[None]:
+    """A leader names the end of the metadata log that it has first heard of."""
+    read, first = Moments._read, {}
+
+    async def as_at_first(self: Moments, moment_ms: int) -> Any:
+        span = await read(self, moment_ms)
+        return span._replace(metadata_slot=first.setdefault(moment_ms, span.metadata_slot))
+
+    with patch.object(Moments, "_read", as_at_first):
         yield
 
 

@@ -1,7 +1,7 @@
 """Directed trouble for branches of the bucket: they are created while garbage is collected, and either side falls asleep."""
 
 import asyncio
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from raylog.bucket.branch import Created, create_branch
@@ -10,6 +10,7 @@ from raylog.bucket.source import Source
 from raylog.model.errors import RaylogError, RetryError
 from raylog.model.ids import TopicPartition
 from raylog.storage.branch_history import CLOCKS_MS, keep_history
+from raylog.storage.common_moment import NOTICE_S
 from raylog.storage.keys import BRANCHES_PREFIX, LEADERS_PREFIX
 from raylog.storage.stores.branch_store import BranchStore
 from raylog.storage.stores.memory_store import MemoryStore
@@ -43,6 +44,8 @@ class _Branch:
     """The end of what was acknowledged before the creation began, or before the moment in the past at which the branch begins."""
     at_ms: int | None = None
     """That moment."""
+    after: dict[Part, int] = field(default_factory=dict)
+    """The first offset of what was sent after the branch's moment."""
     created: Created | None = None
 
 
@@ -92,28 +95,35 @@ async def branched(run: Run) -> None:
 
 
 async def branched_file_wals(run: Run) -> None:
-    """A branch is created while leaders with file WALs are at work, partitions move, and processes sleep or die. If all leaders
-    have vouched for its moment, it has all that was acknowledged until then."""
+    """A branch is created while leaders with file WALs are at work. Around its moment partitions move, and processes sleep or
+    die. If all leaders vouch for the moment, it has all that was acknowledged until then, and nothing that was sent later."""
     cluster, rng = run.cluster, run.rng
     nemesis = Nemesis(cluster, rng)
     branch = _Branch(bucket=MemoryStore(run.clock), before={}, created_ms=run.clock.wall_ms())
-    cluster._start_task(_CREATOR, lambda process: _create(run, process, branch))
-    cluster.loop.later(rng.uniform(0, 12), rng.choice((nemesis.move, nemesis._pause, nemesis._kill)))
+    ahead_ms = cluster._roles.clock(cluster.controller).wall_ms() - run.clock.wall_ms()
+    creator = cluster._start_task(_CREATOR, lambda process: _create(run, process, branch))
+    trouble = rng.choice((nemesis.move, nemesis.move, nemesis._pause, nemesis._kill))
+    cluster.loop.later(NOTICE_S - ahead_ms / 1000 + rng.uniform(-0.5, 0.1), trouble)
     acknowledged_ms: dict[int, int] = {}
-    for _ in range(600):
+    while not creator.is_dead:
         for number, batch in enumerate(run.history.batches):
             if batch.is_acknowledged and number not in acknowledged_ms:
                 acknowledged_ms[number] = run.clock.wall_ms()
         await asyncio.sleep(0.02)
-    if branch.created and not branch.created.unsure:
+    if branch.created is None:
+        return
+    if not branch.created.unsure:
         run.trace.event("branch", f"{branch.created.moment_ms}")
+        moment_ms = branch.created.moment_ms - ahead_ms
         for number, time_ms in acknowledged_ms.items():
-            if time_ms <= branch.created.moment_ms:
-                batch = run.history.batches[number]
+            batch = run.history.batches[number]
+            if time_ms < moment_ms:
                 end = batch.base_offset + len(batch.values)
                 branch.before[batch.part] = max(end, branch.before.get(batch.part, 0))
-        for problem in await _problems(run, branch):
-            run.world.odd(f"the branch: {problem}")
+            elif batch.sent_at_ms > moment_ms:
+                branch.after[batch.part] = min(batch.base_offset, branch.after.get(batch.part, batch.base_offset))
+    for problem in await _problems(run, branch):
+        run.world.odd(f"the branch: {problem}")
 
 
 def _ends(run: Run) -> dict[Part, int]:
@@ -155,4 +165,6 @@ async def _problems(run: Run, branch: _Branch) -> list[str]:
         found = source.partition(TopicPartition(topic.topic_id, part.index)) if topic else None
         if topic and (found is None or found.high_watermark < end):
             problems.append(f"{part} ends before {end}, where the parent had acknowledged records")
+        if found and found.high_watermark > branch.after.get(part, found.high_watermark):
+            problems.append(f"{part} goes on after {branch.after[part]}, with records that were sent later")
     return problems

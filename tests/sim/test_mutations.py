@@ -38,7 +38,6 @@ LIKELY = {
     "a_node_needs_the_bucket": 1,
     "adoption_settles_with_its_slot": 30,
     "answer_lost_check": 7,
-    "answers_wait_for_slots_around_a_moment": 3,
     "changes_after_the_handover_are_told": 4,
     "clients_are_sent_elsewhere": 3,
     "duplicates_wait_for_durability": 57,

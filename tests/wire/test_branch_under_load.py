@@ -224,7 +224,8 @@ def test_both_clusters_have_all_that_they_must_and_the_branch_nothing_later(make
 
     assert anomalies(first.path) == []
     begun = history_of(events_of(at_once.path))
-    told = list(as_of(list(events_of(first.path)), before - since_s - 0.002, after - since_s + _LAG_S, begun.logs))
+    lag_s = _LAG_S if wal == "object" else 0.002
+    told = list(as_of(list(events_of(first.path)), before - since_s - 0.002, after - since_s + lag_s, begun.logs))
     history = history_of(iter([*told, *events_of(second.path)]))
     assert begun.oddities + check(history) == [], f"the moment was at {before - since_s:.3f} s"
     paid = [found.value for part, log in begun.logs.items() if part.topic == "payments" for found in log]

@@ -2,7 +2,6 @@
 
 from raylog.leader.environment import Environment
 from raylog.leader.flush.flusher import Flusher
-from raylog.leader.flush.moments import Moments
 from raylog.leader.flush.unflushed_reader import UnflushedReader
 from raylog.leader.flush.wal_rest import WalRest
 from raylog.leader.flush.write_buffer import WriteBuffer
@@ -40,7 +39,6 @@ class FlushPath:
             on_cut=wal.cut,
             on_fatal=environment.fail,
         )
-        self.moments = Moments(environment, self.flusher)
         self.rest = WalRest(wal, self.flusher, environment.clock, environment.logger, rest_s_min=limits.wal_rest_s_min)
 
     def stop(self, error: Exception) -> None:

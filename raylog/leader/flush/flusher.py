@@ -1,7 +1,7 @@
 """Cuts the write buffer into slots of the leader log by the WAL's flush policy, and settles them in order.
 
 - ``raylog.storage.flush_pace`` says when a slot is due. Full ones, events and ``flush`` do not wait.
-- While a file WAL rests, or a moment is held (``moments``), producers wait for slots. Then these leave at a pace of their own.
+- While a file WAL rests, producers wait for slots. Then these leave at a pace of their own.
 - The first slot waits for ``gather_s``. Clients that waited for a new leader all come at the same moment, and a batch that misses
   this slot waits an interval for the next.
 - When only the WAL has a slot's batches, they are read back once there is room for them in memory. The slot keeps its place.
@@ -60,7 +60,6 @@ class Flusher:
         self._log = log
         self._buffer = buffer
         self._usual_policy = self._policy = policy
-        self._hurried_for: set[str] = set()
         self._pace = FlushPace(policy)
         self._gather_s = gather_s
         self._in_flight_max = in_flight_max
@@ -77,6 +76,7 @@ class Flusher:
         self._tick_is_due = False
         self._first_entry_at: float | None = None
         self._is_preparing = False
+        self._is_paused = False
         self._is_flushing = False
         self._idle_waiters: list[asyncio.Future[None]] = []
         self._is_stopped = False
@@ -114,14 +114,18 @@ class Flusher:
             self._tick_is_due = True
             self._loop.call_soon(self._tick)
 
-    def hurry(self, *, is_on: bool, reason: str = "rest") -> None:
-        """Whether producers wait for slots for this reason. With an object WAL they always do."""
-        self._hurried_for = self._hurried_for | {reason} if is_on else self._hurried_for - {reason}
-        policy = _HURRIED if self._hurried_for and not self._usual_policy.immediate else self._usual_policy
+    def hurry(self, *, is_on: bool) -> None:
+        """Whether producers wait for slots. With an object WAL they always do."""
+        policy = _HURRIED if is_on and not self._usual_policy.immediate else self._usual_policy
         if policy is not self._policy:
             self._policy = policy
             self._pace = FlushPace(policy)
             self._loop.call_soon(self._tick)
+
+    def pause(self, *, is_on: bool) -> None:
+        """Whether no further slot begins."""
+        self._is_paused = is_on
+        self._loop.call_soon(self._tick)
 
     def write(self, event: SlotEvent) -> asyncio.Future[None]:
         """Write an event, after everything that was appended so far. Done when its slot is durable and it has taken effect."""
@@ -182,7 +186,7 @@ class Flusher:
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
-        while not self._is_stopped and not self._is_preparing and not self._buffer.is_empty():
+        while not (self._is_stopped or self._is_preparing or self._is_paused or self._buffer.is_empty()):
             now = self._clock.monotonic()
             if self._first_entry_at is None:
                 self._first_entry_at = now

@@ -150,12 +150,12 @@ class SlotDraft:
     __slots__ = (
         "events",
         "first_lsn",
-        "is_settled",
         "is_spilled",
         "last_lsn",
         "partitions",
         "row_count",
         "size_bytes",
+        "slot",
         "waiters",
         "write_by_s",
     )
@@ -172,8 +172,8 @@ class SlotDraft:
         self.write_by_s = math.inf
         """The boottime by which the slot must be durable, as it names uploads."""
         self.is_spilled = False
-        self.is_settled = False
-        """Its slot is durable: readers go to the bucket."""
+        self.slot = 0
+        """The number of its slot, once that is durable. Then readers go to the bucket."""
 
 
 def between(parts: Sequence[Buffer], start: int, end: int) -> bytes:

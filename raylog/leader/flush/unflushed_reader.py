@@ -130,14 +130,14 @@ class UnflushedReader:
             try:
                 read = await self._read(draft, min(draft.last_lsn, self._wal.durable_lsn))
             except (OSError, CorruptError) as error:
-                if draft.is_settled:
+                if draft.slot:
                     return  # and the WAL was trimmed
                 self._logger.error("the WAL cannot be read back", extra=fields(error=error))
                 raise
             except Exception as error:
                 self._on_fatal(error)
                 raise
-            if draft.is_settled:
+            if draft.slot:
                 return
             self._kept.pop(draft, None)
             self._kept[draft] = read

@@ -8,7 +8,7 @@
 
 import asyncio
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
@@ -87,6 +87,8 @@ class WriteBuffer:
         """Bytes of batches since the last cut."""
         self.held_bytes = 0
         """Bytes of batches in memory, those of slots under way included."""
+        self.before_adding: Callable[..., None] | None = None
+        """It is called before anything is added, with ``is_event`` before events. It may end the draft before batches."""
 
     @property
     def has_events(self) -> bool:
@@ -125,6 +127,8 @@ class WriteBuffer:
 
         ``write_by_s``: the batches lie in uploads, and their slot has to be durable by then (boottime).
         """
+        if self.before_adding is not None:
+            self.before_adding()
         size_bytes = batches[0].size_bytes if len(batches) == 1 else sum(batch.size_bytes for batch in batches)
         if write_by_s is not None:
             size_bytes = 0  # of what is to be written
@@ -160,6 +164,8 @@ class WriteBuffer:
         A slot's events take effect before its batches, so batches that are here already go into a slot of their own first.
         ``lsn``: its entry in the WAL, if it has one.
         """
+        if self.before_adding is not None:
+            self.before_adding(is_event=True)
         if self._current.partitions:
             self._seal()
         if lsn is not None:
@@ -171,6 +177,8 @@ class WriteBuffer:
 
     def add_last(self, events: Sequence[SlotEvent]) -> asyncio.Future[None]:
         """Events that take effect after their slot's batches, which are those that are here now; done when they are durable."""
+        if self.before_adding is not None:
+            self.before_adding(is_event=True)
         waiter = asyncio.get_running_loop().create_future()
         self._current.events.extend(events)
         self._current.waiters.append(waiter)
@@ -226,11 +234,11 @@ class WriteBuffer:
             partitions=partitions,
         )
 
-    def settled(self, cut: Cut) -> None:
+    def settled(self, slot: int, cut: Cut) -> None:
         """The oldest slot that was cut is durable."""
         draft = self._cut.popleft()
         assert draft is cut.draft, "slots settle in order"
-        draft.is_settled = True
+        draft.slot = slot
         self.held_bytes -= draft.size_bytes
         self._row_count -= draft.row_count
 

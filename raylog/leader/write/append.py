@@ -231,7 +231,6 @@ class Appender:
 
     def flushed(self, cut: Cut) -> None:
         """The slot is durable, and each before it."""
-        self._buffer.settled(cut)
         self.unflushed_bytes -= cut.body_bytes
 
     def _write(self, hosted: HostedPartition, appended: Appended) -> None:

@@ -24,6 +24,7 @@ from raylog.storage.fenced_log import MAX_IN_FLIGHT
 from raylog.storage.keys import METADATA_PREFIX, ObjectKind, object_name, slot_key
 from raylog.storage.slot_format import RECORD_BYTES
 from raylog.storage.stores.branch_store import BranchStore
+from raylog.storage.stores.moment import LogEnds, Moment
 from raylog.storage.stores.object_store import ObjectMeta, ObjectStore, Priority
 
 SETTLE_S = 2.0
@@ -50,15 +51,18 @@ class Copied:
     """The keys of objects that were deleted before they were read."""
 
 
-async def copy_bucket(source: ObjectStore, target: ObjectStore, *, cut_ms: int, step: Step) -> Copied:
-    """Copy all objects that are not younger than ``cut_ms``. Call it ``SETTLE_S`` after the cut. Raises InvalidError if a
-    cluster has written to the target, if the target has objects of a later cut, or if the source no longer has what it had at
-    the cut. Also raises RetryError.
+async def copy_bucket(
+    source: ObjectStore, target: ObjectStore, *, cut_ms: int, ends: LogEnds | None = None, step: Step
+) -> Copied:
+    """Copy all objects of this ``Moment``. Call it ``SETTLE_S`` after the cut. Raises InvalidError if a cluster has written to
+    the target, if the target has objects of a later cut, or if the source no longer has what it had at the cut. Also raises
+    RetryError.
     """
+    moment = Moment(source, cut_ms, ends)
     listing = await _list(source, step)
     there = await _list(target, step)
-    await _check_target(source, target, listing, there, cut_ms)
-    chosen = [found for found in listing.values() if found.modified_ms <= cut_ms]
+    await _check_target(source, target, listing, there, moment)
+    chosen = [found for found in listing.values() if moment.has(found)]
     _check_whole(source, chosen)
     missing = [found for found in chosen if found.key not in there]
     copier = _Copier(source, target, len(missing), step)
@@ -92,10 +96,10 @@ async def _check_target(
     target: ObjectStore,
     listing: Mapping[str, ObjectMeta],
     there: Mapping[str, ObjectMeta],
-    cut_ms: int,
+    moment: Moment,
 ) -> None:
     """Raises InvalidError unless the target is empty, or an earlier copy of this source to which nobody has written."""
-    younger = [key for key in there if key in listing and listing[key].modified_ms > cut_ms]
+    younger = [key for key in there if key in listing and not moment.has(listing[key])]
     if younger:
         raise InvalidError(
             f"{target.url} has {younger[0]}, which is younger than the copy is to be: copy to an empty place, or take a later "

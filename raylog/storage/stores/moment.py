@@ -4,25 +4,46 @@ Such a moment is whole (docs/decisions/0014-a-copy-is-a-cut-in-time.md), so a lo
 have found it after a crash.
 """
 
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import aclosing
-from typing import Final, NoReturn
+from typing import Final, NamedTuple, NoReturn
 
 from raylog.model.buffers import Buffer
 from raylog.model.errors import NotFoundError
+from raylog.storage.keys import ObjectKind, object_name
 from raylog.storage.stores.object_store import ObjectMeta, ObjectStore, Priority, WithoutFiles
 
 _SLOT_MS_MAX: Final = 60_000
 """A slot that is so much younger than the moment was not there, and no later one of its log either."""
 
 
+class LogEnds(NamedTuple):
+    """A moment at which the logs' writers have cut them (``raylog.storage.common_moment``). Its last slots were written later."""
+
+    slots: Mapping[str, int]
+    """The last one of each log, by its prefix."""
+    before_ms: int
+    """A time of the store's clock before the moment, after which the other logs have no slots. Later checkpoints are left out,
+    as they may have more than their numbers say."""
+
+    def has(self, found: ObjectMeta) -> bool:
+        name = object_name(found.key)
+        if name.kind is ObjectKind.SLOT and name.log in self.slots:
+            return name.number <= self.slots[name.log]
+        return name.kind not in (ObjectKind.SLOT, ObjectKind.CHECKPOINT) or found.modified_ms <= self.before_ms
+
+
 class Moment(WithoutFiles):
-    def __init__(self, store: ObjectStore, cut_ms: int) -> None:
-        """``cut_ms``: the moment by the store's clock."""
+    def __init__(self, store: ObjectStore, cut_ms: int, ends: LogEnds | None = None) -> None:
+        """``cut_ms``: the moment, by the store's clock unless there are ``ends``."""
         self.url = store.url
         self.can_list_after = store.can_list_after
         self._store = store
         self._cut_ms = cut_ms
+        self._ends = ends
+
+    def has(self, found: ObjectMeta) -> bool:
+        return found.modified_ms <= self._cut_ms if self._ends is None else self._ends.has(found)
 
     def go_on(self, by_ms: int) -> None:
         """From now on it is a later moment."""
@@ -39,7 +60,7 @@ class Moment(WithoutFiles):
 
     async def head(self, key: str) -> ObjectMeta:
         found = await self._store.head(key)
-        if found.modified_ms > self._cut_ms:
+        if not self.has(found):
             raise NotFoundError(f"There was no object {key} at that moment.")
         return found
 
@@ -47,7 +68,7 @@ class Moment(WithoutFiles):
         is_log = prefix.endswith("/log/")
         async with aclosing(self._store.list(prefix, start_after=start_after)) as listed:  # type: ignore[type-var]
             async for found in listed:
-                if found.modified_ms <= self._cut_ms:
+                if self.has(found):
                     yield found
                 elif is_log and found.modified_ms > self._cut_ms + _SLOT_MS_MAX:
                     return

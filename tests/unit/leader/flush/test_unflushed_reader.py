@@ -106,7 +106,7 @@ class World:
         for partition, settled in cut.partitions.items():
             self.flushed[partition.partition] = settled.rows[-1].last_offset + 1
         self.reader.settled(cut.draft)
-        self.buffer.settled(cut)
+        self.buffer.settled(1, cut)
 
     async def read(self, number: int, offset: int, max_bytes: int = 1 << 20) -> Found:
         end = len(self.contents[number])
