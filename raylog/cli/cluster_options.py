@@ -122,10 +122,10 @@ def cluster_config(
 
 def _check_names(config: ClusterConfig) -> None:
     """Raises InvalidError for what the roles would refuse, before Ray is started for them."""
-    from raylog.storage.stores.store_url import is_local_url
+    from raylog.storage.stores.store_url import local_folder
 
-    is_local_url(config.store)
-    is_local_url(config.follow or config.store)
+    local_folder(config.store)
+    local_folder(config.follow or config.store)
     Limits.from_mapping(config.limits)
     broker_config.validate(config.broker, at_start=True)
 

@@ -6,4 +6,5 @@ Buffer = bytes | bytearray | memoryview
 
 
 def total_bytes(buffers: Iterable[Buffer]) -> int:
-    return sum(len(memoryview(buffer).cast("B")) for buffer in buffers)
+    """The total size in bytes, whatever the items of a memoryview are."""
+    return sum(buffer.nbytes if isinstance(buffer, memoryview) else len(buffer) for buffer in buffers)

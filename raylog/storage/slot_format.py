@@ -12,7 +12,7 @@ from enum import IntEnum
 
 from crc32c import crc32c
 
-from raylog.model.buffers import Buffer
+from raylog.model.buffers import Buffer, total_bytes
 from raylog.model.errors import CorruptError, NewerFormatError
 from raylog.model.ids import LogEpoch
 
@@ -85,11 +85,6 @@ class Slot:
     meta: bytes
 
 
-def buffer_bytes(body: Sequence[Buffer]) -> int:
-    """The total size of buffers in bytes, whatever the items of a memoryview are."""
-    return sum(b.nbytes if isinstance(b, memoryview) else len(b) for b in body)
-
-
 def record_of(
     *, kind: SlotKind, slot: int, epoch: LogEpoch, writer_id: bytes, body: Sequence[Buffer], meta: bytes
 ) -> SlotRecord:
@@ -103,7 +98,7 @@ def record_of(
         slot=slot,
         epoch=epoch,
         writer_id=writer_id,
-        body_bytes=buffer_bytes(body),
+        body_bytes=total_bytes(body),
         meta_bytes=len(meta),
         meta_crc=crc32c(meta),
     )

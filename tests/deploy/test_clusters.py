@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from raylog.model.config import ClusterConfig
-from raylog.storage.stores.store_url import is_local_url
+from raylog.storage.stores.store_url import local_folder
 from raylog.storage.wals.wal_class import parse_wal_class
 from tests.deploy import commands
 from tests.deploy.manifests import DEPLOY, REPOSITORY, load
@@ -73,7 +73,7 @@ def test_nodes_have_what_their_bucket_needs(cluster: dict[str, Any]) -> None:
     start = start_commands(cluster)[-1]
     url = start[start.index("--store") + 1]
     ClusterConfig().with_values({"store": url}, "the cluster")
-    assert not is_local_url(url)
+    assert local_folder(url) is None
     extra = {"s3": "cluster,tables", "gs": "cluster,gcp,tables", "az": "cluster,azure,tables"}[url.partition(":")[0]]
     assert f"'.[{extra}]'" in cluster["setup_commands"][-1]
 

@@ -12,11 +12,11 @@ from typing import Any
 
 from raylog.model.errors import RaylogError, RetryError
 from raylog.storage.disk_room import Room
-from raylog.storage.stores.faulty_store import NO_FAULTS, FaultModel, FaultyStore
 from raylog.storage.stores.latency_model import LatencyModel, OperationLatency
 from raylog.storage.stores.memory_store import MemoryStore
 from raylog.storage.stores.object_store import ObjectMeta, Priority
 from tests.harness.clocks import LoopClock
+from tests.harness.faulty_store import NO_FAULTS, FaultModel, FaultyStore
 from tests.sim.loop import Process, SimLoop, this_process
 from tests.sim.trace import Trace
 

@@ -9,7 +9,7 @@ from random import Random
 from raylog.controller.controller import Controller
 from raylog.model.admin import ConfigAlteration, ConfigChange, Move
 from raylog.model.errors import RetryError
-from raylog.storage.stores.faulty_store import NO_FAULTS, FaultModel
+from tests.harness.faulty_store import NO_FAULTS, FaultModel
 from tests.sim.cluster import SimCluster
 from tests.sim.garbage import ROLE
 from tests.sim.loop import Process

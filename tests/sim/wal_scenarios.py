@@ -2,7 +2,7 @@
 
 import asyncio
 
-from raylog.storage.stores.faulty_store import NO_FAULTS
+from tests.harness.faulty_store import NO_FAULTS
 from tests.sim.clients import Producer
 from tests.sim.loop import Process
 from tests.sim.nemesis import ROUGH

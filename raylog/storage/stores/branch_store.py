@@ -10,15 +10,21 @@ known the parent before then go on with the copy.
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import TypeVar
 
-from raylog.model.buffers import Buffer
 from raylog.model.errors import InvalidError, NotFoundError
 from raylog.protocol.gather import FileRange
 from raylog.storage.branch import Branch, read_branch
 from raylog.storage.keys import METADATA_PREFIX, PARENT_KEY, ObjectKind, object_name
-from raylog.storage.stores.object_store import ObjectMeta, ObjectStore, Priority, StoreWrapper, first_object
+from raylog.storage.stores.object_store import (
+    ObjectMeta,
+    ObjectStore,
+    Request,
+    Send,
+    StoreWrapper,
+    first_object,
+)
 from raylog.storage.stores.retrying_store import RetryingStore
 
 T = TypeVar("T")
@@ -71,17 +77,6 @@ class BranchStore(StoreWrapper):
                 if found.key in branch.keys:
                     yield found
 
-    async def put(self, key: str, body: Sequence[Buffer], *, priority: Priority = Priority.TAIL) -> None:
-        await self.own.put(key, body, priority=priority)
-
-    async def put_if_absent(self, key: str, body: Sequence[Buffer], *, priority: Priority = Priority.WAL) -> None:
-        await self.own.put_if_absent(key, body, priority=priority)
-
-    async def get(
-        self, key: str, *, start: int = 0, length: int | None = None, priority: Priority = Priority.TAIL
-    ) -> bytes:
-        return await self._read(key, lambda store: store.get(key, start=start, length=length, priority=priority))
-
     @property
     def has_files(self) -> bool:
         return self.own.has_files or (self._origin is not None and self._origin[1].has_files)
@@ -92,17 +87,8 @@ class BranchStore(StoreWrapper):
     def expect_read(self, key: str) -> bool:
         return self._home(key).expect_read(key)
 
-    async def get_tail(self, key: str, length: int, *, priority: Priority = Priority.TAIL) -> bytes:
-        return await self._read(key, lambda store: store.get_tail(key, length, priority=priority))
-
-    async def head(self, key: str) -> ObjectMeta:
-        return await self._read(key, lambda store: store.head(key))
-
     def list(self, prefix: str, *, start_after: str = "") -> AsyncIterator[ObjectMeta]:
         return self.own.list(prefix, start_after=start_after)
-
-    async def delete(self, keys: Sequence[str]) -> None:
-        await self.own.delete(keys)
 
     async def close(self) -> None:
         await self.own.close()
@@ -116,10 +102,13 @@ class BranchStore(StoreWrapper):
         branch, parent = self._origin
         return parent if key in branch.keys else self.own
 
-    async def _read(self, key: str, read: Callable[[ObjectStore], Awaitable[T]]) -> T:
+    async def _request(self, request: Request, send: Send[T]) -> T:
+        if request.kind not in ("get", "head"):
+            return await send(self.own)
+        key = request.key
         home = self._home(key)
         try:
-            return await read(home)
+            return await send(home)
         except NotFoundError:
             if home is self.own:
                 if self._has_looked or object_name(key).kind not in _SHARED:
@@ -130,4 +119,4 @@ class BranchStore(StoreWrapper):
                     raise
             else:
                 home = self.own
-        return await read(home)
+        return await send(home)

@@ -13,10 +13,15 @@ them.
 
 import contextlib
 import math
+from collections.abc import AsyncIterator
 from dataclasses import dataclass
 from pathlib import Path
+from typing import TypeVar
 
 from raylog.model.clock import Clock, Random
+from raylog.storage.stores.object_store import ObjectMeta, ObjectStore, Request, Send, StoreWrapper
+
+T = TypeVar("T")
 
 _Z99 = 2.326
 """The 99th percentile of the standard normal distribution."""
@@ -94,3 +99,44 @@ class Brake:
             with contextlib.suppress(OSError, ValueError):
                 self._extra_s = max(float(self._path.read_text(encoding="ascii")), 0.0) / 1000
         return self._extra_s
+
+
+class SlowStore(StoreWrapper):
+    """Each request takes a time drawn from the model: half of it before the backend acts, and the other half until the answer,
+    with the backend's own time in it. The same seed gives the same times."""
+
+    has_files = False
+
+    def __init__(
+        self, inner: ObjectStore, *, clock: Clock, rng: Random, latency: LatencyModel, brake: Brake | None = None
+    ) -> None:
+        super().__init__(inner)
+        self._clock = clock
+        self._rng = rng
+        self._latency = latency
+        self._brake = brake
+
+    def file_range(self, key: str, start: int, length: int) -> None:
+        """A part of a file would get past the model."""
+
+    def expect_read(self, key: str) -> bool:
+        return True
+
+    async def list(self, prefix: str, *, start_after: str = "") -> AsyncIterator[ObjectMeta]:
+        async def snapshot(store: ObjectStore) -> list[ObjectMeta]:
+            return [meta async for meta in store.list(prefix, start_after=start_after)]
+
+        for meta in await self._request(Request("list", prefix), snapshot):
+            yield meta
+
+    async def _request(self, request: Request, send: Send[T]) -> T:
+        latency = self._latency.put if request.kind == "put_if_absent" else getattr(self._latency, request.kind)
+        extra_s = self._brake.extra_s() if self._brake else 0.0
+        return await self._taking(latency.draw_s(self._rng, request.size_bytes) + extra_s, send)
+
+    async def _taking(self, seconds: float, send: Send[T]) -> T:
+        await self._clock.sleep(seconds / 2)
+        acted_at_s = self._clock.monotonic()
+        answer = await send(self._inner)
+        await self._clock.sleep(max(0.0, seconds / 2 - (self._clock.monotonic() - acted_at_s)))
+        return answer

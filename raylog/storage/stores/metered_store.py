@@ -6,17 +6,19 @@ is given for sending counts as one GET, which another store would need.
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Iterator, Sequence
-from contextlib import aclosing, contextmanager
+from collections.abc import AsyncIterator
+from contextlib import aclosing
+from typing import TypeVar
 
 from prometheus_client import CollectorRegistry, Counter, Histogram
 
 from raylog.model.buffered_metrics import BufferedCounter
-from raylog.model.buffers import Buffer, total_bytes
 from raylog.model.clock import Clock
 from raylog.model.errors import AlreadyExistsError, NotFoundError, RetryError
 from raylog.protocol.gather import FileRange
-from raylog.storage.stores.object_store import ObjectMeta, ObjectStore, Priority, StoreWrapper
+from raylog.storage.stores.object_store import ObjectMeta, ObjectStore, Request, Send, StoreWrapper
+
+T = TypeVar("T")
 
 _BUCKETS_S = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0)
 _FAILURES = ((AlreadyExistsError, "exists"), (NotFoundError, "not_found"), (RetryError, "retry"), (Exception, "error"))
@@ -57,22 +59,6 @@ class MeteredStore(StoreWrapper):
         self._publishing: asyncio.TimerHandle | None = None
         """The timer that will soon publish these two counters."""
 
-    async def put(self, key: str, body: Sequence[Buffer], *, priority: Priority = Priority.TAIL) -> None:
-        with self._request("put", body):
-            await self._inner.put(key, body, priority=priority)
-
-    async def put_if_absent(self, key: str, body: Sequence[Buffer], *, priority: Priority = Priority.WAL) -> None:
-        with self._request("put_if_absent", body):
-            await self._inner.put_if_absent(key, body, priority=priority)
-
-    async def get(
-        self, key: str, *, start: int = 0, length: int | None = None, priority: Priority = Priority.TAIL
-    ) -> bytes:
-        with self._request("get"):
-            content = await self._inner.get(key, start=start, length=length, priority=priority)
-        self._metrics.bytes.labels("get").inc(len(content))
-        return content
-
     def file_range(self, key: str, start: int, length: int) -> FileRange | None:
         found = self._inner.file_range(key, start, length)
         if found is not None:
@@ -81,16 +67,6 @@ class MeteredStore(StoreWrapper):
             if self._publishing is None:
                 self._publishing = asyncio.get_running_loop().call_later(PUBLISH_S, self._publish)
         return found
-
-    async def get_tail(self, key: str, length: int, *, priority: Priority = Priority.TAIL) -> bytes:
-        with self._request("get"):
-            content = await self._inner.get_tail(key, length, priority=priority)
-        self._metrics.bytes.labels("get").inc(len(content))
-        return content
-
-    async def head(self, key: str) -> ObjectMeta:
-        with self._request("head"):
-            return await self._inner.head(key)
 
     async def list(self, prefix: str, *, start_after: str = "") -> AsyncIterator[ObjectMeta]:
         found = 0
@@ -109,10 +85,6 @@ class MeteredStore(StoreWrapper):
                 self._metrics.requests.labels("list", "ok").inc(pages)
             self._metrics.requests.labels("list", outcome).inc()
 
-    async def delete(self, keys: Sequence[str]) -> None:
-        with self._request("delete"):
-            await self._inner.delete(keys)
-
     async def close(self) -> None:
         if self._publishing is not None:
             self._publishing.cancel()
@@ -124,19 +96,20 @@ class MeteredStore(StoreWrapper):
         self._file_ranges.publish()
         self._file_bytes.publish()
 
-    @contextmanager
-    def _request(self, kind: str, body: Sequence[Buffer] = ()) -> Iterator[None]:
-        started = self._clock.monotonic()
+    async def _request(self, request: Request, send: Send[T]) -> T:
+        kind, started = request.kind, self._clock.monotonic()
         outcome = "cancelled"
         try:
-            yield
+            answer = await send(self._inner)
             outcome = "ok"
         except Exception as error:
             outcome = next(name for failure, name in _FAILURES if isinstance(error, failure))
             raise
         finally:
             self._metrics.requests.labels(kind, outcome).inc()
-            if body:
-                self._metrics.bytes.labels(kind).inc(total_bytes(body))
-            if outcome == "ok":
-                self._metrics.seconds.labels(kind).observe(self._clock.monotonic() - started)
+            if kind in ("put", "put_if_absent"):
+                self._metrics.bytes.labels(kind).inc(request.size_bytes)
+        self._metrics.seconds.labels(kind).observe(self._clock.monotonic() - started)
+        if isinstance(answer, bytes):
+            self._metrics.bytes.labels(kind).inc(len(answer))
+        return answer

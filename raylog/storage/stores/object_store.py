@@ -1,5 +1,5 @@
 """The port to the bucket. Backends: ``memory``, ``local`` (a folder), ``s3``, ``cloud`` (Google's and Azure's); wrappers add
-retries, faults and counting.
+retries, delays and counting.
 
 Rules that every backend keeps:
 
@@ -15,13 +15,14 @@ Rules that every backend keeps:
   a put is unknown), and ``InvalidError`` (credentials, or no such bucket; its sentence says the remedy).
 """
 
-from collections.abc import AsyncIterator, Sequence
+from abc import ABC, abstractmethod
+from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
 from enum import IntEnum
-from typing import Protocol
+from typing import Any, Literal, NamedTuple, Protocol, TypeVar
 
-from raylog.model.buffers import Buffer
+from raylog.model.buffers import Buffer, total_bytes
 from raylog.model.errors import InvalidError
 from raylog.protocol.gather import FileRange
 from raylog.storage.disk_room import Room
@@ -133,11 +134,54 @@ class WithoutFiles:
         return None
 
 
-class StoreWrapper:
-    """A store around another one, which answers whatever needs no request."""
+class Request(NamedTuple):
+    """What a wrapper knows of a request."""
+
+    kind: Literal["put", "put_if_absent", "get", "head", "list", "delete"]
+    key: str
+    """The first one, if there are several."""
+    size_bytes: int = 0
+    """Of the body, or of the range that is read. 0 if that is not known."""
+    priority: Priority = Priority.TAIL
+
+
+T = TypeVar("T")
+Send = Callable[[ObjectStore], Coroutine[Any, Any, T]]
+"""Sends a request to a store."""
+
+
+class StoreWrapper(ABC):
+    """A store around another one. All requests but listings go through ``_request``, and the inner store answers the rest."""
 
     def __init__(self, inner: ObjectStore) -> None:
         self._inner = inner
+
+    @abstractmethod
+    async def _request(self, request: Request, send: Send[T]) -> T: ...
+
+    async def put(self, key: str, body: Sequence[Buffer], *, priority: Priority = Priority.TAIL) -> None:
+        request = Request("put", key, total_bytes(body), priority)
+        await self._request(request, lambda store: store.put(key, body, priority=priority))
+
+    async def put_if_absent(self, key: str, body: Sequence[Buffer], *, priority: Priority = Priority.WAL) -> None:
+        request = Request("put_if_absent", key, total_bytes(body), priority)
+        await self._request(request, lambda store: store.put_if_absent(key, body, priority=priority))
+
+    async def get(
+        self, key: str, *, start: int = 0, length: int | None = None, priority: Priority = Priority.TAIL
+    ) -> bytes:
+        request = Request("get", key, length or 0, priority)
+        return await self._request(request, lambda store: store.get(key, start=start, length=length, priority=priority))
+
+    async def get_tail(self, key: str, length: int, *, priority: Priority = Priority.TAIL) -> bytes:
+        request = Request("get", key, length, priority)
+        return await self._request(request, lambda store: store.get_tail(key, length, priority=priority))
+
+    async def head(self, key: str) -> ObjectMeta:
+        return await self._request(Request("head", key), lambda store: store.head(key))
+
+    async def delete(self, keys: Sequence[str]) -> None:
+        await self._request(Request("delete", keys[0] if keys else ""), lambda store: store.delete(keys))
 
     @property
     def url(self) -> str:

@@ -29,13 +29,14 @@ from raylog.model.errors import AlreadyExistsError, InvalidError, NotFoundError,
 from raylog.model.limits import KIB, StoreLimits
 from raylog.model.logs import fields, role_logger
 from raylog.storage.gathered_write import pieces
-from raylog.storage.stores.object_store import ObjectMeta, ObjectStore, Priority, StoreWrapper
+from raylog.storage.stores.object_store import ObjectMeta, ObjectStore, Priority, Request, Send, StoreWrapper
 from raylog.storage.stores.race import HedgeDelay, hedged, within
 
 T = TypeVar("T")
 Put = Callable[[], Coroutine[Any, Any, None]]
 
 _LOG = role_logger("store")
+_DOING = {"put": "Writing", "get": "Reading", "head": "Looking at", "delete": "Deleting"}
 _FAILURES_BEFORE_WARNING = 4
 """Fewer failed attempts are normal, and cause no warning."""
 
@@ -74,40 +75,17 @@ class RetryingStore(StoreWrapper):
         """For how long the bucket has done nothing of what it is asked for. 0: it is asked for nothing."""
         return self._clock.monotonic() - self._silent_since_s if self._asked else 0.0
 
-    async def put(self, key: str, body: Sequence[Buffer], *, priority: Priority = Priority.TAIL) -> None:
-        await self._retry(
-            f"Writing {key}", priority, total_bytes(body), lambda: self._inner.put(key, body, priority=priority)
-        )
-
     async def put_if_absent(self, key: str, body: Sequence[Buffer], *, priority: Priority = Priority.WAL) -> None:
         size = total_bytes(body)
 
         async def put() -> None:
             try:
-                await self._attempt(priority, size, lambda: self._inner.put_if_absent(key, body, priority=priority))
+                await self._attempt(priority, size, lambda store: store.put_if_absent(key, body, priority=priority))
             except AlreadyExistsError:
                 if not await self._is_ours(key, body, priority):
                     raise
 
         await self._until_patience_ends(f"Writing {key}", self._hedged(put, size, priority))
-
-    async def get(
-        self, key: str, *, start: int = 0, length: int | None = None, priority: Priority = Priority.TAIL
-    ) -> bytes:
-        return await self._retry(
-            f"Reading {key}",
-            priority,
-            length or 0,
-            lambda: self._inner.get(key, start=start, length=length, priority=priority),
-        )
-
-    async def get_tail(self, key: str, length: int, *, priority: Priority = Priority.TAIL) -> bytes:
-        return await self._retry(
-            f"Reading {key}", priority, length, lambda: self._inner.get_tail(key, length, priority=priority)
-        )
-
-    async def head(self, key: str) -> ObjectMeta:
-        return await self._retry(f"Looking at {key}", Priority.TAIL, 0, lambda: self._inner.head(key))
 
     async def list(self, prefix: str, *, start_after: str = "") -> AsyncIterator[ObjectMeta]:
         last = start_after
@@ -127,8 +105,12 @@ class RetryingStore(StoreWrapper):
 
     async def delete(self, keys: Sequence[str]) -> None:
         if keys:
-            size = len(keys) * _DELETE_BYTES
-            await self._retry(f"Deleting {keys[0]}", Priority.BACKGROUND, size, lambda: self._inner.delete(keys))
+            request = Request("delete", keys[0], len(keys) * _DELETE_BYTES, Priority.BACKGROUND)
+            await self._request(request, lambda store: store.delete(keys))
+
+    async def _request(self, request: Request, send: Send[T]) -> T:
+        kind, key, size, priority = request
+        return await self._until_patience_ends(f"{_DOING[kind]} {key}", lambda: self._attempt(priority, size, send))
 
     def _hedged(self, put: Put, size: int, priority: Priority) -> Put:
         """One attempt of the put: a single request, a second one if that is slow, or several at once."""
@@ -153,14 +135,11 @@ class RetryingStore(StoreWrapper):
         except NotFoundError:
             return False  # The object was there, and has been deleted since. So it was not a log's newest slot.
 
-    async def _attempt(self, priority: Priority, size: int, call: Callable[[], Coroutine[Any, Any, T]]) -> T:
+    async def _attempt(self, priority: Priority, size: int, send: Send[T]) -> T:
         async with self._gate.place(priority):
-            answer = await within(self._limits.attempt_s_max + size / self._limits.bytes_per_s_min, call())
+            answer = await within(self._limits.attempt_s_max + size / self._limits.bytes_per_s_min, send(self._inner))
         self._has_worked = True
         return answer
-
-    async def _retry(self, what: str, priority: Priority, size: int, call: Callable[[], Coroutine[Any, Any, T]]) -> T:
-        return await self._until_patience_ends(what, lambda: self._attempt(priority, size, call))
 
     async def _until_patience_ends(self, what: str, attempt: Callable[[], Coroutine[Any, Any, T]]) -> T:
         give_up = self._clock.monotonic() + self._limits.patience_s

@@ -14,7 +14,7 @@ same name). A folder takes ``direct=true|false`` (whether large objects go past 
 docs/decisions/0035-large-objects-go-past-the-page-cache.md) and ``brake=FILE`` (for experiments: ``latency_model.Brake``).
 
 The wrappers, from the outside in: BranchStore (what a branch shares with its parent), RetryingStore (gate, time-outs, retries,
-hedges), MeteredStore (so that every attempt is counted), FaultyStore (so that modelled latency looks like the store's own),
+hedges), MeteredStore (so that every attempt is counted), SlowStore (so that modelled latency looks like the store's own),
 backend.
 """
 
@@ -34,8 +34,7 @@ from raylog.storage.stores.branch_store import BranchStore
 from raylog.storage.stores.bucket_settings import BucketSettings
 from raylog.storage.stores.clouds.azure_account import find_account
 from raylog.storage.stores.clouds.cloud_bucket import CloudBucket, google_emulator
-from raylog.storage.stores.faulty_store import FaultyStore
-from raylog.storage.stores.latency_model import LATENCY_MODELS, NO_LATENCY, Brake
+from raylog.storage.stores.latency_model import LATENCY_MODELS, NO_LATENCY, Brake, SlowStore
 from raylog.storage.stores.local_store import LocalStore
 from raylog.storage.stores.memory_store import MemoryStore
 from raylog.storage.stores.metered_store import MeteredStore, StoreMetrics
@@ -109,7 +108,7 @@ async def _open(
     brake = Brake(Path(options["brake"]), clock) if "brake" in options else None
     if latency is not None or brake is not None:
         model = NO_LATENCY if latency is None else LATENCY_MODELS[latency]
-        store = FaultyStore(store, clock=clock, rng=rng, latency=model, brake=brake)
+        store = SlowStore(store, clock=clock, rng=rng, latency=model, brake=brake)
     if metrics is not None:
         store = MeteredStore(store, clock=clock, metrics=metrics)
     is_hedged = _boolean(url, options, "hedge")
@@ -130,11 +129,6 @@ async def opened(url: str, option: str, clock: Clock, rng: Random) -> AsyncItera
         yield bucket
     finally:
         await bucket.close()
-
-
-def is_local_url(url: str) -> bool:
-    """Whether the bucket is a folder of this machine. Raises InvalidError for a bad URL."""
-    return _parse(url)[0] == "file"
 
 
 def local_folder(url: str) -> Path | None:

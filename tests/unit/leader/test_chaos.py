@@ -11,7 +11,7 @@ from kio.schema.errors import ErrorCode
 from raylog.model.clock import SystemClock
 from raylog.protocol.batch import headers
 from raylog.protocol.records import decode_records
-from raylog.storage.stores.faulty_store import FaultModel, FaultyStore
+from tests.harness.faulty_store import FaultModel, FaultyStore
 from tests.unit.leader.client import Client
 
 pytestmark = pytest.mark.long

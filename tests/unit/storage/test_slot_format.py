@@ -9,11 +9,11 @@ from crc32c import crc32c
 from hypothesis import given
 from hypothesis import strategies as st
 
+from raylog.model.buffers import total_bytes
 from raylog.model.errors import CorruptError
 from raylog.storage.slot_format import (
     RECORD_BYTES,
     SlotKind,
-    buffer_bytes,
     decode_footer,
     decode_header,
     encode_slot,
@@ -124,4 +124,4 @@ def test_a_writer_id_has_sixteen_bytes():
 
 
 def test_sizes_are_bytes_whatever_the_items_of_a_view():
-    assert buffer_bytes([b"ab", memoryview(bytes(16)).cast("Q")]) == 18
+    assert total_bytes([b"ab", memoryview(bytes(16)).cast("Q")]) == 18

@@ -8,12 +8,12 @@ import pytest
 from raylog.model.errors import FencedError
 from raylog.model.limits import StoreLimits
 from raylog.storage.fenced_log import FencedLog
-from raylog.storage.stores.faulty_store import FaultModel, FaultyStore
 from raylog.storage.stores.latency_model import S3_STANDARD
 from raylog.storage.stores.memory_store import MemoryStore
 from raylog.storage.stores.race import HedgeDelay
 from raylog.storage.stores.retrying_store import RetryingStore
 from tests.harness.clocks import HeldClock
+from tests.harness.faulty_store import FaultModel, FaultyStore
 
 FAULTS = FaultModel(slow_down=0.05, timed_out=0.03, answer_lost=0.08, late_put=0.05, timeout_s=2.0, late_s_max=5.0)
 APPENDS = 60

@@ -15,7 +15,6 @@ from botocore.loaders import create_loader
 
 from raylog.model.clock import SystemClock
 from raylog.model.limits import MIB, StoreLimits
-from raylog.storage.stores.faulty_store import FaultModel, FaultyStore
 from raylog.storage.stores.latency_model import LatencyModel, OperationLatency
 from raylog.storage.stores.local_store import LocalStore
 from raylog.storage.stores.memory_store import MemoryStore
@@ -25,6 +24,7 @@ from raylog.storage.stores.retrying_store import RetryingStore
 from raylog.storage.stores.store_url import open_store
 from tests.harness.clocks import LoopClock, VirtualTimeLoop
 from tests.harness.cloud_servers import EMULATORS
+from tests.harness.faulty_store import FaultModel, FaultyStore
 from tests.harness.programs import is_there
 from tests.harness.store_server import StoreServer
 

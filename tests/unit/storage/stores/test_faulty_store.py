@@ -9,7 +9,6 @@ import pytest
 
 from raylog.model.clock import Clock
 from raylog.model.errors import AlreadyExistsError, NotFoundError, RetryError
-from raylog.storage.stores.faulty_store import FaultModel, FaultyStore
 from raylog.storage.stores.latency_model import (
     LATENCY_MODELS,
     NO_LATENCY,
@@ -19,6 +18,7 @@ from raylog.storage.stores.latency_model import (
     OperationLatency,
 )
 from raylog.storage.stores.memory_store import MemoryStore
+from tests.harness.faulty_store import FaultModel, FaultyStore
 
 RunVirtual = Callable[[Coroutine[Any, Any, Any]], Any]
 

@@ -10,11 +10,11 @@ from prometheus_client import CollectorRegistry
 
 from raylog.model.clock import SystemClock
 from raylog.model.errors import AlreadyExistsError, NotFoundError, RetryError
-from raylog.storage.stores.faulty_store import FaultModel, FaultyStore
 from raylog.storage.stores.local_store import LocalStore
 from raylog.storage.stores.memory_store import MemoryStore
 from raylog.storage.stores.metered_store import MeteredStore, StoreMetrics
 from raylog.storage.stores.object_store import ObjectStore
+from tests.harness.faulty_store import FaultModel, FaultyStore
 
 CLOCK = SystemClock()
 

@@ -14,12 +14,12 @@ from raylog.model.buffers import Buffer
 from raylog.model.clock import Clock
 from raylog.model.errors import AlreadyExistsError, InvalidError, NotFoundError, RefusedError, RetryError
 from raylog.model.limits import MIB, StoreLimits
-from raylog.storage.stores.faulty_store import FaultModel, FaultyStore
 from raylog.storage.stores.latency_model import S3_STANDARD
 from raylog.storage.stores.memory_store import MemoryStore
 from raylog.storage.stores.object_store import ObjectStore, Priority
 from raylog.storage.stores.race import HedgeDelay
 from raylog.storage.stores.retrying_store import RetryingStore
+from tests.harness.faulty_store import FaultModel, FaultyStore
 
 RunVirtual = Callable[[Coroutine[Any, Any, Any]], Any]
 LIMITS = StoreLimits()

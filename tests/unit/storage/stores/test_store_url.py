@@ -11,7 +11,7 @@ from prometheus_client import CollectorRegistry
 from raylog.model.clock import SystemClock
 from raylog.model.errors import InvalidError
 from raylog.storage.stores.object_store import ObjectStore
-from raylog.storage.stores.store_url import is_local_url, open_store
+from raylog.storage.stores.store_url import local_folder, open_store
 from tests.harness.small_clouds import small_store
 
 
@@ -28,7 +28,7 @@ async def test_a_folder_by_url_or_path(tmp_path: Path, form: str) -> None:
     assert (folder / "a" / "b").read_bytes() == b"x"
     assert store.url == folder.as_uri()
     await store.close()
-    assert is_local_url(url)
+    assert local_folder(url) is not None
 
 
 async def test_a_relative_path_is_taken_from_here(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -44,7 +44,7 @@ async def test_memory() -> None:
     await store.put("k", [b"x"])
     assert await store.get("k") == b"x"
     assert store.url == "memory://"
-    assert not is_local_url("memory://")
+    assert local_folder("memory://") is None
 
 
 async def test_s3_with_a_prefix(s3_endpoint: str, s3_bucket: str) -> None:
