@@ -96,11 +96,12 @@ class Whole:
             raise CloseConnection("What the client may not do, by a request that wants no answer.")
         code = REFUSED[self.resource]
         response = response_class(api.key)
-        answered: dict[str, dict[Any, None]] = {there: {} for there in (self.items or {}).values()}
+        answered: dict[str, tuple[Any, ...]] = {}
         for here, there in (self.items or {}).items():
-            kind = item_type(response, there)
-            answered[there] |= dict.fromkeys(refusal(kind, item, code) for item in _listed(request, here))
-        return answer_with(response, code, **{there: tuple(items) for there, items in answered.items()})  # type: ignore[no-any-return]
+            refusals = tuple(refusal(item_type(response, there), item, code) for item in _listed(request, here))
+            # What two lists name is answered once.
+            answered[there] = tuple(dict.fromkeys(answered[there] + refusals)) if there in answered else refusals
+        return answer_with(response, code, **answered)  # type: ignore[no-any-return]
 
 
 def _listed(request: Any, path: str) -> list[Any]:

@@ -80,6 +80,18 @@ def test_who_may_do_nothing_gets_an_answer_that_says_so(key, version):
     assert codes or (key, version) in WITHOUT_ERRORS
 
 
+@pytest.mark.parametrize(
+    ("key", "asked", "answered"), [(30, "creations", "results"), (31, "filters", "filter_results")]
+)
+def test_each_acl_gets_a_refusal_of_its_own(key, asked, answered):
+    """These refusals name nothing, so clients count them."""
+    request = sample(request_schema(key, 3))
+    (one,) = getattr(request, asked)
+    request = replace(request, **{asked: (one, replace(one, operation=Operation.WRITE))})
+    answer = authorize(replace(served_apis()[key], handler=unused), context_of(request), given(request))
+    assert [each.error_code for each in getattr(answer, answered)] == [ErrorCode.cluster_authorization_failed] * 2
+
+
 @pytest.mark.parametrize(("key", "version"), versions(sorted(_RULES)))
 def test_who_may_do_everything_reaches_the_handler_with_the_request_as_it_is(key, version):
     request = sample(request_schema(key, version))
