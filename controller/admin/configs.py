@@ -3,6 +3,7 @@ the topic's settings, and its partitions.
 """
 
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 
 from kio.schema.errors import ErrorCode
 
@@ -23,19 +24,14 @@ from raylog.controller.placement.rules import ClusterRules
 from raylog.model import broker_config, client_metrics, group_config, topic_config
 from raylog.model.admin import ConfigAlteration, ConfigChange, TopicResult
 from raylog.model.broker_config_keys import find
-from raylog.model.config_key import DELETE
+from raylog.model.config_key import DELETE, ResourceType
 from raylog.model.errors import InvalidError
 from raylog.model.ids import BrokerId, broker_named
 from raylog.model.links import LINK
 from raylog.model.parent import PARENT, READ_ONLY
 from raylog.model.topic_config import WAL
 
-_TOPIC = 2
-_BROKER = 4
-_CLIENT_METRICS = 16
-_GROUP = 32
 _OPERATIONS = range(4)
-_DELETE = 1
 OURS = "raylog."
 """Settings with such names are this cluster's own. A source that is another Raylog has them for itself."""
 
@@ -46,16 +42,18 @@ def alter_configs(state: MetadataState, rules: ClusterRules, alteration: ConfigA
         if change.op not in _OPERATIONS:
             raise Refused(ErrorCode.invalid_request, f"Unknown operation {change.op} on the setting {change.key}.")
     try:
-        if alteration.resource_type == _TOPIC:
+        if alteration.resource_type == ResourceType.TOPIC:
             return _alter_topic(state, rules, alteration)
-        if alteration.resource_type == _BROKER:
+        if alteration.resource_type == ResourceType.BROKER:
             return _alter_brokers(state, alteration)
-        if alteration.resource_type == _CLIENT_METRICS:
+        if alteration.resource_type == ResourceType.CLIENT_METRICS:
             return _alter_client_metrics(state, alteration)
-        if alteration.resource_type == _GROUP:
+        if alteration.resource_type == ResourceType.GROUP:
             return _alter_group(state, alteration, rules.merged_broker_configs(state))
     except InvalidError as error:
-        code = ErrorCode.invalid_request if alteration.resource_type == _BROKER else ErrorCode.invalid_config
+        code = (
+            ErrorCode.invalid_request if alteration.resource_type == ResourceType.BROKER else ErrorCode.invalid_config
+        )
         raise Refused(code, str(error)) from None
     raise Refused(ErrorCode.invalid_request, f"Settings of resource type {alteration.resource_type} cannot be altered.")
 
@@ -104,7 +102,7 @@ def _alter_brokers(state: MetadataState, alteration: ConfigAlteration) -> tuple[
         return _alter_one_broker(state, _broker_id(state, alteration.name), alteration)
     for change in alteration.changes:
         key = find(change.key)
-        if key is not None and key.of_one_broker and change.op != _DELETE:
+        if key is not None and key.of_one_broker and change.op != DELETE:
             raise Refused(ErrorCode.invalid_request, f"{change.key} can only be set for one broker, by its number.")
     configs = broker_config.altered(state.broker_configs, alteration.changes)
     return () if configs == state.broker_configs else (BrokersConfigured(configs=configs),)
@@ -159,12 +157,12 @@ def add_own_partitions(
 def own_changes(state: MetadataState, rules: ClusterRules, alteration: ConfigAlteration) -> ConfigAlteration:
     """The alteration without what changes nothing about a topic's link, or about the settings that a linked topic has from its
     source. So tools can write back what they have read. Raises Refused for real changes of these."""
-    topic = state.topic(alteration.name) if alteration.resource_type == _TOPIC else None
+    topic = state.topic(alteration.name) if alteration.resource_type == ResourceType.TOPIC else None
     if topic is None:
         return alteration
     defaults = topic_defaults(state, rules) if topic.link else {}
     kept = tuple(change for change in alteration.changes if _is_own(topic, defaults, change))
-    return ConfigAlteration(resource_type=_TOPIC, name=alteration.name, changes=kept)
+    return replace(alteration, changes=kept)
 
 
 def _is_own(topic: TopicState, defaults: Mapping[str, str], change: ConfigChange) -> bool:

@@ -12,10 +12,10 @@ from typing import Any, Final
 from raylog.gateway.access import special_rules as special
 from raylog.gateway.access.rules import CLUSTER, Answering, Each, Need, Rule, Whole, group_of, topic_of, transaction_of
 from raylog.gateway.context import RequestContext
-from raylog.gateway.handlers.configs import ResourceType
 from raylog.gateway.registry import Api
 from raylog.model import admin, links, tables
 from raylog.model.acls import Operation, Resource
+from raylog.model.config_key import ResourceType
 
 
 def authorize(api: Api, context: RequestContext, request: Any) -> Answering:

@@ -24,6 +24,7 @@ from raylog.protocol.kafka.security import (
     DescribeAclsResource,
     DescribeAclsResponse,
 )
+from raylog.protocol.refusals import answer_with
 from raylog.protocol.values import NO_THROTTLE, i8
 
 SECURITY_DISABLED: Final = (
@@ -90,16 +91,17 @@ def _judged(context: RequestContext, acl: Acl) -> tuple[ErrorCode, str | None]:
 @handles(DescribeAclsRequest, 1, 3)
 def describe_acls(context: RequestContext, request: DescribeAclsRequest) -> DescribeAclsResponse:
     """DescribeAcls (key 29), versions 1-3: KIP-140, KIP-290 (prefixes). If ACLs do not apply, the answer is SECURITY_DISABLED."""
-    has_acls = context.services.has_acls
+    if not context.services.has_acls:
+        return answer_with(DescribeAclsResponse, ErrorCode.security_disabled, SECURITY_DISABLED)
     wanted = _filter(request)
     found: dict[tuple[int, str, int], list[Acl]] = {}
-    for acl in context.table.acls if has_acls else ():
+    for acl in context.table.acls:
         if wanted.fits(acl):
             found.setdefault(acl[:3], []).append(acl)
     return DescribeAclsResponse(
         throttle_time=NO_THROTTLE,
-        error_code=ErrorCode.none if has_acls else ErrorCode.security_disabled,
-        error_message=None if has_acls else SECURITY_DISABLED,
+        error_code=ErrorCode.none,
+        error_message=None,
         resources=tuple(
             DescribeAclsResource(
                 resource_type=i8(resource),

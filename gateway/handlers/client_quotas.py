@@ -24,6 +24,7 @@ from raylog.protocol.kafka.configs import (
     EntryData,
     ValueData,
 )
+from raylog.protocol.refusals import answer_with
 from raylog.protocol.values import NO_THROTTLE
 
 
@@ -39,24 +40,18 @@ def describe_client_quotas(
     context: RequestContext, request: DescribeClientQuotasRequest
 ) -> DescribeClientQuotasResponse:
     """DescribeClientQuotas (key 48), versions 0-1: KIP-546."""
-    fault = _fault(request.components)
-    entries = None
-    if fault is None:
-        wanted = {component.entity_type: component for component in request.components}
-        entries = tuple(
-            EntryData(
-                entity=tuple(EntityData(entity_type=type_, entity_name=name) for type_, name in quotas.entity),
-                values=tuple(ValueData(key=key, value=f64(value)) for key, value in quotas.values.items()),
-            )
-            for quotas in context.table.client_quotas
-            if _is_wanted(quotas, wanted, is_strict=request.strict)
+    if (fault := _fault(request.components)) is not None:
+        return answer_with(DescribeClientQuotasResponse, *fault)
+    wanted = {component.entity_type: component for component in request.components}
+    entries = tuple(
+        EntryData(
+            entity=tuple(EntityData(entity_type=type_, entity_name=name) for type_, name in quotas.entity),
+            values=tuple(ValueData(key=key, value=f64(value)) for key, value in quotas.values.items()),
         )
-    return DescribeClientQuotasResponse(
-        throttle_time=NO_THROTTLE,
-        error_code=ErrorCode.none if fault is None else fault[0],
-        error_message=None if fault is None else fault[1],
-        entries=entries,
+        for quotas in context.table.client_quotas
+        if _is_wanted(quotas, wanted, is_strict=request.strict)
     )
+    return answer_with(DescribeClientQuotasResponse, ErrorCode.none, entries=entries)
 
 
 def _fault(components: tuple[ComponentData, ...]) -> tuple[ErrorCode, str] | None:

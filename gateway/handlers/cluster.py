@@ -19,6 +19,7 @@ from raylog.protocol.kafka.cluster import (
     ReplicaState,
     TopicData,
 )
+from raylog.protocol.refusals import answer_with
 from raylog.protocol.values import NO_THROTTLE, broker_id, i8, i32, i64, topic_name
 
 _BROKERS: Final = 1
@@ -78,7 +79,7 @@ async def describe_quorum(context: RequestContext, request: DescribeQuorumReques
     try:
         log = cast(Mapping[str, int], (await context.services.controller.status())["metadata"])
     except RetryError as error:
-        return _response(ErrorCode.request_timed_out, str(error), ())
+        return answer_with(DescribeQuorumResponse, ErrorCode.request_timed_out, str(error))
     topics = tuple(
         TopicData(
             topic_name=topic_name(topic.topic_name),
@@ -88,7 +89,7 @@ async def describe_quorum(context: RequestContext, request: DescribeQuorumReques
         )
         for topic in request.topics
     )
-    return _response(ErrorCode.none, None, topics)
+    return answer_with(DescribeQuorumResponse, ErrorCode.none, topics=topics)
 
 
 def _partition(context: RequestContext, log: Mapping[str, int], name: str, number: int) -> PartitionData:
@@ -112,7 +113,3 @@ def _partition(context: RequestContext, log: Mapping[str, int], name: str, numbe
         current_voters=(voter,) if is_there else (),
         observers=(),
     )
-
-
-def _response(code: ErrorCode, message: str | None, topics: tuple[TopicData, ...]) -> DescribeQuorumResponse:
-    return DescribeQuorumResponse(error_code=code, error_message=message, topics=topics, nodes=())

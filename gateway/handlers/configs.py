@@ -5,7 +5,6 @@ The gateway checks the form of a request. The controller, which keeps the settin
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from enum import IntEnum
 from typing import Final, TypeVar
 
 from kio.schema.errors import ErrorCode
@@ -17,7 +16,7 @@ from raylog.gateway.registry import handles
 from raylog.model import broker_config, client_metrics, group_config, topic_config
 from raylog.model.admin import ConfigAlteration, ConfigChange
 from raylog.model.broker_config import of_broker
-from raylog.model.config_key import DELETE, SET, ConfigEntry
+from raylog.model.config_key import DELETE, SET, ConfigEntry, ResourceType
 from raylog.model.errors import RetryError
 from raylog.model.ids import broker_named
 from raylog.model.links import LINK
@@ -45,16 +44,6 @@ from raylog.protocol.values import NO_THROTTLE, i8
 T = TypeVar("T")
 Resource = tuple[int, str]
 """The resource's type and name, as the client gave them."""
-
-
-class ResourceType(IntEnum):
-    """Kafka's numbers for the types of resources that have settings."""
-
-    TOPIC = 2
-    BROKER = 4
-    BROKER_LOGGER = 8
-    CLIENT_METRICS = 16
-    GROUP = 32
 
 
 _Changes = tuple[ConfigChange, ...]
@@ -260,10 +249,10 @@ def _config(request: DescribeConfigsRequest, entry: ConfigEntry) -> DescribeConf
     )
     return DescribeConfigsResourceResult(
         name=entry.name,
-        value=None if entry.sensitive else entry.value,
+        value=entry.value,
         read_only=entry.read_only,
         config_source=i8(entry.source),
-        is_sensitive=entry.sensitive,
+        is_sensitive=False,
         synonyms=synonyms,
         config_type=i8(entry.type),
         documentation=entry.documentation if request.include_documentation else None,

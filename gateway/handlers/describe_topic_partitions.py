@@ -20,6 +20,7 @@ from raylog.protocol.kafka.topics import (
     DescribeTopicPartitionsResponsePartition,
     DescribeTopicPartitionsResponseTopic,
 )
+from raylog.protocol.refusals import refusal
 from raylog.protocol.values import NO_THROTTLE, i32, topic_name
 
 _PARTITIONS_MAX: Final = 2000
@@ -48,7 +49,8 @@ def describe_topic_partitions(
             break
         topic = table.topics.get(name)
         if topic is None:
-            topics.append(_missing(name))
+            code = ErrorCode.invalid_topic_exception if topic_name_fault(name) else ErrorCode.unknown_topic_or_partition
+            topics.append(refusal(DescribeTopicPartitionsResponseTopic, name, code))
             continue
         start = first_index if name == first_name else 0
         end = min(len(topic.partitions), start + left)
@@ -58,16 +60,6 @@ def describe_topic_partitions(
             cursor = Cursor(topic_name=topic_name(name), partition_index=i32(end))
             break
     return DescribeTopicPartitionsResponse(throttle_time=NO_THROTTLE, topics=tuple(topics), next_cursor=cursor)
-
-
-def _missing(name: str) -> DescribeTopicPartitionsResponseTopic:
-    is_legal = topic_name_fault(name) is None
-    return DescribeTopicPartitionsResponseTopic(
-        error_code=ErrorCode.unknown_topic_or_partition if is_legal else ErrorCode.invalid_topic_exception,
-        name=topic_name(name),
-        topic_id=None,
-        partitions=(),
-    )
 
 
 def _topic(context: RequestContext, topic: TopicRoute, indexes: range) -> DescribeTopicPartitionsResponseTopic:

@@ -17,6 +17,7 @@ from raylog.gateway.handlers.common.topic_creation import create_topics
 from raylog.gateway.registry import handles
 from raylog.model.routing import GroupsTopic, TransactionsTopic
 from raylog.protocol.kafka.groups import Coordinator, FindCoordinatorRequest, FindCoordinatorResponse
+from raylog.protocol.refusals import refusal
 from raylog.protocol.values import NO_THROTTLE, broker_id, i32
 
 _GROUP: Final = 0
@@ -35,7 +36,7 @@ async def find_coordinator(context: RequestContext, request: FindCoordinatorRequ
 async def _find(context: RequestContext, key_type: int, key: str) -> Coordinator:
     coordinators = _TOPICS.get(key_type)
     if coordinators is None:
-        return _none(key, ErrorCode.invalid_request, f"There are no coordinators of type {key_type}.")
+        return refusal(Coordinator, key, ErrorCode.invalid_request, f"There are no coordinators of type {key_type}.")
     if coordinators == TransactionsTopic and coordinators not in context.table.topics:
         await create_topics(context, [coordinators])
     error, leader_id = context.router.coordinator_leader(key, coordinators)
@@ -43,7 +44,7 @@ async def _find(context: RequestContext, key_type: int, key: str) -> Coordinator
         is_there = await context.router.is_reachable(leader_id)
         error = ErrorCode.none if is_there else ErrorCode.coordinator_not_available
     if error is not ErrorCode.none:
-        return _none(key, error, "The coordinator is being started.")
+        return refusal(Coordinator, key, error, "The coordinator is being started.")
     near = broker_for(context.routes.index, leader_id, context.client_zone, crc32(key.encode()))
     broker = near or context.services.broker.endpoint
     return Coordinator(
@@ -54,7 +55,3 @@ async def _find(context: RequestContext, key_type: int, key: str) -> Coordinator
         error_code=ErrorCode.none,
         error_message=None,
     )
-
-
-def _none(key: str, error: ErrorCode, message: str) -> Coordinator:
-    return Coordinator(key=key, node_id=broker_id(-1), host="", port=i32(-1), error_code=error, error_message=message)

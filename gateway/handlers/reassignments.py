@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
+from functools import partial
 
 from kio.schema.errors import ErrorCode
 
@@ -52,12 +53,14 @@ async def alter_partition_reassignments(
         if (fault := _fault(context, name, number, replicas, may_change_factor=may_change_factor)) is not None
     }
     moves = [_move(*one) for one in asked if one[:2] not in results]
-    code, message = ErrorCode.none, None
+    answer = partial(
+        answer_with, AlterPartitionReassignmentsResponse, allow_replication_factor_change=may_change_factor
+    )
     try:
         moved = await context.services.controller.move_partitions(moves) if moves else []
-        results |= {(result.topic, result.partition): result for result in moved}
     except RetryError as error:
-        code, message = ErrorCode.request_timed_out, str(error)
+        return answer(ErrorCode.request_timed_out, str(error))
+    results |= {(result.topic, result.partition): result for result in moved}
     topics = tuple(
         ReassignableTopicResponse(
             name=topic.name,
@@ -72,15 +75,8 @@ async def alter_partition_reassignments(
             ),
         )
         for topic in request.topics
-        if code is ErrorCode.none
     )
-    return AlterPartitionReassignmentsResponse(
-        throttle_time=NO_THROTTLE,
-        allow_replication_factor_change=may_change_factor,
-        error_code=code,
-        error_message=message,
-        responses=topics,
-    )
+    return answer(ErrorCode.none, responses=topics)
 
 
 def _fault(
@@ -138,9 +134,7 @@ async def list_partition_reassignments(
         ongoing = tuple(filter(None, moving))
         if ongoing:
             found.append(OngoingTopicReassignment(name=topic_name(name), partitions=ongoing))
-    return ListPartitionReassignmentsResponse(
-        throttle_time=NO_THROTTLE, error_code=ErrorCode.none, error_message=None, topics=tuple(found)
-    )
+    return answer_with(ListPartitionReassignmentsResponse, ErrorCode.none, topics=tuple(found))
 
 
 def _moving(context: RequestContext, topic: TopicRoute, number: int) -> OngoingPartitionReassignment | None:

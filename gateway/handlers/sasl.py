@@ -13,6 +13,7 @@ from raylog.protocol.kafka.connections import (
     SaslHandshakeRequest,
     SaslHandshakeResponse,
 )
+from raylog.protocol.refusals import answer_with
 from raylog.protocol.values import ms64
 
 
@@ -42,25 +43,19 @@ async def sasl_authenticate(context: RequestContext, request: SaslAuthenticateRe
     """SaslAuthenticate (key 36), versions 0-2: KIP-152. The answer that ends a login says how long it lasts (KIP-368)."""
     login = context.client.login
     if login is None:
-        return _response(ErrorCode.illegal_sasl_state, "The client has logged in already, or need not log in.")
+        message = "The client has logged in already, or need not log in."
+        return answer_with(SaslAuthenticateResponse, ErrorCode.illegal_sasl_state, message)
     try:
         token = await login.answer(bytes(request.auth_bytes))
     except InvalidError as error:
         await context.services.clock.sleep(_FAILED_S)
         context.client.login_failed(str(error))
-        return _response(ErrorCode.sasl_authentication_failed, str(error))
+        return answer_with(SaslAuthenticateResponse, ErrorCode.sasl_authentication_failed, str(error))
     except RetryError as error:
         # Clients do not try again after an error, but they do when the connection closes.
         raise CloseConnection(str(error)) from error
     if login.session is None:
-        return _response(ErrorCode.none, None, token)
+        return answer_with(SaslAuthenticateResponse, ErrorCode.none, auth_bytes=token)
     context.client.logged_in(login.session)
-    return _response(ErrorCode.none, None, token, login.session.lifetime_ms)
-
-
-def _response(
-    error: ErrorCode, message: str | None, token: bytes = b"", lifetime_ms: int = 0
-) -> SaslAuthenticateResponse:
-    return SaslAuthenticateResponse(
-        error_code=error, error_message=message, auth_bytes=token, session_lifetime=ms64(lifetime_ms)
-    )
+    lifetime = ms64(login.session.lifetime_ms)
+    return answer_with(SaslAuthenticateResponse, ErrorCode.none, auth_bytes=token, session_lifetime=lifetime)

@@ -123,7 +123,7 @@ def _configs(context: RequestContext, result: TopicResult) -> tuple[CreatableTop
             value=entry.value,
             read_only=entry.read_only,
             config_source=i8(entry.source),
-            is_sensitive=entry.sensitive,
+            is_sensitive=False,
         )
         for entry in topic_config.describe(
             result.configs, context.table.dynamic_broker_configs, context.table.static_broker_configs

@@ -61,7 +61,7 @@ from raylog.protocol.kafka.transactions import (
     WriteTxnMarkersResponse,
 )
 from raylog.protocol.refusals import answer_with, refused
-from raylog.protocol.values import NO_THROTTLE, i16, i32, producer_id, topic_name
+from raylog.protocol.values import NO_THROTTLE, i32, topic_name
 
 _ANSWER_S_MAX: Final = 30.0
 
@@ -77,23 +77,17 @@ async def init_producer_id(context: RequestContext, request: InitProducerIdReque
     context.client.has_producer_id = True
     name = request.transactional_id
     if name is not None and not name:
-        return _response(ErrorCode.invalid_request)  # nobody's, in Kafka too
+        return answer_with(InitProducerIdResponse, ErrorCode.invalid_request)  # nobody's, in Kafka too
     try:
         given = await context.services.broker.producer_ids.next_id()
     except RetryError:
-        return _response(ErrorCode.coordinator_load_in_progress)
+        return answer_with(InitProducerIdResponse, ErrorCode.coordinator_load_in_progress)
     if name is None:
-        return _response(ErrorCode.none, given, 0)
+        return answer_with(InitProducerIdResponse, ErrorCode.none, producer_id=given, producer_epoch=0)
     answer: InitProducerIdResponse = await answer_of(
         context, name, request, coordinators=TransactionsTopic, fresh_producer_id=given
     )
     return answer
-
-
-def _response(error: ErrorCode, given: int = -1, epoch: int = -1) -> InitProducerIdResponse:
-    return InitProducerIdResponse(
-        throttle_time=NO_THROTTLE, error_code=error, producer_id=producer_id(given), producer_epoch=i16(epoch)
-    )
 
 
 @handles(AddPartitionsToTxnRequest, 0, 3, left_out="versions 4 and 5, which only Kafka's brokers use among themselves")

@@ -24,6 +24,16 @@ APPEND: Final = 2
 SUBTRACT: Final = 3
 
 
+class ResourceType(IntEnum):
+    """Kafka's numbers for the types of resources that have settings."""
+
+    TOPIC = 2
+    BROKER = 4
+    BROKER_LOGGER = 8
+    CLIENT_METRICS = 16
+    GROUP = 32
+
+
 class ConfigType(IntEnum):
     """DescribeConfigs' numbers (KIP-569)."""
 
@@ -121,7 +131,6 @@ class ConfigEntry:
     type: ConfigType
     documentation: str
     read_only: bool = False
-    sensitive: bool = False
     synonyms: tuple[ConfigSynonym, ...] = ()
     """All values that apply, the effective one first."""
 

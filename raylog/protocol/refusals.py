@@ -9,7 +9,7 @@ broken one.
 from collections.abc import Iterable, Mapping
 from dataclasses import fields, is_dataclass
 from functools import cache
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar, cast
 
 from kio.schema.errors import ErrorCode
 
@@ -84,10 +84,10 @@ def refused(request: Any, code: ErrorCode, message: str | None = None, **others:
     return response(**values | others)
 
 
-def refusal(entity_type: Any, asked: Any, code: ErrorCode, message: str | None = None) -> Any:
+def refusal(entity_type: type[R], asked: Any, code: ErrorCode, message: str | None = None) -> R:
     """An entity of the answer that refuses ``asked``, which is a part of a request. ``message``: None for the usual one."""
     values = _values(entity_type, code, message) | _refusals(entity_type, asked, code, message)
-    for field in _fields(entity_type):
+    for field in _fields(cast(Any, entity_type)):
         if field.items is None:
             values[field.name] = _named(field, asked, values[field.name])
     return entity_type(**values)
@@ -104,9 +104,9 @@ def _refusals(entity_type: Any, asked: Any, code: ErrorCode, message: str | None
     return items
 
 
-def answer_with(response: type[R], code: ErrorCode, **others: object) -> R:
-    """A whole answer with these values. It also has the error code, if its schema has a field for one."""
-    return response(**{**_values(response, code), **others})
+def answer_with(response: type[R], code: ErrorCode, message: str | None = None, /, **others: object) -> R:
+    """A whole answer with these values. It also has the error code and its message, if its schema has fields for them."""
+    return response(**{**_values(response, code, message), **others})
 
 
 def commit_response(request: Any, codes: Iterable[ErrorCode]) -> "OffsetCommitResponse | TxnOffsetCommitResponse":

@@ -35,7 +35,13 @@ from raylog.storage.keys import PARENT_KEY
 T = TypeVar("T")
 Fault = tuple[ErrorCode, str]
 """Kafka's error code, and a message for people."""
-_Details = Mapping[str, object]
+_EXPECTED: Final[Mapping[type, str]] = {
+    str: "The order needs a text '{}'.",
+    int: "'{}' must be a whole number.",
+    bool: "'{}' must be true or false.",
+    list: "'{}' must be a list of texts.",
+    dict: "'{}' must be an object of texts.",
+}
 
 
 class _Report(NamedTuple):
@@ -181,85 +187,63 @@ async def order(
     return fault
 
 
+class _Details:
+    """The details of an order. Whatever is wrong with them raises InvalidError."""
+
+    def __init__(self, text: str | None) -> None:
+        try:
+            self._values = json.loads(text or "{}")
+        except ValueError:
+            self._values = None
+        if not isinstance(self._values, dict):
+            raise InvalidError("The details of an order are a JSON object.")
+
+    def get(self, name: str, kind: type[T], default: T | None = None) -> T:
+        """Without a default the order must have the value."""
+        value = self._values.get(name, default)
+        parts = value.values() if isinstance(value, dict) else value if isinstance(value, list) else ()
+        if type(value) is not kind or not all(isinstance(part, str) for part in parts):
+            raise InvalidError(_EXPECTED[kind].format(name))
+        return value
+
+    def texts(self, name: str) -> tuple[str, ...]:
+        return tuple(self.get(name, list, []))
+
+
 async def _restore(controller: ControllerClient, name: str, text: str | None) -> None:
-    details = _details(text)
-    await controller.restore_topic(name, _number(details, "at_ms", 0), _text(details, "as", ""))
-
-
-def _details(text: str | None) -> _Details:
-    try:
-        details = json.loads(text or "{}")
-    except ValueError:
-        details = None
-    if not isinstance(details, dict):
-        raise InvalidError("The details of an order are a JSON object.")
-    return details
-
-
-def _text(details: _Details, name: str, default: str | None = None) -> str:
-    value = details.get(name, default)
-    if not isinstance(value, str):
-        raise InvalidError(f"The order needs a text '{name}'.")
-    return value
-
-
-def _number(details: _Details, name: str, default: int) -> int:
-    value = details.get(name, default)
-    if type(value) is not int:
-        raise InvalidError(f"'{name}' must be a whole number.")
-    return value
-
-
-def _flag(details: _Details, name: str) -> bool:
-    value = details.get(name, False)
-    if not isinstance(value, bool):
-        raise InvalidError(f"'{name}' must be true or false.")
-    return value
-
-
-def _texts(details: _Details, name: str) -> tuple[str, ...]:
-    value = details.get(name, [])
-    if not isinstance(value, list) or not all(isinstance(each, str) for each in value):
-        raise InvalidError(f"'{name}' must be a list of texts.")
-    return tuple(value)
-
-
-def _pairs(details: _Details, name: str) -> dict[str, str]:
-    value = details.get(name, {})
-    if not isinstance(value, dict) or not all(isinstance(each, str) for each in value.values()):
-        raise InvalidError(f"'{name}' must be an object of texts.")
-    return value
+    details = _Details(text)
+    await controller.restore_topic(name, details.get("at_ms", int, 0), details.get("as", str, ""))
 
 
 def _link(name: str, text: str | None) -> Link:
-    details = _details(text)
+    details = _Details(text)
     return Link(
         name=name,
-        bootstrap=_text(details, "bootstrap"),
-        settings=_pairs(details, "settings"),
-        topics=_texts(details, "topics"),
-        start_ms=_number(details, "start_ms", -1),
-        bytes_per_s=_number(details, "bytes_per_s", 0),
-        ignored=_texts(details, "ignored"),
+        bootstrap=details.get("bootstrap", str),
+        settings=details.get("settings", dict, {}),
+        topics=details.texts("topics"),
+        start_ms=details.get("start_ms", int, -1),
+        bytes_per_s=details.get("bytes_per_s", int, 0),
+        ignored=details.texts("ignored"),
     )
 
 
 async def _promote(controller: ControllerClient, name: str, text: str | None) -> None:
-    details = _details(text)
-    when = _text(details, "when", When.NOW)
+    details = _Details(text)
+    when = details.get("when", str, When.NOW.value)
     if when not in set(When):
         raise InvalidError(f"'when' is one of: {', '.join(When)}.")
-    keeps_source = _flag(details, "keeps_source")
-    order = Promotion(link=name, topics=_texts(details, "topics"), when=When(when), keeps_source=keeps_source)
+    keeps_source = details.get("keeps_source", bool, False)
+    order = Promotion(link=name, topics=details.texts("topics"), when=When(when), keeps_source=keeps_source)
     await controller.promote_topics(order)
 
 
 async def _delete(controller: ControllerClient, name: str, text: str | None) -> None:
-    details = _details(text)
-    topics = _text(details, "topics", "")
+    details = _Details(text)
+    topics = details.get("topics", str, "")
     if topics not in ("", "keep", "delete"):
         raise InvalidError("'topics' is empty, 'keep' or 'delete'.")
-    deletion = LinkDeletion(name=name, topics=topics, is_forced=_flag(details, "is_forced"))
+    deletion = LinkDeletion(name=name, topics=topics, is_forced=details.get("is_forced", bool, False))
     await controller.delete_link(deletion)
 
 
@@ -282,7 +266,7 @@ _OF_LINKS: Final[Mapping[str, _Order]] = {
     "alter": lambda controller, name, text: controller.alter_link(_link(name, text)),
     "promote": _promote,
     "return": lambda controller, name, text: controller.return_topics(
-        Return(link=name, topics=_texts(_details(text), "topics"))
+        Return(link=name, topics=_Details(text).texts("topics"))
     ),
     "delete": _delete,
 }

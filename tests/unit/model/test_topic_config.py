@@ -164,7 +164,7 @@ def test_tools_are_shown_where_a_value_comes_from() -> None:
     ]
     assert entries["max.message.bytes"].source is ConfigSource.DEFAULT
     assert entries["max.message.bytes"].value == "1048588"
-    assert [entry.name for entry in entries.values() if entry.read_only or entry.sensitive] == ["raylog.link"]
+    assert [entry.name for entry in entries.values() if entry.read_only] == ["raylog.link"]
 
 
 def test_a_table_needs_what_writes_it(monkeypatch: pytest.MonkeyPatch) -> None:
