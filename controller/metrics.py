@@ -20,7 +20,7 @@ class ControllerMetrics:
             "leaders_up", "Leaders that have opened their log since the whole cluster last started."
         )
         self._brokers = gauge("brokers", "Brokers that clients are sent to: one for each node.")
-        self._nodes = gauge("nodes", "Nodes that are not draining.")
+        self.nodes = gauge("nodes", "Nodes that are not draining.")
         self.nodes_wanted = gauge(
             "nodes_wanted", "Nodes that the load needs; 0 if the size of the cluster does not follow the load."
         )
@@ -49,9 +49,6 @@ class ControllerMetrics:
             ["reason"],
             registry=registry,
         )
-
-    def show_nodes(self, serving: int) -> None:
-        self._nodes.set(serving)
 
     def show_tables(self, number: int, failing: int, behind_s: float) -> None:
         self._tables.set(number)

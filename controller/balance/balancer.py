@@ -32,7 +32,6 @@ from raylog.controller.placement.node import can_be_placed, waits_for_a_node
 from raylog.controller.placement.node_leaders import new_leaders, surplus
 from raylog.controller.placement.rules import ClusterRules
 from raylog.model.admin import Move
-from raylog.model.broker_config import BrokerConfig
 from raylog.model.ids import LeaderId, TopicPartition
 from raylog.model.logs import fields
 from raylog.model.topic_config import wants_dedicated_leaders
@@ -144,8 +143,8 @@ class Balancer:
     async def run(self) -> None:
         """Runs until cancelled."""
         while True:
-            await self._clock.sleep(self._settings().leader_imbalance_check_interval_seconds)
-            if self._settings().auto_leader_rebalance_enable and not self._nothing_is_new():
+            await self._clock.sleep(self._context.broker_config().leader_imbalance_check_interval_seconds)
+            if self.is_enabled() and not self._nothing_is_new():
                 await self.balance()
 
     async def balance(self) -> Look:
@@ -188,14 +187,11 @@ class Balancer:
                 self._leader_loads.moving((place, one.leader_id) for place, one in found if one is not None)
 
     def is_enabled(self) -> bool:
-        return self._settings().auto_leader_rebalance_enable
-
-    def _settings(self) -> BrokerConfig:
-        return self._context.broker_config()
+        return self._context.broker_config().auto_leader_rebalance_enable
 
     def _goals(self) -> Goals:
         return Goals(
-            band=self._settings().leader_imbalance_per_broker_percentage / 100,
+            band=self._context.broker_config().leader_imbalance_per_broker_percentage / 100,
             load_min=float(self._limits.move_bytes_min),
             counts_min=self._limits.move_partitions_min,
             moves_max=self._limits.moves_max,

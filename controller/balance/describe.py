@@ -5,7 +5,6 @@ weighted bytes a second.
 from collections import defaultdict
 from collections.abc import Iterable
 from enum import Enum
-from typing import NamedTuple
 
 from raylog.controller.balance.balancer import Look
 from raylog.controller.balance.plan import (
@@ -59,17 +58,9 @@ class Stay(Enum):
     first."""
 
 
-class Explanation(NamedTuple):
-    partition: PartitionView
-    stay: Stay
-    leader_use: float
-    move: PlannedMove | None
-    pool: PoolSummary | None
-    """None if no shared leader that is there serves its WAL class."""
-
-
-def explain(view: ClusterView, goals: Goals, made: Plan, name: PartitionName) -> Explanation | None:
-    """Returns None if there is no such partition. ``made`` is the plan for this view."""
+def explain(view: ClusterView, goals: Goals, made: Plan, name: PartitionName) -> dict[str, object] | None:
+    """Returns None if there is no such partition. ``made`` is the plan for this view. ``pool`` is null if no shared leader that is
+    there serves the partition's WAL class."""
     partition = next((partition for partition in view.partitions if partition.name == name), None)
     if partition is None:
         return None
@@ -77,7 +68,18 @@ def explain(view: ClusterView, goals: Goals, made: Plan, name: PartitionName) ->
     move = next((move for move in made.moves if move.name == name), None)
     use = next(leader.use for leader in made.leaders if leader.leader_id == partition.leader_id)
     stay = Stay.MOVES if move is not None else _stay(view, goals, made, partition, pool, use)
-    return Explanation(partition, stay, use, move, pool)
+    return {
+        "topic": name.topic,
+        "partition": name.number,
+        "leader": partition.leader_id,
+        "wal": partition.wal_class,
+        "load": round(partition.load),
+        "stay": stay.value,
+        "leader_use": round(use, 4),
+        "rests_s": round(partition.rests_s),
+        "move": None if move is None else _move(move),
+        "pool": None if pool is None else _pool(pool),
+    }
 
 
 def _stay(
@@ -115,7 +117,6 @@ def describe(
 ) -> dict[str, object]:
     """``asked`` is the partition to explain. ``explanation`` is null if there is no such partition, or none was asked about."""
     made = look.plan
-    explained = None if asked is None else explain(look.view, look.goals, made, asked)
     hottest: dict[LeaderId, PartitionView] = {}
     for partition in sorted(look.view.partitions, key=lambda partition: partition.load):
         hottest[partition.leader_id] = partition
@@ -135,7 +136,7 @@ def describe(
             for short in made.shortages
         ],
         "moves": [_move(move) for move in made.moves],
-        "explanation": None if explained is None else _explanation(explained),
+        "explanation": None if asked is None else explain(look.view, look.goals, made, asked),
     }
 
 
@@ -197,20 +198,4 @@ def _move(move: PlannedMove) -> dict[str, object]:
         "load": round(move.load),
         "from_use": round(move.source_use, 4),
         "to_use": round(move.target_use, 4),
-    }
-
-
-def _explanation(explained: Explanation) -> dict[str, object]:
-    partition = explained.partition
-    return {
-        "topic": partition.name.topic,
-        "partition": partition.name.number,
-        "leader": partition.leader_id,
-        "wal": partition.wal_class,
-        "load": round(partition.load),
-        "stay": explained.stay.value,
-        "leader_use": round(explained.leader_use, 4),
-        "rests_s": round(partition.rests_s),
-        "move": None if explained.move is None else _move(explained.move),
-        "pool": None if explained.pool is None else _pool(explained.pool),
     }

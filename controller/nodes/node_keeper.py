@@ -118,7 +118,7 @@ class NodeKeeper:
         nodes = with_drains(self._metadata.planned, self._present)
         self._context.rules = replace(self._context.rules, nodes=nodes)
         self._metadata.submit(settle(self._metadata.planned, nodes))
-        self._context.metrics.show_nodes(sum(not node.is_draining for node in nodes))
+        self._context.metrics.nodes.set(sum(not node.is_draining for node in nodes))
 
     def _look(self) -> None:
         """Nodes may have changed, or what is led on draining ones."""

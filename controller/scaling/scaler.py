@@ -15,7 +15,7 @@ from raylog.controller.context import Context
 from raylog.controller.gateway_reports import GatewayReports
 from raylog.controller.leaders.leader_keeper import LeaderKeeper
 from raylog.controller.leaders.leader_loads import LeaderLoads
-from raylog.controller.metadata.records import Record
+from raylog.controller.metadata.records import Record, like
 from raylog.controller.metadata.state import MetadataState
 from raylog.controller.nodes.drains import give_back, take_back
 from raylog.controller.nodes.node_keeper import NodeKeeper
@@ -236,17 +236,8 @@ class Scaler:
     def _goals(self) -> SizeGoals | None:
         """None if the size does not follow the load."""
         settings = self._context.broker_config()
-        if settings.raylog_scaling_nodes_max <= settings.raylog_scaling_nodes_min:
-            return None
-        return SizeGoals(
-            nodes_min=settings.raylog_scaling_nodes_min,
-            nodes_max=settings.raylog_scaling_nodes_max,
-            use=self._limits.use,
-            band=self._limits.band,
-            up_s=self._limits.up_s,
-            down_s=self._limits.down_s,
-            kept_s=self._limits.kept_s,
-        )
+        least, most = settings.raylog_scaling_nodes_min, settings.raylog_scaling_nodes_max
+        return like(SizeGoals, self._limits, nodes_min=least, nodes_max=most) if least < most else None
 
 
 def describe(look: SizeLook) -> dict[str, object]:

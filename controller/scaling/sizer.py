@@ -20,6 +20,7 @@ from enum import Enum
 from math import ceil
 
 from raylog.controller.ports import NodeRequest, SizeRequest
+from raylog.model.limits import ScalingLimits
 
 _ROUNDING = 1e-9
 _KNOWN_S = 24 * 3600
@@ -97,21 +98,11 @@ class ClusterView:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class SizeGoals:
-    """How large the cluster may be, and how fast its size changes."""
+class SizeGoals(ScalingLimits):
+    """How large the cluster may be. The limits say how fast its size changes."""
 
     nodes_min: int
     nodes_max: int
-    use: float = 0.5
-    """The use to aim at."""
-    band: float = 0.1
-    """A use that is off by no more than this share is left alone."""
-    up_s: float = 15.0
-    """More nodes are wanted once they have been needed for this long."""
-    down_s: float = 300.0
-    """Fewer nodes are wanted once they would have been enough for this long."""
-    kept_s: float = 1800.0
-    """An empty node that Ray has not taken for this long is one that Ray keeps."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -45,7 +45,7 @@ def verdicts(made):
 
 
 def stay(cluster, made, number, topic="t"):
-    return explain(cluster, GOALS, made, PartitionName(topic, number)).stay
+    return Stay(explain(cluster, GOALS, made, PartitionName(topic, number))["stay"])
 
 
 # -- loads
