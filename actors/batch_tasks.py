@@ -97,11 +97,8 @@ def copy_in_task(store_url: str, job: CopyJob) -> Outcome:
 
 
 async def _copy(store_url: str, job: CopyJob) -> Ends:
-    store = await open_store(store_url, clock=SystemClock(), rng=system_random())
-    try:
+    async with await open_store(store_url, clock=SystemClock(), rng=system_random()) as store:
         return await StoreCopier(store).copy(job)
-    finally:
-        await store.close()
 
 
 @contextmanager

@@ -40,8 +40,5 @@ def compact_in_task(config: ClusterConfig, leader_id: LeaderId, job: CompactionJ
 
 async def _compact(config: ClusterConfig, leader_id: LeaderId, job: CompactionJob) -> Swap | Clean:
     setup = set_up_role(config, "compaction", this_node().name, leader=leader_id)
-    store = await setup.open_store(is_proven=True)
-    try:
+    async with await setup.open_store(is_proven=True) as store:
         return await StoreCompactor(store, setup.limits).compact(job)
-    finally:
-        await store.close()

@@ -224,8 +224,7 @@ def check_store(config: ClusterConfig) -> None:
     clock, rng, limits = SystemClock(), system_random(), Limits.from_mapping(config.limits)
 
     async def check() -> None:
-        store = await open_store(config.store, clock=clock, rng=rng, limits=limits)
-        try:
+        async with await open_store(config.store, clock=clock, rng=rng, limits=limits) as store:
             await self_test(store, rng=rng)
             await store.check_whole()
             await check_buckets(config.wal, clock, rng)
@@ -233,7 +232,5 @@ def check_store(config: ClusterConfig) -> None:
                 from raylog.bucket.follower import check_follower
 
                 await check_follower(store, config.follow, clock=clock, rng=rng, limits=limits)
-        finally:
-            await store.close()
 
     asyncio.run(check())

@@ -5,7 +5,6 @@ itself is in raylog/bucket/ and raylog/leader/.
 Ray retries nothing: the next round collects what this one has not, and whoever wants a topic back asks again.
 """
 
-import asyncio
 from functools import partial
 
 from raylog.actors.asking import submit_task, task_result
@@ -14,11 +13,10 @@ from raylog.actors.role import set_up_role
 from raylog.actors.this_node import this_node
 from raylog.controller.ports import PastTopic
 from raylog.model.config import ClusterConfig
-from raylog.model.errors import RaylogError
 from raylog.model.ids import TopicId, TopicPartition
 
 from .calls import Outcome
-from .nice_task import run_nicely
+from .nice_task import outcome_of, run_nicely
 
 
 class RayCollection:
@@ -37,23 +35,17 @@ class RayCollection:
 
 def collect_in_task(config: ClusterConfig, led: frozenset[TopicPartition]) -> Outcome:
     """The task: it runs one round, and returns an error as a value."""
-    try:
-        return Outcome(value=asyncio.run(_collect(config, led)))
-    except RaylogError as error:
-        return Outcome.of_error(error)
+    return outcome_of(lambda: _collect(config, led))
 
 
 async def _collect(config: ClusterConfig, led: frozenset[TopicPartition]) -> int:
     setup = set_up_role(config, "garbage", this_node().name)
     from raylog.bucket.collection import collect_bucket
 
-    store = await setup.open_store(is_proven=True)
-    try:
+    async with await setup.open_store(is_proven=True) as store:
         collected = await collect_bucket(
             store, led=led, clock=setup.clock, rng=setup.rng, limits=setup.limits, logger=setup.log
         )
-    finally:
-        await store.close()
     return collected.deleted
 
 
@@ -80,8 +72,5 @@ async def _find(config: ClusterConfig, name: str, at_ms: int, topic_id: TopicId)
     setup = set_up_role(config, "past", this_node().name)
     from raylog.bucket.past_topic import find_topic
 
-    store = await setup.open_store(is_proven=True)
-    try:
+    async with await setup.open_store(is_proven=True) as store:
         return await find_topic(store, name, at_ms, topic_id, clock=setup.clock, rng=setup.rng, limits=setup.limits)
-    finally:
-        await store.close()

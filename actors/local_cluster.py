@@ -7,7 +7,6 @@ import fcntl
 import os
 import socket
 import tempfile
-import threading
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from dataclasses import replace
@@ -26,6 +25,7 @@ from raylog.actors.deployment import (
     wait_until_serving,
 )
 from raylog.actors.lasting_errors import raise_told_end
+from raylog.actors.nice_task import begin_in_thread
 from raylog.actors.ray_start import check_processes, end_processes, start_ray
 from raylog.actors.settings import keep_others_out, prepare_environment
 from raylog.actors.this_node import NODE_LABEL
@@ -91,7 +91,7 @@ class LocalCluster:
         require_room(self.config, step)
         Path(self.config.run_dir).mkdir(parents=True, exist_ok=True)
         step(f"checking the bucket {self.config.store}")
-        checked = _begin(lambda: check_store(self.config), "store-check")
+        checked = begin_in_thread(lambda: check_store(self.config), "store-check")
         step("starting Ray")
         self._start_ray(check)
         _result(checked, check)
@@ -144,7 +144,7 @@ class LocalCluster:
 
         Whatever ends this process may end Ray's processes at the same time, as systemd and ``timeout`` do.
         """
-        return _result(_begin(work, "asks-ray"), check_processes)
+        return _result(begin_in_thread(work, "asks-ray"), check_processes)
 
     def stop(self, step: Step) -> None:
         """Close gateways, then leaders, which flush to the bucket, then the controller, and then Ray. Roles that have not
@@ -222,24 +222,8 @@ def _lock_folder(store: str) -> int:
     return lock
 
 
-def _begin(work: Callable[[], T], name: str) -> "Future[T]":
-    """Do the work in a thread that does not hold up the exit of the process."""
-    done: Future[T] = Future()
-
-    def run() -> None:
-        try:
-            result = work()
-        except Exception as error:  # noqa: BLE001 (the caller that waits gets it)
-            done.set_exception(error)
-        else:
-            done.set_result(result)
-
-    threading.Thread(target=run, name=name, daemon=True).start()
-    return done
-
-
 def _result(doing: "Future[T]", check: Check) -> T:
-    """Wait for the work that ``_begin`` has begun. ``check`` is called meanwhile, and an error that it raises ends the wait."""
+    """Wait for work that another thread does. ``check`` is called meanwhile, and an error that it raises ends the wait."""
     while not doing.done():
         check()
         block(POLL_S)

@@ -25,9 +25,7 @@ Work = Callable[[], Coroutine[Any, Any, Any]]
 
 def run_nicely(work: Work, name: str) -> Outcome:
     """Do the work on an event loop of its own. Its errors are values, and bugs are raised."""
-    done: Future[Outcome] = Future()
-    threading.Thread(target=_run, args=(work, done), name=name, daemon=True).start()
-    return done.result()
+    return begin_in_thread(lambda: _run(work), name).result()
 
 
 def iterate_nicely(work: Callable[[], AsyncGenerator[T, None]], name: str) -> Iterator[T]:
@@ -44,9 +42,8 @@ def iterate_nicely(work: Callable[[], AsyncGenerator[T, None]], name: str) -> It
                     return
                 found.put(item)
 
-    done: Future[Outcome] = Future()
+    done = begin_in_thread(lambda: _run(feed), name)
     done.add_done_callback(lambda _: found.put(_End()))
-    threading.Thread(target=_run, args=(feed, done), name=name, daemon=True).start()
     try:
         while not isinstance(item := found.get(), _End):
             room.release()
@@ -61,11 +58,28 @@ class _End:
     """Stands behind the last item."""
 
 
-def _run(work: Work, done: "Future[Outcome]") -> None:
+def _run(work: Work) -> Outcome:
+    os.setpriority(os.PRIO_PROCESS, threading.get_native_id(), os.getpriority(os.PRIO_PROCESS, 0) + _NICENESS)
+    return outcome_of(work)
+
+
+def outcome_of(work: Work) -> Outcome:
+    """Like ``run_nicely``, but in this thread and with its priority."""
     try:
-        os.setpriority(os.PRIO_PROCESS, threading.get_native_id(), os.getpriority(os.PRIO_PROCESS, 0) + _NICENESS)
-        done.set_result(Outcome(value=asyncio.run(work())))
+        return Outcome(value=asyncio.run(work()))
     except RaylogError as error:
-        done.set_result(Outcome.of_error(error))
-    except BaseException as error:  # noqa: BLE001  (the caller that waits gets it)
-        done.set_exception(error)
+        return Outcome.of_error(error)
+
+
+def begin_in_thread(work: Callable[[], T], name: str) -> "Future[T]":
+    """Do the work in a thread that does not hold up the exit of the process."""
+    done: Future[T] = Future()
+
+    def run() -> None:
+        try:
+            done.set_result(work())
+        except BaseException as error:  # noqa: BLE001  (the caller that waits gets it)
+            done.set_exception(error)
+
+    threading.Thread(target=run, name=name, daemon=True).start()
+    return done

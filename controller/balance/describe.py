@@ -59,8 +59,8 @@ class Stay(Enum):
 
 
 def explain(view: ClusterView, goals: Goals, made: Plan, name: PartitionName) -> dict[str, object] | None:
-    """Returns None if there is no such partition. ``made`` is the plan for this view. ``pool`` is null if no shared leader that is
-    there serves the partition's WAL class."""
+    """Returns None if there is no such partition. ``made`` is the plan for this view. ``pool`` is null if no shared leader that
+    is there serves the partition's WAL class."""
     partition = next((partition for partition in view.partitions if partition.name == name), None)
     if partition is None:
         return None

@@ -20,7 +20,7 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
 from enum import IntEnum
-from typing import Any, Literal, NamedTuple, Protocol, TypeVar
+from typing import Any, Literal, NamedTuple, Protocol, Self, TypeVar
 
 from raylog.model.buffers import Buffer, total_bytes
 from raylog.model.errors import InvalidError
@@ -155,6 +155,12 @@ class StoreWrapper(ABC):
 
     def __init__(self, inner: ObjectStore) -> None:
         self._inner = inner
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
 
     @abstractmethod
     async def _request(self, request: Request, send: Send[T]) -> T: ...

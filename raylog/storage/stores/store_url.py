@@ -124,11 +124,8 @@ async def opened(url: str, option: str, clock: Clock, rng: Random) -> AsyncItera
     folder = local_folder(url)
     if folder is not None and not folder.is_dir():
         raise InvalidError(f"There is no folder {folder}: {option} names a bucket that exists.")
-    bucket = await open_store(url, clock=clock, rng=rng)
-    try:
+    async with await open_store(url, clock=clock, rng=rng) as bucket:
         yield bucket
-    finally:
-        await bucket.close()
 
 
 def local_folder(url: str) -> Path | None:
