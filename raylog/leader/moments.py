@@ -16,6 +16,7 @@ from raylog.leader.flush.flush_path import FlushPath
 from raylog.leader.flush.slot_draft import SlotDraft
 from raylog.model.admin import ControllerClient
 from raylog.model.errors import InvalidError, NotFoundError, RetryError
+from raylog.model.logs import fields
 from raylog.storage.common_moment import LOOK_S, NOTICE_S, PATIENCE_S, Answer, put_answer
 from raylog.storage.fenced_log import FencedLog
 from raylog.storage.keys import MOMENT_ASKED_KEY
@@ -68,16 +69,21 @@ class Moments:
                     await put_answer(store, self._environment.leader_id, await self._answer(asked_ms))
 
     async def _answer(self, asked_ms: int) -> Answer:
-        moment_ms = asked_ms + 1000 * NOTICE_S
-        with contextlib.suppress(RetryError, TimeoutError):
+        moment_ms, logger = asked_ms + 1000 * NOTICE_S, self._environment.logger
+        try:
             async with asyncio.timeout(PATIENCE_S):
                 span = await self._find(moment_ms)
                 slot, drafts = await self._cut(span)
-                if (await self._read(moment_ms)).metadata_slot == span.metadata_slot:
-                    await self._flusher.drain()
-                    return Answer(asked_ms, drafts[-1].slot if drafts else slot, span.metadata_slot)
+                if (await self._read(moment_ms)).metadata_slot != span.metadata_slot:
+                    raise RetryError("The metadata have changed around the moment.")
+        except (RetryError, TimeoutError) as error:
+            logger.info("the moment of a branch or copy was missed", extra=fields(error=error))
+            await self._flusher.drain()
+            return Answer(asked_ms)
+        pause_ms = round(1000 * (span.latest_s - span.earliest_s), 1)
+        logger.info("the log is cut for a branch or copy", extra=fields(pause_ms=pause_ms))
         await self._flusher.drain()
-        return Answer(asked_ms)
+        return Answer(asked_ms, drafts[-1].slot if drafts else slot, span.metadata_slot)
 
     async def _find(self, moment_ms: int) -> _Span:
         """Wait until the moment is near, and find it as exactly as can be. Raises RetryError if that will not do."""

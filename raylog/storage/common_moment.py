@@ -64,12 +64,15 @@ async def ask(store: ObjectStore, is_enough: Callable[[Collection[LeaderId]], bo
 
     try:
         while True:
-            if MOMENT_ASKED_KEY not in found:  # or somebody else who has asked at the same time is done
+            if not found:  # or somebody else who has asked at the same time is done
                 await store.put(MOMENT_ASKED_KEY, [b"\n"])
                 until_s = clock.monotonic() + PATIENCE_S
             await clock.sleep(_POLL_S)
             found = {one.key: one async for one in store.list(MOMENT_PREFIX)}
-            if (question := found.get(MOMENT_ASKED_KEY)) is None:
+            try:
+                question = await store.head(MOMENT_ASKED_KEY)  # as leaders do: a listing may have finer times
+            except NotFoundError:
+                found = {}
                 continue
             new = [one for one in found.values() if one.key.startswith(_ANSWERS_PREFIX) and one not in read]
             await in_parallel(read_one, new, at_once=_ANSWERS_AT_ONCE)

@@ -10,7 +10,7 @@ from raylog.bucket.source import Source
 from raylog.model.errors import RaylogError, RetryError
 from raylog.model.ids import TopicPartition
 from raylog.storage.branch_history import CLOCKS_MS, keep_history
-from raylog.storage.common_moment import NOTICE_S
+from raylog.storage.common_moment import NOTICE_S, PATIENCE_S
 from raylog.storage.keys import BRANCHES_PREFIX, LEADERS_PREFIX
 from raylog.storage.stores.branch_store import BranchStore
 from raylog.storage.stores.memory_store import MemoryStore
@@ -29,7 +29,7 @@ BRANCHED_SHAPE = Shape(
     limits=replace(_LIMITS, compaction=replace(_LIMITS.compaction, interval_s=1.5)),
 )
 """Compaction does not keep up, so that old objects are needed now, and soon not any more."""
-FLUSHED_SHAPE = Shape(gateways=1, has_transactions=True, limits=limits(trim_grace_s=30.0))
+FLUSHED_SHAPE = Shape(gateways=2, has_transactions=True, limits=limits(trim_grace_s=30.0))
 """Garbage collection waits for a creation that waits for the leaders."""
 _CREATOR = "creator"
 _HISTORY_S = 15
@@ -102,7 +102,8 @@ async def branched_file_wals(run: Run) -> None:
     branch = _Branch(bucket=MemoryStore(run.clock), before={}, created_ms=run.clock.wall_ms())
     ahead_ms = cluster._roles.clock(cluster.controller).wall_ms() - run.clock.wall_ms()
     creator = cluster._start_task(_CREATOR, lambda process: _create(run, process, branch))
-    trouble = rng.choice((nemesis.move, nemesis.move, nemesis._pause, nemesis._kill))
+    sleeper = rng.choice(list(cluster.leaders.values()))
+    trouble = rng.choice((nemesis.move, nemesis._pause, nemesis._kill, lambda: cluster.pause(sleeper, PATIENCE_S)))
     cluster.loop.later(NOTICE_S - ahead_ms / 1000 + rng.uniform(-0.5, 0.1), trouble)
     acknowledged_ms: dict[int, int] = {}
     while not creator.is_dead:

@@ -35,6 +35,7 @@ DIRECTED |= upload_mutations.SCENARIO_OF | move_mutations.SCENARIO_OF | transact
 DIRECTED |= wal_mutations.SCENARIO_OF
 LIKELY = {
     "a_creation_looks_whether_it_was_waited_for": 13,
+    "a_leader_that_does_not_answer_has_written_nothing": 10,
     "a_node_needs_the_bucket": 1,
     "adoption_settles_with_its_slot": 30,
     "answer_lost_check": 7,
@@ -74,6 +75,7 @@ LIKELY = {
     "the_last_record_of_a_key_stays": 1,
     "the_log_says_who_has_what": 1,
     "the_log_says_who_has_which_task": 1,
+    "the_metadata_do_not_change_around_a_moment": 4,
     "writer_id_check": 39,
 }
 """Where each was found last: tried first."""

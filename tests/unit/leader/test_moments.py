@@ -2,8 +2,10 @@
 
 import asyncio
 import itertools
+from dataclasses import replace
 from random import Random
 from types import SimpleNamespace
+from unittest.mock import Mock
 from uuid import UUID
 
 import pytest
@@ -66,7 +68,8 @@ class Leader:
             on_fatal=pytest.fail,
         )
         self.flusher.start(self._flushed)
-        moments = Moments(SimpleNamespace(store=store, clock=clock, leader_id=leader_id), controller, self, self, self)
+        environment = SimpleNamespace(store=store, clock=clock, leader_id=leader_id, logger=Mock())
+        moments = Moments(environment, controller, self, self, self)
         self.looking, self._producing = asyncio.create_task(moments.run()), asyncio.create_task(self._produce())
 
     async def append(self, body, meta, *, by_s, priority):
@@ -123,6 +126,14 @@ class InSeconds(LoopClock):
         return super().wall_ms() // 1000 * 1000
 
 
+class CoarseHeads(MemoryStore):
+    """As MinIO, whose listings alone have milliseconds."""
+
+    async def head(self, key):
+        found = await super().head(key)
+        return replace(found, modified_ms=found.modified_ms // 1000 * 1000)
+
+
 async def present_of(store, *leaders):
     metadata = SimpleNamespace(
         leaders=dict.fromkeys(leaders, SimpleNamespace(wal_class="file")), topics={1: SimpleNamespace(leaders=leaders)}
@@ -131,17 +142,19 @@ async def present_of(store, *leaders):
     return await flushed_present(source, CLOCK, lambda _: None)
 
 
-def played(scene, clock=LoopClock):
+def played(scene, kind=MemoryStore, clock=LoopClock):
     async def play():
         await asyncio.sleep(0.6)
-        await scene(MemoryStore(clock()))
+        await scene(kind(clock()))
 
     with asyncio.Runner(loop_factory=VirtualTimeLoop) as runner:
         runner.run(play())
 
 
-@pytest.mark.parametrize("clock", [LoopClock, InSeconds])
-def test_logs_are_cut_at_one_moment_whatever_the_leaders_clocks_say_and_producers_wait_milliseconds(clock):
+@pytest.mark.parametrize(
+    ("kind", "clock"), [(MemoryStore, LoopClock), (MemoryStore, InSeconds), (CoarseHeads, LoopClock)]
+)
+def test_logs_are_cut_at_one_moment_whatever_the_leaders_clocks_say_and_producers_hardly_wait(kind, clock):
     async def scene(store):
         leaders = [Leader(store, Controller(), 1, skew_ms=-20_000), Leader(store, Controller(), 2, skew_ms=900)]
         present = await present_of(store, 1, 2)
@@ -149,7 +162,7 @@ def test_logs_are_cut_at_one_moment_whatever_the_leaders_clocks_say_and_producer
         assert all(leader.is_cut_at(present) and leader.waited_ms <= 8 for leader in leaders)
         assert [found async for found in store.list(MOMENT_PREFIX)] == []
 
-    played(scene, clock)
+    played(scene, kind, clock)
 
 
 def test_a_leader_whose_timers_are_late_cuts_in_time():
