@@ -95,41 +95,36 @@ class PendingAnswer:
     """The request took its client over its quota. The client is not read before this time."""
 
 
-class AnswerQueue:
-    """Each connection has one."""
+class AnswerQueue(deque[PendingAnswer]):
+    """Each connection has one. Only the methods here change it."""
 
-    __slots__ = ("_pending", "size_bytes")
+    __slots__ = ("size_bytes",)
 
     def __init__(self) -> None:
-        self._pending: deque[PendingAnswer] = deque()
         self.size_bytes = 0
         """The total size of the requests in the queue."""
 
-    def __len__(self) -> int:
-        return len(self._pending)
-
     def add(self, pending: PendingAnswer) -> None:
-        self._pending.append(pending)
+        self.append(pending)
         self.size_bytes += pending.size_bytes
 
     def take_ready(self) -> list[PendingAnswer]:
         """Remove the answers that can be sent now, and return them in order."""
-        pending, ready = self._pending, []
-        while pending and pending[0].buffers is not None:
-            first = pending.popleft()
+        ready = []
+        while self and self[0].buffers is not None:
+            first = self.popleft()
             self.size_bytes -= first.size_bytes
             ready.append(first)
         return ready
 
     def keeping(self, api_key: int, since_s: float) -> list[PendingAnswer]:
         """The requests of this API from before ``since_s`` that keep the answers of later ones."""
-        first = self._pending[0] if self._pending else None
-        if first is None or first.received_s > since_s:
+        if not self or self[0].received_s > since_s:
             return []
-        own = [pending for pending in self._pending if pending.api.key == api_key]
+        own = [pending for pending in self if pending.api.key == api_key]
         last = max((place for place, pending in enumerate(own) if pending.buffers is not None), default=0)
         return [pending for pending in own[:last] if pending.buffers is None and pending.received_s <= since_s]
 
     def clear(self) -> None:
-        self._pending.clear()
+        super().clear()
         self.size_bytes = 0

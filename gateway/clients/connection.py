@@ -43,7 +43,7 @@ from raylog.model.hosts import java_host
 from raylog.model.security import ANONYMOUS, principal_mapping
 from raylog.protocol.frame_memory import SIZE_BYTES
 from raylog.protocol.framing import FrameProtocol
-from raylog.protocol.internal import CORRELATION_ID_MASK, ERROR_BIT
+from raylog.protocol.internal import ERROR_BIT, PLAN_BIT
 from raylog.protocol.topic_produce import PRODUCE, ProduceRecogniser, ProduceShapes, TopicProduce
 from raylog.protocol.wire import (
     RequestHead,
@@ -56,6 +56,8 @@ from raylog.protocol.wire import (
 
 _FETCHES: Final = (1, 78)
 """Fetch and ShareFetch."""
+_MARKS: Final = (ERROR_BIT | PLAN_BIT) >> 24
+"""The marks that a leader may set in the first byte of its answer."""
 _LOGIN_BYTES_MAX: Final = 512 * 1024
 """The largest request before the login, as in Kafka (sasl.server.max.receive.size)."""
 _SAME_MACHINE_SEND_BYTES: Final = 208 * 1024
@@ -421,7 +423,8 @@ class ClientConnection(FrameProtocol):
     def _answered(self, pending: PendingAnswer, context: RequestContext, answer: Answer) -> None:
         head = pending.head
         try:
-            if isinstance(answer, BUFFERS) and self._is_special(answer):
+            if isinstance(answer, BUFFERS) and (answer[0] & _MARKS or len(answer) > self._limits.answer_bytes_max):
+                # The handler looks at such an answer of a leader again before the client gets it.
                 again = None if pending.api.ask_again is None else pending.api.ask_again(context, answer)
                 if again is not None:
                     self._run(pending, context, again)
@@ -441,10 +444,6 @@ class ClientConnection(FrameProtocol):
             return
         self._send_ready()
 
-    def _is_special(self, answer: Buffer) -> bool:
-        """Whether the handler is to look at a leader's answer again before the client gets it."""
-        return response_correlation_id(answer) > CORRELATION_ID_MASK or len(answer) > self._limits.answer_bytes_max
-
     def _note_errors(self, pending: PendingAnswer, codes: Set[ErrorCode]) -> None:
         for code in codes:
             self._shared.metrics.error(pending.api.key, code)
@@ -458,9 +457,7 @@ class ClientConnection(FrameProtocol):
         answered_bytes = 0
         for pending in ready:
             buffers = pending.buffers or ()
-            if buffers:
-                self.write(buffers)
-            answer_bytes = sum(map(len, buffers))
+            answer_bytes = self.write(buffers) if buffers else 0
             if not self.is_writable:
                 self.untaken.take(answer_bytes)
             answered_bytes += pending.size_bytes

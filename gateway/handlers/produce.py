@@ -18,9 +18,8 @@
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Collection, Coroutine, Iterable, Sequence
+from collections.abc import Collection, Coroutine, Iterable, Sequence
 from dataclasses import dataclass, field, replace
-from functools import partial
 from typing import Any, Final
 from uuid import UUID
 
@@ -30,6 +29,7 @@ from raylog.gateway.context import RequestContext
 from raylog.gateway.leaders.budget import Budget
 from raylog.gateway.leaders.leader_channel import Lane
 from raylog.gateway.leaders.router import Router, ignore_error, late_ones, regrouped, unanswered_code
+from raylog.gateway.leaders.routing import RouteIndex
 from raylog.gateway.leaders.uploader import Uploader
 from raylog.gateway.registry import CloseConnection, handles
 from raylog.model.buffers import Buffer
@@ -37,6 +37,7 @@ from raylog.model.errors import RetryError, StaleRouteError, UnansweredError
 from raylog.model.ids import LeaderId, TopicPartition
 from raylog.model.links import LINK
 from raylog.model.routing import TopicRoute
+from raylog.model.topic_config import TopicConfig
 from raylog.protocol.batch import BatchHeader
 from raylog.protocol.batch_checks import RecordsError, accept
 from raylog.protocol.kafka.records import (
@@ -141,44 +142,44 @@ def produce(
 
 def _pass_on(context: RequestContext, asked: TopicProduce) -> asyncio.Future[Buffer] | None:
     """Handle the most common kind of request in the fastest way. Returns None if the request needs more than that."""
-    router, shape = context.router, asked.shape
+    services, shape = context.services, asked.shape
+    router, routes = services.leaders.router, services.leaders.routes.index
     route = _route(router, shape.topic)
-    if isinstance(route, ErrorCode):
+    if not isinstance(route, TopicRoute):
         return None
-    leader_id = _only_leader(router, route, asked.parts)
-    if leader_id is None or router.goes_by_bucket(route, leader_id) or context.services.uploader.is_busy(leader_id):
+    leader_id = _only_leader(routes, route, asked.parts)
+    if leader_id is None or router.goes_by_bucket(route, leader_id) or services.uploader.is_busy(leader_id):
         return None
-    judge, is_idempotent = _judge(context, route), True
+    settings, now_ms, is_idempotent = routes.settings(route), services.clock.wall_ms(), True
     try:
         for part in asked.parts:
-            records, header = judge(part.records)
+            records, header = _accept(part.records, settings, shape.api_version, now_ms)
             if records is not part.records:
                 return None
             is_idempotent &= header.producer_id >= 0
     except RecordsError:
         return None
-    timeout_s = max(_TIMEOUT_S_MIN, shape.timeout_s)
-    answer = _pass_frame(context, leader_id, timeout_s, may_repeat=is_idempotent)
+    answer = _pass_frame(context, leader_id, max(_TIMEOUT_S_MIN, shape.timeout_s), may_repeat=is_idempotent)
     if LINK in route.configs:
         _count_linked(context, answer, sum([len(part.records) for part in asked.parts]))
     return answer
 
 
-def _only_leader(router: Router, route: TopicRoute, parts: Sequence[ProducePart]) -> LeaderId | None:
+def _only_leader(routes: RouteIndex, route: TopicRoute, parts: Sequence[ProducePart]) -> LeaderId | None:
     """The leader of all these partitions. None: there are several, or one of them has none."""
-    error, leader_id = router.leader_of(route, parts[0].index)
-    if error is not ErrorCode.none:
-        return None
-    for part in parts[1:]:
-        if router.leader_of(route, part.index) != (ErrorCode.none, leader_id):
+    only = None
+    for part in parts:
+        error, leader_id = routes.leader_of(route, part.index)
+        if error or only not in (None, leader_id):
             return None
-    return leader_id
+        only = leader_id
+    return only
 
 
 def _pass_frame(
     context: RequestContext, leader_id: LeaderId, timeout_s: float, *, may_repeat: bool
 ) -> asyncio.Future[Buffer]:
-    router = context.router
+    router = context.services.leaders.router
     router.refuse_stuck(leader_id, Lane.PRODUCE)
     answer = router.send_frame(leader_id, context.frame, timeout_s=timeout_s, may_repeat=may_repeat)
     context.passed_to = leader_id
@@ -194,14 +195,14 @@ def _sort(context: RequestContext, request: ProduceRequest) -> _Sorted:
         if isinstance(route, ErrorCode):
             parts.refused += (_Refusal(topic, part.index, route) for part in topic.partition_data)
             continue
-        judge = _judge(context, route)
+        settings, now_ms = router.settings(route), context.services.clock.wall_ms()
         for part in topic.partition_data:
             error, leader_id = router.leader_of(route, part.index)
             if error is not ErrorCode.none:
                 parts.refused.append(_Refusal(topic, part.index, error))
                 continue
             try:
-                accepted, header = judge(part.records)
+                accepted, header = _accept(part.records, settings, context.head.api_version, now_ms)
             except RecordsError as refused:
                 parts.refused.append(_Refusal(topic, part.index, refused.error_code, str(refused)))
                 continue
@@ -219,16 +220,10 @@ def _sort(context: RequestContext, request: ProduceRequest) -> _Sorted:
     return parts
 
 
-def _judge(context: RequestContext, route: TopicRoute) -> Callable[[Buffer | None], tuple[Buffer, BatchHeader]]:
+def _accept(records: Buffer | None, settings: TopicConfig, version: int, now_ms: int) -> tuple[Buffer, BatchHeader]:
     """``accept`` with the topic's settings."""
-    settings = context.router.settings(route)
-    return partial(
-        accept,
-        max_batch_bytes=settings.max_message_bytes,
-        api_version=context.head.api_version,
-        now_ms=context.services.clock.wall_ms(),
-        keeps_times=not settings.log_append_time,
-    )
+    bytes_max, keeps_times = settings.max_message_bytes, not settings.log_append_time
+    return accept(records, max_batch_bytes=bytes_max, api_version=version, now_ms=now_ms, keeps_times=keeps_times)
 
 
 def _is_too_new(context: RequestContext, route: TopicRoute, header: BatchHeader) -> bool:

@@ -9,7 +9,7 @@ import asyncio
 import contextlib
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
-from enum import Enum
+from enum import StrEnum
 from functools import partial
 
 from raylog.gateway.leaders.budget import Budget
@@ -29,7 +29,7 @@ _REPEATS_MAX = 4
 ends at each request, more attempts do not help."""
 
 
-class Lane(Enum):
+class Lane(StrEnum):
     """The connection to a leader that a request uses."""
 
     PRODUCE = "produce"
@@ -231,7 +231,8 @@ class LeaderChannel(FrameProtocol):
     def _next_correlation_id(self) -> int:
         """An id without the bits that answers use, and not in use by a request under way. A long poll may still be waiting when
         the count starts again."""
-        while True:
-            self._last_correlation_id = (self._last_correlation_id + 1) & CORRELATION_ID_MASK
-            if self._last_correlation_id not in self._under_way:
-                return self._last_correlation_id
+        found = (self._last_correlation_id + 1) & CORRELATION_ID_MASK
+        while found in self._under_way:
+            found = (found + 1) & CORRELATION_ID_MASK
+        self._last_correlation_id = found
+        return found

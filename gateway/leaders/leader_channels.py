@@ -17,7 +17,8 @@
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Callable
+from collections import defaultdict
+from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from functools import partial
 
@@ -99,14 +100,15 @@ class LeaderChannels:
         self.memory = memory
         self._connect = connect
         self._channels: dict[tuple[LeaderId, Lane], LeaderChannel] = {}
-        self._budgets: dict[LeaderId, Budget] = {}
+        self.budgets: Mapping[LeaderId, Budget] = defaultdict(partial(Budget, limits.leader_bytes_max))
+        """Each counts the bytes under way to a leader on all lanes."""
         self._back_offs: dict[LeaderEndpoint, _BackOff] = {}
         self._lost_at_s: dict[LeaderId, float] = {}
         """The time of the last dropped connection, for each leader that is expected back."""
 
     def channel(self, leader_id: LeaderId, lane: Lane) -> LeaderChannel:
         """The channel to a leader. Raises StaleRouteError if the leader is not known to be up."""
-        endpoint = self._routes.table.leaders.get(leader_id)
+        endpoint = self._routes.index.table.leaders.get(leader_id)
         channel = self._channels.get((leader_id, lane))
         if channel is not None and not channel.is_closed:
             if channel.endpoint is endpoint or channel.follow(endpoint):
@@ -118,13 +120,6 @@ class LeaderChannels:
         if endpoint is None:
             raise StaleRouteError(f"Leader {leader_id} is not up.")
         return self._new_channel(endpoint, lane)
-
-    def budget(self, leader_id: LeaderId) -> Budget:
-        """Counts the bytes under way to the leader on all lanes."""
-        budget = self._budgets.get(leader_id)
-        if budget is None:
-            budget = self._budgets[leader_id] = Budget(self._limits.leader_bytes_max)
-        return budget
 
     def note_late(self, leader_id: LeaderId, lane: Lane) -> None:
         """The leader keeps others' answers. Finds out whether it answers anything."""
@@ -241,7 +236,7 @@ class LeaderChannels:
         on_lost = partial(self._lost, leader_id, lane)
         memory = self.memory if lane is Lane.PRODUCE else None
         channel = LeaderChannel(
-            endpoint, self.budget(leader_id), self._clock, self._limits, on_lost=on_lost, memory=memory
+            endpoint, self.budgets[leader_id], self._clock, self._limits, on_lost=on_lost, memory=memory
         )
         channel.is_awaiting_return = self._is_expected_back(leader_id)
         self._channels[leader_id, lane] = channel

@@ -19,7 +19,6 @@ answered the same client, it has only ``HELD_UP_S_MAX`` more. Then its part gets
 import asyncio
 from collections.abc import Collection, Coroutine, Iterable, Mapping
 from dataclasses import replace
-from functools import partial
 from typing import Any, Final, TypeVar
 from uuid import UUID
 
@@ -60,7 +59,7 @@ class Router:
         self._object_wals = frozenset(object_wals)
 
     def topic(self, name: str) -> TopicRoute | None:
-        return self._routes.table.topics.get(name)
+        return self._routes.index.table.topics.get(name)
 
     def topic_by_id(self, topic_id: UUID | None) -> TopicRoute | None:
         return self._routes.index.topics_by_id.get(topic_id)
@@ -196,12 +195,15 @@ class Router:
 
         The future gives the answer's frame. A handler may return the frame, or the future, as its answer.
         """
-        encode = partial(with_correlation_id, frame, request=True)
-        return self._channels.channel(leader_id, lane).send(encode, timeout_s=timeout_s, may_repeat=may_repeat)
+        return self._channels.channel(leader_id, lane).send(
+            lambda correlation_id: with_correlation_id(frame, correlation_id, request=True),
+            timeout_s=timeout_s,
+            may_repeat=may_repeat,
+        )
 
     def budget(self, leader_id: LeaderId) -> Budget:
         """Counts the bytes under way to the leader."""
-        return self._channels.budget(leader_id)
+        return self._channels.budgets[leader_id]
 
     async def send_all(
         self,

@@ -21,7 +21,7 @@ from raylog.model.admin import ControllerClient
 from raylog.model.client_quotas import QUOTA_KEYS, QuotaTable
 from raylog.model.clock import Clock, Random
 from raylog.model.errors import RetryError
-from raylog.model.ids import BrokerId, LeaderId, TopicId
+from raylog.model.ids import BrokerId, LeaderId
 from raylog.model.logs import RoleLogger, fields
 from raylog.model.routing import (
     EMPTY_ROUTING_TABLE,
@@ -50,6 +50,8 @@ class OutOfReach:
 
 
 _NOTHING: Final = OutOfReach()
+_NO_ERROR: Final = ErrorCode.none
+"""Looking it up in its class costs as much as three calls."""
 
 
 @dataclass(frozen=True)
@@ -117,12 +119,12 @@ class RouteIndex:
         if topic is None or not 0 <= partition < len(topic.partitions):
             return ErrorCode.unknown_topic_or_partition, LeaderId(-1)
         route = topic.partitions[partition]
-        return (ErrorCode.none if self.is_led(route) else ErrorCode.not_leader_or_follower), route.leader_id
+        return (_NO_ERROR if self.is_led(route) else ErrorCode.not_leader_or_follower), route.leader_id
 
     def settings(self, topic: TopicRoute) -> TopicConfig:
-        known = self._settings.get(topic.topic_id)
+        known = self._settings.get(topic.topic_id.int)
         if known is None:
-            known = self._settings[topic.topic_id] = effective(topic.configs, self.table.broker_configs)
+            known = self._settings[topic.topic_id.int] = effective(topic.configs, self.table.broker_configs)
         return known
 
     @cached_property
@@ -136,7 +138,8 @@ class RouteIndex:
         return any(topic.wal in self.object_wals for topic in self.table.topics.values() if not topic.internal)
 
     @cached_property
-    def _settings(self) -> dict[TopicId, TopicConfig]:
+    def _settings(self) -> dict[int, TopicConfig]:
+        """By the topic's id as a number, which is quicker to hash."""
         return {}
 
     @cached_property

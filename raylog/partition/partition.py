@@ -51,6 +51,9 @@ from raylog.protocol.markers import EndMarker, encode_marker
 from raylog.storage.data_object import IndexRow, ProducerRow
 from raylog.storage.slot_events import Clean, SwapRow, TransactionsChanged
 
+_new = tuple.__new__
+"""This makes a named tuple in half the usual time."""
+
 
 class Partition(PartitionView):
     __slots__ = ()
@@ -150,19 +153,16 @@ class Partition(PartitionView):
                 return known
             if header.producer_id >= 0 and (rejected := self.gate.check(header)) is not None:
                 return rejected
-        base_offset = self._log_end_offset
-        if config.log_append_time:
-            batches = tuple([self._append_stamped(records, header, now_ms) for header in headers])
-        else:
-            batches = tuple([self._append_patched(records, header, now_ms) for header in headers])
-        size_bytes = batches[0].size_bytes if len(batches) == 1 else sum(batch.size_bytes for batch in batches)
-        return Appended(
-            base_offset,
-            self._log_end_offset - 1,
-            now_ms if config.log_append_time else NO_TIMESTAMP_MS,
-            batches,
-            size_bytes,
-        )
+        base_offset, epoch = self._log_end_offset, self._leader_epoch
+        batches, size_bytes = [], 0
+        for header in headers:
+            batch, offset = records, self._log_end_offset
+            if config.log_append_time:
+                batch, header = with_append_time(records, header, now_ms)
+            batches.append(self._placed(header, patched(batch, header, offset, epoch), offset, epoch, now_ms))
+            size_bytes += header.size_bytes
+        stamp = now_ms if config.log_append_time else NO_TIMESTAMP_MS
+        return _new(Appended, (base_offset, self._log_end_offset - 1, stamp, tuple(batches), size_bytes))
 
     def append_uploaded(self, header: BatchHeader, upload: int, position: int, *, now_ms: int) -> AppendOutcome:
         """Append a batch that is in an upload, like ``append``. Only its header is checked."""
@@ -283,14 +283,6 @@ class Partition(PartitionView):
         for before, after in pairwise(self._flushed.index):
             assert before.leader_epoch <= after.leader_epoch, (before, after)
 
-    def _append_patched(self, records: Buffer, header: BatchHeader, now_ms: int) -> PlacedBatch:
-        offset, epoch = self._log_end_offset, self._leader_epoch
-        return self._placed(header, patched(records, header, offset, epoch), offset, epoch, now_ms)
-
-    def _append_stamped(self, records: Buffer, header: BatchHeader, now_ms: int) -> PlacedBatch:
-        batch, stamped = with_append_time(records, header, now_ms)
-        return self._append_patched(batch, stamped, now_ms)
-
     def _fill(self, end_offset: int, now_ms: int) -> list[PlacedBatch]:
         """Append empty batches up to ``end_offset``, if the log ends below it."""
         epoch = self._leader_epoch
@@ -335,7 +327,7 @@ class Partition(PartitionView):
                 step = self.gate.wrote(producer_id, header.producer_epoch, base_offset)
         self._log_end_offset = last_offset + 1
         self._tail.append(base_offset, last_offset, newest_ms, header.size_bytes)
-        return PlacedBatch(
+        fields = (
             base_offset,
             last_offset,
             parts,
@@ -353,6 +345,7 @@ class Partition(PartitionView):
             position,
             step,
         )
+        return _new(PlacedBatch, fields)
 
     def _skip_deleted(self) -> None:
         """If a WAL was lost that had only deleted records, their offsets are not assigned again."""

@@ -14,7 +14,7 @@ from raylog.model.buffers import Buffer
 from raylog.model.errors import CorruptError
 from raylog.partition.config import PartitionConfig
 from raylog.partition.outcomes import NO_TIMESTAMP_MS, RecordFault, Rejected
-from raylog.protocol.batch import LOG_APPEND_TIME, BatchHeader
+from raylog.protocol.batch import CONTROL, LOG_APPEND_TIME, BatchHeader
 from raylog.protocol.records import Record, decode_records
 
 _NOT_A_BROKER: Final = "A producer may not set the timestamp type LogAppendTime."
@@ -39,7 +39,7 @@ def check_header(header: BatchHeader, config: PartitionConfig, now_ms: int) -> R
         return Rejected(
             ErrorCode.invalid_record, "A batch has negative numbers for its offsets, its epoch or its sequence."
         )
-    if header.control:
+    if header.attributes & CONTROL:
         return Rejected(ErrorCode.invalid_record, "Clients may not write control batches.")
     if header.size_bytes > config.max_message_bytes:
         return Rejected(

@@ -168,9 +168,10 @@ _JOIN_BYTES: Final = 4096
 def patched(records: Buffer, header: BatchHeader, base_offset: int, leader_epoch: int) -> tuple[Buffer, ...]:
     """The batch with its offset and epoch, as buffers to send or write. A small batch is one ``bytes``. A large one is its new
     16-byte prefix and a view of the rest, without a copy."""
-    prefix = PREFIX.pack(base_offset, header.size_bytes - LENGTH_END, leader_epoch)
-    rest = memoryview(records)[header.position + PREFIX_BYTES : header.end]
-    return (b"".join((prefix, rest)),) if header.size_bytes <= _JOIN_BYTES else (prefix, rest)
+    position, size_bytes = header.position, header.size_bytes
+    prefix = PREFIX.pack(base_offset, size_bytes - LENGTH_END, leader_epoch)
+    rest = memoryview(records)[position + PREFIX_BYTES : position + size_bytes]
+    return (prefix + rest,) if size_bytes <= _JOIN_BYTES else (prefix, rest)
 
 
 def assigned(run: Buffer, first_offset: int, leader_epoch: int) -> bytes:
@@ -184,7 +185,8 @@ def assigned(run: Buffer, first_offset: int, leader_epoch: int) -> bytes:
 
 def has_valid_crc(records: Buffer, header: BatchHeader) -> bool:
     """Whether the batch's bytes match its CRC-32C."""
-    return bool(crc32c(memoryview(records)[header.position + CRC_START : header.end]) == header.crc)
+    position = header.position
+    return crc32c(memoryview(records)[position + CRC_START : position + header.size_bytes]) == header.crc
 
 
 def with_append_time(records: Buffer, header: BatchHeader, append_time_ms: int) -> tuple[bytes, BatchHeader]:

@@ -15,7 +15,17 @@ from kio.schema.errors import ErrorCode
 
 from raylog.model.buffers import Buffer
 from raylog.model.errors import CorruptError, InvalidError
-from raylog.protocol.batch import MAGIC, MAGIC_POSITION, BatchHeader, has_valid_crc, list_headers
+from raylog.protocol.batch import (
+    CODEC_MASK,
+    CONTROL,
+    MAGIC,
+    MAGIC_POSITION,
+    TRANSACTIONAL,
+    BatchHeader,
+    has_valid_crc,
+    list_headers,
+    read_header,
+)
 from raylog.protocol.compression import ZSTD
 from raylog.protocol.record_spans import corrected, is_in_doubt
 
@@ -58,20 +68,21 @@ def validate(records: Buffer | None, *, max_batch_bytes: int, api_version: int =
     """
     if not records:
         raise RecordsError(ErrorCode.invalid_record, "A Produce request must have a record batch per partition.")
-    if len(records) > MAGIC_POSITION and records[MAGIC_POSITION] < MAGIC:
+    size_bytes = len(records)
+    if size_bytes > MAGIC_POSITION and records[MAGIC_POSITION] < MAGIC:
         raise RecordsError(
             ErrorCode.unsupported_for_message_format,
             f"Message format v{records[MAGIC_POSITION]} is not accepted: send record batches of format v2.",
         )
     try:
-        found = list_headers(records)
+        header = read_header(records)
+        count = 1 if header.size_bytes == size_bytes else len(list_headers(records))
     except CorruptError as error:
         raise RecordsError(ErrorCode.corrupt_message, str(error)) from error
-    if len(found) > 1:
+    if count > 1:
         raise RecordsError(
-            ErrorCode.invalid_record, f"A Produce request has {len(found)} record batches for a partition, not one."
+            ErrorCode.invalid_record, f"A Produce request has {count} record batches for a partition, not one."
         )
-    (header,) = found
     _validate_header(header, max_batch_bytes, api_version)
     if not has_valid_crc(records, header):
         raise RecordsError(ErrorCode.corrupt_message, "The CRC of a record batch is not that of its bytes.")
@@ -91,14 +102,15 @@ def _validate_header(header: BatchHeader, max_batch_bytes: int, api_version: int
             ErrorCode.invalid_record,
             f"A batch's last offset delta {header.last_offset_delta} and count {header.record_count} do not agree.",
         )
-    if header.control:
+    if header.attributes & CONTROL:
         raise RecordsError(ErrorCode.invalid_record, "Clients may not write control batches.")
     if header.producer_id >= 0 and (header.base_sequence < 0 or header.producer_epoch < 0):
         raise RecordsError(ErrorCode.invalid_record, "A batch with a producer id has no epoch or sequence number.")
-    if header.transactional and header.producer_id < 0:
+    if header.attributes & TRANSACTIONAL and header.producer_id < 0:
         raise RecordsError(ErrorCode.invalid_record, "A transactional batch has no producer id.")
-    if header.codec > ZSTD or (header.codec == ZSTD and api_version < _FIRST_VERSION_WITH_ZSTD):
+    codec = header.attributes & CODEC_MASK
+    if codec > ZSTD or (codec == ZSTD and api_version < _FIRST_VERSION_WITH_ZSTD):
         raise RecordsError(
             ErrorCode.unsupported_compression_type,
-            f"Compression codec {header.codec} is not accepted with Produce version {api_version}.",
+            f"Compression codec {codec} is not accepted with Produce version {api_version}.",
         )

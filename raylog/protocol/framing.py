@@ -22,7 +22,6 @@ from collections.abc import Sequence
 from functools import cached_property
 from typing import Final, cast
 
-from raylog.model.buffers import Buffer
 from raylog.model.errors import InvalidError
 from raylog.protocol.file_sender import FileSender
 from raylog.protocol.frame_memory import SIZE_BYTES, Block, FrameMemory, claim
@@ -55,7 +54,7 @@ class Traffic:
 
 
 class FrameProtocol(asyncio.BufferedProtocol):
-    """One connection. Used from its event loop only."""
+    """One connection. Used from its event loop only. Others only read ``is_closed``, ``is_reading`` and ``is_writable``."""
 
     def __init__(self, *, max_frame_bytes: int) -> None:
         self.traffic = Traffic()
@@ -64,10 +63,8 @@ class FrameProtocol(asyncio.BufferedProtocol):
         self._transport: asyncio.Transport | None = None
         self._small = bytearray(_RECEIVE_BYTES_MIN)
         self._small_view = memoryview(self._small)
-        self._start = 0
-        """The position of the first byte in the receive buffer that is not handed out yet."""
         self._end = 0
-        """The position of the next received byte in the receive buffer."""
+        """The position of the next received byte in the receive buffer. What lies before it is not handed out yet."""
         self._large: memoryview | None = None
         """A large frame on its way."""
         self._large_bytes = 0
@@ -78,13 +75,15 @@ class FrameProtocol(asyncio.BufferedProtocol):
         self.memory: FrameMemory | None = None
         """Where large frames are received as long as there is room. None: in memory of their own."""
         self._first_step_bytes = _FIRST_STEP_BYTES
-        self._is_read_paused = False
+        self.is_reading = True
         self._is_transport_paused = False
         self._is_cutting = False
-        self._is_closed = False
+        self.is_closed = False
+        """Whether the connection is closing or closed. Data that are written now are dropped."""
         self.is_encrypted = False
         """By the transport, which is given plain bytes."""
-        self._is_write_paused = False
+        self.is_writable = True
+        """False while the transport's buffer is above its high-water mark."""
         self._drain_waiters: list[asyncio.Future[None]] = []
         self._unsent: list[Part] = []
         """The buffers that were written in this turn of the loop."""
@@ -135,20 +134,6 @@ class FrameProtocol(asyncio.BufferedProtocol):
         return isinstance(peer, tuple) and isinstance(own, tuple) and bool(peer[0] == own[0])
 
     @property
-    def is_closed(self) -> bool:
-        """Whether the connection is closing or closed. Data that are written now are dropped."""
-        return self._is_closed
-
-    @property
-    def is_writable(self) -> bool:
-        """False while the transport's buffer is above its high-water mark."""
-        return not self._is_write_paused
-
-    @property
-    def is_reading(self) -> bool:
-        return not self._is_read_paused
-
-    @property
     def is_sending_files(self) -> bool:
         """Whether there are unsent parts of files, or unsent data behind them."""
         return self._files is not None and self._files.unsent_bytes > 0
@@ -183,53 +168,53 @@ class FrameProtocol(asyncio.BufferedProtocol):
                 if hasattr(socket, option):
                     connection.setsockopt(socket.IPPROTO_TCP, getattr(socket, option), idle_s)
 
-    def write(self, buffers: Sequence[Part]) -> None:
+    def write(self, buffers: Sequence[Part]) -> int:
         """Queue a whole frame, or several, for sending. They are not copied if the loop can avoid it. On a closed connection
-        they are dropped.
+        they are dropped. Returns their size.
 
         Frames that are written in one turn of the loop leave together, up to a size. The transports would make a system call for
         each write, which costs more than everything else about a small frame.
         """
-        if self._transport is None or self._is_closed:
-            return
-        unsent = self._unsent
-        if not unsent:
-            self._loop.call_soon(self._send)
-        size_bytes = self._unsent_bytes
+        size_bytes = 0
         for buffer in buffers:
-            unsent.append(buffer)
             size_bytes += len(buffer)
-        self._unsent_bytes = size_bytes
-        if size_bytes >= _SEND_BYTES:
-            self._send()
+        if self._transport is not None and not self.is_closed:
+            unsent = self._unsent
+            if not unsent:
+                self._loop.call_soon(self._send)
+            unsent += buffers
+            self._unsent_bytes = unsent_bytes = self._unsent_bytes + size_bytes
+            if unsent_bytes >= _SEND_BYTES:
+                self._send()
+        return size_bytes
 
     async def drained(self) -> None:
         """Wait until ``is_writable``. Raises ConnectionResetError if the connection ends meanwhile."""
-        if self._is_closed:
+        if self.is_closed:
             raise ConnectionResetError("The connection is closed.")
-        if self._is_write_paused:
+        if not self.is_writable:
             waiter = self._loop.create_future()
             self._drain_waiters.append(waiter)
             await waiter
 
     def pause_reading(self) -> None:
         """Hand out no further frame until ``resume_reading``. May be called in ``frame_received``."""
-        self._is_read_paused = True
+        self.is_reading = False
         self._tell_transport()
 
     def resume_reading(self) -> None:
         """Hand out the frames that were received already, and then go on receiving."""
-        if not self._is_read_paused:
+        if self.is_reading:
             return
-        self._is_read_paused = False
+        self.is_reading = True
         if not self._is_cutting:
             self._cut_frames()
         self._tell_transport()
 
     def _tell_transport(self) -> None:
-        if self._transport is None or self._is_closed or self._is_read_paused == self._is_transport_paused:
+        if self._transport is None or self.is_closed or self._is_transport_paused != self.is_reading:
             return
-        self._is_transport_paused = self._is_read_paused
+        self._is_transport_paused = not self.is_reading
         if self._is_transport_paused:
             self._transport.pause_reading()
         else:
@@ -238,7 +223,7 @@ class FrameProtocol(asyncio.BufferedProtocol):
     def close(self) -> None:
         """Send the queued data, and then close. Frames that were received already are no longer handed out."""
         self._send()
-        self._is_closed = True
+        self.is_closed = True
         if self._transport is not None and not self.is_sending_files:
             self._transport.close()
 
@@ -246,7 +231,7 @@ class FrameProtocol(asyncio.BufferedProtocol):
         """Close at once, and drop the queued data."""
         self._unsent.clear()
         self._close_files()
-        self._is_closed = True
+        self.is_closed = True
         if self._transport is not None:
             self._transport.abort()
 
@@ -264,7 +249,7 @@ class FrameProtocol(asyncio.BufferedProtocol):
         self._tell_transport()
 
     def connection_lost(self, exc: Exception | None) -> None:
-        self._is_closed = True
+        self.is_closed = True
         self._large = self._block = None
         self._unsent.clear()
         self._close_files()
@@ -275,10 +260,10 @@ class FrameProtocol(asyncio.BufferedProtocol):
         self.connection_closed(exc)
 
     def pause_writing(self) -> None:
-        self._is_write_paused = True
+        self.is_writable = False
 
     def resume_writing(self) -> None:
-        self._is_write_paused = False
+        self.is_writable = True
         waiters, self._drain_waiters = self._drain_waiters, []
         for waiter in waiters:
             if not waiter.done():
@@ -296,30 +281,30 @@ class FrameProtocol(asyncio.BufferedProtocol):
 
     def buffer_updated(self, nbytes: int) -> None:
         self.traffic.received_bytes += nbytes
-        if self._is_closed:
+        if self.is_closed:
             return
-        if self._large is not None:
+        if self._large is None:
+            self._end = end = self._end + nbytes
+            if end == len(self._small) < _RECEIVE_BYTES:
+                self._grow_small(4 * end)
+            self._cut_frames()
+        else:
             self._large_filled += nbytes
             if self._large_filled == self._large_bytes:
                 self._hand_out_large()
-        else:
-            self._end += nbytes
-            if self._end == len(self._small) < _RECEIVE_BYTES:
-                self._grow_small(4 * self._end)
-        if not self._is_read_paused and self._large is None:
-            self._cut_frames()
 
     def _send(self) -> None:
         unsent, self._unsent = self._unsent, []
         size_bytes, self._unsent_bytes = self._unsent_bytes, 0
-        if unsent and self._transport is not None and not self._is_closed:
+        transport = self._transport
+        if unsent and transport is not None and not self.is_closed:
             self.traffic.sent_bytes += size_bytes
             if self.is_encrypted:
-                self._send_encrypted(self._transport, unsent)
-            elif self.is_sending_files or (size_bytes >= FILE_BYTES_MIN and has_files(unsent)):
-                self._send_files(self._transport, unsent)
+                self._send_encrypted(transport, unsent)
+            elif (self._files and self.is_sending_files) or (size_bytes >= FILE_BYTES_MIN and has_files(unsent)):
+                self._send_files(transport, unsent)
             else:
-                self._transport.writelines(cast(list[Buffer], unsent))
+                transport.writelines(unsent)  # type: ignore[arg-type]  # none is a part of a file
 
     def _send_encrypted(self, transport: asyncio.Transport, parts: list[Part]) -> None:
         try:
@@ -342,16 +327,16 @@ class FrameProtocol(asyncio.BufferedProtocol):
             self._files_failed(error)
             return
         files.send(parts)
-        if files.held_bytes > self._unsent_bytes_max and not self._is_write_paused:
+        if files.held_bytes > self._unsent_bytes_max and self.is_writable:
             self.pause_writing()
 
     def _files_sent(self) -> None:
         if self.is_sending_files:
             return
-        if self._is_closed and self._transport is not None:
+        if self.is_closed and self._transport is not None:
             self._transport.close()
             return
-        if self._is_write_paused:
+        if not self.is_writable:
             self.resume_writing()
         self.files_sent()
 
@@ -367,15 +352,16 @@ class FrameProtocol(asyncio.BufferedProtocol):
         """Hand out the whole frames in the receive buffer, until reading is paused. The rest moves to the front of the
         buffer."""
         self._is_cutting = True
+        start, end = 0, self._end
         try:
-            while self._end - self._start >= SIZE_BYTES and not self._is_read_paused and not self._is_closed:
-                size = _SIZE.unpack_from(self._small, self._start)[0]
-                body = self._start + SIZE_BYTES
+            while end - start >= SIZE_BYTES and self.is_reading and not self.is_closed:
+                size = _SIZE.unpack_from(self._small, start)[0]
+                body = start + SIZE_BYTES
                 if not 0 <= size <= self._max_frame_bytes:
                     self._refuse(size)
-                elif body + size <= self._end:
-                    self._start = body + size
-                    self.frame_received(bytes(self._small_view[body : self._start]))
+                elif body + size <= end:
+                    start = body + size
+                    self.frame_received(self._small_view[body:start].tobytes())
                 elif SIZE_BYTES + size <= _RECEIVE_BYTES:
                     self._grow_small(SIZE_BYTES + size)
                     break
@@ -383,15 +369,12 @@ class FrameProtocol(asyncio.BufferedProtocol):
                     self.pause_reading()
                 else:
                     self._begin_large(size, body)
+                    start = end
         finally:
             self._is_cutting = False
-            self._move_to_front()
-
-    def _move_to_front(self) -> None:
-        left = self._end - self._start
-        if left and self._start:
-            self._small_view[:left] = self._small_view[self._start : self._end]
-        self._start, self._end = 0, left
+            if 0 < start < end:
+                self._small_view[: end - start] = self._small_view[start:end]
+            self._end = end - start
 
     def _grow_small(self, needed_bytes: int) -> None:
         """Make the receive buffer large enough for this, at a size of a few."""
@@ -409,7 +392,6 @@ class FrameProtocol(asyncio.BufferedProtocol):
         self._large = claim(min(size, self._first_step_bytes)) if self._block is None else self._block.view
         self._large[:arrived] = self._small_view[body : self._end]
         self._large_bytes, self._large_filled = size, arrived
-        self._start = self._end
 
     def _grow_large(self) -> None:
         assert self._large is not None

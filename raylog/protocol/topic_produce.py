@@ -36,6 +36,7 @@ _LEGACY_START_BYTES: Final = 2 + 2 + 4 + 4 + 2
 """The same, and the length of the topic's name."""
 _I32 = struct.Struct(">i")
 _INDEX_AND_SIZE = struct.Struct(">ii")
+_INDEX_AND_TWO_BYTES = struct.Struct(">iBB")
 _new = tuple.__new__
 _SHAPES_MAX: Final = 20_000
 _LENGTHS_MAX: Final = 4
@@ -101,19 +102,16 @@ class ProduceShapes:
     """The shapes that a process has seen. Its connections share them. Their number is limited, and forgotten ones are learnt
     again."""
 
-    __slots__ = ("_known", "_shapes_max")
+    __slots__ = ("_shapes_max", "known")
 
     def __init__(self, shapes_max: int = _SHAPES_MAX) -> None:
-        self._known: dict[bytes, ProduceShape] = {}
+        self.known: dict[bytes, ProduceShape] = {}
         self._shapes_max = shapes_max
 
-    def get(self, start: bytes) -> ProduceShape | None:
-        return self._known.get(start)
-
     def add(self, start: bytes, shape: ProduceShape) -> None:
-        if len(self._known) >= self._shapes_max:
-            self._known.clear()
-        self._known[start] = shape
+        if len(self.known) >= self._shapes_max:
+            self.known.clear()
+        self.known[start] = shape
 
 
 class ProduceRecogniser:
@@ -129,12 +127,15 @@ class ProduceRecogniser:
         """The request, if it has a known shape. Never raises."""
         start = frame if type(frame) is bytes else bytes(frame[: max(self._lengths, default=0)])
         for length in self._lengths:
-            shape = self._shapes.get(start[:_KEY_AND_VERSION] + start[_AFTER_CORRELATION_ID:length])
+            shape = self._shapes.known.get(start[:_KEY_AND_VERSION] + start[_AFTER_CORRELATION_ID:length])
             if shape is not None:
                 break
         else:
             return None
-        parts = _parts(frame, length, shape.is_flexible)
+        try:
+            parts = _compact_parts(frame, length) if shape.is_flexible else _legacy_parts(frame, length)
+        except (IndexError, struct.error, InvalidError):
+            return None
         if parts is None:
             return None
         correlation_id = _I32.unpack_from(frame, _KEY_AND_VERSION)[0]
@@ -172,23 +173,19 @@ def _is_usual(request: Any) -> bool:
     return 0 < len(parts) <= _PARTS_MAX and all(part.records for part in parts)
 
 
-def _parts(frame: Buffer, position: int, is_flexible: bool) -> list[ProducePart] | None:
+def _compact_parts(frame: Buffer, position: int) -> list[ProducePart] | None:
     """The partitions whose number is at ``position``. None if there is anything else behind that, or a partition has no
     records."""
-    try:
-        return _compact_parts(frame, position) if is_flexible else _legacy_parts(frame, position)
-    except (IndexError, struct.error, InvalidError):
-        return None
-
-
-def _compact_parts(frame: Buffer, position: int) -> list[ProducePart] | None:
-    count, position = read_uvarint(frame, position)
+    count, position = (frame[position], position + 1) if frame[position] < 0x80 else read_uvarint(frame, position)
     if not 1 < count <= _PARTS_MAX + 1:
         return None
     view, parts = memoryview(frame), []
     for _ in range(count - 1):
-        index = _I32.unpack_from(frame, position)[0]
-        size, start = read_uvarint(frame, position + _I32.size)
+        index, low, high = _INDEX_AND_TWO_BYTES.unpack_from(frame, position)
+        if high < 0x80 <= low:  # a size of two bytes, up to 16 KiB
+            size, start = high << 7 | low & 0x7F, position + 6
+        else:
+            size, start = read_uvarint(frame, position + 4)
         end = start + size - 1
         if start >= end or frame[end]:  # its tagged fields
             return None
@@ -198,6 +195,7 @@ def _compact_parts(frame: Buffer, position: int) -> list[ProducePart] | None:
 
 
 def _legacy_parts(frame: Buffer, position: int) -> list[ProducePart] | None:
+    """The same for versions that are not flexible."""
     count = _I32.unpack_from(frame, position)[0]
     position += _I32.size
     if not 0 < count <= _PARTS_MAX:

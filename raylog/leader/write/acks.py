@@ -22,6 +22,8 @@ from raylog.model.clock import Clock
 from raylog.model.ids import Lsn, TopicPartition
 
 _SWEEP_SECONDS = 0.25
+_new = tuple.__new__
+"""This makes a named tuple in half the usual time."""
 
 
 class _Answer:
@@ -74,7 +76,7 @@ class Acks:
 
     def appended(self, lsn: Lsn, hosted: HostedPartition, end_offset: int, size_bytes: int) -> None:
         """A partition ends at ``end_offset`` with the entry ``lsn``."""
-        self._appended.append(_Appended(lsn, hosted, end_offset, size_bytes, self._clock.monotonic()))
+        self._appended.append(_new(_Appended, (lsn, hosted, end_offset, size_bytes, self._clock.monotonic())))
 
     def answer(
         self, lsn: Lsn, call: Call, response: Payload | bytes, timeout_s: float, timed_out: Callable[[Call], Payload]
@@ -108,9 +110,9 @@ class Acks:
             self._metrics.wal_seconds.observe(now - appended[0].at)
         group_bytes = 0
         while appended and appended[0].lsn <= lsn:
-            _, hosted, end_offset, size_bytes, _ = appended.popleft()
-            advance(hosted, end_offset, size_bytes)
-            group_bytes += size_bytes
+            first = appended.popleft()
+            advance(first.hosted, first.end_offset, first.size_bytes)
+            group_bytes += first.size_bytes
         while waiters and waiters[0][0] <= lsn:
             _, future, result = waiters.popleft()
             if not future.done():

@@ -70,6 +70,8 @@ class Admission:
 
     def retry(self) -> None:
         """There may be room again."""
+        if not self._held:
+            return
         if self._is_retrying:
             return  # a connection that goes on reading hands over its next request from within
         self._is_retrying = True

@@ -32,6 +32,8 @@ from raylog.storage.wals.wal_take_over import encode_take_over
 
 _LOOK_EVERY_S: Final = 0.05
 """Enough for disks that take 500 MB a second, and a look takes 10 us."""
+_new = tuple.__new__
+"""This makes a named tuple in half the usual time."""
 
 
 class BucketRoom:
@@ -144,9 +146,9 @@ class Appender:
         self, hosted: HostedPartition, records: Buffer, headers: Sequence[BatchHeader], *, from_client: bool = True
     ) -> AppendOutcome:
         """Append to a partition that serves. An answer waits for ``last_lsn`` as it is afterwards, whatever the outcome."""
-        if from_client and hosted.topic_name in COORDINATED_TOPICS:
-            return Rejected(ErrorCode.invalid_topic_exception, f"Only coordinators write to '{hosted.topic_name}'.")
         core = hosted.core
+        if from_client and core.topic_name in COORDINATED_TOPICS:
+            return Rejected(ErrorCode.invalid_topic_exception, f"Only coordinators write to '{core.topic_name}'.")
         end_offset = core.log_end_offset
         hosted.work.requests += 1
         try:
@@ -237,7 +239,7 @@ class Appender:
         batches, size_bytes = appended.batches, appended.size_bytes
         parts = batches[0].parts if len(batches) == 1 else _all_parts(batches)
         lsn = self.last_lsn = Lsn(self.last_lsn + 1)
-        self._wal.append(WalEntry(lsn, hosted.core.partition, parts, size_bytes))
+        self._wal.append(_new(WalEntry, (lsn, hosted.core.partition, parts, size_bytes, False)))
         self._keep(lsn, hosted, batches, size_bytes)
         self._acks.appended(lsn, hosted, appended.last_offset + 1, size_bytes)
         self._metrics.appended_bytes.add(size_bytes)

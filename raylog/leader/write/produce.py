@@ -110,9 +110,11 @@ class ProduceRequests:
 
     def _append_parts(self, call: Call, topic: Any, parts: Iterable[Any]) -> Payload | bytes:
         """The same for a request with one topic."""
-        return self._answers.of_topic(
-            call, topic, [(part.index, *self.append_part(call, topic, part.index, part.records)) for part in parts]
-        )
+        outcomes = []
+        for part in parts:
+            hosted, outcome = self.append_part(call, topic, part.index, part.records)
+            outcomes.append((part.index, hosted, outcome))
+        return self._answers.of_topic(call, topic, outcomes)
 
     def _append_each(self, call: Call) -> Payload:
         types = call.response_types
@@ -130,7 +132,7 @@ class ProduceRequests:
         self, call: Call, name: Any, index: int, records: Any
     ) -> tuple[HostedPartition | None, AppendOutcome]:
         """Append one partition's part of a request. The partition is None if it is not led here."""
-        hosted = self._partitions.find(name, index)
+        hosted = self._partitions.of_topic(name).get(index)
         refused = None if call.refused is None else call.refused.get((name, index))
         outcome = refused or (_NOT_LED if hosted is None else self.append(hosted, records))
         return hosted, self.judged(hosted, outcome) if type(outcome) is Rejected else outcome

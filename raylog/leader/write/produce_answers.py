@@ -22,12 +22,12 @@ from raylog.protocol.topic_produce import FIRST_VERSION_WITH_TOPIC_IDS, TopicPro
 from raylog.protocol.values import NO_THROTTLE, timestamp
 from raylog.protocol.wire import RequestHead, encode_response
 
-_I64: Final = struct.Struct(">q")
 _I32: Final = struct.Struct(">i")
 _SIZE_AND_CORRELATION_ID: Final = struct.Struct(">ii")
+_NUMBERS: Final = struct.Struct(">ihqqq")
+"""A partition's answer begins with its number, the error code, the batch's offset, its append time and the log start offset."""
+_FIRST_VERSION_WITH_LOG_START: Final = 5
 _FIRST_FLEXIBLE_VERSION: Final = 9
-_BASE_MARK: Final = 0x1A2B3C4D5E6F7081
-_START_MARK: Final = 0x2B3C4D5E6F70811A
 _INDEX_MARK: Final = 0x1B2A3948
 _TEMPLATES_MAX: Final = 20_000
 
@@ -41,11 +41,9 @@ class _Template:
     """From the correlation id on to the topic."""
     is_flexible: bool
     """Whether the number of partitions behind it has a variable length."""
-    partition: bytes
-    """It begins with the partition's number."""
-    base_position: int
-    start_position: int
-    """-1: the version does not tell the log start offset."""
+    numbers_bytes: int
+    """How much of ``_NUMBERS`` the version has."""
+    partition_end: bytes
     end: bytes
 
 
@@ -80,14 +78,9 @@ class ProduceAnswers:
             append_uvarint(frame, len(partitions) + 1)
         else:
             frame += _I32.pack(len(partitions))
-        position = len(frame)
-        frame += template.partition * len(partitions)
         for index, base_offset, log_start_offset in partitions:
-            _I32.pack_into(frame, position, index)
-            _I64.pack_into(frame, position + template.base_position, base_offset)
-            if template.start_position >= 0:
-                _I64.pack_into(frame, position + template.start_position, log_start_offset)
-            position += len(template.partition)
+            frame += _NUMBERS.pack(index, 0, base_offset, -1, log_start_offset)[: template.numbers_bytes]
+            frame += template.partition_end
         frame += template.end
         _SIZE_AND_CORRELATION_ID.pack_into(frame, 0, len(frame) - _I32.size, head.correlation_id)
         return bytes(frame)
@@ -105,9 +98,9 @@ def _template(head: RequestHead, topic: Any) -> _Template:
         {
             "index": _INDEX_MARK,
             "error_code": ErrorCode.none,
-            "base_offset": _BASE_MARK,
+            "base_offset": 0,
             "log_append_time": None,
-            "log_start_offset": _START_MARK,
+            "log_start_offset": 0,
             "record_errors": (),
         },
     )
@@ -115,17 +108,16 @@ def _template(head: RequestHead, topic: Any) -> _Template:
         b"".join(in_memory(encode_response(0, response_of(types, [topic_answer(types, topic, [partition] * count)]))))
         for count in (1, 2)
     )
-    # The topic's name comes first and could hold a mark's bytes, the fields behind it could not.
+    # The topic's name comes first and could hold the mark's bytes, the fields behind it could not.
     start = one.rindex(_I32.pack(_INDEX_MARK))
     end = start + len(two) - len(one)
-    own = one[start:end]
+    numbers_bytes = _NUMBERS.size - (0 if head.api_version >= _FIRST_VERSION_WITH_LOG_START else 8)
     is_flexible = head.api_version >= _FIRST_FLEXIBLE_VERSION
     return _Template(
         head=one[: start - (1 if is_flexible else _I32.size)],
         is_flexible=is_flexible,
-        partition=own,
-        base_position=own.index(_I64.pack(_BASE_MARK)),
-        start_position=own.find(_I64.pack(_START_MARK)),
+        numbers_bytes=numbers_bytes,
+        partition_end=one[start + numbers_bytes : end],
         end=one[end:],
     )
 

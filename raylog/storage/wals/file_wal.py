@@ -114,7 +114,7 @@ class FileWal:
         self._synced_lsn = Lsn(0)
         """All entries up to this one are synced, or have been left to slots that are durable."""
         self._synced = asyncio.Event()
-        """Each commit sets this event and replaces it by a new one."""
+        """Each commit sets this event. A reader clears it before it waits."""
         self._has_claim = False
         """Whether a claim of this epoch is on the disk. It stays there until the next epoch removes it."""
         self._is_to_rest = False
@@ -261,13 +261,14 @@ class FileWal:
         if self._is_resting:
             # A request may be larger than the limit.
             return self._queued_bytes < self._limits.resting_bytes_max + beyond_bytes
-        if self._segments.is_empty and not self._queue:
+        if self._queued_bytes + size_bytes <= self._segments.free_bytes + beyond_bytes:
             return True
-        return self._queued_bytes + size_bytes <= self._segments.free_bytes + beyond_bytes
+        return self._segments.is_empty and not self._queue
 
     async def read_back(self, first_lsn: Lsn, last_lsn: Lsn) -> list[WalEntry]:
         assert self._segments is not None, "start comes first"
         while self._synced_lsn < last_lsn and not self._is_resting:
+            self._synced.clear()
             await self._synced.wait()
         in_memory = [entry for entry in self._queue if first_lsn <= entry.lsn <= last_lsn] if self._is_resting else []
         written_lsn = Lsn(last_lsn - len(in_memory))
@@ -356,7 +357,7 @@ class FileWal:
         while not self._failed:
             if self._is_to_rest is not self._is_resting:
                 await self._begin_or_end_rest()
-            last_lsn = None if self._is_resting else self._place_group()
+            last_lsn = self._place_group() if self._queue and not self._is_resting else None
             if last_lsn is None:
                 if self._closing and not (self._queue and self._pool_can_help()):
                     return
@@ -399,7 +400,7 @@ class FileWal:
         assert self._segments is not None
         writes = self._segments.take_writes()
         started = self._clock.monotonic()
-        if self._is_inline(started, sum(write.size_bytes for write in writes)):
+        if self._is_inline(started, sum([write.size_bytes for write in writes])):
             self._write_and_look(writes)
             self._judge(started, self._clock.monotonic())
         else:
@@ -410,8 +411,7 @@ class FileWal:
 
     def _set_synced(self, lsn: Lsn) -> None:
         self._synced_lsn = lsn
-        synced, self._synced = self._synced, asyncio.Event()
-        synced.set()
+        self._synced.set()
 
     def _is_inline(self, now: float, size_bytes: int) -> bool:
         if size_bytes > self._limits.inline_commit_bytes_max:
