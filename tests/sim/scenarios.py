@@ -251,10 +251,10 @@ def _is_committing(process: Process) -> bool:
     parts = process.role._parts if isinstance(process.role, Leader) else None
     runtimes = parts.coordinators.transactions._runtimes.values() if parts is not None else ()
     return any(
-        entry.transaction.status is Status.PREPARE_COMMIT and entry.last_ref > runtime._core._log._durable_ref
+        entry.transaction.status is Status.PREPARE_COMMIT and entry.last_ref > runtime.core._log._durable_ref
         for runtime in runtimes
-        if isinstance(runtime._core, TransactionCoordinator)
-        for entry in runtime._core._entries.values()
+        if isinstance(runtime.core, TransactionCoordinator)
+        for entry in runtime.core._entries.values()
     )
 
 

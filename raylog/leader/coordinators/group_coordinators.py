@@ -1,7 +1,7 @@
 """The group coordinators of a leader, one for each ``__consumer_offsets`` partition that it leads."""
 
-import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import Callable
+from contextlib import suppress
 from typing import Final
 from uuid import UUID
 
@@ -14,11 +14,9 @@ from raylog.coordination.offsets import GroupOffsets, KnownTopic
 from raylog.coordination.settings import GroupSettings
 from raylog.coordination.share.group import ShareGroup
 from raylog.leader.coordinators.dead_letters import DeadLetters
-from raylog.leader.coordinators.runtime import CoordinatorContext, CoordinatorRuntime
+from raylog.leader.coordinators.runtime import RETRY_S, CoordinatorContext, CoordinatorRuntime
 from raylog.leader.coordinators.topic_coordinators import TopicCoordinators
 from raylog.leader.partitions.hosted import HostedPartition
-from raylog.leader.peers import Peers
-from raylog.model.clock import Clock
 from raylog.model.errors import RetryError
 from raylog.model.ids import TopicPartition
 from raylog.model.logs import fields
@@ -26,46 +24,8 @@ from raylog.model.routing import GroupsTopic, RoutingTable
 
 _LOOK_AGAIN_S: Final = 60.0
 """Between two looks while the table stays the same: a gateway that has not heard of a deletion yet may let something in."""
-_RETRY_S: Final = 1.0
 _LOOK_S: Final = 600.0
 _FIRST_S: Final = 1.0
-
-
-class ClusterWatch:
-    """Tells group coordinators what they know of their cluster. All coordinators of a leader share one view for each routing
-    table, and the tables share what they have in common, so that ten thousand partitions cost little."""
-
-    def __init__(self, peers: Peers, clock: Clock) -> None:
-        self._peers = peers
-        self._clock = clock
-        self._version = 0
-        self._known: KnownCluster | None = None
-
-    async def now(self) -> KnownCluster | None:
-        """The cluster as it is. None if the controller does not say so in a moment."""
-        try:
-            table = await self._peers.routes_after(0, _FIRST_S)
-        except RetryError:
-            return None
-        return self._view(table) if table.version > 0 else None
-
-    async def changes(self) -> AsyncIterator[KnownCluster]:
-        """Yields the cluster as it is, and again when the routing table has changed, for ever."""
-        version = 0
-        while True:
-            try:
-                table = await self._peers.routes_after(version, _LOOK_S)
-            except RetryError:
-                await self._clock.sleep(_RETRY_S)
-                continue
-            if table.version > version:
-                version = table.version
-                yield self._view(table)
-
-    def _view(self, table: RoutingTable) -> KnownCluster:
-        if self._known is None or table.version > self._version:
-            self._version, self._known = table.version, KnownCluster.of(table, self._known)
-        return self._known
 
 
 async def create_topics(context: CoordinatorContext, asked: CreateTopics) -> str:
@@ -89,18 +49,20 @@ async def create_topics(context: CoordinatorContext, asked: CreateTopics) -> str
     return " ".join(faults)
 
 
-class GroupRuntime(CoordinatorRuntime[GroupSettings]):
+class GroupRuntime(CoordinatorRuntime[GroupSettings, GroupCoordinator]):
     topic = GroupsTopic
+    core_type = GroupCoordinator
 
     def __init__(
-        self, context: CoordinatorContext, partition: TopicPartition, settings: GroupSettings, watch: ClusterWatch
+        self,
+        context: CoordinatorContext,
+        partition: TopicPartition,
+        settings: GroupSettings,
+        view: Callable[[RoutingTable], KnownCluster],
     ) -> None:
         super().__init__(context, partition, settings)
-        self._cluster_watch = watch
+        self._view = view
         self._dead_letters = DeadLetters(context)
-
-    def _new_core(self, settings: GroupSettings) -> GroupCoordinator:
-        return GroupCoordinator(settings)
 
     async def _perform(self, effect: Effect) -> None:
         match effect:
@@ -114,21 +76,30 @@ class GroupRuntime(CoordinatorRuntime[GroupSettings]):
 
     async def _prepare(self) -> None:
         # Without it members of consumer groups would all be refused once more.
-        cluster = await self._cluster_watch.now()
-        if cluster is not None:
-            self._handle(SeeCluster(cluster))
+        with suppress(RetryError):
+            await self._see_cluster(0, _FIRST_S)
 
     async def _look_now_and_then(self) -> None:
-        async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(self._drop_topics())
-            tasks.create_task(self._see_cluster())
-            while True:
-                await self._clock.sleep(self._settings.offsets_retention_check_interval_ms / 1000)
-                self._handle(ExpireOffsets())
+        self._tasks.begin(self._drop_topics())
+        self._tasks.begin(self._follow_cluster())
+        while True:
+            await self._clock.sleep(self._settings.offsets_retention_check_interval_ms / 1000)
+            self._handle(ExpireOffsets())
 
-    async def _see_cluster(self) -> None:
-        async for cluster in self._cluster_watch.changes():
-            self._handle(SeeCluster(cluster))
+    async def _follow_cluster(self) -> None:
+        version = 0
+        while True:
+            try:
+                version = await self._see_cluster(version, _LOOK_S)
+            except RetryError:
+                await self._clock.sleep(RETRY_S)
+
+    async def _see_cluster(self, version: int, timeout_s: float) -> int:
+        """Tell the core of the cluster if a later routing table comes in time. Returns the latest version. Raises RetryError."""
+        table = await self._context.peers.routes_after(version, timeout_s)
+        if table.version > version:
+            self._handle(SeeCluster(self._view(table)))
+        return max(version, table.version)
 
     async def _drop_topics(self) -> None:
         """Tell the core which topics have been deleted, also before it began, so that it drops their offsets.
@@ -146,17 +117,12 @@ class GroupRuntime(CoordinatorRuntime[GroupSettings]):
                     {each.topic_id for each in await self._context.controller.deleted_of(asked)} if missing else set()
                 )
             except RetryError:
-                await self._clock.sleep(_RETRY_S)
+                await self._clock.sleep(RETRY_S)
                 continue
             version = table.version
             # What has no id is older than this process, and so is its topic: the table would have it.
             if deleted := frozenset(topic for topic in missing if topic[1] is None or topic[1] in gone):
                 self._handle(DropTopics(deleted))
-
-    @property
-    def core(self) -> GroupCoordinator | None:
-        """The coordinator's state, for looking at. None: it loads, or has ended."""
-        return self._core if isinstance(self._core, GroupCoordinator) else None
 
 
 def _has(table: RoutingTable, topic: KnownTopic) -> bool:
@@ -165,24 +131,23 @@ def _has(table: RoutingTable, topic: KnownTopic) -> bool:
     return route is not None and topic_id in (None, route.topic_id)
 
 
-class GroupCoordinators(TopicCoordinators[GroupSettings]):
+class GroupCoordinators(TopicCoordinators[GroupSettings, GroupCoordinator]):
     topic = GroupsTopic
 
     def __init__(self, context: CoordinatorContext) -> None:
         super().__init__(context, GroupSettings())
-        self._cluster_watch = ClusterWatch(context.peers, context.clock)
-
-    def core(self, number: int) -> GroupCoordinator | None:
-        """The coordinator of a partition, for looking at. None: it loads, or is not here."""
-        runtime = self._runtimes.get(number)
-        return runtime.core if isinstance(runtime, GroupRuntime) else None
-
-    def cores(self) -> dict[int, GroupCoordinator]:
-        """The coordinators that have loaded, by their partitions, for looking at."""
-        return {number: core for number in self._runtimes if (core := self.core(number)) is not None}
+        self._version = 0
+        self._cluster: KnownCluster | None = None
 
     def _new_runtime(self, hosted: HostedPartition) -> GroupRuntime:
-        return GroupRuntime(self._context, hosted.partition, self._settings, self._cluster_watch)
+        return GroupRuntime(self._context, hosted.partition, self._settings, self._view)
+
+    def _view(self, table: RoutingTable) -> KnownCluster:
+        """All coordinators of a leader share one view for each routing table, and the views share what they have in common, so
+        that ten thousand partitions cost little."""
+        if self._cluster is None or table.version > self._version:
+            self._version, self._cluster = table.version, KnownCluster.of(table, self._cluster)
+        return self._cluster
 
     def offsets(self) -> list[tuple[str, GroupOffsets | ShareGroup]]:
         """The offsets of each group that is coordinated here, and of no other. They go on changing."""

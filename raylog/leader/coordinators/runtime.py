@@ -18,6 +18,7 @@ from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from itertools import count
 from typing import Any, Generic, Protocol, TypeVar
 
 from raylog.coordination.effects import (
@@ -34,12 +35,13 @@ from raylog.coordination.effects import (
 )
 from raylog.coordination.settings import LogSettings
 from raylog.coordination.state_log import LogSize, Replay
+from raylog.leader.coordinators.internal_log import InternalLog
 from raylog.leader.coordinators.timers import Timers
 from raylog.leader.metrics import LeaderMetrics
 from raylog.leader.peers import Peers
 from raylog.leader.sources import Sources
+from raylog.leader.tasks import Tasks
 from raylog.model.admin import ControllerClient
-from raylog.model.buffers import Buffer
 from raylog.model.clock import Clock, Random
 from raylog.model.errors import (
     CorruptError,
@@ -78,35 +80,7 @@ class Core(Protocol[S]):  # type: ignore[misc]  # a setting is only ever given
     def handle(self, event: Any, now_ms: int) -> list[Effect]: ...
 
 
-class InternalLog(Protocol):
-    """The leader's own appends to and reads from a partition that it leads, past the request path.
-
-    Any call may raise StaleRouteError when the partition is not led (any more), FencedError when the leader is fenced.
-    """
-
-    @property
-    def has_room(self) -> bool:
-        """Whether the leader has memory for more appends; False while the bucket takes too little of what the WAL has."""
-
-    def append_internal(self, partition: TopicPartition, batch: Buffer) -> asyncio.Future[int]:
-        """Append one record batch (v2, offsets and leader epoch unset) and never wait: the order of calls is that of offsets.
-
-        The future gives the batch's base offset once it and all before it is durable. The caller bounds the bytes under
-        way.
-        """
-
-    async def read_internal(self, partition: TopicPartition, offset: int, max_bytes: int) -> Buffer:
-        """Whole batches from the one that holds ``offset`` on, below the high watermark, as appended; from memory or
-        bucket.
-
-        At least one batch unless ``offset`` is the high watermark (then empty). At most about ``max_bytes``.
-        """
-
-    def bounds_internal(self, partition: TopicPartition) -> tuple[int, int]:
-        """Log start offset and high watermark."""
-
-    async def delete_records_internal(self, partition: TopicPartition, before_offset: int) -> None:
-        """Move the log start offset up to ``before_offset``; returns when that is durable."""
+C = TypeVar("C", bound=Core[Any])
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -124,9 +98,10 @@ class CoordinatorContext:
     logger: RoleLogger
 
 
-class CoordinatorRuntime(ABC, Generic[S]):
+class CoordinatorRuntime(ABC, Generic[S, C]):
     topic: str
     """Whose partitions hold the state."""
+    core_type: Callable[[S], C]
 
     def __init__(self, context: CoordinatorContext, partition: TopicPartition, settings: S) -> None:
         self._context = context
@@ -135,7 +110,8 @@ class CoordinatorRuntime(ABC, Generic[S]):
         self._log = context.log
         self._settings = settings
         self._clock = context.clock
-        self._core: Core[S] | None = None
+        self.core: C | None = None
+        """None: it loads, or has ended."""
         self._is_loaded = False
         self._is_late = False
         """Loading takes too long for clients to wait."""
@@ -147,17 +123,10 @@ class CoordinatorRuntime(ABC, Generic[S]):
         self._appends: deque[tuple[int, int, asyncio.Future[int]]] = deque()
         """Appends under way: ref, bytes, base offset to come."""
         self._append_bytes = 0
-        self._to_perform: asyncio.Queue[Effect] = asyncio.Queue()
-        """Effects that take their time."""
-        self._trim_before = -1
-        self._trim_asked = asyncio.Event()
+        self._tasks = Tasks(self.close)
         self._closed = asyncio.Event()
         self._failure: BaseException | None = None
         """Why it had to close; None when the partition is not led any more."""
-
-    @abstractmethod
-    def _new_core(self, settings: S) -> Core[S]:
-        """One that knows nothing yet."""
 
     async def _prepare(self) -> None:
         """Tell the core, which has just loaded, what it has to know for its answers."""
@@ -173,8 +142,8 @@ class CoordinatorRuntime(ABC, Generic[S]):
     def configure(self, settings: S) -> None:
         """Other settings, for all that is done from now on; timers that run keep their time."""
         self._settings = settings
-        if self._core is not None:
-            self._core.configure(settings)
+        if self.core is not None:
+            self.core.configure(settings)
 
     def ask(self, make_event: MakeEvent) -> asyncio.Future[Any]:
         """The answer to a request. ``make_event`` puts the future into it as its token.
@@ -221,8 +190,8 @@ class CoordinatorRuntime(ABC, Generic[S]):
             return
         self._closed.set()
         self._failure = None if isinstance(error, StaleRouteError | FencedError) else error
-        self._core = None
-        self._timers.clear()
+        self.core = None
+        self._tasks.cancel()
         self._refuse_all(self._not_led())
 
     def _refuse_all(self, error: RaylogError) -> None:
@@ -235,53 +204,41 @@ class CoordinatorRuntime(ABC, Generic[S]):
 
     async def run(self) -> None:
         """Load, then serve until ``close``. Raises what should not be: a broken invariant, records that cannot be read."""
-        living, closed = asyncio.ensure_future(self._live()), asyncio.ensure_future(self._closed.wait())
+        self._tasks.begin(self._live())
         try:
-            await asyncio.wait((living, closed), return_when=asyncio.FIRST_COMPLETED)
+            await self._closed.wait()
         finally:
             self.close()
-            living.cancel()
-            closed.cancel()
-            (ended, _) = await asyncio.gather(living, closed, return_exceptions=True)
-        failure = self._failure or (ended if isinstance(ended, Exception) else None)
-        if failure is not None and not isinstance(failure, StaleRouteError | FencedError):
-            raise failure
+            await self._tasks.end()
+        if self._failure is not None:
+            raise self._failure
 
     async def _live(self) -> None:
-        impatience = asyncio.ensure_future(self._lose_patience())
-        try:
-            await self._load()
-        finally:
-            impatience.cancel()
+        impatience = self._tasks.begin(self._lose_patience())
+        await self._load()
+        impatience.cancel()
         self._is_loaded, self._is_late = True, False
+        self._tasks.begin(self._timers.run())
         self.retry()
-        async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(self._timers.run())
-            tasks.create_task(self._look_now_and_then())
-            tasks.create_task(self._trim_when_asked())
-            while True:
-                tasks.create_task(self._perform(await self._to_perform.get()))
+        await self._look_now_and_then()
 
     # Loading
 
     async def _load(self) -> None:
-        failures = 0
-        while True:
+        for failures in count(1):
             try:
                 replay = await self._read_log()
+                break
             except RetryError as error:
-                failures += 1
                 if failures == 3:
                     self._context.logger.warning(
                         "a coordinator cannot load yet", extra=fields(partition=self._name, error=error)
                     )
                 await self._clock.sleep(RETRY_S)
-            else:
-                break
-        core = self._new_core(self._settings)
+        core = self.core_type(self._settings)
         await self._replay(core, replay.records)
         core.configure(self._settings)  # which may have changed meanwhile
-        self._core = core
+        self.core = core
         self._run_effects(core.loaded(self._clock.wall_ms(), replay.size))
         await self._prepare()
 
@@ -311,13 +268,13 @@ class CoordinatorRuntime(ABC, Generic[S]):
             offset = read_to
         return replay
 
-    async def _replay(self, core: Core[S], records: Mapping[int, KeyValue]) -> None:
-        for count, (offset, record) in enumerate(records.items(), 1):
+    async def _replay(self, core: C, records: Mapping[int, KeyValue]) -> None:
+        for number, (offset, record) in enumerate(records.items(), 1):
             try:
                 core.replay(*record)
             except CorruptError as error:
                 self._pass_over(offset, error)
-            if count % LOAD_RECORDS == 0:
+            if number % LOAD_RECORDS == 0:
                 await self._clock.sleep(0)
 
     def _pass_over(self, offset: int, error: CorruptError) -> None:
@@ -334,7 +291,7 @@ class CoordinatorRuntime(ABC, Generic[S]):
     # Events and effects
 
     def _handle(self, event: object) -> None:
-        core = self._core
+        core = self.core
         if core is None:
             return
         try:
@@ -356,10 +313,9 @@ class CoordinatorRuntime(ABC, Generic[S]):
                 case CancelTimer():
                     self._timers.cancel(effect.key)
                 case TrimLog():
-                    self._trim_before = effect.before_offset
-                    self._trim_asked.set()
+                    self._tasks.begin(self._trim(effect.before_offset))
                 case _:
-                    self._to_perform.put_nowait(effect)
+                    self._tasks.begin(self._perform(effect))
 
     def _append(self, append: Append) -> None:
         now_ms = self._clock.wall_ms()
@@ -380,19 +336,12 @@ class CoordinatorRuntime(ABC, Generic[S]):
             self._handle(Appended(ref, durable.result()))
         self.retry()
 
-    # What is done on the side
-
-    async def _trim_when_asked(self) -> None:
+    async def _trim(self, before_offset: int) -> None:
         while True:
-            await self._trim_asked.wait()
-            self._trim_asked.clear()
             try:
-                await self._log.delete_records_internal(self._partition, self._trim_before)
+                return await self._log.delete_records_internal(self._partition, before_offset)
             except RetryError:
                 await self._clock.sleep(RETRY_S)
-                self._trim_asked.set()
-            except (StaleRouteError, FencedError):
-                self.close()
 
     def _not_loaded(self) -> RetryError:
         return RetryError(f"The coordinator of {self._name} is loading.")

@@ -41,11 +41,6 @@ class Timers(Generic[K]):
     def cancel(self, key: K) -> None:
         self._deadlines.pop(key, None)
 
-    def clear(self) -> None:
-        self._deadlines.clear()
-        self._queued.clear()
-        self._heap.clear()
-
     async def run(self) -> None:
         """Fire what is due, for ever."""
         while True:

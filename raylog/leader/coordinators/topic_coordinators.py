@@ -7,12 +7,12 @@ from collections.abc import Mapping
 from typing import Any, Generic
 
 from raylog.coordination.internal import ClientContext, group_partition
-from raylog.leader.coordinators.runtime import CoordinatorContext, CoordinatorRuntime, MakeEvent, S
+from raylog.leader.coordinators.runtime import C, CoordinatorContext, CoordinatorRuntime, MakeEvent, S
 from raylog.leader.partitions.hosted import HostedPartition, HostedPartitions
 from raylog.model.errors import RetryError, StaleRouteError
 
 
-class TopicCoordinators(ABC, Generic[S]):
+class TopicCoordinators(ABC, Generic[S, C]):
     """A ``PartitionObserver``. A failure of ``run`` ends the leader."""
 
     topic: str
@@ -20,14 +20,14 @@ class TopicCoordinators(ABC, Generic[S]):
     def __init__(self, context: CoordinatorContext, settings: S) -> None:
         self._context = context
         self._settings = settings
-        self._runtimes: dict[int, CoordinatorRuntime[S]] = {}
+        self._runtimes: dict[int, CoordinatorRuntime[S, C]] = {}
         self._tasks: dict[asyncio.Task[None], None] = {}
         self._changed = asyncio.Event()
         self._is_started = False
         self._is_closed = False
 
     @abstractmethod
-    def _new_runtime(self, hosted: HostedPartition) -> CoordinatorRuntime[S]:
+    def _new_runtime(self, hosted: HostedPartition) -> CoordinatorRuntime[S, C]:
         """Makes the coordinator of a partition."""
 
     def configure(self, broker_configs: Mapping[str, str]) -> None:
@@ -85,6 +85,15 @@ class TopicCoordinators(ABC, Generic[S]):
             runtime.close()
         self._runtimes.clear()
         self._changed.set()
+
+    def core(self, number: int) -> C | None:
+        """The coordinator of a partition, for looking at. None: it loads, or is not here."""
+        runtime = self._runtimes.get(number)
+        return None if runtime is None else runtime.core
+
+    def cores(self) -> dict[int, C]:
+        """The coordinators that have loaded, by their partitions, for looking at."""
+        return {number: runtime.core for number, runtime in self._runtimes.items() if runtime.core is not None}
 
     # What handlers ask
 

@@ -114,8 +114,9 @@ async def _write_at(peers: Peers, leader_id: LeaderId, marker: EndMarker, places
     return [place for place, code in marker_codes(answer) if code in _DONE]
 
 
-class TransactionRuntime(CoordinatorRuntime[TransactionSettings]):
+class TransactionRuntime(CoordinatorRuntime[TransactionSettings, TransactionCoordinator]):
     topic = TransactionsTopic
+    core_type = TransactionCoordinator
 
     def __init__(
         self,
@@ -129,14 +130,11 @@ class TransactionRuntime(CoordinatorRuntime[TransactionSettings]):
         """By that partitions know a coordinator that is none any more."""
         self._append_here = append_here
 
-    def _new_core(self, settings: TransactionSettings) -> TransactionCoordinator:
-        return TransactionCoordinator(settings)
-
     def _run_effects(self, effects: list[Effect]) -> None:
         """Markers come last, behind all appends that the core has numbered."""
         super()._run_effects([effect for effect in effects if not isinstance(effect, AppendMarkers)])
         for effect in effects:
-            if isinstance(effect, AppendMarkers) and self._core is not None:
+            if isinstance(effect, AppendMarkers) and self.core is not None:
                 done = self._append_here(effect.marker._replace(coordinator_epoch=self._epoch), effect.partitions)
                 self._handle(MarkersAppended(effect.transactional_id, done))
 
@@ -151,18 +149,13 @@ class TransactionRuntime(CoordinatorRuntime[TransactionSettings]):
             case _:
                 raise AssertionError(f"{self.topic} has no {effect}")
 
-    @property
-    def open_count(self) -> int:
-        """Transactions that are open."""
-        return self._core.open_count if isinstance(self._core, TransactionCoordinator) else 0
-
     async def _look_now_and_then(self) -> None:
         while True:
             await self._clock.sleep(self._settings.expiration_check_interval_ms / 1000)
             self._handle(ExpireIds())
 
 
-class TransactionCoordinators(TopicCoordinators[TransactionSettings]):
+class TransactionCoordinators(TopicCoordinators[TransactionSettings, TransactionCoordinator]):
     topic = TransactionsTopic
 
     def __init__(self, context: CoordinatorContext, append_here: AppendHere) -> None:
@@ -172,7 +165,7 @@ class TransactionCoordinators(TopicCoordinators[TransactionSettings]):
     @property
     def open_count(self) -> int:
         """Transactions that are open, and may have to be ended when their time is over."""
-        return sum(runtime.open_count for runtime in self._runtimes.values() if isinstance(runtime, TransactionRuntime))
+        return sum(core.open_count for core in self.cores().values())
 
     async def ask_for_leader(self, name: str, request: object) -> Any:
         """The answer to this leader's own request about a transactional id, see ``ClientRequest.shares_log``. Raises

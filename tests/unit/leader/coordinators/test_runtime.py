@@ -15,9 +15,10 @@ from kio.schema.errors import ErrorCode
 import raylog.leader.coordinators.runtime as coordinator_runtime
 from raylog.coordination.coordinator import GroupCoordinator
 from raylog.coordination.internal import LEADER, ClientRequest
+from raylog.coordination.known_cluster import KnownCluster
 from raylog.coordination.records import GroupKey, Part, encode_key
 from raylog.coordination.settings import GroupSettings
-from raylog.leader.coordinators.group_coordinators import ClusterWatch, GroupRuntime
+from raylog.leader.coordinators.group_coordinators import GroupRuntime
 from raylog.model.errors import CorruptError, FencedError, NewerFormatError, RetryError, StaleRouteError
 from raylog.model.ids import TopicId, TopicPartition
 from raylog.model.routing import EMPTY_ROUTING_TABLE, TopicRoute
@@ -126,7 +127,7 @@ class World:
         context: Any = SimpleNamespace(
             log=self.log, clock=self.clock, peers=self.topics, controller=self.topics, logger=logger
         )
-        return GroupRuntime(context, PARTITION, self.settings, ClusterWatch(self.topics, self.clock))
+        return GroupRuntime(context, PARTITION, self.settings, KnownCluster.of)
 
     @asynccontextmanager
     async def serving(self) -> AsyncIterator[GroupRuntime]:

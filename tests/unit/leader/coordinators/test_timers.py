@@ -92,11 +92,3 @@ async def test_cancelled_and_set_again(world: World) -> None:
     assert fired == []
     await clock.reach(0.3)
     assert fired == ["a"]
-
-
-async def test_cleared(world: World) -> None:
-    clock, timers, fired = world
-    timers.set("a", 100)
-    timers.clear()
-    await clock.reach(1.0)
-    assert fired == []
