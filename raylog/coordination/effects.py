@@ -16,7 +16,7 @@ from typing import Any, NamedTuple, Protocol
 from raylog.coordination.known_cluster import KnownCluster, KnownTopics
 from raylog.coordination.messages import Answer, Token
 from raylog.coordination.records import GroupKey, Part, RecordKey, encode_key
-from raylog.coordination.settings import GroupSettings
+from raylog.coordination.settings import OF_GROUPS, GroupSettings
 from raylog.coordination.share.partition import Span
 from raylog.model.admin import NewTopic
 from raylog.model.ids import TopicPartition
@@ -244,9 +244,9 @@ class EffectCollector:
         """The group's own settings."""
         return {} if self.cluster is None else self.cluster.group_configs.get(self.group_id, {})
 
-    def setting(self, name: str, default: int) -> int:
-        """The group's own setting, or the cluster's."""
-        return int(self.configs.get(name, default))
+    def setting(self, name: str) -> int:
+        """The group's own setting (``raylog.model.group_config``), or the cluster's."""
+        return int(self.configs.get(name, getattr(self.settings, OF_GROUPS[name])))
 
     def reply(self, token: Token, answer: Answer) -> None:
         self.replies.append(Reply(token, answer))

@@ -198,7 +198,7 @@ def heartbeat(
     member = _joining(collector, group, request, member_id) if is_joining else sender_in_epoch(group, request, owned)
     before = member.current.assigned
     take_part(collector, group, member, _metadata(group, member, event), owned=owned, user=event.client.user)
-    interval_ms = collector.setting(group_config.HEARTBEAT_INTERVAL, collector.settings.consumer_heartbeat_interval_ms)
+    interval_ms = collector.setting(group_config.HEARTBEAT_INTERVAL)
     assigned = member.current.assigned
     if is_joining or assigned is not before or _is_full(request):
         return heartbeat_response(member.member_id, member.epoch, interval_ms, assigned)

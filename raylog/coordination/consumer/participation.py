@@ -95,10 +95,7 @@ def assignor_of(collector: EffectCollector, group: ConsumerGroup) -> str:
 
 def extend(collector: EffectCollector, member: ConsumerMember) -> None:
     classic = member.metadata.classic
-    if classic is None:
-        timeout_ms = collector.setting(group_config.SESSION_TIMEOUT, collector.settings.consumer_session_timeout_ms)
-    else:
-        timeout_ms = classic.session_timeout_ms
+    timeout_ms = collector.setting(group_config.SESSION_TIMEOUT) if classic is None else classic.session_timeout_ms
     collector.set_timer(TimerKind.SESSION, timeout_ms, member.member_id)
 
 

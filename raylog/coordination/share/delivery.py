@@ -60,7 +60,7 @@ def fetch(
     if chosen is not None:
         demands = [demand if demand.place in chosen else replace(demand, scan=None) for demand in demands]
     delivered = [_deliver(collector, group, request, demand) for demand in demands]
-    return delivery_response(delivered, _lock_ms(collector))
+    return delivery_response(delivered, collector.setting(group_config.SHARE_LOCK))
 
 
 def _delivered_now(
@@ -154,7 +154,7 @@ def changing(collector: EffectCollector, group: ShareGroup, place: TopicPartitio
     for lock in holders.keys() - partition.holders.keys():
         collector.cancel_timer(TimerKind.LOCK, _lock_name(place, lock))
     for lock in partition.holders.keys() - holders.keys():
-        collector.set_timer(TimerKind.LOCK, _lock_ms(collector), _lock_name(place, lock))
+        collector.set_timer(TimerKind.LOCK, collector.setting(group_config.SHARE_LOCK), _lock_name(place, lock))
 
 
 def _wait(
@@ -223,24 +223,19 @@ def _bury(collector: EffectCollector, group: ShareGroup, place: TopicPartition, 
 
 
 def _rules(collector: EffectCollector) -> Rules:
-    settings = collector.settings
     return Rules(
-        deliveries_max=collector.setting(group_config.SHARE_DELIVERIES, settings.share_deliveries_max),
-        locks_max=collector.setting(group_config.SHARE_LOCKS, settings.share_locks_max),
+        deliveries_max=collector.setting(group_config.SHARE_DELIVERIES),
+        locks_max=collector.setting(group_config.SHARE_LOCKS),
         keeps_dead=bool(collector.configs.get(group_config.DEAD_LETTER_TOPIC)),
         may_renew=collector.configs.get(group_config.SHARE_RENEWAL, _TRUE).lower() == _TRUE,
     )
-
-
-def _lock_ms(collector: EffectCollector) -> int:
-    return collector.setting(group_config.SHARE_LOCK, collector.settings.share_lock_ms)
 
 
 def begin(collector: EffectCollector, group: ShareGroup) -> None:
     """The coordinator has just loaded the group."""
     for place, partition in group.partitions.items():
         for lock in partition.holders:
-            collector.set_timer(TimerKind.LOCK, _lock_ms(collector), _lock_name(place, lock))
+            collector.set_timer(TimerKind.LOCK, collector.setting(group_config.SHARE_LOCK), _lock_name(place, lock))
 
 
 def look_for_dead(collector: EffectCollector, group: ShareGroup) -> None:

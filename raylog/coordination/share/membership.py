@@ -131,9 +131,7 @@ def heartbeat(
     extend(collector, member_id)
     shows_all = epoch != group.epoch or request.subscribed_topic_names is not None or member.told is not member.assigned
     member.epoch, member.told = group.epoch, member.assigned
-    interval_ms = collector.setting(
-        group_config.SHARE_HEARTBEAT_INTERVAL, collector.settings.share_heartbeat_interval_ms
-    )
+    interval_ms = collector.setting(group_config.SHARE_HEARTBEAT_INTERVAL)
     response = _response(member_id, group.epoch, interval_ms)
     return replace(response, assignment=assigned_topics(member.assigned)) if shows_all else response
 
@@ -200,8 +198,7 @@ def _assign(group: ShareGroup, topics: KnownTopics) -> None:
 
 def extend(collector: EffectCollector, member_id: str) -> None:
     """The member is alive, and has its session timeout until the next heartbeat."""
-    timeout_ms = collector.setting(group_config.SHARE_SESSION_TIMEOUT, collector.settings.share_session_timeout_ms)
-    collector.set_timer(TimerKind.SESSION, timeout_ms, member_id)
+    collector.set_timer(TimerKind.SESSION, collector.setting(group_config.SHARE_SESSION_TIMEOUT), member_id)
 
 
 def drop(collector: EffectCollector, group: ShareGroup, member_id: str) -> None:

@@ -232,9 +232,7 @@ def _answer(
     event: HeartbeatEvent,
     assigned: Tasks | None,
 ) -> StreamsGroupHeartbeatResponse:
-    interval_ms = collector.setting(
-        group_config.STREAMS_HEARTBEAT_INTERVAL, collector.settings.streams_heartbeat_interval_ms
-    )
+    interval_ms = collector.setting(group_config.STREAMS_HEARTBEAT_INTERVAL)
     statuses = _statuses(collector, group, member, event)
     can_describe = event.client.api_version >= _FIRST_VERSION_WITH_DESCRIPTIONS
     wants_description = can_describe and descriptions.is_wanted(collector, group, member)

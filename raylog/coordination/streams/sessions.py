@@ -29,7 +29,7 @@ def have_plans_changed(collector: EffectCollector, group: StreamsGroup) -> bool:
         validated_epoch = group.topology.epoch if group.plan.status is None else -1
         has_changed |= validated_epoch != group.validated_epoch
         group.validated_epoch = validated_epoch
-    standbys = collector.setting(group_config.STREAMS_STANDBYS, collector.settings.streams_standbys)
+    standbys = collector.setting(group_config.STREAMS_STANDBYS)
     has_changed |= standbys != group.standbys
     group.standbys = standbys
     return has_changed
@@ -65,12 +65,11 @@ def begin(collector: EffectCollector, group: StreamsGroup) -> None:
 
 def extend(collector: EffectCollector, member_id: str) -> None:
     """The member is alive, and has its session timeout until the next heartbeat."""
-    timeout_ms = collector.setting(group_config.STREAMS_SESSION_TIMEOUT, collector.settings.streams_session_timeout_ms)
-    collector.set_timer(TimerKind.SESSION, timeout_ms, member_id)
+    collector.set_timer(TimerKind.SESSION, collector.setting(group_config.STREAMS_SESSION_TIMEOUT), member_id)
 
 
 def delay(collector: EffectCollector, group: StreamsGroup) -> None:
-    delay_ms = collector.setting(group_config.STREAMS_INITIAL_DELAY, collector.settings.streams_initial_delay_ms)
+    delay_ms = collector.setting(group_config.STREAMS_INITIAL_DELAY)
     if delay_ms > 0:
         group.is_delayed = True
         collector.set_timer(TimerKind.JOIN, delay_ms)
