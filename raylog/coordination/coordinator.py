@@ -173,7 +173,7 @@ class GroupCoordinator:
         self.topics = self._live.topics
         self.homes = self._live.homes
         self._cluster: KnownCluster | None = None
-        self._log = StateLog(settings, self._live)
+        self._log = StateLog(settings, self._live.records)
 
     def configure(self, settings: GroupSettings) -> None:
         """Use other settings, from the next event on."""

@@ -88,10 +88,11 @@ class Group(ABC):
 
     def record(self, key: GroupKey) -> KeyValue:
         """The record as it has to be now. It is a tombstone if the group has nothing for it."""
-        return KeyValue(encode_key(key), self._value(key.part, key.of))
+        return KeyValue(encode_key(key), self.value(key.part, key.of))
 
     @abstractmethod
-    def _value(self, part: Part, of: Any) -> bytes | None: ...
+    def value(self, part: Part, of: Any) -> bytes | None:
+        """That of a record. None: the group has nothing for it."""
 
     @abstractmethod
     def erase(self) -> None:
@@ -148,7 +149,7 @@ class EpochGroup(Group, Generic[M]):
     def _restore(self, part: Part, of: Any, said: Any) -> None:
         """Take over what a record says. None: it is a tombstone."""
 
-    def _value(self, part: Part, of: Any) -> bytes | None:
+    def value(self, part: Part, of: Any) -> bytes | None:
         content = self._content(part, of)
         return None if content is None else self.records[part].encode(content)
 

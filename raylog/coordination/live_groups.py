@@ -3,7 +3,7 @@ of the log takes the records from here.
 """
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterator
 
 from raylog.coordination import homes
 from raylog.coordination.classic.group import ClassicGroup
@@ -36,8 +36,6 @@ _KINDS: dict[str, type[Group]] = {kind.type: kind for kind in (ClassicGroup, Con
 
 
 class LiveGroups:
-    """Implements ``raylog.coordination.state_log.LiveState``."""
-
     def __init__(self) -> None:
         self.groups: dict[str, Group] = {}
         self.offsets: dict[str, GroupOffsets] = {}
@@ -117,10 +115,14 @@ class LiveGroups:
 
     # Writing it again
 
-    def names(self) -> Iterable[str]:
-        return dict.fromkeys([*self.groups, *self.homes])
+    def records(self) -> Iterator[KeyValue]:
+        """All of them, each as it is when its turn comes."""
+        for name in dict.fromkeys([*self.groups, *self.homes]):
+            for key in self._keys(name):
+                if (value := self._value(key)) is not None:
+                    yield KeyValue(encode_key(key), value)
 
-    def keys(self, name: str) -> list[RecordKey]:
+    def _keys(self, name: str) -> list[RecordKey]:
         """The keys of a group's own records, and those of its offsets."""
         group, own = self.groups.get(name), self.offsets.get(name, _NO_OFFSETS)
         keys: list[RecordKey] = [] if group is None else [*group.record_keys()]
@@ -132,22 +134,20 @@ class LiveGroups:
             keys.append(HomeKey(name))
         return keys
 
-    def record(self, name: str, key: RecordKey) -> KeyValue | None:
-        own = self.offsets.get(name, _NO_OFFSETS)
-        if isinstance(key, OffsetKey):
-            committed = own.get(key.topic, key.partition)
-            return None if committed is None else KeyValue(encode_key(key), encode_offset(committed))
-        if isinstance(key, PendingKey):
-            staged = own.staged(key.producer_id, key.topic, key.partition)
-            return None if staged is None else KeyValue(encode_key(key), encode_pending(*staged))
-        if isinstance(key, HomeKey):
-            home = self.homes.get(name)
-            return None if home is None else KeyValue(encode_key(key), HOME.encode(home))
-        group = self.groups.get(name)
-        if group is None or group.type != key.group_type:  # it may have had another type when the key was noted
-            return None
-        record = group.record(key)
-        return None if record.value is None else record
+    def _value(self, key: RecordKey) -> bytes | None:
+        """None: there is no such thing any more."""
+        name, own = key.group_id, self.offsets.get(key.group_id, _NO_OFFSETS)
+        match key:
+            case OffsetKey() if committed := own.get(key.topic, key.partition):
+                return encode_offset(committed)
+            case PendingKey() if staged := own.staged(key.producer_id, key.topic, key.partition):
+                return encode_pending(*staged)
+            case HomeKey() if name in self.homes:
+                return HOME.encode(self.homes[name])
+            # The group may have had another type when the key was noted.
+            case GroupKey() if name in self.groups and self.groups[name].type == key.group_type:
+                return self.groups[name].value(key.part, key.of)
+        return None
 
     def validate(self) -> None:
         for group_id, group in self.groups.items():

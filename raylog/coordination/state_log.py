@@ -17,9 +17,9 @@ before that is deleted. A crash at any point is harmless, as no step changes the
 - The log's start moves only when the last record is durable.
 """
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
-from typing import Any, NamedTuple, Protocol
+from typing import NamedTuple
 
 from raylog.coordination.effects import Append, Appended, Effect, KeyValue, TrimLog
 from raylog.coordination.settings import LogSettings
@@ -69,19 +69,6 @@ class Replay:
         self.records[offset] = KeyValue(key, value)
 
 
-class LiveState(Protocol):
-    """The state of a coordinator, as records. Anything may change between two chunks of a rewrite."""
-
-    def names(self) -> Iterable[str]:
-        """Groups, or transactional ids."""
-
-    def keys(self, name: str) -> Sequence[Any]:
-        """The keys of its records. Empty if it no longer exists."""
-
-    def record(self, name: str, key: Any) -> KeyValue | None:
-        """None if it no longer exists."""
-
-
 @dataclass(slots=True, kw_only=True)
 class _Rewrite:
     """A rewrite that is under way."""
@@ -97,15 +84,9 @@ class _Rewrite:
     written_bytes: int = 0
 
 
-def _records(live: LiveState) -> Iterator[KeyValue]:
-    for name in list(live.names()):
-        for key in live.keys(name):
-            if (record := live.record(name, key)) is not None:
-                yield record
-
-
 class StateLog:
-    def __init__(self, settings: LogSettings, live: LiveState) -> None:
+    def __init__(self, settings: LogSettings, live: Callable[[], Iterator[KeyValue]]) -> None:
+        """``live`` gives the records of all state, each as it is when its turn comes: anything may change between two."""
         self.settings = settings
         self._live = live
         self._log_bytes = 0
@@ -149,11 +130,11 @@ class StateLog:
 
     def rewrite_if_due(self, effects: list[Effect]) -> None:
         """Call it after the effects of each event that has appended anything. A step waits until the one before it is durable."""
-        live, rewrite = self._live, self._rewrite
+        rewrite = self._rewrite
         # Without any state there is no record to begin with. The next append makes one.
-        if rewrite is None and self._log_bytes > self._limit_bytes and any(live.keys(name) for name in live.names()):
+        if rewrite is None and self._log_bytes > self._limit_bytes and any(self._live()):
             rewrite = self._rewrite = _Rewrite(
-                records=_records(live), old_bytes=self._log_bytes, first_ref=self.last_ref + 1
+                records=self._live(), old_bytes=self._log_bytes, first_ref=self.last_ref + 1
             )
         if rewrite is None or rewrite.last_ref > self._durable_ref:
             return

@@ -321,7 +321,7 @@ class ClassicGroup(Group):
     def record_keys(self) -> list[GroupKey]:
         return [] if self.persisted is None else [self.key(Part.GENERATION)]
 
-    def _value(self, _part: Part, _of: Any) -> bytes | None:
+    def value(self, _part: Part, _of: Any) -> bytes | None:
         return self.persisted
 
     def erase(self) -> None:

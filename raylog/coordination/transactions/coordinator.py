@@ -16,7 +16,7 @@ the source (``EndInSource``), and what the source has decided counts here. A coo
 an end is the same however often it is asked for.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import Any, Final
 
@@ -135,7 +135,7 @@ class TransactionCoordinator:
         self.open_count = 0
         """The number of transactions that have begun and not ended everywhere."""
         self._entries: dict[str, _Entry] = {}
-        self._log = StateLog(settings, _Live(self._entries))
+        self._log = StateLog(settings, self._records)
         self._now_ms = 0
         self._effects: list[Effect] = []
         """The time of the event that is being handled, and its effects so far."""
@@ -417,6 +417,12 @@ class TransactionCoordinator:
         elif transaction.status.is_ending:
             self._effects.append(AppendMarkers(transactional_id, _marker(transaction), transaction.partitions))
 
+    def _records(self) -> Iterator[KeyValue]:
+        """For a rewrite of the log."""
+        for transactional_id in list(self._entries):
+            if (entry := self._entries.get(transactional_id)) is not None:
+                yield _record(transactional_id, entry.transaction)
+
     def validate(self) -> None:
         """Assert what must hold between two events."""
         for transactional_id, entry in self._entries.items():
@@ -428,23 +434,6 @@ class TransactionCoordinator:
             assert not transaction.is_decided_by_source or transaction.status is Status.ONGOING, transactional_id
         assert self.open_count == sum(entry.transaction.status.is_open for entry in self._entries.values())
         self._log.validate()
-
-
-class _Live:
-    """Implements ``raylog.coordination.state_log.LiveState``."""
-
-    def __init__(self, entries: dict[str, _Entry]) -> None:
-        self._entries = entries
-
-    def names(self) -> Iterable[str]:
-        return self._entries
-
-    def keys(self, name: str) -> tuple[None, ...]:
-        return (None,) if name in self._entries else ()
-
-    def record(self, name: str, key: None) -> KeyValue | None:
-        entry = self._entries.get(name)
-        return None if entry is None else _record(name, entry.transaction)
 
 
 def _refusal(event: Request, error: ErrorCode) -> Any:

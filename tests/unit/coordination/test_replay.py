@@ -28,8 +28,7 @@ def known(driver: Any, records: Any) -> dict[bytes, bytes]:
     live = core._live
     live.loaded()
     core.validate()
-    written = [live.record(name, key) for name in live.names() for key in live.keys(name)]
-    return {record.key: record.value or b"" for record in written if record is not None}
+    return {record.key: record.value or b"" for record in live.records()}
 
 
 def test_a_value_that_a_later_one_replaces_is_not_replayed(make_driver: Any) -> None:
