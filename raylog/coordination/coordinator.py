@@ -216,8 +216,8 @@ class GroupCoordinator:
                 return self._change(self.share_groups() if is_first else (), now_ms, delivery.look_for_dead)
             case DeadRecordsCopied() if isinstance(group := self.groups.get(event.asked.group_id), ShareGroup):
                 return self._change([group], now_ms, delivery.copied, event)
-            case TopicsCreated():
-                streams_membership.topics_created(self.groups.get(event.group_id), event.fault)
+            case TopicsCreated() if isinstance(group := self.groups.get(event.group_id), StreamsGroup):
+                group.is_creating, group.creation_fault = False, event.fault
             case EndTransaction():
                 return self._end_transaction(event, now_ms)
         return []

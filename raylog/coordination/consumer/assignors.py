@@ -20,16 +20,29 @@ _ROUNDS_MAX: Final = 16
 _Shares = dict[str, dict[TopicId, set[int]]]
 
 
-def assign_uneven(
-    subscribed: Mapping[str, frozenset[TopicId]], held: Mapping[str, Assignment], sizes: Mapping[TopicId, int]
-) -> dict[str, Assignment]:
+class Candidate(NamedTuple):
+    """A member as an assignor sees it."""
+
+    instance_id: str | None
+    topics: frozenset[TopicId]
+    """The topics that it subscribes to, and that exist. Members with the same subscription share the object."""
+    held: Assignment
+    """What it was to have before."""
+
+
+Sizes = Mapping[TopicId, int]
+"""The number of partitions of each topic that somebody subscribes to."""
+Assignor = Callable[[Mapping[str, Candidate], Sizes], dict[str, Assignment]]
+
+
+def assign_uneven(members: Mapping[str, Candidate], sizes: Sizes) -> dict[str, Assignment]:
     subscribers: dict[TopicId, list[str]] = {topic_id: [] for topic_id in sizes}
-    for member_id, topics in subscribed.items():
-        for topic_id in topics:
+    for member_id, candidate in members.items():
+        for topic_id in candidate.topics:
             subscribers[topic_id].append(member_id)
     shares: _Shares = {
-        member_id: {topic_id: set(numbers) for topic_id, numbers in own.items() if topic_id in subscribed[member_id]}
-        for member_id, own in held.items()
+        member_id: {topic_id: set(numbers) for topic_id, numbers in held.items() if topic_id in topics}
+        for member_id, (_, topics, held) in members.items()
     }
     loads = {member_id: sum(map(len, own.values())) for member_id, own in shares.items()}
     # Topics with the fewest choices for each partition come first, and the order never depends on hashes.
@@ -40,7 +53,7 @@ def assign_uneven(
         moves = [_even_out(topic_id, subscribers[topic_id], shares, loads) for topic_id in order]
         if not any(moves):
             break
-    return {member_id: _frozen(own, held[member_id]) for member_id, own in shares.items()}
+    return {member_id: _frozen(own, members[member_id].held) for member_id, own in shares.items()}
 
 
 def _give_free(topic_id: TopicId, size: int, subscribers: list[str], shares: _Shares, loads: dict[str, int]) -> None:
@@ -91,21 +104,6 @@ def _frozen(own: dict[TopicId, set[int]], before: Assignment) -> Assignment:
     return before if now == before else now
 
 
-class Candidate(NamedTuple):
-    """A member as an assignor sees it."""
-
-    instance_id: str | None
-    topics: frozenset[TopicId]
-    """The topics that it subscribes to, and that exist. Members with the same subscription share the object."""
-    held: Assignment
-    """What it was to have before."""
-
-
-Sizes = Mapping[TopicId, int]
-"""The number of partitions of each topic that somebody subscribes to."""
-Assignor = Callable[[Mapping[str, Candidate], Sizes], dict[str, Assignment]]
-
-
 def assign_ranges(members: Mapping[str, Candidate], sizes: Sizes) -> dict[str, Assignment]:
     order = sorted(members, key=lambda member_id: (members[member_id].instance_id is None, _place(members, member_id)))
     is_even = _is_even(members, sizes)
@@ -134,11 +132,7 @@ def _place(members: Mapping[str, Candidate], member_id: str) -> str:
 
 def assign_uniformly(members: Mapping[str, Candidate], sizes: Sizes) -> dict[str, Assignment]:
     if not _is_even(members, sizes):
-        return assign_uneven(
-            {member_id: candidate.topics for member_id, candidate in members.items()},
-            {member_id: candidate.held for member_id, candidate in members.items()},
-            sizes,
-        )
+        return assign_uneven(members, sizes)
     least, more = divmod(sum(sizes.values()), len(members))
     shares: dict[str, Assignment] = {}
     taken: dict[TopicId, set[int]] = {topic_id: set() for topic_id in sizes}

@@ -6,18 +6,15 @@ Each part has its own record (``records``). Whoever changes a part also writes i
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
-from typing import Any, ClassVar, Final
+from typing import Any, ClassVar
 
-from raylog.coordination.consumer.members import ConsumerMember, CurrentAssignment, MemberMetadata, Subscription
+from raylog.coordination.consumer.members import ConsumerMember, MemberMetadata, Subscription
 from raylog.coordination.consumer.reconciled_group import ReconciledGroup
 from raylog.coordination.consumer.records import RECORDS, FoundTopics
 from raylog.coordination.group import CommitRequest
-from raylog.coordination.messages import Assignment
 from raylog.coordination.records import GroupKey, Part
 from raylog.model.ids import TopicId
 from raylog.protocol.layouts import Record
-
-_NO_OWNERS: Final[Mapping[int, str]] = {}
 
 
 @dataclass(slots=True, eq=False)
@@ -35,8 +32,6 @@ class ConsumerGroup(ReconciledGroup[ConsumerMember]):
     """The number of members that speak the classic protocol."""
     unfit_epoch: int = -1
     """The epoch in which the group was too large to become a classic group. It has no record."""
-    _owners: dict[TopicId, dict[int, str]] = field(default_factory=dict)
-    """Who has a partition, or has not given it up yet."""
 
     # Members
 
@@ -50,22 +45,13 @@ class ConsumerGroup(ReconciledGroup[ConsumerMember]):
 
     def set_metadata(self, member: ConsumerMember, metadata: MemberMetadata) -> None:
         self._uncount(member)
-        member.metadata = metadata
+        ReconciledGroup.set_metadata(self, member, metadata)
         self.subscriptions[metadata.subscription] += 1
         self.classic_count += member.is_classic
-        self._add_instance(member)
-
-    def set_current(self, member: ConsumerMember, current: CurrentAssignment[TopicId]) -> None:
-        self._release(member)
-        member.current = current
-        for partitions in (current.assigned, current.revoking):
-            for topic_id, numbers in partitions.items():
-                self._owners.setdefault(topic_id, {}).update(dict.fromkeys(numbers, member.member_id))
 
     def remove(self, member: ConsumerMember) -> None:
-        self._release(member)
         self._uncount(member)
-        del self.members[member.member_id]
+        ReconciledGroup.remove(self, member)
 
     def _uncount(self, member: ConsumerMember) -> None:
         subscription = member.metadata.subscription
@@ -73,22 +59,11 @@ class ConsumerGroup(ReconciledGroup[ConsumerMember]):
         if not self.subscriptions[subscription]:
             del self.subscriptions[subscription]
         self.classic_count -= member.is_classic
-        self._drop_instance(member)
-
-    def _release(self, member: ConsumerMember) -> None:
-        for partitions in (member.current.assigned, member.current.revoking):
-            for topic_id, numbers in partitions.items():
-                owners = self._owners.get(topic_id, {})
-                for number in numbers:
-                    if owners.get(number) == member.member_id:
-                        del owners[number]
-                if not owners:
-                    self._owners.pop(topic_id, None)
 
     def free(self, member_id: str, topic_id: TopicId, numbers: frozenset[int]) -> frozenset[int]:
         """Those of the partitions that the member can have: nobody else has them."""
-        owners = self._owners.get(topic_id, _NO_OWNERS)
-        return frozenset([number for number in numbers if owners.get(number, member_id) == member_id])
+        holders, alone = self._holders.get(topic_id, {}), (member_id,)
+        return frozenset([number for number in numbers if holders.get(number, alone) == alone])
 
     # Topics
 
@@ -114,8 +89,7 @@ class ConsumerGroup(ReconciledGroup[ConsumerMember]):
 
     def _has_all(self, member: ConsumerMember, request: CommitRequest) -> bool:
         return all(
-            topic.topic_id is not None
-            and self._owners.get(TopicId(topic.topic_id), _NO_OWNERS).get(part.partition_index) == member.member_id
+            member.member_id in self._holders.get(topic.topic_id, {}).get(part.partition_index, ())
             for topic in request.topics
             for part in topic.partitions
         )
@@ -145,23 +119,8 @@ class ConsumerGroup(ReconciledGroup[ConsumerMember]):
         self.found.clear()
 
     def validate(self) -> None:
-        self._validate_members()
+        self._validate_members(has_one_owner=lambda _: True)
         members = self.members
         assert self.subscriptions == Counter(member.metadata.subscription for member in members.values())
         assert self.classic_count == sum(member.is_classic for member in members.values())
         assert self.found.keys() <= self.patterns(), "a pattern of nobody is kept"
-        owners: dict[tuple[TopicId, int], str] = {}
-        for member in members.values():
-            for partitions in (member.current.assigned, member.current.revoking):
-                for place in _places(partitions):
-                    other = owners.setdefault(place, member.member_id)
-                    assert other == member.member_id, f"{other} and {member.member_id} have partition {place}"
-        assert owners == {
-            (topic_id, number): owner for topic_id, own in self._owners.items() for number, owner in own.items()
-        }
-        targets = [place for member in members.values() for place in _places(member.target)]
-        assert len(targets) == len(set(targets)), "a partition is assigned twice"
-
-
-def _places(partitions: Assignment) -> list[tuple[TopicId, int]]:
-    return [(topic_id, number) for topic_id, numbers in partitions.items() for number in numbers]

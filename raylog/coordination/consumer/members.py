@@ -69,6 +69,10 @@ class CurrentAssignment(Generic[K]):
     revoking: Mapping[K, frozenset[int]] = field(default_factory=dict)
     """The partitions that the member is to give up. Nobody else gets them before it has."""
 
+    def held(self) -> list[tuple[K, frozenset[int]]]:
+        """What the member has, or has not given up yet."""
+        return [*self.assigned.items(), *self.revoking.items()]
+
 
 @dataclass(slots=True, kw_only=True, eq=False)
 class EpochMember(Generic[K]):

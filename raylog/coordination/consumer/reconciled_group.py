@@ -3,6 +3,7 @@ and a member's epoch says how far it has come.
 """
 
 from abc import abstractmethod
+from collections import Counter
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from operator import attrgetter
@@ -10,7 +11,7 @@ from typing import Any, Final, TypeVar
 
 from kio.schema.errors import ErrorCode
 
-from raylog.coordination.consumer.members import EpochMember, MemberState
+from raylog.coordination.consumer.members import CurrentAssignment, EpochMember, MemberState
 from raylog.coordination.group import CommitRequest, EpochGroup
 from raylog.coordination.internal import ClientRequest
 from raylog.coordination.messages import NO_GENERATION, NO_MEMBER_ID
@@ -37,30 +38,43 @@ class ReconciledGroup(EpochGroup[M]):
     """The member ids, by group instance id."""
     emptied_ms: int = -1
     """When the last member went. -1: the group has members."""
+    _holders: dict[Any, dict[int, tuple[str, ...]]] = field(default_factory=dict)
+    """The members that have a partition or a task, or have not given it up yet: by the key of assignments, and the number."""
 
     @abstractmethod
     def member(self, member_id: str) -> M:
         """The member. It is added if it is new."""
 
-    @abstractmethod
-    def set_metadata(self, member: M, metadata: Any) -> None: ...
+    def set_metadata(self, member: M, metadata: Any) -> None:
+        self._drop_instance(member)
+        member.metadata = metadata
+        if metadata.instance_id is not None:
+            self.static_members[metadata.instance_id] = member.member_id
 
-    @abstractmethod
-    def set_current(self, member: M, current: Any) -> None: ...
+    def set_current(self, member: M, current: CurrentAssignment[Any]) -> None:
+        self._release(member)
+        member.current, own = current, (member.member_id,)
+        for key, numbers in current.held():
+            holders = self._holders.setdefault(key, {})
+            holders.update({number: holders.get(number, ()) + own for number in numbers})
 
-    @abstractmethod
-    def remove(self, member: M) -> None: ...
+    def remove(self, member: M) -> None:
+        self._release(member)
+        self._drop_instance(member)
+        del self.members[member.member_id]
 
     @abstractmethod
     def free(self, member_id: str, key: Any, numbers: frozenset[int], /) -> frozenset[int]:
         """Those of the partitions, or tasks, that the member can have: nobody else has them."""
 
-    # Static members
-
-    def _add_instance(self, member: M) -> None:
-        """The member's metadata are new."""
-        if member.metadata.instance_id is not None:
-            self.static_members[member.metadata.instance_id] = member.member_id
+    def _release(self, member: M) -> None:
+        for key, numbers in member.current.held():
+            holders = self._holders.get(key, {})
+            for number in numbers:
+                if len(found := holders.pop(number, ())) > 1:
+                    holders[number] = tuple([other for other in found if other != member.member_id])
+            if not holders:
+                self._holders.pop(key, None)
 
     def _drop_instance(self, member: M) -> None:
         """The member goes, or gets other metadata. Its instance id may belong to its successor by now."""
@@ -157,7 +171,8 @@ class ReconciledGroup(EpochGroup[M]):
                 self.set_current(self.member(of), said)
             # The tombstone of the member's own record says the same as those of the other two.
 
-    def _validate_members(self) -> None:
+    def _validate_members(self, has_one_owner: Callable[[Any], bool]) -> None:
+        """``has_one_owner``: whether no two members may share what has this key."""
         assert self.assignment_epoch <= self.epoch
         for member_id, member in self.members.items():
             assert member_id == member.member_id
@@ -168,3 +183,13 @@ class ReconciledGroup(EpochGroup[M]):
             for member in self.members.values()
             if member.metadata.instance_id is not None
         }
+        held, targets = Counter[tuple[Any, int, str]](), Counter[tuple[Any, int]]()
+        for member_id, member in self.members.items():
+            held.update((key, number, member_id) for key, numbers in member.current.held() for number in numbers)
+            targets.update((key, number) for key, numbers in member.target.items() for number in numbers)
+        for key, own in self._holders.items():
+            for number, holders in own.items():
+                assert len(holders) == 1 or not has_one_owner(key), f"{holders} all have {number} of {key}"
+                held.subtract((key, number, holder) for holder in holders)
+        assert not any(held.values()), "the holders are miscounted"
+        assert all(count == 1 for (key, _), count in targets.items() if has_one_owner(key)), "one is assigned twice"

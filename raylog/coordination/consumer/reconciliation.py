@@ -178,8 +178,6 @@ def _advanced(group: ReconciledGroup[M], member: M, owned: Owned, epoch: int) ->
 
 def is_waiting_for_others(group: ReconciledGroup[M], member: M) -> bool:
     """Whether another member still has one of the member's partitions."""
-    if member.current.state is not MemberState.UNRELEASED:
-        return False
     return any(len(group.free(member.member_id, key, numbers)) < len(numbers) for key, numbers in member.target.items())
 
 

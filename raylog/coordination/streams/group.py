@@ -4,14 +4,14 @@ Each part has its own record (``records``). Whoever changes a part also writes i
 """
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Any, ClassVar, NamedTuple
 
 from raylog.coordination.consumer.members import CurrentAssignment
 from raylog.coordination.consumer.reconciled_group import ReconciledGroup
 from raylog.coordination.group import CommitRequest
 from raylog.coordination.records import GroupKey, Part
-from raylog.coordination.streams.members import Duty, Role, StreamsMember, StreamsMetadata, Tasks
+from raylog.coordination.streams.members import Duty, Role, StreamsMember
 from raylog.coordination.streams.records import RECORDS, Description
 from raylog.coordination.streams.topology import Plan, inputs, topics_of
 from raylog.protocol.layouts import Record
@@ -53,8 +53,6 @@ class StreamsGroup(ReconciledGroup[StreamsMember]):
     """When a member was last asked for the description."""
     endpoint_epoch: int = 0
     """It rises when something changes about who answers queries for what."""
-    _holders: dict[tuple[str, int], dict[str, Role]] = field(default_factory=dict)
-    """Who has a task in which role, or has not given it up yet."""
 
     # Members
 
@@ -62,35 +60,14 @@ class StreamsGroup(ReconciledGroup[StreamsMember]):
         """The member. It is added if it is new."""
         return self.members.setdefault(member_id, StreamsMember(member_id=member_id))
 
-    def set_metadata(self, member: StreamsMember, metadata: StreamsMetadata) -> None:
-        self._drop_instance(member)
-        member.metadata = metadata
-        self._add_instance(member)
-
     def set_current(self, member: StreamsMember, current: CurrentAssignment[Duty]) -> None:
         if current.assigned != member.current.assigned and member.metadata.endpoint is not None:
             self.endpoint_epoch += 1
-        self._release(member)
-        member.current = current
-        for tasks in (current.assigned, current.revoking):
-            for (role, subtopology), numbers in tasks.items():
-                for number in numbers:
-                    self._holders.setdefault((subtopology, number), {})[member.member_id] = role
+        ReconciledGroup.set_current(self, member, current)
 
     def remove(self, member: StreamsMember) -> None:
         self.endpoint_epoch += member.metadata.endpoint is not None
-        self._release(member)
-        self._drop_instance(member)
-        del self.members[member.member_id]
-
-    def _release(self, member: StreamsMember) -> None:
-        for tasks in (member.current.assigned, member.current.revoking):
-            for (_, subtopology), numbers in tasks.items():
-                for number in numbers:
-                    holders = self._holders.get((subtopology, number), {})
-                    holders.pop(member.member_id, None)
-                    if not holders:
-                        self._holders.pop((subtopology, number), None)
+        ReconciledGroup.remove(self, member)
 
     def free(self, member_id: str, duty: Duty, numbers: frozenset[int]) -> frozenset[int]:
         """Those of the tasks that the member can have. Nobody else is active for them, and no other thread of its process has
@@ -102,7 +79,8 @@ class StreamsGroup(ReconciledGroup[StreamsMember]):
         return not any(
             holder != member_id
             and (role is duty.role is Role.ACTIVE or self.members[holder].metadata.process_id == process)
-            for holder, role in self._holders.get((duty.subtopology, number), {}).items()
+            for role in Role
+            for holder in self._holders.get((role, duty.subtopology), {}).get(number, ())
         )
 
     # What any group is asked
@@ -157,22 +135,7 @@ class StreamsGroup(ReconciledGroup[StreamsMember]):
         self.topology = self.plan = self.description = None
 
     def validate(self) -> None:
-        self._validate_members()
-        members = self.members
-        holders: dict[tuple[str, int], dict[str, Role]] = {}
-        for member in members.values():
-            for tasks in (member.current.assigned, member.current.revoking):
-                for task, role in _places(tasks):
-                    own = holders.setdefault(task, {})
-                    assert member.member_id not in own, f"{member.member_id} has {task} twice"
-                    own[member.member_id] = role
-        assert holders == self._holders
-        for task, own in holders.items():
-            active = [member_id for member_id, role in own.items() if role is Role.ACTIVE]
-            assert len(active) <= 1, f"{active} are all active for {task}"
-        targets = [task for member in members.values() for task, role in _places(member.target) if role is Role.ACTIVE]
-        assert len(targets) == len(set(targets)), "a task is assigned twice"
-
-
-def _places(tasks: Tasks) -> list[tuple[tuple[str, int], Role]]:
-    return [((subtopology, number), role) for (role, subtopology), numbers in tasks.items() for number in numbers]
+        self._validate_members(has_one_owner=lambda duty: duty.role is Role.ACTIVE)
+        for member in self.members.values():
+            tasks = [(duty.subtopology, number) for duty, numbers in member.current.held() for number in numbers]
+            assert len(tasks) == len(set(tasks)), f"{member.member_id} has a task twice"

@@ -20,7 +20,6 @@ from raylog.coordination.consumer.reconciliation import (
     take_over,
 )
 from raylog.coordination.effects import CreateTopics, EffectCollector
-from raylog.coordination.group import Group
 from raylog.coordination.internal import ClientContext, ClientRequest
 from raylog.coordination.messages import JOINING, LEAVING, LEAVING_FOR_A_WHILE, Refused
 from raylog.coordination.records import Part
@@ -71,12 +70,6 @@ def _new_topic(topic: TopicInfo) -> NewTopic:
         replication_factor=topic.replication_factor or -1,
         configs={config.key: config.value for config in topic.topic_configs},
     )
-
-
-def topics_created(group: Group | None, fault: str) -> None:
-    """An attempt to create the group's missing topics is over."""
-    if isinstance(group, StreamsGroup):
-        group.is_creating, group.creation_fault = False, fault
 
 
 HeartbeatEvent = ClientRequest[StreamsGroupHeartbeatRequest]
