@@ -2,8 +2,9 @@
 leaders report again every few seconds.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
+from raylog.controller.metadata.entities import TopicState
 from raylog.model.ids import LeaderId, TopicId, TopicPartition
 from raylog.model.links import Copied, LinkedGroup
 
@@ -34,6 +35,11 @@ class Copies:
         """Whether the partition's leader has said that it may be promoted, after it had heard of the hold that was recorded in
         the slot ``held_at``. What it said in an earlier hold does not count: the source may have got more since."""
         return self._ready_since.get(partition, -1) >= held_at
+
+    def unready(self, topic: TopicState, held_at: int) -> Iterator[TopicPartition]:
+        """The topic's partitions of which that is not so."""
+        partitions = (TopicPartition(topic.topic_id, number) for number in range(len(topic.partitions)))
+        return (partition for partition in partitions if not self.is_ready(partition, held_at))
 
     def forget(self, topic_ids: Iterable[TopicId]) -> None:
         """These topics are not linked any more."""

@@ -164,11 +164,7 @@ class ParentFollower:
 
     def _are_ready(self, topics: Iterable[TopicState]) -> bool:
         """Leaders say so of the groups' partitions in one stage, and of the others in the next one."""
-        return all(
-            self._copies.is_ready(TopicPartition(topic.topic_id, number), 0)
-            for topic in topics
-            for number in range(len(topic.partitions))
-        )
+        return not any(partition for topic in topics for partition in self._copies.unready(topic, 0))
 
     def _has(self, partition: TopicPartition, end_offset: int) -> bool:
         if partition.topic_id not in self._metadata.planned.topics:

@@ -24,7 +24,7 @@ from raylog.controller.metadata.records import (
     TopicsToPromote,
 )
 from raylog.model.errors import InvalidError
-from raylog.model.ids import TopicId, TopicPartition
+from raylog.model.ids import TopicId
 from raylog.model.links import Link, Promotion, Return, When
 
 _LOOK_S: Final = 0.2
@@ -183,18 +183,16 @@ class Promotions:
         """Held topics whose leaders have said, since they know of the hold, that they have everything."""
         for topic_id in self._held():
             hold = self._holds.get(topic_id)
-            if hold is not None and all(
-                self._copies.is_ready(partition, hold.slot) for partition in self._partitions(topic_id)
-            ):
+            if hold is not None and not any(self._copies.unready(self._metadata.planned.topics[topic_id], hold.slot)):
                 yield topic_id
 
     def _why_late(self, topic_id: TopicId) -> str:
-        slot = self._holds[topic_id].slot
-        waiting = [each for each in self._partitions(topic_id) if not self._copies.is_ready(each, slot)]
+        topic = self._metadata.planned.topics[topic_id]
+        waiting = list(self._copies.unready(topic, self._holds[topic_id].slot))
         faults = [copied.fault for each in waiting if (copied := self._copies.of(each)) is not None and copied.fault]
         numbers = ", ".join(str(each.partition) for each in waiting[:_NAMES_SHOWN])
         which = f"partition {numbers}" if len(waiting) == 1 else f"{len(waiting)} partitions, such as {numbers},"
-        if self._metadata.planned.topics[topic_id].link:
+        if topic.link:
             what = f"{which} had not all of the source's records"
         else:
             what = f"the source had not all records of {which.removesuffix(',')}"
@@ -202,10 +200,6 @@ class Promotions:
 
     def _held(self) -> frozenset[TopicId]:
         return frozenset().union(*(link.held for link in self._metadata.planned.links.values()))
-
-    def _partitions(self, topic_id: TopicId) -> list[TopicPartition]:
-        count = len(self._metadata.planned.topics[topic_id].partitions)
-        return [TopicPartition(topic_id, number) for number in range(count)]
 
     def _new_hold(self, slot: int) -> _Hold:
         return _Hold(slot, self._context.clock.monotonic() + self._hold_s_max)
