@@ -72,7 +72,8 @@ class SourceCluster:
         """The connections that requests share, by broker."""
         self._free: dict[int, list[SourceConnection]] = {}
         """Connections for requests that are asked alone, while they have none."""
-        self._lent: set[SourceConnection] = set()
+        self._connections: set[SourceConnection] = set()
+        """All that may be open."""
         self._away: dict[int, tuple[float, type[RaylogError], str]] = {}
         """Why a broker could not be reached, and until when it is not tried again."""
         self._topics: set[str] = set()
@@ -108,26 +109,44 @@ class SourceCluster:
     async def alone(self, broker: int) -> AsyncIterator[SourceConnection]:
         """A connection to the broker that nobody else uses meanwhile. Several requests may be under way on it. Raises RetryError,
         InvalidError."""
-        free = self._free.get(broker, [])
+        free = self._free.setdefault(broker, [])
         while free and free[-1].is_closed:
             free.pop()
-        connection = free.pop() if free else await self._open(broker)
-        self._lent.add(connection)
+        connection = free.pop() if free else await self.open(broker)
         try:
             yield connection
         finally:
-            self._lent.discard(connection)
-            if connection.under_way or self._is_closed:
+            if connection.under_way:
                 connection.abort()  # its answer may come when nobody waits for it
             elif not connection.is_closed:
-                self._free.setdefault(broker, []).append(connection)
+                free.append(connection)
 
     async def open(self, broker: int) -> SourceConnection:
         """A connection to the broker for the caller alone, who aborts it in the end. Several requests may be under way on it.
         Raises RetryError, InvalidError."""
-        connection = await self._open(broker)
-        self._lent = {each for each in self._lent if not each.is_closed} | {connection}
-        return connection
+        if self._is_closed:
+            raise RetryError(f"Link '{self.link.name}' is closed.")
+        until_s, error_type, reason = self._away.get(broker, (0.0, RetryError, ""))
+        if self._clock.monotonic() < until_s:
+            raise error_type(reason)
+        access = await self._access()
+        last: RaylogError = RetryError(f"The source of link '{self.link.name}' has no broker {broker}.")
+        for address in self._places(broker):
+            try:
+                async with asyncio.timeout(self._limits.connect_s_max):
+                    size_max = self._limits.answer_bytes_max
+                    return self._kept(
+                        await SourceConnection.open(address, access, self._access, max_frame_bytes=size_max)
+                    )
+            except TimeoutError:
+                last = RetryError(f"The source's broker {address} does not answer.")
+            except RaylogError as error:
+                last = error
+        self._away[broker] = self._clock.monotonic() + self._limits.retry_s, type(last), str(last)
+        if broker != _ANY:
+            self.forget_leaders()
+            self._coordinators = {key: at for key, at in self._coordinators.items() if at != broker}
+        raise last
 
     async def leader_of(self, topic: str, partition: int) -> int:
         """The broker that leads the partition. Raises RetryError if there is none just now."""
@@ -208,47 +227,17 @@ class SourceCluster:
     async def close(self) -> None:
         """End all connections: whoever waits for an answer gets RetryError. Idempotent."""
         self._is_closed = True
-        opening = list(self._shared.values())
-        for task in opening:
-            task.cancel()
-        for done in await asyncio.gather(*opening, return_exceptions=True):
-            if isinstance(done, SourceConnection):
-                done.abort()
-        for connection in [*self._lent, *(each for free in self._free.values() for each in free)]:
+        for connection in self._connections:
             connection.abort()
-        self._shared.clear()
-        self._free.clear()
+        for task in self._shared.values():
+            task.cancel()
+        await asyncio.gather(*self._shared.values(), return_exceptions=True)
 
     async def _share(self, broker: int) -> SourceConnection:
         task = self._shared.get(broker)
         if task is None or (task.done() and (task.cancelled() or task.exception() or task.result().is_closed)):
-            task = self._shared[broker] = asyncio.get_running_loop().create_task(self._open(broker))
+            task = self._shared[broker] = asyncio.get_running_loop().create_task(self.open(broker))
         return await asyncio.shield(task)
-
-    async def _open(self, broker: int) -> SourceConnection:
-        if self._is_closed:
-            raise RetryError(f"Link '{self.link.name}' is closed.")
-        until_s, error_type, reason = self._away.get(broker, (0.0, RetryError, ""))
-        if self._clock.monotonic() < until_s:
-            raise error_type(reason)
-        access = await self._access()
-        last: RaylogError = RetryError(f"The source of link '{self.link.name}' has no broker {broker}.")
-        for address in self._places(broker):
-            try:
-                async with asyncio.timeout(self._limits.connect_s_max):
-                    size_max = self._limits.answer_bytes_max
-                    return self._kept(
-                        await SourceConnection.open(address, access, self._access, max_frame_bytes=size_max)
-                    )
-            except TimeoutError:
-                last = RetryError(f"The source's broker {address} does not answer.")
-            except RaylogError as error:
-                last = error
-        self._away[broker] = self._clock.monotonic() + self._limits.retry_s, type(last), str(last)
-        if broker != _ANY:
-            self.forget_leaders()
-            self._coordinators = {key: at for key, at in self._coordinators.items() if at != broker}
-        raise last
 
     async def _access(self) -> Access:
         """How to log in now."""
@@ -262,6 +251,7 @@ class SourceCluster:
         if self._is_closed:
             connection.abort()
             raise RetryError(f"Link '{self.link.name}' is closed.")
+        self._connections = {each for each in self._connections if not each.is_closed} | {connection}
         return connection
 
     def _places(self, broker: int) -> tuple[HostPort, ...]:
