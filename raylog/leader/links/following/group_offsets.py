@@ -21,14 +21,11 @@ from raylog.model.links import Link
 from raylog.model.logs import fields
 from raylog.source.records import Place, ends_of
 
-_Committed = dict[Place, tuple[int, str]]
-"""Offset and metadata."""
-
 
 class GroupOffsetSync:
     def __init__(self, groups: LinkedGroups) -> None:
         self._groups = groups
-        self._committed: defaultdict[tuple[str, str], _Committed] = defaultdict(dict)
+        self._committed: defaultdict[tuple[str, str], dict[Place, OffsetToCommit]] = defaultdict(dict)
         """What the sources were last told, by link and group."""
         self.version = -1
         """Of the links when all sources were told last."""
@@ -78,11 +75,8 @@ class GroupOffsetSync:
                 if not lives_here(core.homes, group_id):
                     continue
                 told = self._committed.get((link.name, group_id), {})
-                news = [
-                    one
-                    for place, one in source_offsets.kept(offsets).items()
-                    if topics.id_of(one.topic) in wanted and told.get(place) != (one.offset, one.metadata)
-                ]
+                unknown = source_offsets.changed(source_offsets.kept(offsets), told)
+                news = [one for one in unknown if topics.id_of(one.topic) in wanted]
                 if news:
                     changed[group_id] = news
         return changed
@@ -92,4 +86,4 @@ class GroupOffsetSync:
         told = self._committed[link, group_id]
         for one in offsets:
             if codes[effects.Place(one.topic, one.partition)] is ErrorCode.none:
-                told[one.topic, one.partition] = one.offset, one.metadata
+                told[one.topic, one.partition] = one

@@ -50,12 +50,11 @@ class Move(ABC):
     is_lost: bool = False
     """There is nobody to ask about the group any more."""
 
-    @abstractmethod
     async def ask(self, event: ClientRequest[Any]) -> Any:
         """The answer of the coordinator that the group has before the move."""
+        return await (self.here.ask(event) if self.group.is_here else self.groups.source.ask(self.group.link, event))
 
-    @abstractmethod
-    def check(self, seen: GroupState) -> None:
+    def check(self, seen: GroupState) -> None:  # noqa: B027 (all members of a group that goes back are connected here)
         """Raises RetryError if a member would be left behind."""
 
     @abstractmethod
@@ -63,9 +62,8 @@ class Move(ABC):
         """The group has its new home, with these offsets. None: only the copy of its offsets is left."""
 
     @property
-    @abstractmethod
-    def is_done(self) -> bool:
-        """Whether the coordinator here has the record of the new home. Its answers wait until that is durable."""
+    def new_home(self) -> Home:
+        return Home(self.group.link, has_moved=not self.group.is_here)
 
     async def until_certain(self) -> None:  # noqa: B027 (most moves need not wait)
         """Wait while it is open whether the record of the new home will be durable."""
@@ -120,9 +118,6 @@ class MoveHere(Move):
     is_forced: bool = False
     """Members that are connected to the source do not count."""
 
-    async def ask(self, event: ClientRequest[Any]) -> Any:
-        return await self.groups.source.ask(self.group.link, event)
-
     def check(self, seen: GroupState) -> None:
         direct = self.group.direct_members(seen.members)
         if direct and not self.is_forced:
@@ -142,7 +137,7 @@ class MoveHere(Move):
             wanted = source_offsets.to_keep(seen, topics)
             gone = await self.groups.source.gone(group.link, offsets, wanted)
             offsets = {place: one for place, one in {**offsets, **wanted}.items() if place not in gone}
-        await self.here.settle(Home(group.link, has_moved=True), offsets.values(), gone)
+        await self.here.settle(self.new_home, offsets.values(), gone)
         places = () if seen is None else seen.offsets
         self.groups.environment.logger.info(
             "a group has moved here from the source of its link",
@@ -153,10 +148,6 @@ class MoveHere(Move):
                 topics_not_here=sorted({topic for topic, _ in places if topics.id_of(topic) is None}),
             ),
         )
-
-    @property
-    def is_done(self) -> bool:
-        return self.here.home == Home(self.group.link, has_moved=True)
 
     async def finish(self) -> None:
         """The members that have waited join now, and there are no others to wait for."""
@@ -172,12 +163,6 @@ class MoveBack(Move):
 
     _recorded: "asyncio.Future[object] | None" = None
 
-    async def ask(self, event: ClientRequest[Any]) -> Any:
-        return await self.here.ask(event)
-
-    def check(self, seen: GroupState) -> None:
-        """All members are connected here."""
-
     async def settle(self, seen: GroupState | None) -> None:
         assert seen is not None
         group, topics = self.group, self.groups.topics
@@ -187,16 +172,12 @@ class MoveBack(Move):
             commit = source_offsets.commit_request(group.group_id, offsets)
             for code in error_codes(await self.groups.source.ask(group.link, commit)):
                 raise RetryError(f"The source does not take the group's offsets: {code.name}.")
-        self._recorded = asyncio.ensure_future(self.here.settle(Home(group.link), goes_back=True))
+        self._recorded = asyncio.ensure_future(self.here.settle(self.new_home, goes_back=True))
         await asyncio.shield(self._recorded)
         self.groups.environment.logger.info(
             "a group has gone back to the source of its link",
             extra=fields(group=group.group_id, link=group.link, offsets=len(offsets)),
         )
-
-    @property
-    def is_done(self) -> bool:
-        return self.here.home == Home(self.group.link)
 
     async def until_certain(self) -> None:
         """The source does not wait for the record, as a coordinator here does with its answers."""
@@ -263,7 +244,7 @@ class Mover:
                 extra=fields(group=group.group_id, link=group.link, error=error or "the source took too long"),
             )
         finally:
-            is_done = move.is_done
+            is_done = move.here.home == move.new_home  # the coordinator's answers wait until that is durable
             if is_done:
                 self._rests.pop(group.group_id, None)
             if is_done or group.is_here:

@@ -6,7 +6,8 @@ COORDINATOR_LOAD_IN_PROGRESS then, and asks again.
 """
 
 import asyncio
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import replace
 from typing import Any, Final, NamedTuple
 
@@ -171,18 +172,18 @@ class SourceCoordinators:
         """The answer of the group's coordinator. Raises RetryError."""
         give_up_s = self._clock.monotonic() + patience_s
         for pause_s in backoff(self._rng, 1.0):
-            source = self._cluster(link)
-            try:
-                return await self._ask(source, event)
-            except InvalidError as error:
-                if isinstance(event.request, ConsumerGroupDescribeRequest):
+            with self._source(link) as source:
+                try:
+                    return await self._ask(source, event)
+                except InvalidError:
+                    if not isinstance(event.request, ConsumerGroupDescribeRequest):
+                        raise
                     self.classic_only.add(link)
                     return refusal(event.request, ErrorCode.group_id_not_found)
-                raise _unusable(link, error) from error
-            except RetryError:
-                source.forget_coordinator(GROUPS, event.name)
-                if self._clock.monotonic() + pause_s > give_up_s:
-                    raise
+                except RetryError:
+                    source.forget_coordinator(GROUPS, event.name)
+                    if self._clock.monotonic() + pause_s > give_up_s:
+                        raise
             await self._clock.sleep(pause_s)
         raise AssertionError("pauses never end")
 
@@ -192,33 +193,21 @@ class SourceCoordinators:
         lacking = [place for place in known if place not in there]
         if not lacking:
             return ()
-        answer = await self._metadata(link, {topic for topic, _ in lacking})
+        with self._source(link) as source:
+            answer = await source.metadata({topic for topic, _ in lacking})
         topics = [topic.name for topic in answer.topics if topic.error_code is ErrorCode.none]
         return tuple([place for place in lacking if place[0] in topics])
 
     async def topic_ids(self, link: str) -> dict[str, TopicId]:
         """The ids of all its topics, by name. Raises RetryError."""
-        return {topic.name: TopicId(topic.topic_id) for topic in (await self._metadata(link, None, lowest=10)).topics}
-
-    async def _metadata(self, link: str, topics: Collection[str] | None, *, lowest: int = 4) -> Any:
-        try:
-            return await self._cluster(link).metadata(topics, lowest=lowest)
-        except InvalidError as error:
-            raise _unusable(link, error) from error
-
-    def _cluster(self, link: str) -> SourceCluster:
-        if self._sources.link(link) is None:
-            raise RetryError(f"There is no link '{link}' any more.")
-        return self._sources.cluster(link)
+        with self._source(link) as source:
+            return {topic.name: TopicId(topic.topic_id) for topic in (await source.metadata(None, lowest=10)).topics}
 
     async def groups(self, link: str) -> list[ListedGroup]:
         """All groups of the source. Raises RetryError if one of its brokers does not answer."""
-        source, request = self._cluster(link), ListGroupsRequest()
-        try:
-            asked = [source.ask(request, lowest=2, highest=5, broker=broker) for broker in await source.brokers()]
+        with self._source(link) as source:
+            asked = [source.ask(ListGroupsRequest(), lowest=2, highest=5, broker=at) for at in await source.brokers()]
             answers = await asyncio.gather(*asked)
-        except InvalidError as error:
-            raise _unusable(link, error) from error
         for answer in answers:
             if answer.error_code is not ErrorCode.none:
                 raise RetryError(f"The source of link '{link}' does not list its groups: {answer.error_code.name}.")
@@ -228,6 +217,16 @@ class SourceCoordinators:
             for answer in answers
             for group in answer.groups
         ]
+
+    @contextmanager
+    def _source(self, link: str) -> Iterator[SourceCluster]:
+        """Raises RetryError, also if somebody must mend the link's settings: clients wait until then."""
+        if self._sources.link(link) is None:
+            raise RetryError(f"There is no link '{link}' any more.")
+        try:
+            yield self._sources.cluster(link)
+        except InvalidError as error:
+            raise RetryError(f"The source of link '{link}' cannot be asked: {error}") from error
 
     async def _ask(self, source: SourceCluster, event: ClientRequest[Any]) -> Any:
         request, lowest, highest = question(event)
@@ -251,8 +250,3 @@ class SourceCoordinators:
             return answered(event, answer)
         except LookupError as error:
             raise RetryError(f"The source's answer about group '{event.name}' lacks what was asked.") from error
-
-
-def _unusable(link: str, error: InvalidError) -> RetryError:
-    """Somebody must mend the link's settings. Clients wait until then."""
-    return RetryError(f"The source of link '{link}' cannot be asked: {error}")

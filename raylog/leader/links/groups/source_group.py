@@ -1,5 +1,5 @@
 """A group that lives in the source of a link, or is about to go back there, as its coordinator here sees it. Pure, but for the
-futures that requests wait for.
+event that requests wait for.
 
 Only this memory tells which members are connected here. It begins anew with each coordinator, and members are seen again with
 their next heartbeat.
@@ -87,7 +87,7 @@ class SourceGroup:
         """Requests that may have changed the offsets. What was read of these before the last one is out of date."""
         self._under_way = 0
         self._turns: dict[str, asyncio.Lock] = {}
-        self._changed: asyncio.Future[None] | None = None
+        self._changed = asyncio.Event()
 
     # Requests
 
@@ -227,9 +227,7 @@ class SourceGroup:
 
     async def changed(self) -> None:
         """Wait until a phase begins, a request ends, or a member comes or goes."""
-        if self._changed is None:
-            self._changed = asyncio.get_running_loop().create_future()
-        await asyncio.shield(self._changed)
+        await self._changed.wait()
 
     async def wait_to_join(self, request: JoinGroupRequest) -> None:
         """A member has come to join while the others are still to come."""
@@ -255,6 +253,5 @@ class SourceGroup:
         ]
 
     def _tell(self) -> None:
-        changed, self._changed = self._changed, None
-        if changed is not None and not changed.done():
-            changed.set_result(None)
+        self._changed.set()  # which wakes all that wait
+        self._changed.clear()

@@ -68,7 +68,7 @@ async def test_the_copy_loses_what_the_source_has_deleted_and_keeps_what_it_neve
     assert [one.offset for one in changed(wanted, known)] == [8]
     assert changed(wanted, copy(linked=8)) == []
 
-    async def metadata(topics, lowest):
+    async def metadata(topics):
         codes = {"promoted": ErrorCode.none, "own": UNKNOWN}
         return SimpleNamespace(topics=[SimpleNamespace(name=name, error_code=codes[name]) for name in topics])
 
