@@ -237,7 +237,11 @@ class SourceCluster:
         task = self._shared.get(broker)
         if task is None or (task.done() and (task.cancelled() or task.exception() or task.result().is_closed)):
             task = self._shared[broker] = asyncio.get_running_loop().create_task(self.open(broker))
-        return await asyncio.shield(task)
+        if not task.done():
+            await asyncio.wait((task,))
+        if task.cancelled():  # by ``close``, which must not end the caller's task
+            raise RetryError(f"Link '{self.link.name}' is closed.")
+        return task.result()
 
     async def _access(self) -> Access:
         """How to log in now."""

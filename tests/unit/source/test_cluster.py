@@ -81,3 +81,28 @@ async def test_a_connection_that_opens_while_the_client_closes_does_not_stay():
         with pytest.raises(RetryError, match="is closed"):
             await opening
         await ended.wait()
+
+
+async def test_a_request_that_waits_for_its_connection_while_the_client_closes_is_to_be_tried_again():
+    """The link was given other brokers, as these never answer. The task that asks must go on."""
+    asked, ended = asyncio.Event(), asyncio.Event()
+
+    async def stay_silent(reader, writer):
+        with suppress(ConnectionError):
+            while await reader.read(100):
+                asked.set()
+        writer.close()
+        with suppress(ConnectionError):
+            await writer.wait_closed()
+        ended.set()
+
+    async with await asyncio.start_server(stay_silent, "127.0.0.1", 0) as server:
+        link = Link(name="old", bootstrap=f"127.0.0.1:{server.sockets[0].getsockname()[1]}")
+        cluster = SourceCluster(link, clock=SystemClock(), limits=LinkLimits())
+        asking = asyncio.ensure_future(cluster.brokers())
+        await asked.wait()
+        await cluster.close()
+        await asyncio.wait((asking,))
+        await ended.wait()
+        assert not asking.cancelled()
+        assert isinstance(asking.exception(), RetryError)
