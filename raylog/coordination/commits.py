@@ -143,10 +143,8 @@ def fetch(offsets: GroupOffsets, request: OffsetFetchRequest) -> OffsetFetchResp
     return fetched(asked.group_id, topics)
 
 
-def fetched(
-    group: str, topics: Iterable[OffsetFetchResponseTopics], error: ErrorCode = ErrorCode.none
-) -> OffsetFetchResponse:
-    answer = OffsetFetchResponseGroup(group_id=group_id(group), topics=tuple(topics), error_code=error)
+def fetched(group: str, topics: Iterable[OffsetFetchResponseTopics]) -> OffsetFetchResponse:
+    answer = OffsetFetchResponseGroup(group_id=group_id(group), topics=tuple(topics), error_code=ErrorCode.none)
     return OffsetFetchResponse(throttle_time=NO_THROTTLE, groups=(answer,))
 
 

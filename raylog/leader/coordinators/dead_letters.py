@@ -43,7 +43,7 @@ _UNCOMPRESSED_BYTES_MAX: Final = 64 * 1024 * 1024
 
 @dataclass(slots=True)
 class FoundRecords:
-    """Reads the records that share groups have given up, from the leaders of their partitions or from the bucket."""
+    """Records that a share group has given up, as the leader of their partition or the bucket has them."""
 
     end: int
     """The offsets before it have been looked at."""
