@@ -9,6 +9,7 @@ from typing import Any, Generic
 from raylog.coordination.internal import ClientContext, group_partition
 from raylog.leader.coordinators.runtime import C, CoordinatorContext, CoordinatorRuntime, MakeEvent, S
 from raylog.leader.partitions.hosted import HostedPartition, HostedPartitions
+from raylog.leader.tasks import Tasks
 from raylog.model.errors import RetryError, StaleRouteError
 
 
@@ -21,10 +22,10 @@ class TopicCoordinators(ABC, Generic[S, C]):
         self._context = context
         self._settings = settings
         self._runtimes: dict[int, CoordinatorRuntime[S, C]] = {}
-        self._tasks: dict[asyncio.Task[None], None] = {}
-        self._changed = asyncio.Event()
+        self._tasks = Tasks(self.close)
         self._is_started = False
-        self._is_closed = False
+        self._closed = asyncio.Event()
+        self._failure: Exception | None = None
 
     @abstractmethod
     def _new_runtime(self, hosted: HostedPartition) -> CoordinatorRuntime[S, C]:
@@ -44,12 +45,11 @@ class TopicCoordinators(ABC, Generic[S, C]):
     # What a PartitionObserver is told
 
     def partition_opened(self, hosted: HostedPartition) -> None:
-        if hosted.topic_name != self.topic or self._is_closed:
+        if hosted.topic_name != self.topic or self._closed.is_set():
             return
         self.partition_closed(hosted)
         runtime = self._runtimes[hosted.partition.partition] = self._new_runtime(hosted)
-        self._tasks[asyncio.get_running_loop().create_task(runtime.run())] = None
-        self._changed.set()
+        self._tasks.begin(runtime.run())
 
     def partition_closed(self, hosted: HostedPartition) -> None:
         runtime = self._runtimes.pop(hosted.partition.partition, None) if hosted.topic_name == self.topic else None
@@ -59,32 +59,25 @@ class TopicCoordinators(ABC, Generic[S, C]):
     async def run(self) -> None:
         """Watch over the coordinators until ``close``; raises the first failure of one."""
         try:
-            while not self._is_closed:
-                self._changed.clear()
-                changed = asyncio.ensure_future(self._changed.wait())
-                try:
-                    await asyncio.wait((changed, *self._tasks), return_when=asyncio.FIRST_COMPLETED)
-                finally:
-                    changed.cancel()
-                for task in [task for task in self._tasks if task.done()]:
-                    del self._tasks[task]
-                    task.result()
+            await self._closed.wait()
         finally:
             self.close()
-            await asyncio.gather(*self._tasks, return_exceptions=True)
+            await self._tasks.end()
+        if self._failure is not None:
+            raise self._failure
 
     def retry(self) -> None:
         """The leader may have room again for requests that wait."""
         for runtime in list(self._runtimes.values()):
             runtime.retry()
 
-    def close(self) -> None:
+    def close(self, failure: Exception | None = None) -> None:
         """End every coordinator: who waits is told that it is gone. Idempotent."""
-        self._is_closed = True
+        self._failure = self._failure or failure
+        self._closed.set()
         for runtime in self._runtimes.values():
             runtime.close()
         self._runtimes.clear()
-        self._changed.set()
 
     def core(self, number: int) -> C | None:
         """The coordinator of a partition, for looking at. None: it loads, or is not here."""
@@ -115,7 +108,7 @@ class TopicCoordinators(ABC, Generic[S, C]):
 
     def ask_all(self, make_event: MakeEvent) -> list[asyncio.Future[Any]]:
         """The answers of all coordinators here. Raises RetryError while one loads, and StaleRouteError when the leader ends."""
-        if self._is_closed:
+        if self._closed.is_set():
             raise StaleRouteError("The leader ends, and others have its coordinators.")
         if not self._is_started:  # gateways may hear of a leader before it hears of the cluster's settings
             raise RetryError("The leader has not started its coordinators yet.")
