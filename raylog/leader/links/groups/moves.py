@@ -16,7 +16,7 @@ import asyncio
 from abc import ABC, abstractmethod
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Any, ClassVar, Final
 
 from raylog.coordination.homes import StartGroup
 from raylog.coordination.internal import ClientRequest
@@ -44,6 +44,8 @@ _UNSTABLE_S: Final = 0.1
 class Move(ABC):
     """The methods raise RaylogError: then the group stays where it is."""
 
+    goes_back: ClassVar[bool] = False
+
     groups: LinkedGroups
     here: LocalGroup
     group: SourceGroup
@@ -52,7 +54,7 @@ class Move(ABC):
 
     async def ask(self, event: ClientRequest[Any]) -> Any:
         """The answer of the coordinator that the group has before the move."""
-        return await (self.here.ask(event) if self.group.is_here else self.groups.source.ask(self.group.link, event))
+        return await (self.here.ask(event) if self.goes_back else self.groups.source.ask(self.group.link, event))
 
     def check(self, seen: GroupState) -> None:  # noqa: B027 (all members of a group that goes back are connected here)
         """Raises RetryError if a member would be left behind."""
@@ -63,7 +65,7 @@ class Move(ABC):
 
     @property
     def new_home(self) -> Home:
-        return Home(self.group.link, has_moved=not self.group.is_here)
+        return Home(self.group.link, has_moved=not self.goes_back)
 
     async def until_certain(self) -> None:  # noqa: B027 (most moves need not wait)
         """Wait while it is open whether the record of the new home will be durable."""
@@ -161,6 +163,7 @@ class MoveHere(Move):
 class MoveBack(Move):
     """To the source, which decides for the group's topics again. Offsets of topics that only exist here stay here."""
 
+    goes_back = True
     _recorded: "asyncio.Future[object] | None" = None
 
     async def settle(self, seen: GroupState | None) -> None:
