@@ -3,13 +3,15 @@
 The branch's bucket gets a checkpoint for each log of its parent, as if all processes had died at that moment, and goes on from
 there with slots of its own. The batches stay where they are (``raylog.storage.branch``). The parent's cluster may be at work
 or not, and gets no request: leaders with a WAL beside the bucket are told there to flush (``raylog.storage.common_moment``).
+
+A branch of a past moment needs the logs of then, and all objects that they name. It is whole or not at all
+(``raylog.storage.doomed``).
 """
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
-from datetime import UTC, datetime
 from typing import Final
 
 from raylog.bucket.branch_metadata import Work, metadata_of_branch
@@ -21,6 +23,7 @@ from raylog.controller.metadata.new_ids import new_cluster_id
 from raylog.controller.metadata.records import Record, encode_records
 from raylog.leader.log.checkpoint_format import encode_checkpoint
 from raylog.leader.log.followed_log import FollowedLog
+from raylog.leader.log.handover_reader import MissingHandoverError
 from raylog.leader.log.log_state import LedSnapshot
 from raylog.leader.log.row_location import object_key
 from raylog.model.clock import Clock, Random
@@ -29,8 +32,9 @@ from raylog.model.features import BRANCHES_SINCE
 from raylog.model.ids import LeaderId, LogEpoch
 from raylog.model.limits import Limits, LogLimits
 from raylog.storage.branch import NUMBER_BITS, Branch, put_branch
-from raylog.storage.branch_history import CLOCKS_MS, history_signs, keep_history, oldest_moment
+from raylog.storage.branch_history import CLOCKS_MS, keep_history
 from raylog.storage.checkpoint import NOBODY, Checkpoint, write_checkpoint
+from raylog.storage.doomed import all_stay
 from raylog.storage.fenced_log import MAX_IN_FLIGHT
 from raylog.storage.in_parallel import in_parallel
 from raylog.storage.key_set import KeySet
@@ -39,6 +43,8 @@ from raylog.storage.keys import (
     PARENT_KEY,
     ObjectKind,
     begun_branch_key,
+    checkpoint_key,
+    checkpoint_prefix,
     handover_key,
     leader_prefix,
     log_prefix,
@@ -51,6 +57,8 @@ from raylog.storage.stores.bucket_copy import SETTLE_S
 from raylog.storage.stores.moment import Moment
 from raylog.storage.stores.object_store import ObjectStore, first_object
 
+KEEP_MORE: Final = "'raylog branch history STORE --keep 7d' keeps more of the past from now on"
+NOT_KEPT: Final = f"The bucket has not kept all that it had then: choose a later moment; {KEEP_MORE}."
 _LOGS_AT_ONCE: Final = 16
 
 Step = Callable[[str], None]
@@ -94,6 +102,8 @@ async def create_branch(
     ) as begun:
         source = begun.source
         keys = KeySet.of(references(source))
+        if at_ms is not None and not await all_stay(parent, keys, at_ms, clock):
+            raise InvalidError(NOT_KEPT)
         await begun.needs(keys)
         step("writing the branch")
         cluster_id = new_cluster_id(rng)
@@ -133,9 +143,9 @@ async def beginning(
     step: Step = lambda _: None,
     flushed: Source | None = None,
 ) -> AsyncIterator[Beginning]:
-    """Read a bucket as it is, or was at ``at_ms``, for a branch at ``url``. Nothing is deleted meanwhile. If the caller fails,
+    """Read a bucket as it is, or was at ``at_ms``, for a branch at ``url``. No deletion begins meanwhile. If the caller fails,
     the branch needs nothing. The leaders that the metadata of ``flushed`` name flush for the moment. Raises InvalidError if the
-    bucket has not kept the moment; CorruptError, RetryError."""
+    bucket has not kept the moment's logs; CorruptError, RetryError."""
     number = rng.getrandbits(NUMBER_BITS)
     begun, needed = begun_branch_key(number), needed_by_branch_key(number)
 
@@ -147,13 +157,16 @@ async def beginning(
     try:
         begun_ms = (await parent.head(begun)).modified_ms
         present = Present() if flushed is None else await flushed_present(flushed, clock, step)
-        moment_ms = present.moment_ms or await _moment(parent, begun_ms, at_ms)
+        moment_ms = present.moment_ms or _moment(begun_ms, at_ms)
         if present.ends is None:
             await clock.sleep(max(0.0, SETTLE_S + min(moment_ms - begun_ms, CLOCKS_MS) / 1000))
         step("reading the logs")
         moment = Moment(parent, moment_ms, present.ends)
         source = Source(moment, clock=clock, rng=rng, limits=limits.log)
-        await source.refresh()
+        if at_ms is None:
+            await source.refresh()
+        elif not await read_past(parent, source):
+            raise InvalidError(NOT_KEPT)
         await in_parallel(lambda log: _check_whole(moment, *log), _ends(source), at_once=_LOGS_AT_ONCE)
         unsure = present.unsure(source.metadata)
         yield Beginning(number=number, moment_ms=moment_ms, source=source, unsure=unsure, needs=needs)
@@ -169,17 +182,29 @@ async def change_history(parent: ObjectStore, seconds: int, *, clock: Clock, rng
     await keep_history(parent, seconds, rng)
 
 
-async def _moment(parent: ObjectStore, begun_ms: int, at_ms: int | None) -> int:
+async def read_past(store: ObjectStore, source: Source) -> bool:
+    """Have a source read a past moment of the bucket. False: a part of the logs is gone, or there were none. Raises CorruptError,
+    RetryError."""
+    try:
+        await source.refresh()
+        return all(await in_parallel(lambda log: _ended_there(store, *log), _ends(source), at_once=_LOGS_AT_ONCE))
+    except (InvalidError, MissingHandoverError, NotFoundError):
+        return False
+
+
+async def _ended_there(store: ObjectStore, prefix: str, end: int) -> bool:
+    """Slots are deleted only below a checkpoint. There, a log that seems to end at a hole went on. A slot that is younger than
+    the checkpoint is a fenced writer's, in a hole."""
+    above = await first_object(store, checkpoint_prefix(prefix), start_after=checkpoint_key(prefix, end - 1))
+    return above is None or (await store.head(slot_key(prefix, end))).modified_ms <= above.modified_ms + CLOCKS_MS
+
+
+def _moment(begun_ms: int, at_ms: int | None) -> int:
     """When the branch begins, by the store's clock. The present moment is surely after the sign of the creation."""
-    if at_ms is None:
-        return begun_ms + CLOCKS_MS
-    oldest_ms = oldest_moment(await history_signs(parent), begun_ms)
-    if oldest_ms is None or not oldest_ms <= at_ms <= begun_ms:
-        kept = "no moments of the past"
-        if oldest_ms is not None:
-            kept = f"those from {datetime.fromtimestamp(oldest_ms / 1000, UTC):%Y-%m-%dT%H:%M:%SZ} until now"
-        raise InvalidError(f"{parent.url} keeps {kept}: 'raylog branch history' shows and changes that.")
-    return at_ms
+    present_ms = begun_ms + CLOCKS_MS
+    if at_ms is not None and at_ms > present_ms:
+        raise InvalidError("That moment has not come yet: choose one of the past.")
+    return present_ms if at_ms is None else at_ms
 
 
 async def _check_empty(target: ObjectStore) -> None:

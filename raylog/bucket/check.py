@@ -29,7 +29,7 @@ from raylog.storage.data_object import SlotMeta, decode_meta
 from raylog.storage.garbage import LogMark
 from raylog.storage.handover import decode_handover
 from raylog.storage.key_set import KeySet
-from raylog.storage.keys import METADATA_PREFIX, ObjectKind, ObjectName, handover_key, object_name
+from raylog.storage.keys import DOOMED_PREFIX, METADATA_PREFIX, ObjectKind, ObjectName, handover_key, object_name
 from raylog.storage.log_replay import LogReplay
 from raylog.storage.log_store import LogStore
 from raylog.storage.segment import is_cleaned
@@ -58,6 +58,8 @@ async def verify_object(store: ObjectStore, found: ObjectMeta) -> None:
     RetryError."""
     name = object_name(found.key)
     if name.kind in (ObjectKind.SELF_TEST, ObjectKind.MOMENT, ObjectKind.UNKNOWN):
+        return
+    if found.key.startswith(DOOMED_PREFIX) and not found.size:  # the disk was full
         return
     data = await store.get(found.key, priority=Priority.BACKGROUND)
     if len(data) != found.size:
@@ -136,7 +138,7 @@ class State(StrEnum):
     UNREAD = "unread"
     """The object's log cannot be read, so nobody knows whether it is needed."""
     BRANCH = "for branches"
-    """Branches of the bucket need the object, or it says which objects they need."""
+    """Branches of the bucket need the object, or it says which objects they need, or cannot have."""
     FOREIGN = "foreign"
     """The object is not Raylog's, as no object of Raylog has such a key. It stays."""
 

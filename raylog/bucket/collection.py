@@ -2,8 +2,8 @@
 
 from collections.abc import Collection
 
-from raylog.bucket.branch import references
-from raylog.bucket.past_topic import source_at
+from raylog.bucket.branch import read_past, references
+from raylog.bucket.source import Source
 from raylog.leader.maintenance.garbage import Collected, collect_garbage, oldest_kept
 from raylog.model.clock import Clock, Random
 from raylog.model.errors import RetryError
@@ -13,6 +13,7 @@ from raylog.model.logs import RoleLogger
 from raylog.storage.branch_history import Past
 from raylog.storage.key_set import KeySet
 from raylog.storage.keys import segment_key
+from raylog.storage.stores.moment import Moment
 from raylog.storage.stores.object_store import ObjectStore
 
 
@@ -34,8 +35,8 @@ async def _past(store: ObjectStore, clock: Clock, rng: Random, limits: Limits) -
     oldest_ms = await oldest_kept(store, clock, limits)
     if oldest_ms is None:
         return Past()
-    source = await source_at(store, oldest_ms, clock, rng, limits)
-    if source is None:
+    source = Source(Moment(store, oldest_ms), clock=clock, rng=rng, limits=limits.log)
+    if not await read_past(store, source):
         raise RetryError(
             "The oldest moment that is to stay cannot be read, so nothing is collected until it has passed."
         )

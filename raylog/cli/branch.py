@@ -42,7 +42,7 @@ def create(
         str | None,
         typer.Option(
             metavar="TIME",
-            help="Begin with what was there at this second, like 2026-11-26T04:00:00Z, if 'raylog branch history' has kept it.",
+            help="Begin with what was there at this second, like 2026-11-26T04:00:00Z, if the bucket still has all of it.",
             show_default="now",
         ),
     ] = None,
@@ -168,14 +168,14 @@ def history(
         typer.Option(metavar="TIME", help="Keep each moment for so long from now on: 12h, 7d, or 0 for none."),
     ] = None,
 ) -> None:
-    """Show how far back a branch may begin, or change that.
+    """Show how far back a branch can surely begin, or change that.
 
     Until then, the bucket keeps what is deleted, expires or is compacted, and grows by that.
     """
     seconds = None if keep is None else 0 if keep == "0" else seconds_of(keep, "--keep")
     oldest_ms = asyncio.run(_history(parent, seconds))
     if oldest_ms is None:
-        note(f"A branch of {parent} begins with the present moment: --keep 7d keeps those of a week.")
+        note(f"A branch of {parent} can begin in the past only until that is collected: --keep 7d keeps a week.")
     else:
         note(f"A branch of {parent} may begin at any time from {time_text(oldest_ms)} on.")
 

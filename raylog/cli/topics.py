@@ -153,7 +153,8 @@ def restore(
 ) -> None:
     """Bring a topic back as it was, with its records and settings. Nothing is copied.
 
-    A deleted topic stays for an hour, or for a minute in a folder. 'raylog branch history' keeps the past for longer.
+    A deleted topic stays for an hour, or for a minute in a folder. --at takes any moment that the bucket still has all of.
+    'raylog branch history' keeps the past for longer.
     """
     at_ms = 0 if at is None else time_of(at, "--at")
     restore_topic(cluster, name, at_ms, new_name or "")

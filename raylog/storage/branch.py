@@ -13,9 +13,10 @@ A collection and a creation at the same time cannot miss each other:
   been so for longer than the grace, whoever created it is gone, and the collection deletes that sign.
 
 So if a collection sees no sign of a branch, its marks are older than the branch. What nothing needed then, no later state needs.
+An earlier state may need it: ``raylog.storage.doomed`` says how a branch of the past finds that out.
 
 A topic that comes back (``raylog.bucket.past_topic``) is a branch of the bucket within itself, without a URL. After the grace its
-leaders have what it needs in their logs, and a collection deletes the sign.
+leaders have what it needs in their logs, and a collection deletes the sign. If moments stay, the grace counts from the oldest.
 """
 
 import contextlib
@@ -105,9 +106,10 @@ async def _needed(store: ObjectStore) -> list[tuple[ObjectMeta, Branch]]:
     return branches
 
 
-async def needed_by_branches(store: ObjectStore, *, aged_before_ms: int) -> list[KeySet]:
+async def needed_by_branches(store: ObjectStore, *, aged_before_ms: int, past_ms: int = 0) -> list[KeySet]:
     """The objects that the branches of this bucket read. The logs must have been read before. A creation that began before
-    ``aged_before_ms`` is given up. Raises RetryError while a branch is being created, and CorruptError."""
+    ``aged_before_ms`` is given up. The moments of the last ``past_ms`` stay. Raises RetryError while a branch is being created,
+    and CorruptError."""
     if (begun := await first_object(store, BEGUN_BRANCHES_PREFIX)) is not None:
         if begun.modified_ms <= aged_before_ms:
             await store.delete([begun.key])
@@ -115,7 +117,7 @@ async def needed_by_branches(store: ObjectStore, *, aged_before_ms: int) -> list
     needed = await _needed(store)
     # Later rounds find these objects in the logs, or no leader has had a partition for so long, and nothing is collected.
     await store.delete(
-        [found.key for found, branch in needed if not branch.url and found.modified_ms <= aged_before_ms]
+        [found.key for found, branch in needed if not branch.url and found.modified_ms <= aged_before_ms - past_ms]
     )
     return [branch.keys for _, branch in needed]
 

@@ -6,7 +6,7 @@
   can rely on it, whatever the clocks say.
 
 While there is a sign, logs are not trimmed, and garbage collection also keeps what the oldest moment needed. Any later moment
-needs only that, and objects that are younger than the oldest moment.
+needs only that, objects that are younger than the oldest moment, and those of topics that came back since.
 """
 
 import contextlib

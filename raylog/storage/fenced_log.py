@@ -33,6 +33,7 @@ from raylog.model.ids import LogEpoch
 from raylog.model.limits import LogLimits
 from raylog.storage.branch import has_branches
 from raylog.storage.checkpoint import Checkpoint, list_checkpoints, write_checkpoint
+from raylog.storage.doomed import put_sign
 from raylog.storage.keys import slot_key
 from raylog.storage.log_replay import FIRST_SLOT, LogReplay, trimmed_meanwhile
 from raylog.storage.log_store import LogStore
@@ -77,6 +78,7 @@ class FencedLog:
         self._prefix = prefix
         self._writer_id = writer_id
         self._clock = clock
+        self._rng = rng
         self._epoch = LogEpoch(0)
         self._open_slot = 0
         self._acknowledged_slot = 0
@@ -212,10 +214,25 @@ class FencedLog:
         keys = await self._slots_to_trim(min(below, covered))
         if await has_branches(store):
             return 0  # garbage collection knows what they need
+        if (sign := await put_sign(store, keys, self._rng)) and await self._may_be_needed():
+            await store.delete(sign)
+            return 0
         await store.delete(keys)
-        await store.delete([found.key for slot, found in checkpoints if slot < covered])
+        await store.delete([*sign, *(found.key for slot, found in checkpoints if slot < covered)])
         self._trimmed_below = max(self._trimmed_below, min(below, covered))
         return len(keys)
+
+    async def _may_be_needed(self) -> bool:
+        """Whether a branch has begun since the last look. A topic that came back is none after the grace, but a successor may
+        lead it."""
+        if await has_branches(self._store.store):
+            return True
+        try:
+            if self._must_prove():
+                await self.look_for_successor()
+        except FencedError:
+            return True
+        return False
 
     async def _slots_to_trim(self, below: int) -> list[str]:
         """Slots have no gaps above the point up to which this writer has trimmed. Before its first trim only a listing says

@@ -29,6 +29,9 @@
 ``branches/deleted/{number:020d}``
     The controller's, before it deletes topics. Put if absent, then immutable. A slot of kind BRANCH without objects: each moment
     from just before this object's own time on stays, until a collection deletes it after the grace (``branch_history``).
+``doomed/{number:020d}``
+    Put by a collection or a trim, if absent, and deleted when that is done. A slot of kind BRANCH: the objects that are about to
+    be deleted (``doomed``). On a full disk it has no bytes.
 ``parent/{1:020d}``
     In a branch. Put by its creation, and deleted once the branch stands alone. A slot of kind BRANCH: the objects that it reads
     in its parent.
@@ -64,6 +67,7 @@ BEGUN_BRANCHES_PREFIX = f"{BRANCHES_PREFIX}begun/"
 NEEDED_BY_BRANCHES_PREFIX = f"{BRANCHES_PREFIX}needed/"
 HISTORY_PREFIX = f"{BRANCHES_PREFIX}history/"
 DELETIONS_PREFIX = f"{BRANCHES_PREFIX}deleted/"
+DOOMED_PREFIX = "doomed/"
 PARENT_KEY = "parent/00000000000000000001"
 DETACH_KEY = "parent/00000000000000000002"
 FORCED_DETACH_KEY = "parent/00000000000000000003"
@@ -76,7 +80,7 @@ _LOG = "log/"
 _CHECKPOINT = "checkpoint/"
 _HANDOVER = "handover/"
 _NUMBER_DIGITS = 20
-_BRANCH_OBJECT = re.compile(r"(branches/(begun|needed|history|deleted)|parent)/([0-9]{20})", re.ASCII)
+_BRANCH_OBJECT = re.compile(r"(branches/(begun|needed|history|deleted)|doomed|parent)/([0-9]{20})", re.ASCII)
 _SHARED_OBJECT = re.compile(r"(segments|uploads)/([0-9]{20})", re.ASCII)
 _LOG_OBJECT = re.compile(r"(metadata/|leaders/([0-9]{6,})/)(log|checkpoint|handover)/([0-9]{20})", re.ASCII)
 
@@ -169,6 +173,13 @@ def number_of(key: str) -> int:
     if len(digits) != _NUMBER_DIGITS or not digits.isascii() or not digits.isdigit():
         raise CorruptError(f"'{key}' lies among a log's slots but is not named by a slot number.")
     return int(digits)
+
+
+def is_shared(key: str) -> bool:
+    """Whether a branch may read such an object in its parent."""
+    name = object_name(key)
+    is_of_leader = name.leader_id is not None and name.kind is not ObjectKind.CHECKPOINT
+    return (is_of_leader or name.kind in (ObjectKind.SEGMENT, ObjectKind.UPLOAD)) and name.number < 1 << 64
 
 
 def object_name(key: str) -> ObjectName:

@@ -189,7 +189,7 @@ def test_a_branch_of_the_past_has_a_topic_that_was_deleted_since(make_cluster, t
     parent = make_cluster(default_wal="object", limits=Limits(leader=LeaderLimits(checkpoint_slots=1)))
     admin, written = with_a_topic(parent)
     for path in (tmp_path / "bucket").rglob("0*"):
-        os.utime(path, (0, 0))  # so their age alone does not keep them
+        os.utime(path, (1.7e9, 1.7e9))  # in 2023, so their age alone does not keep them
     assert run(["branch", "history", parent.store_url, "--keep", "7d"]) == 0
     a_second_passes(parent)
     before = datetime.now(UTC).isoformat()
@@ -203,7 +203,7 @@ def test_a_branch_of_the_past_has_a_topic_that_was_deleted_since(make_cluster, t
     assert read_all(branch.bootstrap, "old") == written
     assert run(["store", "copy", "--from", str(tmp_path / "branch"), "--to", str(tmp_path / "copy"), "--verify"]) == 0
     assert run(["branch", "create", parent.store_url, str(tmp_path / "no"), "--at", "2020-01-01T00:00Z"]) == 1
-    assert "keeps those from" in capsys.readouterr().err
+    assert "has not kept" in capsys.readouterr().err
     assert run(["branch", "history", parent.store_url, "--keep", "0"]) == 0
     branch.stop()
     assert run(["branch", "delete", str(tmp_path / "branch"), "--yes"]) == 0

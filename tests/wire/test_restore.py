@@ -19,10 +19,10 @@ from raylog.model.clock import SystemClock
 from raylog.model.errors import RetryError
 from raylog.model.limits import LeaderLimits, Limits
 from raylog.model.logs import role_logger
-from raylog.storage.keys import DELETIONS_PREFIX, LEADERS_PREFIX, segment_key
+from raylog.storage.keys import DELETIONS_PREFIX, DOOMED_PREFIX, LEADERS_PREFIX, segment_key
 from raylog.storage.stores.store_url import open_store
 from tests.harness.steady_producer import PARTITIONS, SteadyProducer, read_all
-from tests.wire.test_branches import Later, a_second_passes, collected, with_a_topic
+from tests.wire.test_branches import Later, a_second_passes, branched, collected, with_a_topic
 
 PATIENCE_S = 120
 OPTIONS = {"default_wal": "object", "leaders_per_class": 1, "limits": Limits(leader=LeaderLimits(checkpoint_slots=1))}
@@ -47,13 +47,13 @@ def grow_old(folder):
 
 @contextmanager
 def collection(cluster, clock, *, stops_before):
-    """A round that stands still during the block, before it lists or deletes something whose key begins in that way. Gives the
-    future of its result."""
+    """A round that stands still during the block, before it lists, puts or deletes something whose key begins in that way. Gives
+    the future of its result."""
     stands, goes_on = threading.Event(), threading.Event()
 
     async def collect():
         store = await open_store(cluster.store_url, clock=clock, rng=Random(1))
-        listing, deleting = store.list, store.delete
+        listing, putting, deleting = store.list, store.put_if_absent, store.delete
 
         def before(what, key):
             if f"{what} {key}".startswith(stops_before):
@@ -61,6 +61,7 @@ def collection(cluster, clock, *, stops_before):
                 assert goes_on.wait(PATIENCE_S)
 
         store.list = lambda prefix, **options: before("list", prefix) or listing(prefix, **options)
+        store.put_if_absent = lambda key, body, **options: before("put", key) or putting(key, body, **options)
         store.delete = lambda keys: (keys and before("delete", keys[-1])) or deleting(keys)
         try:
             tools = {"clock": clock, "rng": Random(1), "limits": cluster.limits, "logger": role_logger("test")}
@@ -117,6 +118,33 @@ def test_an_earlier_state_comes_back_beside_the_present_one_and_after_the_deleti
     assert "has not come yet" in capsys.readouterr().err
 
 
+def delete_records(admin):
+    for done in admin.delete_records([TopicPartition("old", number, -1) for number in range(PARTITIONS)]).values():
+        done.result(20)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("stops_before", [f"list {LEADERS_PREFIX}", f"put {DOOMED_PREFIX}"])
+def test_old_records_come_back_and_are_branched_from_just_before_a_collection_takes_them(
+    make_cluster, tmp_path, stops_before
+):
+    """The collection has looked for branches or not, but it has not put its sign."""
+    cluster = make_cluster(default_wal="object", leaders_per_class=1)
+    admin, written = with_a_topic(cluster)
+    then = grow_old(tmp_path)
+    delete_records(admin)
+    (leader_id,) = cluster.leader_ids
+    cluster.run(cluster.leader(leader_id)._parts.checkpoints.write(), PATIENCE_S)
+    with collection(cluster, Later(), stops_before=stops_before) as round_:
+        assert topics(cluster, "restore", "old", "--at", then, "--as", "older") == 0
+        branched(cluster, tmp_path / "branch", "--at", then)
+    assert round_.result().deleted_bytes < size_of(written)
+    cluster.stop()
+    assert read_all(make_cluster(default_wal="object", leaders_per_class=1).bootstrap, "older") == written
+    branch = make_cluster(tmp_path / "other", store_url=(tmp_path / "branch").as_uri(), default_wal="object")
+    assert read_all(branch.bootstrap, "old") == written
+
+
 @pytest.mark.long
 def test_a_deletion_keeps_old_objects_from_trims_and_from_a_collection_that_began_before(make_cluster, tmp_path):
     cluster = make_cluster(**OPTIONS)
@@ -166,6 +194,8 @@ def test_a_restore_is_refused_once_a_collection_is_about_to_take_the_topic(make_
             capsys.readouterr()
             assert topics(cluster, "restore", "old", *options) == 1
             assert "raylog branch history STORE --keep" in " ".join(capsys.readouterr().err.split())
+        assert run(["branch", "create", cluster.store_url, str(tmp_path / "branch"), "--at", then]) == 1
+        assert "has not kept" in capsys.readouterr().err
     assert round_.result().deleted_bytes > size_of(written)
     assert "old" not in AdminClient({"bootstrap.servers": cluster.bootstrap}).list_topics(timeout=20).topics
 
@@ -177,8 +207,7 @@ def test_a_moment_is_refused_whose_records_or_logs_are_gone(make_cluster, tmp_pa
     a_second_passes(cluster)
     then = datetime.now(UTC).isoformat()
     a_second_passes(cluster)
-    for done in admin.delete_records([TopicPartition("old", number, -1) for number in range(PARTITIONS)]).values():
-        done.result(20)
+    delete_records(admin)
     assert topics(cluster, "create", "other") == 0
     (leader,) = (tmp_path / "bucket" / LEADERS_PREFIX).iterdir()
     largest = max((leader / "log").iterdir(), key=lambda slot: slot.stat().st_size)

@@ -6,7 +6,8 @@ The other way round an object written after its log was read would be listed and
 two more guards: no slot goes at or above the checkpoint that its log was read from, so one beyond a hole, whose predecessor is
 still under way, stays; and the grace, for objects that are put before what names them.
 
-What branches of the bucket need stays as well. They are looked for after the marks (``raylog.storage.branch`` says why).
+What branches of the bucket need stays as well. They are looked for after the marks (``raylog.storage.branch`` says why), and
+again after the sign that names what is to go (``raylog.storage.doomed``).
 
 All logs are read, as a row may point into another leader's slot. If one cannot be read, or a partition that the controller knows
 to be led is led in none of them, nothing is deleted. A crash leaves objects for the next round, never a reference to one
@@ -29,6 +30,7 @@ from raylog.model.logs import RoleLogger, fields
 from raylog.storage.branch import needed_by_branches
 from raylog.storage.branch_history import Past, forget_deletions, kept_since
 from raylog.storage.checkpoint import latest_checkpoint
+from raylog.storage.doomed import forget_signs, put_sign
 from raylog.storage.garbage import Doomed, LogMark, Reason, covered_slots, plan_sweep
 from raylog.storage.in_parallel import in_parallel
 from raylog.storage.keys import (
@@ -164,6 +166,8 @@ class _Lister:
 
 _LOGS_AT_ONCE: Final = 16
 _DELETIONS_AT_ONCE: Final = 8
+_FRESH_SHARE: Final = 0.5
+"""Marks that are older than this share of the grace are read again: a topic may have come back, and be no branch any more."""
 _NO_PAST: Final = Past()
 _OF_NO_LOG: Final = (Reason.UNREFERENCED_UPLOAD, Reason.UNREFERENCED_SEGMENT)
 
@@ -200,17 +204,36 @@ async def collect_garbage(
     grace_ms = _grace_ms(limits)
     aged_before_ms = now_ms - grace_ms
     await forget_deletions(store, aged_before_ms=aged_before_ms)
-    if past.oldest_ms is not None:
-        grace_ms += now_ms - past.oldest_ms
-    candidates = await list_candidates(store, aged_before_ms=now_ms - grace_ms)
-    marks = await _mark(store, candidates.leaders, led, clock=clock, rng=rng, limits=limits)
+    past_ms = 0 if past.oldest_ms is None else now_ms - past.oldest_ms
+    candidates = await list_candidates(store, aged_before_ms=aged_before_ms - past_ms)
+
+    async def unmarked(leaders: Collection[LeaderId]) -> list[Doomed]:
+        marks = await _mark(store, leaders, led, clock=clock, rng=rng, limits=limits)
+        return plan_sweep(candidates.objects, marks, now_ms=now_ms, grace_ms=grace_ms + past_ms)
+
+    async def unneeded(doomed: list[Doomed]) -> list[Doomed]:
+        needed = await needed_by_branches(store, aged_before_ms=aged_before_ms, past_ms=past_ms)
+        return [one for one in doomed if not any(one.key in keys for keys in (*needed, past.needed))]
+
+    stale_s = clock.boottime() + _FRESH_SHARE * grace_ms / 1000
+    doomed = await unmarked(candidates.leaders)
     kept_ms = await kept_since(store, now_ms)
     if kept_ms is not None and (past.oldest_ms is None or kept_ms < past.oldest_ms):
         raise RetryError("Moments of the past are to stay from now on, so nothing is collected now.")
-    needed = await needed_by_branches(store, aged_before_ms=aged_before_ms)
-    unmarked = plan_sweep(candidates.objects, marks, now_ms=now_ms, grace_ms=grace_ms)
-    doomed = [one for one in unmarked if not any(one.key in keys for keys in (*needed, past.needed))]
+    doomed = await unneeded(doomed)
+    if sign := await put_sign(store, (one.key for one in doomed), rng):
+        try:
+            doomed = await unneeded(doomed)
+            if clock.boottime() > stale_s:
+                still = set(await unmarked(await _Lister(store, aged_before_ms).leaders()))
+                doomed = [one for one in doomed if one in still]
+        except RetryError:
+            await store.delete(sign)
+            raise
     await _sweep(store, doomed, limits.garbage.delete_keys_max)
+    if sign:
+        await store.delete(sign)
+        await forget_signs(store, aged_before_ms=aged_before_ms)
     collected = Collected(
         objects=len(candidates.objects),
         deleted=len(doomed),
