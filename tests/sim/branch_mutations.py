@@ -1,5 +1,6 @@
 """Guards of what branches of the bucket need (``raylog.storage.branch``), as in ``tests.sim.mutations``."""
 
+import math
 from collections.abc import Iterator
 from typing import Any
 from unittest.mock import patch
@@ -8,8 +9,10 @@ from raylog.bucket import branch, present
 from raylog.controller.admin import past_topics
 from raylog.leader.maintenance import garbage
 from raylog.leader.moments import Moments
-from raylog.storage import fenced_log
-from raylog.storage.branch import list_branches
+from raylog.storage import doomed, fenced_log
+from raylog.storage.branch import has_branches, list_branches, needed_by_branches
+from raylog.storage.fenced_log import FencedLog
+from raylog.storage.keys import DOOMED_PREFIX
 from raylog.storage.stores.moment import LogEnds
 from raylog.storage.stores.object_store import ObjectStore
 from tests.sim.mutations import mutation
@@ -24,12 +27,29 @@ SCENARIO_OF = {
     "a_leader_that_does_not_answer_has_written_nothing": "branched_file_wals",
     "the_metadata_do_not_change_around_a_moment": "branched_file_wals",
     "a_deletion_leaves_a_sign": "restored",
+    "a_collection_says_what_it_will_delete": "unkept",
+    "a_collection_looks_again_after_its_sign": "unkept",
+    "a_trim_says_what_it_will_delete": "unkept",
+    "a_trim_looks_again_after_its_sign": "unkept",
+    "the_past_heeds_the_signs_of_deleters": "unkept",
+    "the_objects_of_the_past_are_looked_for": "unkept",
+    "a_hole_is_not_the_end_of_a_past_log": "unkept",
+    "old_marks_are_read_again": "overslept",
+    "a_late_trim_looks_for_a_successor": "overslept",
 }
 """The directed trouble that notices each."""
 
 
 async def _none(*_: Any, **__: Any) -> Any:
     return []
+
+
+async def _yes(*_: Any) -> bool:
+    return True
+
+
+async def _no_sign(*_: Any) -> list[str]:
+    return [f"{DOOMED_PREFIX}none"]
 
 
 @mutation
@@ -110,4 +130,75 @@ def logs_with_branches_are_not_trimmed() -> Iterator[None]:
 def a_deletion_leaves_a_sign() -> Iterator[None]:
     """Nothing keeps a deleted topic."""
     with patch.object(past_topics, "announce_deletion", _none):
+        yield
+
+
+@mutation
+def a_collection_says_what_it_will_delete() -> Iterator[None]:
+    """A collection puts no sign."""
+    with patch.object(garbage, "put_sign", _no_sign):
+        yield
+
+
+@mutation
+def a_collection_looks_again_after_its_sign() -> Iterator[None]:
+    """A collection looks for branches only before it puts its sign."""
+    looked: list[ObjectStore] = []
+
+    async def once(store: ObjectStore, **options: Any) -> Any:
+        if store in looked:
+            return []
+        looked.append(store)
+        return await needed_by_branches(store, **options)
+
+    with patch.object(garbage, "needed_by_branches", once):
+        yield
+
+
+@mutation
+def a_trim_says_what_it_will_delete() -> Iterator[None]:
+    """A trim puts no sign."""
+    with patch.object(fenced_log, "put_sign", _no_sign):
+        yield
+
+
+@mutation
+def a_trim_looks_again_after_its_sign() -> Iterator[None]:
+    """A trim looks for branches only before it puts its sign."""
+    with patch.object(FencedLog, "_may_be_needed", _none):
+        yield
+
+
+@mutation
+def the_past_heeds_the_signs_of_deleters() -> Iterator[None]:
+    """It is enough for a past moment that its objects are still there."""
+    with patch.object(doomed, "_is_any_doomed", _none):
+        yield
+
+
+@mutation
+def the_objects_of_the_past_are_looked_for() -> Iterator[None]:
+    """It is enough for a past moment that no sign names its objects."""
+    with patch.object(doomed, "_are_there", _yes):
+        yield
+
+
+@mutation
+def a_hole_is_not_the_end_of_a_past_log() -> Iterator[None]:
+    """A log of the past ends at the first slot that is not there."""
+    with patch.object(branch, "_ended_there", _yes):
+        yield
+
+
+@mutation
+def old_marks_are_read_again() -> Iterator[None]:
+    """A collection trusts its marks, however long it has slept."""
+    with patch.object(garbage, "_FRESH_SHARE", math.inf):
+        yield
+
+
+@mutation
+def a_late_trim_looks_for_a_successor() -> Iterator[None]:
+    """A leader trims what it did not need when it fell asleep."""
+    with patch.object(FencedLog, "_may_be_needed", lambda log: has_branches(log._store.store)):
         yield

@@ -9,7 +9,7 @@ from raylog.bucket.check import check_bucket
 from raylog.bucket.source import Source
 from raylog.model.errors import RaylogError, RetryError
 from raylog.model.ids import TopicPartition
-from raylog.storage.branch_history import CLOCKS_MS, keep_history
+from raylog.storage.branch_history import CLOCKS_MS, history_signs, keep_history, oldest_moment
 from raylog.storage.common_moment import NOTICE_S, PATIENCE_S
 from raylog.storage.keys import BRANCHES_PREFIX, LEADERS_PREFIX
 from raylog.storage.stores.branch_store import BranchStore
@@ -51,8 +51,8 @@ class _Branch:
 
 async def branched(run: Run) -> None:
     """Branches are created one after another, while partitions move and garbage is collected. Creators and collectors fall asleep
-    between what they have read and what they do, for less than the grace or for more. Some branches begin in the past, where
-    the bucket keeps that. In the end each branch has what it needs."""
+    between what they have read and what they do, for less than the grace or for more. Some branches begin in the past, which
+    the bucket may keep. In the end each branch has what it needs."""
     cluster, rng = run.cluster, run.rng
     nemesis = Nemesis(cluster, rng)
     branches: list[_Branch] = []
@@ -76,7 +76,7 @@ async def branched(run: Run) -> None:
         moments.append(
             branch := _Branch(bucket=MemoryStore(run.clock), before=_ends(run), created_ms=run.clock.wall_ms())
         )
-        if has_history and rng.random() < 0.6:
+        if rng.random() < (0.6 if has_history else 0.3):
             past = rng.choice(moments[-4:])
             branch = replace(branch, before=past.before, at_ms=past.created_ms)
         branches.append(branch)
@@ -144,8 +144,9 @@ async def _create(run: Run, process: Process, branch: _Branch) -> None:
         )
     except RaylogError as error:
         run.trace.event("no-branch", f"{process.name} {error}")
-        is_too_late = branch.at_ms is not None and "keeps those from" in str(error)
-        if not isinstance(error, RetryError) and not is_too_late:
+        oldest_ms = oldest_moment(await history_signs(run.cluster.bucket.objects), run.clock.wall_ms())
+        may_be_gone = branch.at_ms is not None and (oldest_ms is None or branch.at_ms < oldest_ms)
+        if not isinstance(error, RetryError) and not may_be_gone:
             run.world.odd(f"a branch could not be created: {error!r}")
 
 

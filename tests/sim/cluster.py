@@ -9,15 +9,16 @@ from functools import partial
 from random import Random
 from typing import Any
 
+from raylog.bucket.past_topic import find_topic
 from raylog.controller.controller import Controller
 from raylog.controller.placement.node import Node
-from raylog.controller.ports import LeaderSite
+from raylog.controller.ports import LeaderSite, PastTopic
 from raylog.controller.rounds import collect_in_rounds
 from raylog.gateway.gateway import Gateway
 from raylog.leader.leader import Leader
 from raylog.leader.maintenance.garbage import collectable
 from raylog.model.errors import FencedError, RetryError
-from raylog.model.ids import LeaderId
+from raylog.model.ids import LeaderId, TopicId
 from raylog.model.logs import role_logger
 from raylog.storage.stores.retrying_store import RetryingStore
 from raylog.storage.stores.silence import answers
@@ -236,6 +237,13 @@ class SimCluster:
             self.restart_gracefully(process)
             self.loop.later(_CLOSE_S, self._end, process)
         await asyncio.sleep(_CLOSE_S)
+
+    async def find_topic(self, name: str, at_ms: int, topic_id: TopicId) -> PastTopic:
+        """Within the controller's process."""
+        roles, process = self._roles, this_process()
+        assert process is not None
+        tools: dict[str, Any] = {"clock": roles.clock(process), "rng": self._rng, "limits": self.shape.limits}
+        return await find_topic(roles.store(process), name, at_ms, topic_id, **tools)
 
     def nodes(self) -> list[Node]:
         """Those that count as alive. None where nobody reports nodes."""

@@ -67,7 +67,7 @@ class Roles:
         self._seat = seat
 
     def controller(self, process: Process, launcher: Any) -> Controller:
-        """``launcher`` starts and ends leaders, and what belongs to a node. It knows the nodes."""
+        """``launcher`` starts and ends leaders, and what belongs to a node. It knows the nodes, and finds past topics."""
         shape = self._shape
         context = Context(
             rules=ClusterRules.checked(
@@ -83,6 +83,7 @@ class Roles:
                 leader_ender=launcher if shape.leaders_rest else None,
                 node_launcher=launcher if shape.has_nodes else None,
                 node_probe=launcher if shape.has_nodes else None,
+                past=launcher,
             ),
             store=self.store(process),
             clock=self.clock(process),

@@ -21,6 +21,7 @@ from tests.sim.disk_scenarios import FULL_DISK_SHAPE, full_disk
 from tests.sim.garbage import ROLE
 from tests.sim.loop import Process
 from tests.sim.nemesis import Nemesis
+from tests.sim.past_scenarios import UNKEPT_SHAPE, overslept, unkept
 from tests.sim.restore_scenarios import RESTORED_SHAPE, restored
 from tests.sim.run import Run, amid_random_trouble, random_trouble
 from tests.sim.shape import SPILLING_BYTES, Shape, limits
@@ -438,6 +439,8 @@ SCENARIOS = {
     "branched": (BRANCHED_SHAPE, branched),
     "branched_file_wals": (FLUSHED_SHAPE, branched_file_wals),
     "restored": (RESTORED_SHAPE, restored),
+    "unkept": (UNKEPT_SHAPE, unkept),
+    "overslept": (UNKEPT_SHAPE, overslept),
     "cut_off": (CUT_OFF_SHAPE, cut_off),
     "cut_off_zones": (CUT_OFF_ZONES_SHAPE, cut_off),
     "without_bucket": (CUT_OFF_SHAPE, without_bucket),

@@ -34,9 +34,14 @@ DIRECTED |= branch_mutations.SCENARIO_OF | group_mutations.SCENARIO_OF | cut_mut
 DIRECTED |= upload_mutations.SCENARIO_OF | move_mutations.SCENARIO_OF | transaction_mutations.SCENARIO_OF
 DIRECTED |= wal_mutations.SCENARIO_OF
 LIKELY = {
+    "a_collection_looks_again_after_its_sign": 1,
     "a_creation_looks_whether_it_was_waited_for": 13,
+    "a_hole_is_not_the_end_of_a_past_log": 3,
+    "a_late_trim_looks_for_a_successor": 1,
     "a_leader_that_does_not_answer_has_written_nothing": 10,
     "a_node_needs_the_bucket": 1,
+    "a_trim_looks_again_after_its_sign": 7,
+    "a_trim_says_what_it_will_delete": 23,
     "adoption_settles_with_its_slot": 30,
     "answer_lost_check": 7,
     "changes_after_the_handover_are_told": 4,
@@ -57,6 +62,7 @@ LIKELY = {
     "markers_wait_for_the_decision": 5,
     "most_buckets_have_it": 1,
     "nothing_is_collected_while_a_branch_is_begun": 3,
+    "old_marks_are_read_again": 2,
     "old_uploads_are_refused": 2,
     "open_transactions_survive_their_leader": 1,
     "orphan_rule_of_the_opener": 6,

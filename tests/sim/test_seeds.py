@@ -39,6 +39,8 @@ HAPPENED = {
     "branched": {"branch": 3, "collected": 6},
     "branched_file_wals": {"branch": 1},
     "restored": {"restored": 2, "collected": 6},
+    "unkept": {"pause": 2, "restored": 1, "not-restored": 1, "no-branch": 1},
+    "overslept": {"pause": 2, "restored": 2},
     "zone_wals": {"outage": 4, "fenced": 4},
     "zone_takeovers": {"outage": 4, "fenced": 4},
     "zones": {"orphan": 4, "kill": 8},

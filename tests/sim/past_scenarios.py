@@ -1,0 +1,189 @@
+"""Directed trouble for moments that nobody has kept: topics come back and branches begin while their objects are deleted."""
+
+import asyncio
+from collections.abc import Sequence
+from dataclasses import replace
+
+from raylog.bucket.source import Source
+from raylog.lab.history.history import Deletion
+from raylog.leader.log.row_location import object_key
+from raylog.model.errors import InvalidError, NotFoundError, RetryError
+from raylog.storage.branch import Branch, put_branch
+from raylog.storage.keys import (
+    BRANCHES_PREFIX,
+    DOOMED_PREFIX,
+    NEEDED_BY_BRANCHES_PREFIX,
+    begun_branch_key,
+    needed_by_branch_key,
+)
+from raylog.storage.stores.memory_store import MemoryStore
+from tests.sim import kafka
+from tests.sim.branch_scenarios import _Branch, _create, _ends, _problems
+from tests.sim.bucket import BucketClient
+from tests.sim.garbage import ROLE as COLLECTOR
+from tests.sim.kafka import Part
+from tests.sim.loop import Process
+from tests.sim.run import Run
+from tests.sim.shape import Shape, limits
+
+GRACE_S = 4.0
+_LIMITS = limits(checkpoint_slots=2, trim_grace_s=GRACE_S, garbage_interval_s=0.7)
+UNKEPT_SHAPE = Shape(
+    gateways=1,
+    leaders_per_class=1,
+    limits=replace(
+        _LIMITS,
+        compaction=replace(_LIMITS.compaction, interval_s=3600.0),
+        controller=replace(_LIMITS.controller, leader_silence_s_max=5 * GRACE_S),
+    ),
+)
+"""The groups are with the file WAL, so the other leader can trim. Records stay in their slots. A leader that sleeps is not
+replaced, so it goes on with its trim."""
+_TOPIC = "object-topic"
+_STEPS = ("looked", "signed", "looked again", "deleted")
+
+
+class _Meeting:
+    """Old records are deleted. A collection or a trim goes for their slots, while somebody wants a moment that has them."""
+
+    def __init__(self, run: Run) -> None:
+        self.run = run
+        self.is_trim = run.rng.random() < 0.5
+        self._moments: list[tuple[int, dict[Part, int]]] = []
+        """Each with the ends of what was acknowledged before it."""
+        self._branches: list[_Branch] = []
+        self._restored: dict[str, dict[Part, int]] = {}
+
+    async def deleter_at(self, step: str, pause_s: float) -> Process | None:
+        """The deleter, asleep after this one of ``_STEPS``. None: it has not taken it."""
+        run, objects = self.run, self.run.cluster.bucket.objects
+        if not self.is_trim:  # logs with a branch are not trimmed
+            await put_branch(objects, needed_by_branch_key(1), Branch(number=1, url="-"), run.rng)
+        for _ in range(6):
+            await asyncio.sleep(GRACE_S / 4)
+            self._note_moment()
+        await asyncio.sleep(GRACE_S / 4)
+        # So the next round is the first one that can find the slots.
+        if rounds := [one.main for one in run.cluster.everyone if one.name.startswith(COLLECTOR) and one.main]:
+            await asyncio.wait(rounds)
+        self._note_moment()
+        if self.is_trim:  # it is held back until its leader has a checkpoint without the records
+            await put_branch(objects, begun_branch_key(1), Branch(number=1, url="-"), run.rng)
+        await Process(run.loop, "operator", "clients").run(self._delete_records())
+        if self.is_trim:
+            await asyncio.sleep(0.5)
+            await objects.delete([begun_branch_key(1)])
+        steps: dict[Process, str] = {}
+        asleep: asyncio.Future[Process] = run.loop.create_future()
+
+        def ambush(sender: Process, what: str, key: str) -> None:
+            if not self._is_deleter(sender) or asleep.done():
+                return
+            if key in (BRANCHES_PREFIX, NEEDED_BY_BRANCHES_PREFIX):
+                steps[sender] = "looked again" if steps.get(sender) else "looked"
+            elif what == "delete" or key.startswith(DOOMED_PREFIX):
+                steps[sender] = "deleted" if what == "delete" else "signed"
+            if steps.get(sender) == step:
+                run.cluster.pause(sender, pause_s)
+                asleep.set_result(sender)
+
+        run.cluster.bucket.ambush = ambush
+        await asyncio.wait([asleep], timeout=GRACE_S)
+        run.cluster.bucket.ambush = None
+        return asleep.result() if asleep.done() else None
+
+    def _note_moment(self) -> None:
+        ends = {part: end for part, end in _ends(self.run).items() if part.topic == _TOPIC}
+        self._moments.append((self.run.clock.wall_ms(), ends))
+
+    def _is_deleter(self, process: Process) -> bool:
+        if not self.is_trim:
+            return process.name.startswith(COLLECTOR)
+        leaders = self.run.cluster.leaders
+        return any(
+            process is one and self.run.cluster._sites[id_].wal_class == "object" for id_, one in leaders.items()
+        )
+
+    async def _delete_records(self) -> None:
+        client = self.run.client("operator")
+        for part, end in _ends(self.run).items():
+            self.run.history.deletions.append(deletion := Deletion(part=part, before_offset=end))
+            error, _ = await kafka.delete_records(client, part, end)
+            deletion.is_acknowledged = not error
+
+    def branch(self, moments: Sequence[int]) -> None:
+        """Begin to create a branch at one of these moments."""
+        run = self.run
+        at_ms, ends = self._moments[run.rng.choice(moments)]
+        self._branches.append(
+            attempt := _Branch(bucket=MemoryStore(run.clock), created_ms=at_ms, before=ends, at_ms=at_ms)
+        )
+        run.cluster._start_task("creator", lambda process: _create(run, process, attempt))
+
+    async def restore(self, moments: Sequence[int]) -> None:
+        """Bring the topic back as it was at one of these moments."""
+        at_ms, ends = self._moments[self.run.rng.choice(moments)]
+        self._restored[name := f"restored-{len(self._restored)}"] = ends
+        try:
+            await self.run.cluster.seat.call("restore_topic", _TOPIC, at_ms, name)
+        except (InvalidError, RetryError) as error:
+            self.run.trace.event("not-restored", f"{name} {error}")
+
+    async def judge(self) -> None:
+        """Whatever has come about has all its records."""
+        run = self.run
+        for branch in self._branches:
+            if branch.created:
+                run.trace.event("branch", f"{branch.at_ms}")
+                for problem in await _problems(run, branch):
+                    run.world.odd(f"the branch of {branch.at_ms}: {problem}")
+        source = Source(BucketClient(run.cluster.bucket), clock=run.clock, rng=run.rng, limits=run.shape.limits.log)
+        await source.refresh()
+        for name, ends in self._restored.items():
+            if (topic := source.metadata.topic(name)) is None:
+                continue
+            run.trace.event("restored", name)
+            for number, core in source.partitions(topic):
+                assert core is not None and core.high_watermark >= ends[Part(_TOPIC, number)], f"{name} ends too soon"
+                try:
+                    await asyncio.gather(*(run.cluster.bucket.objects.head(object_key(row)) for row in core.index))
+                except NotFoundError as error:
+                    run.world.odd(f"{name} has come back without an object: {error}")
+
+
+async def unkept(run: Run) -> None:
+    """The deleter sleeps or dies at any of its steps. Later, moments are asked for whose logs may be gone."""
+    meeting, rng = _Meeting(run), run.rng
+    (step,) = rng.choices(_STEPS, weights=(3, 1, 3, 1))
+    deleter = await meeting.deleter_at(step, rng.choice((0.9, 0.9, 3.0)) * GRACE_S)
+    if deleter is not None and rng.random() < 0.2:
+        run.cluster.kill(deleter)
+    recent, any_ = range(-2, 0), range(7)
+    if has_branch := rng.random() < 0.6:
+        meeting.branch(recent)
+    if not has_branch or rng.random() < 0.3:
+        await meeting.restore(recent)
+    await asyncio.sleep(rng.uniform(0.5, 2.0) * GRACE_S)
+    run.world.is_over = True
+    meeting.branch(any_)
+    await meeting.restore(any_)
+    await asyncio.sleep(3 * GRACE_S)
+    await meeting.judge()
+
+
+async def overslept(run: Run) -> None:
+    """The deleter has not put its sign yet, and sleeps until a topic has come back and is no branch any more. Others have taken
+    its place meanwhile."""
+    meeting, cluster = _Meeting(run), run.cluster
+    cluster.loop.later(1.4 * GRACE_S, setattr, cluster.seat, "loss", 1.0)  # a leader that wakes is not told at once
+    deleter = await meeting.deleter_at("looked", 4 * GRACE_S)
+    cluster.seat.loss = 0.0
+    run.world.is_over = True
+    if deleter is not None and meeting.is_trim:
+        cluster.usurp(cluster._leader_id(deleter))
+        cluster.loop.later(4 * GRACE_S - 0.1, cluster.seat.cut_off, deleter.node, 1.0)
+    await meeting.restore([-1])
+    if not meeting.is_trim:
+        cluster.usurp_controller()
+    await asyncio.sleep(5 * GRACE_S)
+    await meeting.judge()
