@@ -84,4 +84,4 @@ def create_topics(bootstrap: str, names: Sequence[str], partitions: int, **setti
     """``settings`` have _ for their dots."""
     cluster = Cluster(bootstrap=bootstrap, timeout_s=_PATIENCE_S)
     own = {name.replace("_", "."): value for name, value in settings.items()}
-    topics.create_topics(cluster, cluster.admin(), names, partitions=partitions, settings=own)
+    topics.create_topics(cluster, names, partitions=partitions, settings=own)

@@ -67,15 +67,14 @@ def _measured(server: Server, topics: Sequence[str], partitions: int) -> Iterato
         )
     yield from _costs(server, "after producing")
     change = {"retention.ms": "86400000"}
-    yield from _step(
-        server, "alter one topic's settings", lambda: alter_settings(cluster, cluster.admin(), topics[0], change, ())
-    )
+    yield from _step(server, "alter one topic's settings", lambda: alter_settings(cluster, topics[0], change, ()))
     server.restart()
     until_taken = _timed(produce)
     yield frame.least("started again, until each partition has taken a record", server.started_in_s + until_taken)
     yield frame.least("the same: server CPU", server.cpu_seconds())
     yield from _costs(server, "after the restart")
-    yield from _step(server, "delete one topic", lambda: delete_topics(cluster, cluster.admin(), topics[:1]))
+    anew = Cluster(bootstrap=server.bootstrap, timeout_s=_PATIENCE_S)  # the other client has lost its connection
+    yield from _step(server, "delete one topic", lambda: delete_topics(anew, topics[:1]))
 
 
 def _step(server: Server, name: str, work: Callable[[], object]) -> Iterator[Figure]:

@@ -221,7 +221,7 @@ async def _move(server: Server, leader: int) -> None:
     cluster = Cluster(bootstrap=server.bootstrap, timeout_s=_PATIENCE_S)
 
     def moved() -> None:
-        partitions = partitions_of(cluster, cluster.admin(), [GroupsTopic])
+        partitions = partitions_of(cluster, [GroupsTopic])
         order_moves(cluster, partitions, leader)
         wait_for_moves(cluster, partitions)
 

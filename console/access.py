@@ -13,15 +13,11 @@ import secrets
 import threading
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import Any, Final, TypeVar
 
 from raylog.client.cluster import Cluster
 from raylog.client.connection import ask
 from raylog.model.clock import Clock
-
-if TYPE_CHECKING:
-    from confluent_kafka.admin import AdminClient
-
 
 T = TypeVar("T")
 
@@ -55,15 +51,6 @@ class Access:
         self.cluster = replace(cluster, remedies=REMEDIES)
         self.user = user
         self.kept = Kept(clock)
-        self._lock = threading.Lock()
-        self._admin: AdminClient | None = None
-
-    @property
-    def admin(self) -> "AdminClient":
-        with self._lock:
-            if self._admin is None:
-                self._admin = self.cluster.admin()
-            return self._admin
 
 
 def log_in(cluster: Cluster, clock: Clock, user: str, password: str) -> Access:

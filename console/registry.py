@@ -10,12 +10,12 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from raylog.client.cluster import Cluster
 from raylog.console import api
-from raylog.console.access import Access, Kept
+from raylog.console.access import Kept
 from raylog.console.history import History
 from raylog.model.errors import InvalidError
 
 if TYPE_CHECKING:
-    from confluent_kafka.admin import AdminClient, ClusterMetadata
+    from confluent_kafka.admin import ClusterMetadata
 
 _METADATA_S: Final = 2.0
 _ROWS: Final = 50
@@ -71,7 +71,10 @@ class Served:
 class Ask:
     """One request of a page, on behalf of the user who looks at it."""
 
-    access: Access
+    cluster: Cluster
+    """As this user is logged in there."""
+    kept: Kept
+    """The answers that this user's requests share."""
     history: History
     names: Mapping[str, str]
     """The parts of the path that the route names."""
@@ -83,21 +86,9 @@ class Ask:
     """None: the console does not know it."""
 
     @property
-    def cluster(self) -> Cluster:
-        return self.access.cluster
-
-    @property
-    def admin(self) -> "AdminClient":
-        return self.access.admin
-
-    @property
-    def kept(self) -> Kept:
-        return self.access.kept
-
-    @property
     def metadata(self) -> "ClusterMetadata":
         """The topics and brokers as they were a moment ago. Whoever changes topics forgets ``metadata``."""
-        return self.kept.get("metadata", _METADATA_S, lambda _: self.cluster.metadata(self.admin))
+        return self.kept.get("metadata", _METADATA_S, lambda _: self.cluster.metadata())
 
     def number(self, name: str, default: int, *, least: int = 0, most: int = 1 << 62) -> int:
         """Return a whole number of the query. Raises InvalidError."""

@@ -193,7 +193,8 @@ class ConsoleServer:
         self._sampler.somebody_looks()
         try:
             ask = Ask(
-                access=access,
+                cluster=access.cluster,
+                kept=access.kept,
                 history=self._history,
                 names=dict(request.match_info),
                 query=dict(request.query),

@@ -2,7 +2,7 @@
 
 import logging
 import threading
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from typing import Any, Final
 
 from raylog.client.facts.cluster import look_at_cluster
@@ -45,7 +45,8 @@ class Examination:
         seen: dict[str, Any] = {**_NOTHING, "error": "The doctor has failed. The console's log says why."}
         try:
             options = command("-b", ask.cluster.bootstrap)
-            facts = look_at_cluster(ask.cluster, metrics=ask.metrics, options=options)
+            # A copy connects anew, as a client would that comes now.
+            facts = look_at_cluster(replace(ask.cluster), metrics=ask.metrics, options=options)
             known = {page.name for page in pages()}
             findings = [asdict(finding) for finding in examine(facts)]
             for finding in findings:

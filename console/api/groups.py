@@ -25,7 +25,7 @@ _LETTERS: Final = 100
 @answers("GET", "/groups")
 def groups(ask: Ask) -> Any:
     """Return some groups, the latest ones first unless another order is wanted."""
-    found = ask.kept.get("groups-list", _FRESH_S, lambda _: rows_of(ask.cluster, ask.admin))
+    found = ask.kept.get("groups-list", _FRESH_S, lambda _: rows_of(ask.cluster))
     orders: dict[str, Callable[[dict[str, Any]], Any]] = {
         "name": lambda row: row["group"].lower(),
         "lag": lambda row: row["lag"] or 0,
@@ -53,7 +53,7 @@ def group(ask: Ask) -> Any:
 
 
 def _looked(ask: Ask, before: tuple[dict[str, Any], list[Look]] | None) -> tuple[dict[str, Any], list[Look]]:
-    found = description(ask.cluster, ask.admin, _known(ask))
+    found = description(ask.cluster, _known(ask))
     looks = [] if before is None else before[1]
     return found, [*looks[1 - LOOKS_MAX :], look_of(found, _CLOCK.monotonic())]
 
@@ -65,13 +65,13 @@ def move_offsets(ask: Ask) -> Any:
     if (to is None) == (by is None) or not isinstance(to, str | None) or not isinstance(by, int | None):
         raise InvalidError("Say where the offsets are to go: either 'to' a place, or 'by' a number of records.")
     known = _known(ask)
-    before = positions_of(ask.cluster, ask.admin, known)
-    places = sorted(partitions_of(ask.cluster, ask.admin, [str(topic)])) if topic else sorted(before)
+    before = positions_of(ask.cluster, known)
+    places = sorted(partitions_of(ask.cluster, [str(topic)])) if topic else sorted(before)
     if not places:
         raise InvalidError("The group has no committed offsets: choose a topic.")
-    planned = planned_moves(ask.cluster, ask.admin, places, before, to, by)
+    planned = planned_moves(ask.cluster, places, before, to, by)
     if ask.body.get("preview") is not True:
-        move(ask.cluster, ask.admin, known, planned)
+        move(ask.cluster, known, planned)
         ask.kept.forget(f"group {known.name}", "groups-list")
     return planned
 
@@ -79,14 +79,14 @@ def move_offsets(ask: Ask) -> Any:
 @answers("DELETE", "/groups/{group}")
 def delete(ask: Ask) -> Any:
     name = ask.names["group"]
-    delete_groups(ask.cluster, ask.admin, [name])
+    delete_groups(ask.cluster, [name])
     ask.kept.forget(f"group {name}", "groups-list")
     return {"group": name}
 
 
 def _known(ask: Ask) -> Group:
     name = ask.names["group"]
-    return by_name(ask.cluster, ask.admin).get(name, Group(name=name))
+    return by_name(ask.cluster).get(name, Group(name=name))
 
 
 @answers("GET", "/groups/{group}/letters")

@@ -34,7 +34,7 @@ def order(ask: Ask) -> Any:
         return {"moving": len(move_now(ask.cluster))}
     if not isinstance(partitions, str) or not isinstance(to, int):
         raise InvalidError("Say what to move and where to: a topic or one of its partitions, and a leader's number.")
-    found = partitions_of(ask.cluster, ask.admin, [partitions])
+    found = partitions_of(ask.cluster, [partitions])
     order_moves(ask.cluster, found, to)
     return {"moving": len(found)}
 

@@ -46,8 +46,8 @@ def rates(ask: Ask) -> object:
 
 
 def _overview(ask: Ask) -> dict[str, Any]:
-    described = ask.cluster.result(ask.admin.describe_cluster(request_timeout=ask.cluster.timeout_s))
-    topics = ask.cluster.metadata(ask.admin).topics
+    described = ask.cluster.describe()
+    topics = ask.cluster.metadata().topics
     balance: Mapping[str, Any] | None = None
     with suppress(InvalidError):  # another Kafka, or a user who may not see it
         balance = balance_of(ask.cluster)

@@ -10,7 +10,6 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from confluent_kafka import KafkaException, Message
-from confluent_kafka.admin import OffsetSpec
 
 from raylog.client.cluster import check_partition
 from raylog.client.offsets import begin_and_end, list_offsets
@@ -77,7 +76,7 @@ def write(ask: Ask) -> Any:
     """Write a record, and return where it is."""
 
     topic, partition = ask.names["topic"], ask.body.get("partition")
-    ask.cluster.metadata(ask.admin, topic)
+    ask.cluster.metadata(topic)
     headers = ask.body.get("headers") or []
     if not isinstance(headers, list) or not all(isinstance(pair, list) and len(pair) == 2 for pair in headers):
         raise InvalidError("Headers are pairs of a name and a value.")
@@ -119,7 +118,7 @@ def _reader(ask: Ask) -> "TopicReader":
     from raylog.console.record_reader import TopicReader
 
     topic = ask.names["topic"]
-    return TopicReader(ask.cluster, ask.cluster.metadata(ask.admin, topic), topic)
+    return TopicReader(ask.cluster, ask.cluster.metadata(topic), topic)
 
 
 def _bounds(ask: Ask, numbers: Collection[int]) -> "Bounds":
@@ -130,9 +129,9 @@ def _bounds(ask: Ask, numbers: Collection[int]) -> "Bounds":
     if only != _ANY:
         check_partition(topic, only, numbers)
     places = [(topic, number) for number in numbers if only in (_ANY, number)]
-    found = begin_and_end(ask.cluster, ask.admin, places)
+    found = begin_and_end(ask.cluster, places)
     since_ms, offset = ask.number("since", 0), ask.number("offset", 0)
     if since_ms:
-        first = list_offsets(ask.cluster, ask.admin, places, OffsetSpec.for_timestamp(since_ms))
+        first = list_offsets(ask.cluster, places, since_ms)
         found = {place: (first[place] if first[place] >= 0 else end, end) for place, (_, end) in found.items()}
     return {number: (max(begin, offset), end) for (_, number), (begin, end) in found.items()}

@@ -52,7 +52,7 @@ def topics(ask: Ask) -> Any:
     names.sort()
     ask.sort(names, orders, "name")
     page = ask.page(names)
-    overrides = {} if is_quick else overrides_of(ask.cluster, ask.admin, page["rows"])
+    overrides = {} if is_quick else overrides_of(ask.cluster, page["rows"])
     page["rows"] = [
         {
             "name": name,
@@ -76,7 +76,7 @@ def create(ask: Ask) -> Any:
     if not isinstance(settings, dict):
         raise InvalidError("The settings are not a JSON object.")
     texts = {str(key): str(value) for key, value in settings.items()}
-    create_topics(ask.cluster, ask.admin, [name], partitions=partitions, settings=texts)
+    create_topics(ask.cluster, [name], partitions=partitions, settings=texts)
     ask.kept.forget("metadata")
     return {"name": name}
 
@@ -84,7 +84,7 @@ def create(ask: Ask) -> Any:
 @answers("GET", "/topics/{topic}")
 def topic(ask: Ask) -> Any:
     name = ask.names["topic"]
-    described = ask.kept.get(f"topic {name}", _TOPIC_S, lambda _: describe_topic(ask.cluster, ask.admin, name))
+    described = ask.kept.get(f"topic {name}", _TOPIC_S, lambda _: describe_topic(ask.cluster, name))
     sizes = sizes_of(ask)
     for row in described["partitions"]:
         row["size"] = sizes.partitions.get((name, row["partition"]))
@@ -108,7 +108,7 @@ def groups(ask: Ask) -> Any:
     name = ask.names["topic"]
     states, positions = ask.kept.get("groups", _GROUPS_S, lambda _: _committed(ask))
     own = {group: {place: at for place, at in its.items() if place[0] == name} for group, its in positions.items()}
-    lags = lags_of(ask.cluster, ask.admin, {group: its for group, its in own.items() if its})
+    lags = lags_of(ask.cluster, {group: its for group, its in own.items() if its})
     return [
         {
             "group": group,
@@ -121,8 +121,8 @@ def groups(ask: Ask) -> Any:
 
 
 def _committed(ask: Ask) -> tuple[dict[str, str], dict[str, Positions]]:
-    known = all_groups(ask.cluster, ask.admin)
-    return {group.name: group.state for group in known}, readable_positions(ask.cluster, ask.admin, known)
+    known = all_groups(ask.cluster)
+    return {group.name: group.state for group in known}, readable_positions(ask.cluster, known)
 
 
 @answers("GET", "/topics/{topic}/settings")
@@ -147,7 +147,7 @@ def alter(ask: Ask) -> Any:
     """Change a setting. Without a value, it goes back to its default."""
     name, value = ask.text("name"), ask.body.get("value")
     wanted, unset = ({}, [name]) if value is None else ({name: str(value)}, [])
-    alter_settings(ask.cluster, ask.admin, ask.names["topic"], wanted, unset)
+    alter_settings(ask.cluster, ask.names["topic"], wanted, unset)
     return {"name": name}
 
 
@@ -156,13 +156,13 @@ def enlarge(ask: Ask) -> Any:
     count = ask.body.get("count")
     if not isinstance(count, int):
         raise InvalidError("Say how many partitions the topic is to have.")
-    add_partitions(ask.cluster, ask.admin, ask.names["topic"], count)
+    add_partitions(ask.cluster, ask.names["topic"], count)
     ask.kept.forget(f"topic {ask.names['topic']}", "metadata")
     return {"partitions": count}
 
 
 @answers("DELETE", "/topics/{topic}")
 def delete(ask: Ask) -> Any:
-    delete_topics(ask.cluster, ask.admin, [ask.names["topic"]])
+    delete_topics(ask.cluster, [ask.names["topic"]])
     ask.kept.forget(f"topic {ask.names['topic']}", "metadata")
     return {"name": ask.names["topic"]}

@@ -160,7 +160,7 @@ def move(
 
     No data is copied, and clients go on. 'raylog status' shows moves under way.
     """
-    partitions = partitions_of(cluster, cluster.admin(), targets)
+    partitions = partitions_of(cluster, targets)
     order_moves(cluster, partitions, to)
     wait_for_moves(cluster, partitions)
     if json:

@@ -10,6 +10,7 @@ import json
 import re
 import sys
 from collections.abc import Callable
+from dataclasses import replace
 from typing import TYPE_CHECKING, Annotated, cast
 
 import typer
@@ -149,7 +150,7 @@ def consume(
         }
     )
     try:
-        numbers = cluster.metadata(consumer, topic).topics[topic].partitions
+        numbers = cluster.metadata(topic, client=consumer).topics[topic].partitions
         reading = Reading(cluster, consumer, topic, is_member=group is not None)
         if group is not None:
             with cluster.errors():
@@ -184,7 +185,8 @@ class Reading:
 
         ends = {}
         places = []
-        bounds = begin_and_end(self._cluster, self._cluster.admin(), [(self._topic, number) for number in numbers])
+        # A copy asks, so that no second client stays connected while records are read.
+        bounds = begin_and_end(replace(self._cluster), [(self._topic, number) for number in numbers])
         for (_, number), (begin, end) in bounds.items():
             if from_beginning:
                 start = begin

@@ -17,7 +17,7 @@ from raylog.client.cluster import Cluster
 from raylog.client.controller import tables_of
 from raylog.client.groups import all_groups, readable_positions
 from raylog.client.node_metrics import METRICS
-from raylog.client.offsets import Partition, Position, begin_and_end, end_offsets, led_partitions, stored_sizes
+from raylog.client.offsets import LATEST, Partition, Position, begin_and_end, led_partitions, list_offsets, stored_sizes
 from raylog.client.topics import settings_of
 from raylog.costs.bill import MONTH_H, Bill, Line, Load
 from raylog.costs.prices import SHIPPED, Machine, PriceFile, Region, load
@@ -26,7 +26,7 @@ from raylog.model.clock import SystemClock
 from raylog.model.errors import InvalidError
 
 if TYPE_CHECKING:
-    from confluent_kafka.admin import AdminClient, ClusterMetadata
+    from confluent_kafka.admin import ClusterMetadata
 
     from raylog.storage.wals.wal_class import WalClass
 
@@ -218,15 +218,12 @@ def show(
     place = price_file.region(provider, region)
     nodes_are = None if machine is None else _machine(machine, place)
     urls = metrics or [METRICS]
-    admin = cluster.admin()
-    first = _look(cluster, admin, urls)
+    first = _look(cluster, urls)
     time.sleep(seconds)
-    last = _look(cluster, admin, urls)
-    metadata = cluster.metadata(admin)
+    last = _look(cluster, urls)
+    metadata = cluster.metadata()
     brokers = len(metadata.brokers)
-    found = running_costs(
-        first, last, _costs_of_topics(cluster, admin, metadata), place, brokers=brokers, machine=nodes_are
-    )
+    found = running_costs(first, last, _costs_of_topics(cluster, metadata), place, brokers=brokers, machine=nodes_are)
     if json:
         return print_json(_cluster_json(found))
     _print(found)
@@ -296,13 +293,13 @@ def _machine(name: str, region: Region) -> Machine:
     )
 
 
-def _look(cluster: Cluster, admin: "AdminClient", urls: Sequence[str]) -> Look:
+def _look(cluster: Cluster, urls: Sequence[str]) -> Look:
     from raylog.console.readings import of_pages
 
     at_s = time.monotonic()
     counted = of_pages(urls, SystemClock())()
     appended: Counter[str] = Counter()
-    for (topic, _), end in end_offsets(cluster, admin, led_partitions(cluster.metadata(admin))).items():
+    for (topic, _), end in list_offsets(cluster, led_partitions(cluster.metadata()), LATEST).items():
         appended[topic] += end
     return Look(
         at_s=at_s,
@@ -313,12 +310,12 @@ def _look(cluster: Cluster, admin: "AdminClient", urls: Sequence[str]) -> Look:
     )
 
 
-def _costs_of_topics(cluster: Cluster, admin: "AdminClient", metadata: "ClusterMetadata") -> dict[str, Topic]:
+def _costs_of_topics(cluster: Cluster, metadata: "ClusterMetadata") -> dict[str, Topic]:
 
-    bounds = begin_and_end(cluster, admin, led_partitions(metadata))
+    bounds = begin_and_end(cluster, led_partitions(metadata))
     sizes = stored_sizes(cluster, metadata)
-    read = _read(bounds, readable_positions(cluster, admin, all_groups(cluster, admin)))
-    by_leader = _by_leader(cluster, admin, metadata.topics)
+    read = _read(bounds, readable_positions(cluster, all_groups(cluster)))
+    by_leader = _by_leader(cluster, metadata.topics)
     tables = {table["topic"]: table["size_bytes"] or 0 for table in _tables(cluster)}
     topics = {}
     for name, topic in metadata.topics.items():
@@ -357,10 +354,10 @@ def _read(
     }
 
 
-def _by_leader(cluster: Cluster, admin: "AdminClient", names: Iterable[str]) -> set[str]:
+def _by_leader(cluster: Cluster, names: Iterable[str]) -> set[str]:
     """Return the topics whose settings let the produce path by the bucket act, and that do not use it."""
     wanted = {"raylog.produce.path": "leader", "cleanup.policy": "delete", "message.timestamp.type": "CreateTime"}
-    found = settings_of(cluster, admin, [name for name in names if not name.startswith("__")])
+    found = settings_of(cluster, [name for name in names if not name.startswith("__")])
     return {
         name
         for name, entries in found.items()

@@ -6,7 +6,6 @@ from collections.abc import Callable, Iterable, Mapping
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import asdict
 from datetime import UTC, datetime
-from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Final
 
@@ -15,8 +14,7 @@ import typer
 from raylog.cli.options import Json, on_cluster
 from raylog.cli.output import bytes_progress, note, print_json, print_table
 from raylog.client.cluster import Cluster
-from raylog.client.connection import ask
-from raylog.client.offsets import end_offsets
+from raylog.client.offsets import LATEST, bucket_url, list_offsets
 from raylog.client.topics import settings_of
 from raylog.model.broker_config_keys import BROKER_CONFIGS
 from raylog.model.clock import SystemClock, system_random
@@ -26,13 +24,10 @@ from raylog.model.limits import Limits
 from raylog.model.patterns import compiled
 
 if TYPE_CHECKING:
-    from confluent_kafka.admin import AdminClient
-
     from raylog.export.export_run import Finished
     from raylog.export.exporter import Exporter
 
 
-_DESCRIBE_LOG_DIRS: Final = 35
 _LIMITS: Final = frozenset({"max.connections"})
 """Settings that a broker shows with a limit of Raylog as their value."""
 
@@ -197,20 +192,19 @@ class ExportedCluster:
     def bucket(self) -> str:
         """The URL of its bucket. Raises InvalidError, RetryError."""
         try:
-            answer = ask(self._cluster, _DESCRIBE_LOG_DIRS, 4, topics=())
+            url = bucket_url(self._cluster)
         except RetryError as error:
             raise RetryError(f"{error} Without a cluster, name the bucket with --store.") from error
-        urls = sorted({result.log_dir for result in answer.results if "://" in result.log_dir})
-        if not urls:
+        if url is None:
             raise InvalidError(
                 f"The cluster at {self._cluster.bootstrap} does not say where its bucket is: name it with --store."
             )
-        return str(urls[0])
+        return url
 
     def ends(self, logs: Iterable[tuple[str, int]]) -> dict[str, int]:
         """Where these partitions end, by the folders of their logs. Raises RetryError."""
         try:
-            found = end_offsets(self._cluster, self._admin, logs)
+            found = list_offsets(self._cluster, logs, LATEST)
         except InvalidError as error:
             raise RetryError(str(error)) from error  # a topic has been deleted since
         return {f"{topic}-{number}": end for (topic, number), end in found.items()}
@@ -218,8 +212,8 @@ class ExportedCluster:
     def static_settings(self) -> dict[str, str]:
         """The settings of brokers in Raylog's configuration file. Raises RetryError."""
 
-        broker = str(next(iter(self._cluster.metadata(self._admin).brokers)))
-        entries: Mapping[str, Any] = settings_of(self._cluster, self._admin, [broker], of_brokers=True)[broker]
+        broker = str(next(iter(self._cluster.metadata().brokers)))
+        entries: Mapping[str, Any] = settings_of(self._cluster, [broker], of_brokers=True)[broker]
         return {
             name: entry.value
             for name, entry in entries.items()
@@ -228,7 +222,3 @@ class ExportedCluster:
             and (key.dynamic or key.at_start)
             and name not in _LIMITS
         }
-
-    @cached_property
-    def _admin(self) -> "AdminClient":
-        return self._cluster.admin()

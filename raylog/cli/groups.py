@@ -25,7 +25,7 @@ Names = Annotated[list[str], typer.Argument(metavar="GROUP...", help="The groups
 @on_cluster(10)
 def list_groups(cluster: Cluster, json: Json = False) -> None:
     """List the groups, their states, and how far they are behind: in records, and by the age of the oldest one."""
-    rows = rows_of(cluster, cluster.admin())
+    rows = rows_of(cluster)
     if json:
         return print_json(rows)
     print_table(
@@ -39,9 +39,8 @@ def list_groups(cluster: Cluster, json: Json = False) -> None:
 @on_cluster(10)
 def describe(cluster: Cluster, names: Names, json: Json = False) -> None:
     """Show groups' members, and the committed offset and lag of each partition: in records, and by the age of the oldest one."""
-    admin = cluster.admin()
-    found = by_name(cluster, admin)
-    described = [description(cluster, admin, found.get(name, Group(name=name))) for name in names]
+    found = by_name(cluster)
+    described = [description(cluster, found.get(name, Group(name=name))) for name in names]
     if json:
         return print_json(described)
     for group in described:
@@ -69,14 +68,13 @@ def describe(cluster: Cluster, names: Names, json: Json = False) -> None:
 @on_cluster(10)
 def delete(cluster: Cluster, names: Names, yes: Yes = False, json: Json = False) -> None:
     """Delete groups without members, and their offsets."""
-    admin = cluster.admin()
-    existing = by_name(cluster, admin)
+    existing = by_name(cluster)
     for name in names:
         if name not in existing:
             raise no_group(name)
     shown = ", ".join(f"'{name}'" for name in names)
     confirm(f"Delete {'group' if len(names) == 1 else 'groups'} {shown} and the committed offsets?", yes=yes)
-    delete_groups(cluster, admin, names)
+    delete_groups(cluster, names)
     if json:
         return print_json([{"group": name, "deleted": True} for name in names])
     note(f"Deleted {shown}.")
@@ -109,15 +107,14 @@ def reset_offsets(
         )
     if bool(topic) == all_topics:
         raise InvalidError("Say which offsets are to move: either --topic TOPIC, or --all-topics.")
-    admin = cluster.admin()
-    group = by_name(cluster, admin).get(name, Group(name=name))
-    committed = positions_of(cluster, admin, group)
-    places = sorted(committed if all_topics else partitions_of(cluster, admin, topic or []))
+    group = by_name(cluster).get(name, Group(name=name))
+    committed = positions_of(cluster, group)
+    places = sorted(committed if all_topics else partitions_of(cluster, topic or []))
     if not places:
         raise InvalidError(f"The group '{name}' has no committed offsets: name topics with --topic.")
-    planned = planned_moves(cluster, admin, places, committed, to, by)
+    planned = planned_moves(cluster, places, committed, to, by)
     if not dry_run:
-        move(cluster, admin, group, planned)
+        move(cluster, group, planned)
     if json:
         return print_json([{**row, "done": not dry_run} for row in planned])
     rows = [tuple(row.values()) for row in planned]

@@ -188,18 +188,16 @@ def _observer(*, has_links: bool) -> "Observe":
     status' if the cluster has links."""
     from raylog.lab.watch import Seen
 
-    admins: dict[str, object] = {}
+    clusters: dict[str, Cluster] = {}
 
     def observe(bootstrap: str) -> Seen:
-        cluster = Cluster.of(bootstrap, _LOOK_S_MAX, None)
-        if bootstrap not in admins:
-            admins[bootstrap] = cluster.admin()
+        cluster = clusters.setdefault(bootstrap, Cluster.of(bootstrap, _LOOK_S_MAX, None))
         leaders = [leader for leader in balance_of(cluster)["leaders"] if leader["partitions"]]
         led: dict[str, int] = {}
         for leader in leaders:
             led[leader["node"]] = led.get(leader["node"], 0) + leader["partitions"]
         return Seen(
-            brokers=len(cluster.metadata(admins[bootstrap]).brokers),
+            brokers=len(cluster.metadata().brokers),
             leaders=len(leaders),
             led=led,
             moving=len(moves_under_way(cluster)),

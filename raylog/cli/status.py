@@ -51,12 +51,11 @@ def status(
 
 
 def _look(cluster: Cluster, *, show_all: bool) -> dict[str, Any]:
-    admin = cluster.admin()
-    described = cluster.result(admin.describe_cluster(request_timeout=cluster.timeout_s))
-    metadata = cluster.metadata(admin)
+    described = cluster.describe()
+    metadata = cluster.metadata()
     names = sorted(name for name in metadata.topics if show_all or not name.startswith("__"))
     led = [place for place in led_partitions(metadata) if show_all or not place[0].startswith("__")]
-    offsets = begin_and_end(cluster, admin, led)
+    offsets = begin_and_end(cluster, led)
     topics = []
     for name in names:
         numbers = metadata.topics[name].partitions
@@ -78,7 +77,7 @@ def _look(cluster: Cluster, *, show_all: bool) -> dict[str, Any]:
             for node in sorted(described.nodes, key=lambda node: int(node.id))
         ],
         "topics": topics,
-        "groups": [{"group": group.name, "state": group.state} for group in all_groups(cluster, admin)],
+        "groups": [{"group": group.name, "state": group.state} for group in all_groups(cluster)],
         "missing_nodes": _missing_nodes(cluster),
         "moving": moves_under_way(cluster),
         "leaderless": sum(len(metadata.topics[name].partitions) for name in names) - len(offsets),

@@ -34,7 +34,7 @@ def list_topics(
     json: Json = False,
 ) -> None:
     """List the topics and their partition counts."""
-    found = cluster.metadata(cluster.admin()).topics
+    found = cluster.metadata().topics
     rows = [
         (name, len(topic.partitions)) for name, topic in sorted(found.items()) if show_all or not name.startswith("__")
     ]
@@ -74,7 +74,6 @@ def create(
     settings = pairs_of(config, "--config")
     created = create_topics(
         cluster,
-        cluster.admin(),
         names,
         partitions=partitions,
         replication_factor=replication_factor,
@@ -91,8 +90,7 @@ def create(
 @on_cluster(10)
 def describe(cluster: Cluster, names: Topics, json: Json = False) -> None:
     """Show topics' ids, settings, and partitions with their leaders and offsets."""
-    admin = cluster.admin()
-    described = [describe_topic(cluster, admin, name) for name in names]
+    described = [describe_topic(cluster, name) for name in names]
     if json:
         return print_json(described)
     for topic in described:
@@ -112,15 +110,14 @@ def describe(cluster: Cluster, names: Topics, json: Json = False) -> None:
 @on_cluster(30)
 def delete(cluster: Cluster, names: Topics, yes: Yes = False, json: Json = False) -> None:
     """Delete topics with all their records."""
-    admin = cluster.admin()
-    existing = cluster.metadata(admin).topics
+    existing = cluster.metadata().topics
     for name in names:
         if name not in existing:
             raise no_topic(name)
     shown = ", ".join(f"'{name}'" for name in names)
     confirm(f"Delete {'topic' if len(names) == 1 else 'topics'} {shown} with all records?", yes=yes)
     now_ms, until_ms = SystemClock().wall_ms(), None
-    delete_topics(cluster, admin, names)
+    delete_topics(cluster, names)
     with suppress(RaylogError):  # another Kafka, or no right to ask
         if kept_s := kept_past_s(cluster):
             until_ms = now_ms + 1000 * kept_s
@@ -184,11 +181,10 @@ def configs(
     both = sorted(wanted.keys() & set(unset or ()))
     if both:
         raise InvalidError(f"The setting '{both[0]}' is both set and unset: choose one.")
-    admin = cluster.admin()
-    cluster.metadata(admin, name)
+    cluster.metadata(name)
     if wanted or unset:
-        alter_settings(cluster, admin, name, wanted, unset or [])
-    entries = sorted(settings_of(cluster, admin, [name])[name].values(), key=lambda entry: str(entry.name))
+        alter_settings(cluster, name, wanted, unset or [])
+    entries = sorted(settings_of(cluster, [name])[name].values(), key=lambda entry: str(entry.name))
     shown = [entry for entry in entries if show_all or is_override(entry)]
     if json:
         return print_json([{"name": e.name, "value": e.value, "default": not is_override(e)} for e in shown])
@@ -208,7 +204,7 @@ def partitions(
     json: Json = False,
 ) -> None:
     """Add partitions to a topic. Afterwards, keys may map to other partitions than before."""
-    add_partitions(cluster, cluster.admin(), name, count)
+    add_partitions(cluster, name, count)
     if json:
         return print_json({"name": name, "partitions": count})
     note(f"The topic '{name}' has {count} partitions now.")

@@ -9,6 +9,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from concurrent.futures import Future
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
+from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
 from raylog.client.connection import ClosedError, Servers, greet
@@ -19,7 +20,7 @@ from raylog.source.login import TOKEN_URL
 
 if TYPE_CHECKING:
     from confluent_kafka import Consumer, KafkaError, Producer, ShareConsumer
-    from confluent_kafka.admin import AdminClient, ClusterMetadata
+    from confluent_kafka.admin import AdminClient, ClusterMetadata, DescribeClusterResult
 
 K = TypeVar("K")
 T = TypeVar("T")
@@ -75,7 +76,7 @@ def raise_first(found: Iterable[object]) -> None:
         or_raise(each)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(frozen=True, kw_only=True)
 class Cluster(Servers):
     """The Kafka cluster that a command talks to, and how long the command waits for it."""
 
@@ -91,11 +92,15 @@ class Cluster(Servers):
         """The time for one of several attempts. librdkafka may not notice that a group's coordinator is there again."""
         return max(1.0, self.timeout_s / 4)
 
+    @cached_property
     def admin(self) -> "AdminClient":
+        """One client for all requests and threads, which stays connected while this value lives. It is no field, so a copy
+        (``replace``, ``pickle``) connects anew."""
         from confluent_kafka.admin import AdminClient
 
         with self.errors():
-            return AdminClient(cast("dict[str, Any]", self._settings({})))
+            made = AdminClient(cast("dict[str, Any]", self._settings({})))
+        return cast("AdminClient", vars(self).setdefault("admin", made))  # another thread may have been first
 
     def producer(self, settings: Mapping[str, object]) -> "Producer":
         from confluent_kafka import Producer
@@ -115,14 +120,20 @@ class Cluster(Servers):
         with self.errors():
             return ShareConsumer(self._settings(settings))
 
-    def metadata(self, client: Any, topic: str | None = None) -> "ClusterMetadata":
-        """Return the cluster's metadata. With a topic, raises InvalidError when the topic does not exist."""
+    def metadata(self, topic: str | None = None, *, client: Any = None) -> "ClusterMetadata":
+        """Return the cluster's metadata, by ``admin`` unless another client is given. With a topic, raises InvalidError when the
+        topic does not exist."""
         with self.errors():
             # This asks for all topics, as a request for one by name may create it.
-            metadata = client.list_topics(timeout=self.timeout_s)
+            metadata: ClusterMetadata = (self.admin if client is None else client).list_topics(timeout=self.timeout_s)
         if topic is not None and topic not in metadata.topics:
             raise no_topic(topic)
-        return metadata  # type: ignore[no-any-return]
+        return metadata
+
+    def describe(self) -> "DescribeClusterResult":
+        """Return the cluster's id, its controller, and its brokers with their zones."""
+        asked: Future[DescribeClusterResult] = self.admin.describe_cluster(request_timeout=self.timeout_s)
+        return self.result(asked)
 
     def each_broker(self, metadata: "ClusterMetadata") -> "list[Cluster]":
         """Return each broker as a cluster of its own, so that requests go to that broker."""
@@ -211,7 +222,8 @@ class Cluster(Servers):
         if uses_token(self.properties) and not has_own_source(self.properties):
             token_and_end(self.properties)  # so that a missing token is told at once
             properties.pop(TOKEN_URL, None)
-            properties["oauth_cb"] = lambda _: token_and_end(self.properties)
+            given = self.properties  # a client that held this value, which holds the client, would never end
+            properties["oauth_cb"] = lambda _: token_and_end(given)
         return {
             "bootstrap.servers": self.bootstrap,
             "client.id": "raylog-cli",

@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 from datetime import datetime, timedelta
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from raylog.client.cluster import Cluster
 from raylog.client.groups import SHARE, Group, move_share_group
@@ -11,22 +11,16 @@ from raylog.model.clock import SystemClock
 from raylog.model.errors import InvalidError
 from raylog.model.group_config import duration_of
 
-if TYPE_CHECKING:
-    from confluent_kafka.admin import AdminClient
-
 
 def planned_moves(
     cluster: Cluster,
-    admin: "AdminClient",
     places: list[Partition],
     positions: Mapping[Partition, Position],
     to: str | None,
     by: int | None,
 ) -> list[dict[str, Any]]:
     """Return each partition's offset ``before`` and ``after``, which is one that the partition has. Raises InvalidError."""
-    from confluent_kafka.admin import OffsetSpec
-
-    bounds = begin_and_end(cluster, admin, places)
+    bounds = begin_and_end(cluster, places)
     if by is not None:
         missing = [place for place in places if place not in positions]
         if missing:
@@ -41,7 +35,7 @@ def planned_moves(
     elif to is not None and to.isdigit():
         wanted = {place: int(to) for place in places}
     else:
-        found = list_offsets(cluster, admin, places, OffsetSpec.for_timestamp(_milliseconds(to or "")))
+        found = list_offsets(cluster, places, _milliseconds(to or ""))
         wanted = {place: found[place] if found[place] >= 0 else bounds[place][1] for place in places}
     return [
         {
@@ -68,7 +62,7 @@ def _milliseconds(text: str) -> int:
         ) from error
 
 
-def move(cluster: Cluster, admin: "AdminClient", group: Group, planned: list[dict[str, Any]]) -> None:
+def move(cluster: Cluster, group: Group, planned: list[dict[str, Any]]) -> None:
     """Let a group without members go on from these offsets. Raises InvalidError or RetryError."""
     from confluent_kafka import ConsumerGroupTopicPartitions, TopicPartition
 
@@ -81,7 +75,7 @@ def move(cluster: Cluster, admin: "AdminClient", group: Group, planned: list[dic
     with cluster.errors(what):
         asked = [ConsumerGroupTopicPartitions(group.name, places)]
     moved = cluster.answer(
-        lambda: admin.alter_consumer_group_offsets(asked, request_timeout=cluster.attempt_s)[group.name], what
+        lambda: cluster.admin.alter_consumer_group_offsets(asked, request_timeout=cluster.attempt_s)[group.name], what
     )
     for place in moved.topic_partitions:
         if place.error is not None:

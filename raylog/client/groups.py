@@ -9,7 +9,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from raylog.client.cluster import Cluster, or_raise, patiently, raise_first
 from raylog.client.connection import ask, ask_all, newest_version, request_of
@@ -17,9 +17,6 @@ from raylog.client.lag import lags_of, longest
 from raylog.client.offsets import Partition, Position
 from raylog.model.config import HostPort
 from raylog.model.errors import InvalidError, RaylogError
-
-if TYPE_CHECKING:
-    from confluent_kafka.admin import AdminClient
 
 SHARE: Final = "share"
 _LIST: Final = 16
@@ -46,9 +43,9 @@ class Group:
     state: str = "unknown"
 
 
-def all_groups(cluster: Cluster, admin: "AdminClient") -> list[Group]:
+def all_groups(cluster: Cluster) -> list[Group]:
     """Return the groups that the user may see, in the order of their names."""
-    brokers = {broker.bootstrap: broker for broker in cluster.each_broker(cluster.metadata(admin))}
+    brokers = {broker.bootstrap: broker for broker in cluster.each_broker(cluster.metadata())}
     listed = patiently(
         lambda left: {address: _groups_of(cluster, brokers[address]) for address in left}, brokers, cluster.timeout_s
     )
@@ -81,16 +78,16 @@ def _state(text: str) -> str:
 # Where they are
 
 
-def readable_positions(cluster: Cluster, admin: "AdminClient", groups: Sequence[Group]) -> dict[str, Positions]:
+def readable_positions(cluster: Cluster, groups: Sequence[Group]) -> dict[str, Positions]:
     """Return where the groups are that the user may read."""
-    return {name: own for name, own in _positions(cluster, admin, groups).items() if not isinstance(own, RaylogError)}
+    return {name: own for name, own in _positions(cluster, groups).items() if not isinstance(own, RaylogError)}
 
 
-def positions_of(cluster: Cluster, admin: "AdminClient", group: Group) -> Positions:
-    return or_raise(_positions(cluster, admin, [group])[group.name])
+def positions_of(cluster: Cluster, group: Group) -> Positions:
+    return or_raise(_positions(cluster, [group])[group.name])
 
 
-def _positions(cluster: Cluster, admin: "AdminClient", groups: Sequence[Group]) -> dict[str, Positions | RaylogError]:
+def _positions(cluster: Cluster, groups: Sequence[Group]) -> dict[str, Positions | RaylogError]:
     """Return where each group is in each partition, or why that is not known."""
     from confluent_kafka import ConsumerGroupTopicPartitions, KafkaException
 
@@ -98,7 +95,7 @@ def _positions(cluster: Cluster, admin: "AdminClient", groups: Sequence[Group]) 
         """librdkafka takes one group at a time. A name that it refuses does not hold up the others."""
         try:
             asked = [ConsumerGroupTopicPartitions(name)]
-            return admin.list_consumer_group_offsets(asked, request_timeout=cluster.attempt_s)[name]
+            return cluster.admin.list_consumer_group_offsets(asked, request_timeout=cluster.attempt_s)[name]
         except (KafkaException, ValueError, TypeError) as error:
             refused: Future[Any] = Future()
             refused.set_exception(error)
@@ -120,10 +117,10 @@ def _committed(answer: Any) -> Positions:
 # Who is in them
 
 
-def _members(cluster: Cluster, admin: "AdminClient", group: Group) -> dict[str, Any]:
+def _members(cluster: Cluster, group: Group) -> dict[str, Any]:
     """Return a group's state, coordinator, assignor and members. Raises InvalidError or RetryError."""
     if group.kind not in _DESCRIBE:
-        return _classic_members(cluster, admin, group.name)
+        return _classic_members(cluster, group.name)
     coordinator = ""
 
     def request(broker: str, names: list[str]) -> Any:
@@ -143,9 +140,10 @@ def _members(cluster: Cluster, admin: "AdminClient", group: Group) -> dict[str, 
     }
 
 
-def _classic_members(cluster: Cluster, admin: "AdminClient", name: str) -> dict[str, Any]:
+def _classic_members(cluster: Cluster, name: str) -> dict[str, Any]:
     found = cluster.answer(
-        lambda: admin.describe_consumer_groups([name], request_timeout=cluster.attempt_s)[name], f"Group '{name}'"
+        lambda: cluster.admin.describe_consumer_groups([name], request_timeout=cluster.attempt_s)[name],
+        f"Group '{name}'",
     )
     members = []
     for one in found.members:
@@ -182,10 +180,10 @@ def _assigned(group: Any, member: Any) -> Iterator[Partition]:
 # As the commands and the console show them
 
 
-def rows_of(cluster: Cluster, admin: "AdminClient") -> list[dict[str, Any]]:
+def rows_of(cluster: Cluster) -> list[dict[str, Any]]:
     """Return the groups as the list shows them."""
-    found = all_groups(cluster, admin)
-    lags = lags_of(cluster, admin, readable_positions(cluster, admin, found))
+    found = all_groups(cluster)
+    lags = lags_of(cluster, readable_positions(cluster, found))
     rows = []
     for group in found:
         known = [lag for lag in lags.get(group.name, {}).values() if lag.records is not None]
@@ -195,17 +193,17 @@ def rows_of(cluster: Cluster, admin: "AdminClient") -> list[dict[str, Any]]:
     return rows
 
 
-def by_name(cluster: Cluster, admin: "AdminClient") -> dict[str, Group]:
-    return {group.name: group for group in all_groups(cluster, admin)}
+def by_name(cluster: Cluster) -> dict[str, Group]:
+    return {group.name: group for group in all_groups(cluster)}
 
 
-def description(cluster: Cluster, admin: "AdminClient", group: Group) -> dict[str, Any]:
+def description(cluster: Cluster, group: Group) -> dict[str, Any]:
     """Return a group's members and offsets. Raises InvalidError if there is no such group."""
-    members = _members(cluster, admin, group)
-    own = positions_of(cluster, admin, group)
+    members = _members(cluster, group)
+    own = positions_of(cluster, group)
     if members["state"] == "dead" and not own:
         raise no_group(group.name)
-    lags = lags_of(cluster, admin, {group.name: own})[group.name]
+    lags = lags_of(cluster, {group.name: own})[group.name]
     return {
         "group": group.name,
         "protocol": group.kind,
@@ -224,9 +222,9 @@ def description(cluster: Cluster, admin: "AdminClient", group: Group) -> dict[st
     }
 
 
-def delete_groups(cluster: Cluster, admin: "AdminClient", names: Iterable[str]) -> None:
+def delete_groups(cluster: Cluster, names: Iterable[str]) -> None:
     answers = cluster.answers(
-        lambda left: admin.delete_consumer_groups(left, request_timeout=cluster.timeout_s),
+        lambda left: cluster.admin.delete_consumer_groups(left, request_timeout=cluster.timeout_s),
         names,
         lambda name: f"Group '{name}'",
     )

@@ -9,16 +9,13 @@ import sys
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from raylog.client.cluster import Cluster, addresses_of
 from raylog.client.connection import ask_all, fetch_request
-from raylog.client.offsets import Partition, Position, list_offsets
+from raylog.client.offsets import EARLIEST, LATEST, Partition, Position, list_offsets
 from raylog.model.clock import SystemClock
 from raylog.model.errors import CorruptError, RaylogError
-
-if TYPE_CHECKING:
-    from confluent_kafka.admin import AdminClient
 
 _FETCHES_AT_ONCE: Final = 500
 
@@ -36,16 +33,12 @@ class Lag:
     """The age of the first record that is not committed; 0: there is none."""
 
 
-def lags_of(
-    cluster: Cluster, admin: "AdminClient", positions: Mapping[str, Mapping[Partition, Position]]
-) -> dict[str, dict[Partition, Lag]]:
+def lags_of(cluster: Cluster, positions: Mapping[str, Mapping[Partition, Position]]) -> dict[str, dict[Partition, Lag]]:
     """Return the lag in each partition, by group."""
-    from confluent_kafka.admin import OffsetSpec
-
     partitions = {partition for own in positions.values() for partition in own}
-    leaders = _leaders(cluster, admin, partitions)
-    begins = list_offsets(cluster, admin, leaders, OffsetSpec.earliest(), only_known=True)
-    ends = list_offsets(cluster, admin, leaders, OffsetSpec.latest(), only_known=True)
+    leaders = _leaders(cluster, partitions)
+    begins = list_offsets(cluster, leaders, EARLIEST, only_known=True)
+    ends = list_offsets(cluster, leaders, LATEST, only_known=True)
 
     def first(partition: Partition, offset: int) -> Place:
         """The first offset that the group has not finished, and that is there."""
@@ -73,11 +66,11 @@ def lags_of(
     }
 
 
-def _leaders(cluster: Cluster, admin: "AdminClient", wanted: set[Partition]) -> dict[Partition, str]:
+def _leaders(cluster: Cluster, wanted: set[Partition]) -> dict[Partition, str]:
     """Return the address of each partition's leader. Partitions without one are left out."""
     if not wanted:
         return {}
-    metadata = cluster.metadata(admin)
+    metadata = cluster.metadata()
     brokers = addresses_of(metadata)
     return {
         (name, number): brokers[partition.leader]

@@ -11,11 +11,14 @@ from raylog.model.errors import InvalidError, RaylogError
 if TYPE_CHECKING:
     from concurrent.futures import Future
 
-    from confluent_kafka import IsolationLevel, TopicPartition
-    from confluent_kafka.admin import AdminClient, ClusterMetadata, OffsetSpec
+    from confluent_kafka.admin import ClusterMetadata
 
 _DESCRIBE_LOG_DIRS: Final = 35
 _LOG_DIRS_VERSION: Final = 1
+
+EARLIEST: Final = -2
+LATEST: Final = -1
+"""Kafka's times for the two ends of a partition."""
 
 Partition = tuple[str, int]
 """A topic's name and a partition's number."""
@@ -40,9 +43,9 @@ def led_partitions(metadata: "ClusterMetadata") -> list[Partition]:
     ]
 
 
-def partitions_of(cluster: Cluster, admin: "AdminClient", texts: Iterable[str]) -> list[Partition]:
+def partitions_of(cluster: Cluster, texts: Iterable[str]) -> list[Partition]:
     """Return the partitions that ``TOPIC`` and ``TOPIC:PARTITION`` mean, in this order and each once. Raises InvalidError."""
-    topics = cluster.metadata(admin).topics
+    topics = cluster.metadata().topics
     found: dict[Partition, None] = {}
     for text in texts:
         name, separator, number = text.partition(":")
@@ -57,26 +60,29 @@ def partitions_of(cluster: Cluster, admin: "AdminClient", texts: Iterable[str]) 
 
 def list_offsets(
     cluster: Cluster,
-    admin: "AdminClient",
     partitions: Iterable[Partition],
-    spec: "OffsetSpec",
+    at_ms: int,
     *,
     only_known: bool = False,
-    isolation_level: "IsolationLevel | None" = None,
+    read_committed: bool = False,
 ) -> dict[Partition, int]:
-    """Return the offset that ``spec`` means in each partition. -1: the time is after the last record. With ``only_known``,
-    partitions that cannot be asked now are left out instead of raising an error. With READ_COMMITTED a partition ends before
-    its first open transaction."""
-    from confluent_kafka import TopicPartition
+    """Return each partition's first offset from this time on, or one of its ends. -1: the time is after the last record. With
+    ``only_known``, partitions that cannot be asked now are left out instead of raising an error. With ``read_committed`` a
+    partition ends before its first open transaction."""
+    from confluent_kafka import IsolationLevel, TopicPartition
+    from confluent_kafka.admin import OffsetSpec
 
     asked = [TopicPartition(topic, number) for topic, number in partitions]
-    level = {} if isolation_level is None else {"isolation_level": isolation_level}
+    spec = OffsetSpec.for_timestamp(at_ms)
+    level = IsolationLevel.READ_COMMITTED if read_committed else IsolationLevel.READ_UNCOMMITTED
     attempts = count()
 
-    def request(left: "list[TopicPartition]") -> "dict[TopicPartition, Future[Any]]":
+    def request(left: list[TopicPartition]) -> "dict[TopicPartition, Future[Any]]":
         if next(attempts):
-            cluster.metadata(admin)  # librdkafka goes on with the leaders that it knew, and their epochs
-        return admin.list_offsets(dict.fromkeys(left, spec), request_timeout=cluster.timeout_s, **level)
+            cluster.metadata()  # librdkafka goes on with the leaders that it knew, and their epochs
+        return cluster.admin.list_offsets(
+            dict.fromkeys(left, spec), request_timeout=cluster.timeout_s, isolation_level=level
+        )
 
     answers = cluster.answers(request, asked, lambda place: f"Partition {place.topic}-{place.partition}")
     if not only_known:
@@ -84,24 +90,11 @@ def list_offsets(
     return {(at.topic, at.partition): own.offset for at, own in answers.items() if not isinstance(own, RaylogError)}
 
 
-def begin_and_end(
-    cluster: Cluster, admin: "AdminClient", partitions: Iterable[Partition]
-) -> dict[Partition, tuple[int, int]]:
+def begin_and_end(cluster: Cluster, partitions: Iterable[Partition]) -> dict[Partition, tuple[int, int]]:
     """Return each partition's first offset and the one after its last."""
-    from confluent_kafka.admin import OffsetSpec
-
     places = list(partitions)
-    begins = list_offsets(cluster, admin, places, OffsetSpec.earliest())
-    ends = list_offsets(cluster, admin, places, OffsetSpec.latest())
+    begins, ends = list_offsets(cluster, places, EARLIEST), list_offsets(cluster, places, LATEST)
     return {place: (begins[place], ends[place]) for place in places}
-
-
-def end_offsets(
-    cluster: Cluster, admin: "AdminClient", partitions: Iterable[Partition], *, only_known: bool = False
-) -> dict[Partition, int]:
-    from confluent_kafka.admin import OffsetSpec
-
-    return list_offsets(cluster, admin, partitions, OffsetSpec.latest(), only_known=only_known)
 
 
 def stored_sizes(cluster: Cluster, metadata: "ClusterMetadata") -> dict[Partition, int]:
@@ -114,3 +107,9 @@ def stored_sizes(cluster: Cluster, metadata: "ClusterMetadata") -> dict[Partitio
                     place = (str(topic.name), int(part.partition_index))
                     sizes[place] = max(sizes.get(place, 0), int(part.partition_size))
     return sizes
+
+
+def bucket_url(cluster: Cluster) -> str | None:
+    """Return where the partitions are stored. None: the cluster is no Raylog, or does not tell this login. Raises RetryError."""
+    folders = [str(result.log_dir) for result in ask(cluster, _DESCRIBE_LOG_DIRS, 4, topics=()).results]
+    return min((folder for folder in folders if "://" in folder), default=None)

@@ -8,12 +8,11 @@ from raylog.client.offsets import begin_and_end
 from raylog.model.errors import InvalidError, RaylogError
 
 if TYPE_CHECKING:
-    from confluent_kafka.admin import AdminClient, ConfigEntry
+    from confluent_kafka.admin import ConfigEntry
 
 
 def create_topics(
     cluster: Cluster,
-    admin: "AdminClient",
     names: Sequence[str],
     *,
     partitions: int | None,
@@ -35,7 +34,9 @@ def create_topics(
             )
             for name in names
         ]
-        futures = admin.create_topics(wanted, operation_timeout=cluster.timeout_s, request_timeout=cluster.timeout_s)
+        futures = cluster.admin.create_topics(
+            wanted, operation_timeout=cluster.timeout_s, request_timeout=cluster.timeout_s
+        )
     created = []
     for name, future in futures.items():
         try:
@@ -47,38 +48,42 @@ def create_topics(
     return created
 
 
-def delete_topics(cluster: Cluster, admin: "AdminClient", names: Iterable[str]) -> None:
+def delete_topics(cluster: Cluster, names: Iterable[str]) -> None:
     answers = cluster.answers(
-        lambda left: admin.delete_topics(left, operation_timeout=cluster.timeout_s, request_timeout=cluster.timeout_s),
+        lambda left: cluster.admin.delete_topics(
+            left, operation_timeout=cluster.timeout_s, request_timeout=cluster.timeout_s
+        ),
         names,
         lambda name: f"Topic '{name}'",
     )
     raise_first(answers.values())
 
 
-def add_partitions(cluster: Cluster, admin: "AdminClient", name: str, count: int) -> None:
+def add_partitions(cluster: Cluster, name: str, count: int) -> None:
     """Raise the number of a topic's partitions to ``count``."""
     from confluent_kafka.admin import NewPartitions
 
-    now = len(cluster.metadata(admin, name).topics[name].partitions)
+    now = len(cluster.metadata(name).topics[name].partitions)
     if count <= now:
         raise InvalidError(
             f"The topic '{name}' has {now} partitions, and partitions cannot be removed: give a higher number."
         )
     wanted = [NewPartitions(name, count)]
-    cluster.answer(lambda: admin.create_partitions(wanted, request_timeout=cluster.timeout_s)[name], f"Topic '{name}'")
+    cluster.answer(
+        lambda: cluster.admin.create_partitions(wanted, request_timeout=cluster.timeout_s)[name], f"Topic '{name}'"
+    )
 
 
-def describe_topic(cluster: Cluster, admin: "AdminClient", name: str) -> dict[str, Any]:
+def describe_topic(cluster: Cluster, name: str) -> dict[str, Any]:
     from confluent_kafka import TopicCollection
 
-    cluster.metadata(admin, name)
+    cluster.metadata(name)
     topic = cluster.answer(
-        lambda: admin.describe_topics(TopicCollection([name]), request_timeout=cluster.timeout_s)[name],
+        lambda: cluster.admin.describe_topics(TopicCollection([name]), request_timeout=cluster.timeout_s)[name],
         f"Topic '{name}'",
     )
     led = [(name, partition.id) for partition in topic.partitions if partition.leader is not None]
-    offsets = begin_and_end(cluster, admin, led)
+    offsets = begin_and_end(cluster, led)
     rows = []
     for partition in sorted(topic.partitions, key=lambda partition: int(partition.id)):
         begin, end = offsets.get((name, partition.id), (None, None))
@@ -95,14 +100,12 @@ def describe_topic(cluster: Cluster, admin: "AdminClient", name: str) -> dict[st
         "name": name,
         "id": None if topic.topic_id is None else str(topic.topic_id),
         "internal": bool(topic.is_internal),
-        "configs": overrides_of(cluster, admin, [name])[name],
+        "configs": overrides_of(cluster, [name])[name],
         "partitions": rows,
     }
 
 
-def alter_settings(
-    cluster: Cluster, admin: "AdminClient", name: str, wanted: Mapping[str, str], unset: Iterable[str]
-) -> None:
+def alter_settings(cluster: Cluster, name: str, wanted: Mapping[str, str], unset: Iterable[str]) -> None:
     from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource
 
     entries = [
@@ -111,13 +114,13 @@ def alter_settings(
     ]
     resource = ConfigResource(ConfigResource.Type.TOPIC, name, incremental_configs=entries)
     cluster.answer(
-        lambda: admin.incremental_alter_configs([resource], request_timeout=cluster.timeout_s)[resource],
+        lambda: cluster.admin.incremental_alter_configs([resource], request_timeout=cluster.timeout_s)[resource],
         f"Topic '{name}'",
     )
 
 
 def settings_of(
-    cluster: Cluster, admin: "AdminClient", names: Iterable[str], *, of_brokers: bool = False, only_known: bool = False
+    cluster: Cluster, names: Iterable[str], *, of_brokers: bool = False, only_known: bool = False
 ) -> "dict[str, dict[str, ConfigEntry]]":
     """Return all settings of each topic, or of each broker by its id. ``only_known``: those that nobody tells are left out,
     unless that is so for all. Otherwise raises the first error."""
@@ -125,7 +128,7 @@ def settings_of(
 
     kind, what = (ConfigResource.Type.BROKER, "Broker") if of_brokers else (ConfigResource.Type.TOPIC, "Topic")
     answers = cluster.answers(
-        lambda left: admin.describe_configs(left, request_timeout=cluster.timeout_s),
+        lambda left: cluster.admin.describe_configs(left, request_timeout=cluster.timeout_s),
         [ConfigResource(kind, name) for name in names],
         lambda resource: f"{what} '{resource.name}'",
     )
@@ -135,11 +138,11 @@ def settings_of(
     return known
 
 
-def overrides_of(cluster: Cluster, admin: "AdminClient", names: Iterable[str]) -> dict[str, dict[str, str | None]]:
+def overrides_of(cluster: Cluster, names: Iterable[str]) -> dict[str, dict[str, str | None]]:
     """Return each topic's own settings, without defaults."""
     return {
         name: {entry.name: entry.value for entry in entries.values() if is_override(entry)}
-        for name, entries in settings_of(cluster, admin, names).items()
+        for name, entries in settings_of(cluster, names).items()
     }
 
 

@@ -64,7 +64,7 @@ def _listed(cluster: Cluster, open_only: bool = False, matching: str = "") -> di
     version, pattern = (2, {"transactional_id_pattern": matching}) if matching else (0, {})
     states = _OPEN if open_only else ()
     found: dict[str, Any] = {}
-    for broker in cluster.each_broker(cluster.metadata(cluster.admin())):
+    for broker in cluster.each_broker(cluster.metadata()):
         answer = ask(broker, _LIST, version, state_filters=states, producer_id_filters=(), **pattern)
         if answer.error_code.name == "invalid_regular_expression":
             raise InvalidError(f"'{matching}' is not a valid regular expression (RE2).")

@@ -13,7 +13,7 @@ PROPERTIES_VARIABLE = "RAYLOG_PROPERTIES"
 _TIMEOUT_S = 30.0
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(frozen=True, kw_only=True)
 class DataCluster(Cluster):
     """Its errors name arguments where the command's name options."""
 

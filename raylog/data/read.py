@@ -1,6 +1,7 @@
 """``read_topic``: topics as a data set of Ray Data."""
 
 from collections.abc import Collection, Mapping, Sequence
+from dataclasses import replace
 from typing import Any
 
 import ray
@@ -62,7 +63,8 @@ def read_topic(
     if not ray.is_initialized():
         ray.init()
     plan = plan_read(cluster, offsets, bucket, read_committed=read_committed)
-    source = TopicDatasource(cluster, plan, wanted, shown, read_committed=read_committed)
+    # The data set gets a copy of the cluster, so that it keeps no client connected.
+    source = TopicDatasource(replace(cluster), plan, wanted, shown, read_committed=read_committed)
     dataset: Any = ray.data.read_datasource(source, **read_args)
     dataset._raylog_offsets = offsets
     return dataset  # type: ignore[no-any-return]

@@ -5,18 +5,17 @@ leaders have the others so far.
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, date, datetime, time
-from typing import Final
+from functools import partial
 
-from confluent_kafka import IsolationLevel, TopicCollection
-from confluent_kafka.admin import AclOperation, AdminClient, OffsetSpec
+from confluent_kafka import TopicCollection
+from confluent_kafka.admin import AclOperation
 
 from raylog.actors.deployment import bucket_of
 from raylog.actors.nice_task import run_nicely
 from raylog.bucket.log_range import LogRange, log_range
 from raylog.bucket.source import Source
 from raylog.client.cluster import Cluster, no_topic
-from raylog.client.connection import ask
-from raylog.client.offsets import Partition, list_offsets
+from raylog.client.offsets import EARLIEST, LATEST, Partition, bucket_url, list_offsets
 from raylog.model.clock import SystemClock, system_random
 from raylog.model.errors import InvalidError
 from raylog.model.ids import TopicPartition
@@ -29,10 +28,6 @@ Bound = str | int | date | Offsets
 """``earliest``, ``latest``, a time, one offset for all partitions, or an offset for each. A time is text in ISO 8601, a date or a
 datetime, in UTC unless it names a zone."""
 
-_EARLIEST: Final = "earliest"
-_LATEST: Final = "latest"
-_DESCRIBE_LOG_DIRS = 35
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ReadOffsets:
@@ -44,15 +39,10 @@ class ReadOffsets:
 
 def resolve(cluster: Cluster, topics: Sequence[str], start: Bound, end: Bound, *, read_committed: bool) -> ReadOffsets:
     """Raises InvalidError for a bound that is none, and if the user may not read a topic or there is none. Raises RetryError."""
-    admin = cluster.admin()
-    partitions = _readable(cluster, admin, topics)
-    level = IsolationLevel.READ_COMMITTED if read_committed else IsolationLevel.READ_UNCOMMITTED
-
-    def listed(spec: OffsetSpec) -> dict[Partition, int]:
-        return list_offsets(cluster, admin, partitions, spec, isolation_level=level)
-
+    partitions = _readable(cluster, topics)
+    listed = partial(list_offsets, cluster, partitions, read_committed=read_committed)
     # The ends come first: what is written meanwhile belongs to the next read.
-    newest, oldest = listed(OffsetSpec.latest()), listed(OffsetSpec.earliest())
+    newest, oldest = listed(LATEST), listed(EARLIEST)
     starts = _offsets(start, "start", oldest, newest, listed)
     ends = _offsets(end, "end", oldest, newest, listed)
     found = ReadOffsets(start={topic: {} for topic in topics}, end={topic: {} for topic in topics})
@@ -69,18 +59,18 @@ def _offsets(
     name: str,
     oldest: Mapping[Partition, int],
     newest: Mapping[Partition, int],
-    listed: Callable[[OffsetSpec], dict[Partition, int]],
+    listed: Callable[[int], dict[Partition, int]],
 ) -> Mapping[Partition, int]:
     """The offsets that a bound means. Partitions that it does not name are left out."""
-    if bound == _EARLIEST:
+    if bound == "earliest":
         return oldest
-    if bound == _LATEST:
+    if bound == "latest":
         return newest
     if isinstance(bound, int):
         return dict.fromkeys(newest, bound)
     if isinstance(bound, Mapping):
         return _named(bound, name, newest)
-    found = listed(OffsetSpec.for_timestamp(_time_ms(bound, name)))
+    found = listed(_time_ms(bound, name))
     return {place: newest[place] if offset < 0 else offset for place, offset in found.items()}
 
 
@@ -106,10 +96,10 @@ def _time_ms(bound: str | date, name: str) -> int:
     return int((bound if bound.tzinfo else bound.replace(tzinfo=UTC)).timestamp() * 1000)
 
 
-def _readable(cluster: Cluster, admin: AdminClient, topics: Sequence[str]) -> list[Partition]:
+def _readable(cluster: Cluster, topics: Sequence[str]) -> list[Partition]:
     """The topics' partitions, if the user may read them."""
     with cluster.errors():
-        described = admin.describe_topics(TopicCollection(list(topics)), include_authorized_operations=True)
+        described = cluster.admin.describe_topics(TopicCollection(list(topics)), include_authorized_operations=True)
     partitions = []
     for topic, future in described.items():
         found = cluster.result(future, f"Topic '{topic}'")
@@ -144,9 +134,13 @@ class ReadPlan:
 
 def plan_read(cluster: Cluster, offsets: ReadOffsets, bucket: str | None, *, read_committed: bool) -> ReadPlan:
     """``bucket`` None: the cluster says where it is. Raises InvalidError, RetryError, CorruptError."""
-    admin = cluster.admin()
-    cluster_id = cluster.result(admin.describe_cluster()).cluster_id
-    url = bucket or _find_bucket(cluster, cluster_id)
+    cluster_id = cluster.describe().cluster_id or ""
+    url = bucket or bucket_of(cluster_id) or bucket_url(cluster)
+    if url is None:
+        raise InvalidError(
+            f"The cluster at {cluster.bootstrap} does not tell this login where its bucket is: name it with "
+            "bucket='s3://BUCKET/PREFIX'."
+        )
     # On a thread of its own, as notebooks have an event loop already.
     plan: ReadPlan = run_nicely(
         lambda: _plan(cluster, cluster_id, offsets, url, read_committed=read_committed), "raylog-plan"
@@ -178,17 +172,3 @@ async def _plan(cluster: Cluster, cluster_id: str, offsets: ReadOffsets, url: st
         if at.end_offset < end:
             tails.append(Tail(topic=name, partition=partition.partition, start_offset=at.end_offset, end_offset=end))
     return ReadPlan(bucket=url, ranges=ranges, tails=tails)
-
-
-def _find_bucket(cluster: Cluster, cluster_id: str) -> str:
-    found = bucket_of(cluster_id)
-    if found is not None:
-        return found
-    answer = ask(cluster, _DESCRIBE_LOG_DIRS, 4, topics=())
-    for result in answer.results:
-        if "://" in result.log_dir:
-            return str(result.log_dir)
-    raise InvalidError(
-        f"The cluster at {cluster.bootstrap} does not tell this login where its bucket is: name it with "
-        "bucket='s3://BUCKET/PREFIX'."
-    )

@@ -11,12 +11,11 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any, Final
 
-from confluent_kafka import IsolationLevel, TopicPartition
-from confluent_kafka.admin import OffsetSpec
+from confluent_kafka import TopicPartition
 from ray.data import Dataset
 
 from raylog.client.cluster import Cluster
-from raylog.client.offsets import Partition, led_partitions, list_offsets
+from raylog.client.offsets import EARLIEST, LATEST, Partition, led_partitions, list_offsets
 from raylog.data.login import cluster_of
 from raylog.data.read import offsets_of, read_topic
 from raylog.data.write import check_topics, staged, tables
@@ -38,9 +37,8 @@ class Progress:
         self._cluster = cluster
         self._topic = topic
         self._clock = SystemClock()
-        self._admin = cluster.admin()
         self._consumer = cluster.consumer({"group.id": group, "enable.auto.commit": False})
-        partitions = cluster.metadata(self._admin, topic).topics[topic].partitions
+        partitions = cluster.metadata(topic).topics[topic].partitions
         with cluster.errors(f"Group '{group}'"):
             places = [TopicPartition(topic, number) for number in partitions]
             committed = self._consumer.committed(places, cluster.timeout_s)
@@ -79,10 +77,10 @@ class Progress:
 
     def _waiting(self) -> tuple[Offsets, Offsets]:
         """From where to where there are records for the group."""
-        metadata = self._cluster.metadata(self._admin, self._topic)
+        metadata = self._cluster.metadata(self._topic)
         partitions = [place for place in led_partitions(metadata) if place[0] == self._topic]
-        oldest = self._listed(partitions, OffsetSpec.earliest())
-        newest = self._listed(partitions, OffsetSpec.latest())
+        oldest = self._listed(partitions, EARLIEST)
+        newest = self._listed(partitions, LATEST)
         starts = {}
         for partition, first in oldest.items():
             starts[partition] = max(first, self.offsets.get(partition, first))
@@ -95,9 +93,8 @@ class Progress:
                 )
         return starts, {partition: max(newest[partition], start) for partition, start in starts.items()}
 
-    def _listed(self, partitions: list[Partition], spec: OffsetSpec) -> dict[int, int]:
-        level = IsolationLevel.READ_COMMITTED
-        found = list_offsets(self._cluster, self._admin, partitions, spec, isolation_level=level)
+    def _listed(self, partitions: list[Partition], at_ms: int) -> dict[int, int]:
+        found = list_offsets(self._cluster, partitions, at_ms, read_committed=True)
         return {partition: offset for (_, partition), offset in found.items()}
 
 

@@ -54,9 +54,8 @@ def write_topic(
 
 def check_topics(cluster: Cluster, topics: Iterable[str]) -> None:
     """Raises InvalidError if one does not exist, so that nobody computes for nothing."""
-    admin = cluster.admin()
     for topic in topics:
-        cluster.metadata(admin, topic)
+        cluster.metadata(topic)
 
 
 def staged(ds: Dataset, key: str | None) -> Dataset:

@@ -8,7 +8,7 @@ from queue import Empty, SimpleQueue
 from threading import Thread
 from typing import Any, Final
 
-from confluent_kafka.admin import AdminClient, ClusterMetadata
+from confluent_kafka.admin import ClusterMetadata
 
 from raylog.client.cluster import Cluster
 from raylog.client.connection import certificate_of
@@ -16,7 +16,7 @@ from raylog.client.controller import balance_of, branches_of, links_of, producer
 from raylog.client.groups import all_groups, readable_positions
 from raylog.client.lag import Lag, lags_of, longest
 from raylog.client.node_metrics import read_samples
-from raylog.client.offsets import Partition, end_offsets, led_partitions
+from raylog.client.offsets import LATEST, Partition, led_partitions, list_offsets
 from raylog.client.tokens import mechanism_of
 from raylog.client.topics import is_override, settings_of
 from raylog.client.transactions import known_transactions
@@ -151,16 +151,14 @@ def look_at_cluster(
 ) -> ClusterFacts:
     """Return what there is to know. ``metrics`` has the addresses of the nodes' metrics; None: the usual ones. Raises RetryError
     if no broker answers."""
-    admin = cluster.admin()
-    metadata = cluster.metadata(admin)
-    described = cluster.result(admin.describe_cluster(request_timeout=cluster.timeout_s))
-    brokers = [Broker(host=node.host, port=node.port, zone=node.rack) for node in described.nodes]
+    metadata = cluster.metadata()
+    brokers = [Broker(host=node.host, port=node.port, zone=node.rack) for node in cluster.describe().nodes]
     began = time.monotonic()
     within_s = _REQUESTS * cluster.timeout_s
     looks = {
-        "how far partitions go": lambda: end_offsets(cluster, admin, led_partitions(metadata), only_known=True),
-        "settings of topics": lambda: settings_of(cluster, admin, metadata.topics, only_known=True),
-        "settings of brokers": lambda: _broker_settings(cluster, admin, metadata),
+        "how far partitions go": lambda: list_offsets(cluster, led_partitions(metadata), LATEST, only_known=True),
+        "settings of topics": lambda: settings_of(cluster, metadata.topics, only_known=True),
+        "settings of brokers": lambda: _broker_settings(cluster, metadata),
         "transactions": lambda: _transactions(cluster),
         "load": lambda: balance_of(cluster),
         "certificates": lambda: _certificates(cluster, brokers),
@@ -169,8 +167,8 @@ def look_at_cluster(
     first = together(looks, within_s)
     time.sleep(max(0.0, began + seconds - time.monotonic()))
     looks = {
-        "leaders": lambda: _still_leaderless(cluster, admin, _leaderless(metadata), began),
-        "groups": lambda: _groups(cluster, admin, first.found.get("how far partitions go", {})),
+        "leaders": lambda: _still_leaderless(cluster, _leaderless(metadata), began),
+        "groups": lambda: _groups(cluster, first.found.get("how far partitions go", {})),
         "metrics": lambda: second_look(first.found.get("nodes", ())),
     }
     if "load" in first.found:  # only Raylog tells it, and what follows
@@ -216,30 +214,30 @@ def _leaderless(metadata: ClusterMetadata) -> set[Partition]:
     return partitions.difference(led_partitions(metadata))
 
 
-def _still_leaderless(cluster: Cluster, admin: AdminClient, left: set[Partition], began: float) -> set[Partition]:
+def _still_leaderless(cluster: Cluster, left: set[Partition], began: float) -> set[Partition]:
     """Return those that have had no leader all the time, however short the time between the looks is."""
     while left:
-        left = left & _leaderless(cluster.metadata(admin))
+        left = left & _leaderless(cluster.metadata())
         if time.monotonic() > began + _LASTING_S:
             break
         time.sleep(_PAUSE_S)
     return left
 
 
-def _broker_settings(cluster: Cluster, admin: AdminClient, metadata: ClusterMetadata) -> dict[str, str]:
+def _broker_settings(cluster: Cluster, metadata: ClusterMetadata) -> dict[str, str]:
     one = str(min(metadata.brokers))
-    entries = settings_of(cluster, admin, [one], of_brokers=True)[one].values()
+    entries = settings_of(cluster, [one], of_brokers=True)[one].values()
     return {entry.name: entry.value for entry in entries if entry.value is not None}
 
 
-def _groups(cluster: Cluster, admin: AdminClient, ends: Mapping[Partition, int]) -> list[Group]:
-    found = all_groups(cluster, admin)
+def _groups(cluster: Cluster, ends: Mapping[Partition, int]) -> list[Group]:
+    found = all_groups(cluster)
     committed = {
         # Whoever has committed what was there at the first look keeps up, whatever its records' timestamps say.
         name: {place: at for place, at in positions.items() if at.offset < ends.get(place, 0)}
-        for name, positions in readable_positions(cluster, admin, found).items()
+        for name, positions in readable_positions(cluster, found).items()
     }
-    lags = lags_of(cluster, admin, committed)
+    lags = lags_of(cluster, committed)
     groups = []
     for group in found:
         by_topic: dict[str, list[Lag]] = {}

@@ -222,7 +222,7 @@ class LetterQueue:
         self._originals = RecordReader(cluster, f"{group}.redrive")
         self.partitions: Mapping[str, int] = {
             name: len(found.partitions)
-            for name, found in cluster.metadata(self._letters.consumer, topic).topics.items()
+            for name, found in cluster.metadata(topic, client=self._letters.consumer).topics.items()
         }
         """The number of partitions of each topic of the cluster."""
 

@@ -1,6 +1,10 @@
-"""Commands ask again about what passes by itself, and about nothing else."""
+"""Commands ask again about what passes by itself, and about nothing else. All requests share one admin client."""
 
-from raylog.client.cluster import PassingError, patiently
+import pickle
+from dataclasses import asdict, replace
+
+from raylog.client.cluster import Cluster, PassingError, patiently
+from raylog.lab.ports import free_port
 from raylog.model.errors import InvalidError, RaylogError
 
 
@@ -24,3 +28,12 @@ def test_only_what_passes_is_asked_again() -> None:
 def test_the_error_is_told_when_it_does_not_pass_in_time() -> None:
     found = patiently(lambda names: {name: PassingError("There is no leader.") for name in names}, ["a"], 0.3)
     assert str(found["a"]) == "There is no leader."
+
+
+def test_a_cluster_keeps_its_admin_client_and_a_copy_has_its_own() -> None:
+    cluster = Cluster(bootstrap=f"127.0.0.1:{free_port()}", timeout_s=1)
+    admin = cluster.admin
+    assert cluster.admin is admin
+    for copy in (replace(cluster), pickle.loads(pickle.dumps(cluster)), Cluster(**asdict(cluster))):
+        assert copy == cluster
+        assert copy.admin is not admin
