@@ -3,8 +3,7 @@ local cluster's roles count, from nodes' ``/metrics``, or else from the leaders'
 """
 
 import asyncio
-from collections import defaultdict
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
@@ -12,10 +11,10 @@ from typing import TYPE_CHECKING, Final
 
 from raylog.client.cluster import Cluster
 from raylog.client.controller import balance_of
-from raylog.client.node_metrics import read_samples
+from raylog.client.node_metrics import STORE_REQUESTS, folder_samples, read_samples, sums
 from raylog.console.history import History, Reading
 from raylog.model.clock import Clock
-from raylog.model.errors import RaylogError, RetryError
+from raylog.model.errors import RaylogError
 
 if TYPE_CHECKING:
     from prometheus_client.samples import Sample
@@ -67,19 +66,7 @@ class Sampler:
 
 
 def of_folder(folder: Path, clock: Clock) -> Source:
-    """Add up all roles that have ever counted in the folder. That costs the roles nothing."""
-
-    def read() -> Reading:
-        from prometheus_client import CollectorRegistry
-        from prometheus_client.multiprocess import MultiProcessCollector
-
-        try:
-            families = MultiProcessCollector(CollectorRegistry(), path=str(folder)).collect()
-        except (OSError, ValueError) as error:
-            raise RetryError(f"{folder} has no metrics that can be read: {error}.") from error
-        return reading_of((sample for family in families for sample in family.samples), clock.wall_ms())
-
-    return read
+    return lambda: reading_of(folder_samples(folder), clock.wall_ms())
 
 
 def of_pages(urls: Sequence[str], clock: Clock) -> Source:
@@ -91,56 +78,35 @@ def of_leaders(cluster: Cluster, clock: Clock) -> Source:
     """Add up the rates that leaders report, for as long as each was the newest. There are no latencies, and nothing that gateways
     read from the bucket."""
 
-    sums = {"bytes_in": 0.0, "bytes_out": 0.0, "requests": 0.0}
+    totals = {"bytes_in": 0.0, "bytes_out": 0.0, "requests": 0.0}
     last_s = clock.monotonic()
 
     def read() -> Reading:
         nonlocal last_s
         leaders = balance_of(cluster)["leaders"]
         now_s = clock.monotonic()
-        for name in sums:
-            sums[name] += (now_s - last_s) * sum(leader[name] or 0 for leader in leaders)
+        for name in totals:
+            totals[name] += (now_s - last_s) * sum(leader[name] or 0 for leader in leaders)
         last_s = now_s
         return Reading(
             at_ms=clock.wall_ms(),
-            written_bytes=sums["bytes_in"],
-            read_bytes=sums["bytes_out"],
-            requests=sums["requests"],
+            written_bytes=totals["bytes_in"],
+            read_bytes=totals["bytes_out"],
+            requests=totals["requests"],
         )
 
     return read
 
 
-def reading_of(samples: "Iterable[Sample]", at_ms: int) -> Reading:
+def reading_of(samples: "Sequence[Sample]", at_ms: int) -> Reading:
     """Return what the metrics of all roles say together."""
-    sums: defaultdict[str, float] = defaultdict(float)
-    acknowledged: defaultdict[str, float] = defaultdict(float)
-    store: defaultdict[str, float] = defaultdict(float)
-    crossed: defaultdict[str, float] = defaultdict(float)
-    for sample in samples:
-        labels = sample.labels
-        match sample.name:
-            case "raylog_gateway_request_bytes_total" if labels["api"] == "Produce":
-                sums["written"] += sample.value
-            case "raylog_gateway_answer_bytes_total" if labels["api"] == "Fetch":
-                sums["read"] += sample.value
-            case "raylog_gateway_request_seconds_count":
-                sums["requests"] += sample.value
-            case "raylog_gateway_request_seconds_bucket" if labels["api"] == "Produce":
-                acknowledged[labels["le"]] += sample.value
-            case "raylog_store_requests_total":
-                store[labels["kind"]] += sample.value
-            case "raylog_store_bytes_total" if labels["kind"] == "put_if_absent":
-                sums["stored"] += sample.value
-            case "raylog_gateway_zone_bytes_total" if labels["crosses"] == "yes":
-                crossed[labels["link"]] += sample.value
     return Reading(
         at_ms=at_ms,
-        written_bytes=sums["written"],
-        read_bytes=sums["read"],
-        requests=sums["requests"],
-        acknowledged=dict(acknowledged),
-        store_requests=dict(store),
-        store_written_bytes=sums["stored"],
-        crossed_bytes=dict(crossed),
+        written_bytes=sums(samples, "raylog_gateway_request_bytes_total", "api").get("Produce", 0.0),
+        read_bytes=sums(samples, "raylog_gateway_answer_bytes_total", "api").get("Fetch", 0.0),
+        requests=sum(sums(samples, "raylog_gateway_request_seconds_count", "api").values(), 0.0),
+        acknowledged=sums(samples, "raylog_gateway_request_seconds_bucket", "le", api="Produce"),
+        store_requests=sums(samples, STORE_REQUESTS, "kind"),
+        store_written_bytes=sums(samples, "raylog_store_bytes_total", "kind").get("put_if_absent", 0.0),
+        crossed_bytes=sums(samples, "raylog_gateway_zone_bytes_total", "link", crosses="yes"),
     )

@@ -222,7 +222,7 @@ class RunningLab:
         """Do nothing: a drain that has begun goes on without the run."""
 
     def counts(self) -> Counts:
-        """Return the counters of bucket requests. Raises OSError while a node's page does not answer."""
+        """Return the counters of bucket requests. Raises RetryError while a node's page does not answer."""
         return from_pages(self._spec.metrics)
 
     def strike(self, event: Event, _blow: Callable[[], None]) -> None:

@@ -24,7 +24,7 @@ from raylog.lab.local_cluster import LocalLab, RunningLab
 from raylog.lab.servers.kafka_server import missing_tools
 from raylog.lab.shapes import Later, PartOf, arrivals, even, zipf
 from raylog.lab.topics import made_topics, partitions_of
-from raylog.lab.watch import Observe, Watch
+from raylog.lab.watch import Watch, observer
 from raylog.model.clock import Random
 from raylog.model.errors import InvalidError, RaylogError
 
@@ -188,7 +188,7 @@ class Striking:
         )
 
 
-def run(experiment: Experiment, folder: Path, journal: Journal, observe: Observe, display: Display) -> None:
+def run(experiment: Experiment, folder: Path, journal: Journal, display: Display) -> None:
     """Run the experiment and record it in the journal. Raises RaylogError when it cannot be run, or is ended early."""
     if (experiment.moves_from == "kafka" or experiment.moves_out) and (sentence := missing_tools()):
         raise InvalidError(sentence)
@@ -198,7 +198,8 @@ def run(experiment: Experiment, folder: Path, journal: Journal, observe: Observe
         is_running = isinstance(cluster, RunningLab)
         with made_topics(experiment, course.place, journal, display.pause, display.say, are_deleted=is_running):
             partitions = partitions_of(*experiment.topics)
-            with Watch(journal, cluster.bootstrap, observe, cluster.counts, display.refresh) as watch:
+            observe = observer(cluster.bootstrap, has_links=bool(experiment.moves_from))
+            with Watch(journal, observe, cluster.counts, display.refresh) as watch:
                 display.watch(watch, journal)
                 _load(experiment, course, journal, display)
             display.say(f"reading {len(partitions)} partitions from start to end")

@@ -8,6 +8,7 @@ from typing import Any, Final
 from confluent_kafka import KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
+from raylog.client.offsets import led_partitions
 from raylog.lab.clients.client import Place
 from raylog.lab.experiment import Experiment, Topics, Writes
 from raylog.lab.history.history import Part
@@ -113,10 +114,9 @@ def _wait_until_led(
 def _without_leader(admin: AdminClient, partitions: Sequence[Part]) -> Sequence[Part]:
     """Return the partitions without a leader. While nobody answers, these are all partitions."""
     try:
-        topics = admin.list_topics(timeout=_LED_S_MAX).topics
+        led = set(led_partitions(admin.list_topics(timeout=_LED_S_MAX)))
     except KafkaException:
         return partitions
-    led = {(name, one.id) for name, topic in topics.items() for one in topic.partitions.values() if one.leader >= 0}
     return [one for one in partitions if one not in led]
 
 

@@ -3,23 +3,21 @@ counted by nodes' ``/metrics``, or by the files in which a local cluster's roles
 """
 
 import threading
-import urllib.request
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections import Counter
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Self
 
-from prometheus_client import CollectorRegistry
-from prometheus_client.metrics_core import Metric
-from prometheus_client.multiprocess import MultiProcessCollector
-from prometheus_client.parser import text_string_to_metric_families
-
+from raylog.client.cluster import Cluster
+from raylog.client.controller import balance_of, links_of
+from raylog.client.moves import moves_under_way
+from raylog.client.node_metrics import STORE_REQUESTS, folder_samples, page_samples, sums
 from raylog.lab.history.journal import Journal
 from raylog.model.errors import RaylogError
 
-_REQUESTS: Final = "raylog_store_requests_total"
-_PAGE_S_MAX: Final = 2.0
+_LOOK_S_MAX: Final = 2.0
 
 Counts = Mapping[str, float]
 """Requests to the bucket by kind (put, put_if_absent, get, head, list, delete). Every attempt counts."""
@@ -27,27 +25,13 @@ LOOK_EVERY_S = 1.0
 
 
 def from_folder(folder: Path) -> Counts:
-    """Add up all roles that have ever counted in the folder (``metrics`` in the run's folder), including dead ones."""
-    return requests_of(MultiProcessCollector(CollectorRegistry(), path=str(folder)).collect())
+    """``folder`` is ``metrics`` in the run's folder. Raises RetryError."""
+    return sums(folder_samples(folder), STORE_REQUESTS, "kind")
 
 
 def from_pages(urls: Sequence[str]) -> Counts:
-    """Add up several nodes. Raises OSError when one of them does not answer, as the sum would go down without it."""
-    families: list[Metric] = []
-    for url in urls:
-        with urllib.request.urlopen(url, timeout=_PAGE_S_MAX) as page:
-            families += text_string_to_metric_families(page.read().decode())
-    return requests_of(families)
-
-
-def requests_of(families: Iterable[Metric]) -> Counts:
-    counts: dict[str, float] = {}
-    for family in families:
-        for sample in family.samples:
-            if sample.name == _REQUESTS:
-                kind = sample.labels["kind"]
-                counts[kind] = counts.get(kind, 0.0) + sample.value
-    return counts
+    """Add up several nodes. Raises RetryError when one of them does not answer, as the sum would go down without it."""
+    return sums((sample for url in urls for sample in page_samples(url, _LOOK_S_MAX)), STORE_REQUESTS, "kind")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -67,20 +51,42 @@ class Seen:
     yet."""
 
 
-Observe = Callable[[str], Seen]
-"""Asks the cluster at these addresses for its state. Raises RaylogError while it does not answer."""
-Count = Callable[[], Counts]
-"""Returns the counters of bucket requests. Raises OSError while a page does not answer."""
+def observer(bootstrap: str, *, has_links: bool) -> Callable[[], Seen]:
+    """Return a function that asks a cluster as 'raylog status' and 'raylog balance' do, and 'raylog link status' if it has links.
+    The function raises RaylogError while the cluster does not answer."""
+    cluster = Cluster(bootstrap=bootstrap, timeout_s=_LOOK_S_MAX)
+
+    def observe() -> Seen:
+        leaders = [leader for leader in balance_of(cluster)["leaders"] if leader["partitions"]]
+        led: Counter[str] = Counter()
+        for leader in leaders:
+            led[leader["node"]] += leader["partitions"]
+        return Seen(
+            brokers=len(cluster.metadata().brokers),
+            leaders=len(leaders),
+            led=led,
+            moving=len(moves_under_way(cluster)),
+            behind=_behind(cluster) if has_links else None,
+        )
+
+    return observe
+
+
+def _behind(cluster: Cluster) -> tuple[int, float] | None:
+
+    topics = [topic for link in links_of(cluster) for topic in link["topics"]]
+    if not topics or any(topic["records_behind"] is None for topic in topics):
+        return None
+    return sum(topic["records_behind"] for topic in topics), max(topic["seconds_behind"] for topic in topics)
 
 
 class Watch:
-    """Enter it to start looking. If a look gets no answer, its values are left out."""
+    """Enter it to start looking. If ``observe`` or ``count`` raises RaylogError, its values are left out."""
 
     def __init__(
-        self, journal: Journal, bootstrap: str, observe: Observe, count: Count, on_look: Callable[[], None]
+        self, journal: Journal, observe: Callable[[], Seen], count: Callable[[], Counts], on_look: Callable[[], None]
     ) -> None:
         self._journal = journal
-        self._bootstrap = bootstrap
         self._observe = observe
         self._count = count
         self._on_look = on_look
@@ -108,11 +114,11 @@ class Watch:
     def _look(self) -> None:
         at = self._journal.now()
         values: dict[str, object] = {}
-        with suppress(OSError):  # the next look counts them
+        with suppress(RaylogError):  # the next look counts them
             self.counts = self._count()
             values["requests"] = dict(self.counts)
         try:
-            seen = self.seen = self._observe(self._bootstrap)
+            seen = self.seen = self._observe()
             values |= {"brokers": seen.brokers, "leaders": seen.leaders, "led": dict(seen.led), "moving": seen.moving}
             if seen.behind is not None:
                 values["behind"], values["behind_s"] = seen.behind

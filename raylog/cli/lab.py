@@ -12,19 +12,14 @@ import typer
 from raylog.cli.interrupts import Interrupts
 from raylog.cli.options import Json
 from raylog.cli.output import note, print_json, print_table
-from raylog.client.cluster import Cluster
-from raylog.client.controller import balance_of, links_of
-from raylog.client.moves import moves_under_way
 from raylog.model.clock import SystemClock
 from raylog.model.errors import InvalidError, RaylogError
 
 if TYPE_CHECKING:
     from raylog.lab.experiment import Experiment
     from raylog.lab.outcome import Outcome
-    from raylog.lab.watch import Observe
 
 EXIT_UNSOUND = 1
-_LOOK_S_MAX = 2.0
 
 lab = typer.Typer(name="lab", help="Try out elastic scaling: run experiments, and compare them.", no_args_is_help=True)
 
@@ -78,6 +73,7 @@ def run(
 
     Exits with 1 if a record was lost, doubled or reordered, or if an event failed.
     """
+    from raylog.lab.facts import facts
     from raylog.lab.report.page import report as page_of
     from raylog.lab.report.page import verdict
     from raylog.lab.shipped import find
@@ -90,7 +86,7 @@ def run(
         )
     outcome = _run(chosen, keep, store)
     target.write_text(page_of(outcome), encoding="utf-8")
-    _print(outcome)
+    print_table(("", outcome.name), [(fact.name, fact.text) for fact in facts(outcome)], title=outcome.title)
     note(f"{verdict(outcome)}\nReport: {target}")
     return 0 if outcome.is_sound else EXIT_UNSOUND
 
@@ -162,9 +158,7 @@ def _run(experiment: "Experiment", keep: Path | None, store: str | None) -> "Out
                 display.pause(0)  # a signal may have come meanwhile
             stack.enter_context(display)
             journal = stack.enter_context(Journal(folder / "journal.jsonl", clock, display.acknowledged))
-            run_experiment(
-                experiment, folder.resolve(), journal, _observer(has_links=bool(experiment.moves_from)), display
-            )
+            run_experiment(experiment, folder.resolve(), journal, display)
         note("checking the history")
         return measure(list(events_of(journal.path)), experiment, describe_machine(clock))
     except RaylogError:
@@ -181,42 +175,3 @@ def _pause(interrupts: Interrupts) -> Callable[[float], None]:
             raise InterruptedRunError("The experiment was stopped before its end, and has no report.")
 
     return pause
-
-
-def _observer(*, has_links: bool) -> "Observe":
-    """Return a function that looks at a cluster by Kafka's protocol, as 'raylog status' and 'raylog balance' do, and 'raylog link
-    status' if the cluster has links."""
-    from raylog.lab.watch import Seen
-
-    clusters: dict[str, Cluster] = {}
-
-    def observe(bootstrap: str) -> Seen:
-        cluster = clusters.setdefault(bootstrap, Cluster.of(bootstrap, _LOOK_S_MAX, None))
-        leaders = [leader for leader in balance_of(cluster)["leaders"] if leader["partitions"]]
-        led: dict[str, int] = {}
-        for leader in leaders:
-            led[leader["node"]] = led.get(leader["node"], 0) + leader["partitions"]
-        return Seen(
-            brokers=len(cluster.metadata().brokers),
-            leaders=len(leaders),
-            led=led,
-            moving=len(moves_under_way(cluster)),
-            behind=_behind(cluster) if has_links else None,
-        )
-
-    return observe
-
-
-def _behind(cluster: Cluster) -> tuple[int, float] | None:
-    """How many records and seconds the copies of all linked topics are behind."""
-
-    topics = [topic for link in links_of(cluster) for topic in link["topics"]]
-    if not topics or any(topic["records_behind"] is None for topic in topics):
-        return None
-    return sum(topic["records_behind"] for topic in topics), max(topic["seconds_behind"] for topic in topics)
-
-
-def _print(outcome: "Outcome") -> None:
-    from raylog.lab.facts import facts
-
-    print_table(("", outcome.name), [(fact.name, fact.text) for fact in facts(outcome)], title=outcome.title)

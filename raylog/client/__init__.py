@@ -1,4 +1,4 @@
-"""What the commands, the console and data sets ask of a cluster. All but ``controller`` works with any Kafka.
+"""What the commands, the console, data sets and the lab ask of a cluster. All but ``controller`` works with any Kafka.
 
 - ``cluster`` has the cluster with its settings, and librdkafka's clients for it. ``connection`` sends what librdkafka has no
   request for.

@@ -80,7 +80,7 @@ def test_a_branch_ends_with_a_run_that_is_cut_short_unless_it_is_kept(
 ):
     signs, during = tmp_path / "bucket" / "branches" / "needed", []
 
-    def instead_of_ray(_experiment, _folder, _journal, _observe, display):
+    def instead_of_ray(_experiment, _folder, _journal, display):
         during.extend(signs.iterdir())
         end(display)
 

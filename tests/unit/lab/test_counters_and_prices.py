@@ -1,20 +1,24 @@
 """Requests to the bucket, by kind, and what they cost."""
 
+from pathlib import Path
+
 import pytest
-from prometheus_client import CollectorRegistry
+from prometheus_client import CollectorRegistry, generate_latest
 
 from raylog.lab.outcome import EXPRESS, STANDARD, for_latency
-from raylog.lab.watch import requests_of
+from raylog.lab.watch import from_pages
 from raylog.storage.stores.metered_store import StoreMetrics
 
 
-def test_every_attempt_counts_whatever_came_of_it() -> None:
+def test_every_attempt_counts_whatever_came_of_it(tmp_path: Path) -> None:
     registry = CollectorRegistry()
     metrics = StoreMetrics(registry)
     metrics.requests.labels("put", "ok").inc(3)
     metrics.requests.labels("put", "retry").inc(2)
     metrics.requests.labels("get", "not_found").inc()
-    assert requests_of(registry.collect()) == {"put": 5.0, "get": 1.0}
+    page = tmp_path / "metrics"
+    page.write_bytes(generate_latest(registry))
+    assert from_pages([page.as_uri()]) == {"put": 5.0, "get": 1.0}
 
 
 def test_writes_and_lists_cost_more_than_reads_and_deletes_nothing() -> None:

@@ -26,7 +26,7 @@ def shown(tmp_path: Path) -> Callable[..., str]:
         console = Console(file=written, force_terminal=terminal, width=100, color_system=None)
         display = Display("a run", console, clock, lambda _: None, STANDARD)
         with display, Journal(tmp_path / "journal", clock, display.acknowledged) as journal:
-            watch = Watch(journal, "", lambda _: SEEN, dict, display.refresh)
+            watch = Watch(journal, lambda: SEEN, dict, display.refresh)
             watch.seen, watch.counts = seen, {"put": 1000.0}
             display.watch(watch, journal)
             display.begin(journal.now(), 60)

@@ -16,7 +16,7 @@ def test_a_look_is_in_the_journal(tmp_path: Path) -> None:
     looked = threading.Event()
     with (
         Journal(tmp_path / "journal", SystemClock()) as journal,
-        Watch(journal, "a:1", lambda _: SEEN, lambda: {"put": 5.0}, looked.set) as watch,
+        Watch(journal, lambda: SEEN, lambda: {"put": 5.0}, looked.set) as watch,
     ):
         assert looked.wait(60)
         assert watch.seen == SEEN
@@ -27,13 +27,13 @@ def test_a_look_is_in_the_journal(tmp_path: Path) -> None:
 
 
 def test_what_does_not_answer_is_left_out(tmp_path: Path) -> None:
-    def away(_bootstrap: str) -> Seen:
+    def away() -> Seen:
         raise RetryError("It is away.")
 
     def gone() -> dict[str, float]:
-        raise ConnectionRefusedError
+        raise RetryError("Its page is away.")
 
     looked = threading.Event()
-    with Journal(tmp_path / "journal", SystemClock()) as journal, Watch(journal, "a:1", away, gone, looked.set):
+    with Journal(tmp_path / "journal", SystemClock()) as journal, Watch(journal, away, gone, looked.set):
         assert looked.wait(60)
     assert all(line.keys() == {"t", "event", "at"} for line in events_of(tmp_path / "journal"))
