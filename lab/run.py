@@ -7,6 +7,7 @@ Only the journal remains of a run. lab/measure.py computes the figures from it.
 import threading
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, closing
+from functools import partial
 from pathlib import Path
 from typing import Final, Self
 
@@ -22,7 +23,7 @@ from raylog.lab.history.journal import Journal
 from raylog.lab.live import Display
 from raylog.lab.local_cluster import LocalLab, RunningLab
 from raylog.lab.servers.kafka_server import missing_tools
-from raylog.lab.shapes import Later, PartOf, arrivals, even, zipf
+from raylog.lab.shapes import arrivals, zipf
 from raylog.lab.topics import made_topics, partitions_of
 from raylog.lab.watch import Watch, observer
 from raylog.model.clock import Random
@@ -60,8 +61,10 @@ def producers_of(experiment: Experiment, place: Place, journal: Journal) -> list
     made: list[NumberedProducer] = []
     for number, load in enumerate(experiment.loads):
         partitions = partitions_of(experiment.topics_named(load.topics))
-        shares = zipf(len(partitions), load.skew) if load.skew else even(len(partitions))
-        shape = PartOf(shape=Later(shape=load.shape, by_s=WARM_UP_S), count=load.producers)
+        shares = zipf(len(partitions), load.skew)
+        records = partial(
+            arrivals, load.shape, shares, load.record_bytes, producers=load.producers, warm_up_s=WARM_UP_S
+        )
         make = TransactionalProducer if load.writes is Writes.TRANSACTIONAL else NumberedProducer
         made += [
             make(
@@ -69,7 +72,7 @@ def producers_of(experiment: Experiment, place: Place, journal: Journal) -> list
                 place,
                 journal,
                 partitions=partitions,
-                arrivals=arrivals(shape, shares, load.record_bytes, Random(rng.random())),
+                arrivals=records(Random(rng.random())),
                 is_idempotent=load.writes is not Writes.PLAIN,
                 linger_ms=load.linger_ms,
             )

@@ -7,7 +7,7 @@ import math
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from itertools import accumulate
-from typing import NamedTuple, Protocol
+from typing import NamedTuple
 
 from raylog.model.clock import Random
 
@@ -20,17 +20,6 @@ class Arrival(NamedTuple):
     place: int
     """The number of the partition within the load, from 0."""
     size_bytes: int
-
-
-class Shape(Protocol):
-    """A rate in records a second, over time."""
-
-    @property
-    def most(self) -> float:
-        """An upper bound of the rate."""
-        ...
-
-    def rate(self, at_s: float) -> float: ...
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -81,39 +70,8 @@ class Diurnal:
         return self.per_second + (self.peak - self.per_second) * share
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Later:
-    """A shape that starts later. Until then its first rate holds, so that clients and servers are warm."""
-
-    shape: Shape
-    by_s: float
-
-    @property
-    def most(self) -> float:
-        return self.shape.most
-
-    def rate(self, at_s: float) -> float:
-        return self.shape.rate(max(at_s - self.by_s, 0.0))
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class PartOf:
-    """One of ``count`` equal parts of a shape."""
-
-    shape: Shape
-    count: int
-
-    @property
-    def most(self) -> float:
-        return self.shape.most / self.count
-
-    def rate(self, at_s: float) -> float:
-        return self.shape.rate(at_s) / self.count
-
-
-def even(count: int) -> tuple[float, ...]:
-    """Return the same share for every partition."""
-    return (1 / count,) * count
+Shape = Steady | Spike | Diurnal
+"""A ``rate`` in records a second over time, which is never above ``most``."""
 
 
 def zipf(count: int, exponent: float) -> tuple[float, ...]:
@@ -124,18 +82,22 @@ def zipf(count: int, exponent: float) -> tuple[float, ...]:
     return tuple(weight / total for weight in weights)
 
 
-def arrivals(shape: Shape, shares: Sequence[float], size_bytes: int, rng: Random) -> Iterator[Arrival]:
-    """Yield records without end, in the order of time. Yields none for a shape whose rate is always 0.
+def arrivals(
+    shape: Shape, shares: Sequence[float], size_bytes: int, rng: Random, *, producers: int = 1, warm_up_s: float = 0.0
+) -> Iterator[Arrival]:
+    """Yield the records of one of so many producers without end, in the order of time. Yields none for a shape whose rate is
+    always 0. The shape begins after the warm-up, during which its first rate holds.
 
     The method is thinning: candidates come at the shape's highest rate, and each is kept with the probability that the rate at
     its time gives.
     """
-    if shape.most <= 0:
+    most = shape.most / producers
+    if most <= 0:
         return
     places, bounds = range(len(shares)), list(accumulate(shares))
     at_s = 0.0
     while True:
-        at_s += rng.expovariate(shape.most)
-        if rng.random() * shape.most < shape.rate(at_s):
+        at_s += rng.expovariate(most)
+        if rng.random() * most < shape.rate(max(at_s - warm_up_s, 0.0)) / producers:
             [place] = rng.choices(places, cum_weights=bounds)
             yield Arrival(at_s, place, size_bytes)

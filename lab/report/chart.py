@@ -2,12 +2,13 @@
 Pure."""
 
 import math
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from html import escape
 from typing import Final
 
 Values = Sequence[float | None]
+"""One value per window. None is a gap."""
 
 WIDTH: Final = 560
 HEIGHT: Final = 220
@@ -23,14 +24,6 @@ COLOURS: Final = 6
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Line:
-    """One value per window. None is a gap."""
-
-    name: str
-    values: Values
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
 class Event:
     """An event: a vertical line, or a band if it lasted for a while."""
 
@@ -43,7 +36,8 @@ class Event:
 class Chart:
     title: str
     """The title, with the unit."""
-    lines: Sequence[Line]
+    lines: Mapping[str, Values]
+    """By their names."""
     seconds: float
     window_s: float
     events: Sequence[Event] = ()
@@ -56,13 +50,13 @@ def svg(chart: Chart) -> str:
     """Draw the chart alone. The page adds its title and legend."""
     rows = _label_rows(chart)
     top = 8 + _LABEL_ROW * max((row for _, row in rows if row is not None), default=-1) + _LABEL_ROW
-    known = [value for line in chart.lines for value in line.values if value is not None]
+    known = [value for line in chart.lines.values() for value in line if value is not None]
     ticks = log_ticks(known) if chart.is_log else nice_ticks(max(known, default=0.0), is_whole=chart.is_whole)
     scale = _Scale(seconds=chart.seconds, top=top, ticks=ticks, is_log=chart.is_log)
     parts = [
         *_axes(scale),
         *(_event(event, row, scale) for event, row in rows),
-        *(_line(line, number, chart, scale) for number, line in enumerate(chart.lines)),
+        *(_line(line, number, chart, scale) for number, line in enumerate(chart.lines.values())),
     ]
     return f'<svg viewBox="0 0 {WIDTH} {HEIGHT}" role="img" aria-label="{escape(chart.title)}">{"".join(parts)}</svg>'
 
@@ -164,9 +158,9 @@ def _event(event: Event, row: int | None, scale: _Scale) -> str:
     return f"{band}{line}{label}"
 
 
-def _line(line: Line, number: int, chart: Chart, scale: _Scale) -> str:
+def _line(line: Values, number: int, chart: Chart, scale: _Scale) -> str:
     runs: list[list[str]] = [[]]
-    for window, value in enumerate(line.values):
+    for window, value in enumerate(line):
         if value is None:
             runs.append([])
         else:

@@ -75,8 +75,8 @@ def _as_script(data: Mapping[str, Any]) -> str:
 def figure(drawn: chart.Chart) -> str:
     legend = "".join(
         f'<span><svg viewBox="0 0 20 8"><polyline class="{chart.line_class(number)}" points="0,4 20,4"/></svg>'
-        f"{escape(line.name)}</span>"
-        for number, line in enumerate(drawn.lines)
+        f"{escape(name)}</span>"
+        for number, name in enumerate(drawn.lines)
     )
     return f'<figure><h3>{escape(drawn.title)}</h3><div class="legend">{legend}</div>{chart.svg(drawn)}</figure>'
 

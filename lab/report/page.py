@@ -10,7 +10,7 @@ from raylog.lab.experiment import Kind
 from raylog.lab.facts import Better, Fact, facts, number
 from raylog.lab.outcome import ANOMALY_KINDS, Outcome
 from raylog.lab.report import html
-from raylog.lab.report.chart import Chart, Event, Line, Values
+from raylog.lab.report.chart import Chart, Event, Values
 
 GROUPS: Final = {
     "history": "Records",
@@ -122,7 +122,7 @@ def _chart(
     ]
     return Chart(
         title=title,
-        lines=[Line(name=name, values=values) for name, values in lines.items()],
+        lines=lines,
         seconds=max(outcome.seconds for outcome in runs.values()),
         window_s=next(iter(runs.values())).window_s,
         events=events,

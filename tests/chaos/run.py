@@ -11,14 +11,15 @@ import psutil
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from raylog.lab.clients.client import Place
-from raylog.lab.clients.consumers import Member, Reader
+from raylog.lab.clients.consumers import Member
 from raylog.lab.clients.producers import NumberedProducer
 from raylog.lab.history.history import Part
 from raylog.lab.history.journal import Journal
 from raylog.lab.run import read_all
-from raylog.lab.shapes import Steady, arrivals, even
+from raylog.lab.shapes import Steady, arrivals, zipf
 from tests.chaos.faults import Fault, Faults
 from tests.chaos.machine import Machine
+from tests.chaos.reader import Reader
 from tests.harness.cloud_servers import AzureServer, GcsServer
 from tests.harness.s3_servers import MinioServer, MotoServer
 from tests.harness.serve import ServeProcess
@@ -132,7 +133,7 @@ def _start_clients(
                     journal,
                     partitions=mine,
                     arrivals=arrivals(
-                        Steady(per_second=options.per_second), even(len(mine)), _RECORD_BYTES, Random(rng.random())
+                        Steady(per_second=options.per_second), zipf(len(mine), 0), _RECORD_BYTES, Random(rng.random())
                     ),
                     is_idempotent=kind != "plain",
                 )

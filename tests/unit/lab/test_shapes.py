@@ -4,12 +4,12 @@ from itertools import pairwise, takewhile
 
 import pytest
 
-from raylog.lab.shapes import Diurnal, Later, PartOf, Shape, Spike, Steady, arrivals, even, zipf
+from raylog.lab.shapes import Diurnal, Shape, Spike, Steady, arrivals, zipf
 from raylog.model.clock import Random
 
 
-def _until(shape: Shape, seconds: float, *, parts: int = 1) -> list:
-    made = arrivals(shape, even(parts), 100, Random(7))
+def _until(shape: Shape, seconds: float, *, parts: int = 1, **how) -> list:
+    made = arrivals(shape, zipf(parts, 0), 100, Random(7), **how)
     return list(takewhile(lambda arrival: arrival.at_s < seconds, made))
 
 
@@ -29,13 +29,13 @@ def test_a_day_begins_and_ends_at_night() -> None:
 
 
 def test_a_later_shape_begins_at_its_first_rate() -> None:
-    later = Later(shape=Spike(per_second=1, peak=9, from_s=0, for_s=1), by_s=5)
-    assert [later.rate(at) for at in (0, 4, 5.5, 6.5)] == [9, 9, 9, 1]
+    made = _until(Spike(per_second=100, peak=900, from_s=0, for_s=1), 7, warm_up_s=5)
+    rates = [sum(second <= arrival.at_s < second + 1 for arrival in made) for second in (0, 4, 5, 6)]
+    assert rates == pytest.approx([900, 900, 900, 100], rel=0.25)
 
 
 def test_parts_of_a_shape_add_up() -> None:
-    part = PartOf(shape=Steady(per_second=30), count=3)
-    assert part.rate(0) * 3 == part.most * 3 == 30
+    assert _until(Steady(per_second=30), 10, producers=3) == _until(Steady(per_second=10), 10)
 
 
 @pytest.mark.parametrize("exponent", [0.0, 0.8, 2.0])
@@ -43,7 +43,7 @@ def test_shares_are_all_of_it_and_fall_with_the_rank(exponent: float) -> None:
     shares = zipf(10, exponent)
     assert sum(shares) == pytest.approx(1)
     assert all(before >= after for before, after in pairwise(shares))
-    assert (shares == pytest.approx(even(10))) == (exponent == 0)
+    assert (shares == pytest.approx((0.1,) * 10)) == (exponent == 0)
 
 
 def test_arrivals_come_in_the_order_of_time_at_the_shapes_rate() -> None:
@@ -66,4 +66,4 @@ def test_a_skewed_load_goes_where_its_shares_say() -> None:
 
 
 def test_a_shape_that_never_sends_has_no_arrivals() -> None:
-    assert list(arrivals(Steady(per_second=0), even(1), 1, Random(1))) == []
+    assert list(arrivals(Steady(per_second=0), zipf(1, 0), 1, Random(1))) == []

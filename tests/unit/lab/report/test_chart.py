@@ -4,11 +4,11 @@ import xml.etree.ElementTree as ET
 
 import pytest
 
-from raylog.lab.report.chart import COLOURS, HEIGHT, WIDTH, Chart, Event, Line, line_class, log_ticks, nice_ticks, svg
+from raylog.lab.report.chart import COLOURS, HEIGHT, WIDTH, Chart, Event, line_class, log_ticks, nice_ticks, svg
 
 
 def _chart(**changed: object) -> Chart:
-    values = {"title": "A & B", "lines": [Line(name="a", values=[1, 2, 3])], "seconds": 3.0, "window_s": 1.0}
+    values = {"title": "A & B", "lines": {"a": [1, 2, 3]}, "seconds": 3.0, "window_s": 1.0}
     return Chart(**(values | changed))  # type: ignore[arg-type]
 
 
@@ -48,17 +48,17 @@ def test_higher_values_are_higher_and_later_ones_further_right() -> None:
 
 
 def test_what_is_not_known_is_a_gap_and_a_lone_value_a_dot() -> None:
-    tree = _tree(_chart(lines=[Line(name="a", values=[1, 2, None, 3, None])], seconds=5.0))
+    tree = _tree(_chart(lines={"a": [1, 2, None, 3, None]}, seconds=5.0))
     assert [len(line) for line in _points(tree)] == [2]
     assert len(list(tree.iter("circle"))) == 1
 
 
 def test_a_chart_of_nothing_is_one_of_axes() -> None:
-    assert _points(_tree(_chart(lines=[Line(name="a", values=[None] * 3)]))) == []
+    assert _points(_tree(_chart(lines={"a": [None] * 3}))) == []
 
 
 def test_a_log_scale_gives_each_decade_the_same_height() -> None:
-    [points] = _points(_tree(_chart(lines=[Line(name="a", values=[1, 10, 100])], is_log=True)))
+    [points] = _points(_tree(_chart(lines={"a": [1, 10, 100]}, is_log=True)))
     (_, first), (_, second), (_, third) = points
     assert first - second == pytest.approx(second - third, abs=0.2)
 
