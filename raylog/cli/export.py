@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable, Mapping
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import asdict
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Final
 
@@ -81,8 +82,7 @@ async def export(
     pattern = compiled(topics)
     folder = ExportFolder(to)
     folder.check()
-    exported = ExportedCluster(cluster)
-    url = store or exported.bucket()
+    url = store or _bucket(cluster)
     async with opened(url, "--store", clock, rng) as bucket:
         source = Source(bucket, clock=clock, rng=rng, limits=Limits().log)
         exporter = Exporter(source, folder, lambda name: pattern.fullmatch(name) is not None)
@@ -95,7 +95,7 @@ async def export(
             return _print_plan(exporter, speed, json=json)
         from raylog.actors.batch_tasks import ray_copier
 
-        static = exported.static_settings() if follow or store is None else {}
+        static = _static_settings(cluster) if follow or store is None else {}
         folder.open(source.metadata.cluster_id)
         try:
             await exporter.resume()
@@ -106,7 +106,7 @@ async def export(
                 with _progress(exporter.bytes_left) as on_copied:
                     await run.catch_up(on_copied)
                 if follow:
-                    await run.follow(exported, quiet)
+                    await run.follow(partial(_ends, cluster), quiet)
                 finished = run.finish(static)
         finally:
             folder.close()
@@ -185,40 +185,38 @@ def _print_finished(exporter: "Exporter", finished: "Finished", *, follow: bool,
     )
 
 
-class ExportedCluster:
-    def __init__(self, cluster: Cluster) -> None:
-        self._cluster = cluster
+def _bucket(cluster: Cluster) -> str:
+    """The URL of its bucket. Raises InvalidError, RetryError."""
+    try:
+        url = bucket_url(cluster)
+    except RetryError as error:
+        raise RetryError(f"{error} Without a cluster, name the bucket with --store.") from error
+    if url is None:
+        raise InvalidError(
+            f"The cluster at {cluster.bootstrap} does not say where its bucket is: name it with --store."
+        )
+    return url
 
-    def bucket(self) -> str:
-        """The URL of its bucket. Raises InvalidError, RetryError."""
-        try:
-            url = bucket_url(self._cluster)
-        except RetryError as error:
-            raise RetryError(f"{error} Without a cluster, name the bucket with --store.") from error
-        if url is None:
-            raise InvalidError(
-                f"The cluster at {self._cluster.bootstrap} does not say where its bucket is: name it with --store."
-            )
-        return url
 
-    def ends(self, logs: Iterable[tuple[str, int]]) -> dict[str, int]:
-        """Where these partitions end, by the folders of their logs. Raises RetryError."""
-        try:
-            found = list_offsets(self._cluster, logs, LATEST)
-        except InvalidError as error:
-            raise RetryError(str(error)) from error  # a topic has been deleted since
-        return {f"{topic}-{number}": end for (topic, number), end in found.items()}
+def _ends(cluster: Cluster, logs: Iterable[tuple[str, int]]) -> dict[str, int]:
+    """Where these partitions end, by the folders of their logs. Raises RetryError."""
+    try:
+        found = list_offsets(cluster, logs, LATEST)
+    except InvalidError as error:
+        raise RetryError(str(error)) from error  # a topic has been deleted since
+    return {f"{topic}-{number}": end for (topic, number), end in found.items()}
 
-    def static_settings(self) -> dict[str, str]:
-        """The settings of brokers in Raylog's configuration file. Raises RetryError."""
 
-        broker = str(next(iter(self._cluster.metadata().brokers)))
-        entries: Mapping[str, Any] = settings_of(self._cluster, [broker], of_brokers=True)[broker]
-        return {
-            name: entry.value
-            for name, entry in entries.items()
-            if entry.source == ConfigSource.STATIC_BROKER
-            and (key := BROKER_CONFIGS.get(name)) is not None
-            and (key.dynamic or key.at_start)
-            and name not in _LIMITS
-        }
+def _static_settings(cluster: Cluster) -> dict[str, str]:
+    """The settings of brokers in Raylog's configuration file. Raises RetryError."""
+
+    broker = str(next(iter(cluster.metadata().brokers)))
+    entries: Mapping[str, Any] = settings_of(cluster, [broker], of_brokers=True)[broker]
+    return {
+        name: entry.value
+        for name, entry in entries.items()
+        if entry.source == ConfigSource.STATIC_BROKER
+        and (key := BROKER_CONFIGS.get(name)) is not None
+        and (key.dynamic or key.at_start)
+        and name not in _LIMITS
+    }

@@ -6,14 +6,11 @@ controller. Its metadata begins with a snapshot, not with a log of changes, and 
 
 import os
 import uuid
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Final
 
-from raylog.controller.metadata.entities import TopicState
-from raylog.controller.metadata.state import MetadataState
-from raylog.export.export_folder import ExportFolder
-from raylog.export.exporter import LogCopy
+from raylog.export.exporter import Exporter
 from raylog.export.formats import metadata_records as records
 from raylog.export.formats.text_files import (
     CLEAN_SHUTDOWN,
@@ -36,26 +33,17 @@ _ABOUT = """The broker of this folder, as 'raylog export' has left it. Change th
 bin/kafka-server-start.sh {path}"""
 
 
-def finish_folder(
-    folder: ExportFolder,
-    topics: Sequence[TopicState],
-    logs: Mapping[str, LogCopy],
-    metadata: MetadataState,
-    static: Mapping[str, str],
-    *,
-    now_ms: int,
-) -> list[LeftOut]:
+def finish_folder(exporter: Exporter, static: Mapping[str, str], *, now_ms: int) -> list[LeftOut]:
     """Make the folder one that a broker starts on. Every log is copied to its end. ``static``: the settings of Raylog's
     configuration file, as far as they are known. Returns the settings that stay behind."""
+    folder, logs, metadata = exporter.folder, exporter.logs, exporter.source.metadata
     folder.remove_others(logs)
-    finish_logs(folder, logs, now_ms=now_ms)
+    finish_logs(exporter, now_ms=now_ms)
     starts = {(log.topic, log.number): log.log_start_offset for log in logs.values() if log.log_start_offset}
     ends = {(log.topic, log.number): log.end_offset for log in logs.values()}
     left_out: list[LeftOut] = []
     settings = cluster_settings(in_force(static, metadata.broker_configs, metadata.own_broker_configs), left_out)
-    snapshot = records.encode_snapshot(
-        [*_records(topics, logs, metadata, settings, folder.state.directory_id, left_out)], now_ms=now_ms
-    )
+    snapshot = records.encode_snapshot([*_records(exporter, settings, left_out)], now_ms=now_ms)
     write_text(folder.path / LOG_STARTS, offset_checkpoint(starts))
     for name in (RECOVERY_POINTS, HIGH_WATERMARKS):
         write_text(folder.path / name, offset_checkpoint(ends))
@@ -75,37 +63,31 @@ def finish_folder(
     return left_out
 
 
-def finish_logs(folder: ExportFolder, logs: Mapping[str, LogCopy], *, now_ms: int) -> None:
+def finish_logs(exporter: Exporter, *, now_ms: int) -> None:
     """End every log for a broker to go on. Those that have not changed since are left alone, so this can be done in advance."""
-    for name, log in logs.items():
+    for name, log in exporter.logs.items():
         bounds = log.bounds
         if log.finished == bounds:
             continue
-        path, state = folder.log(name), log.source.snapshot()
+        path, state = exporter.folder.log(name), log.source.snapshot()
         with KafkaLog(path, log.partition.topic_id, log.rules) as copied:
             copied.finish(log.end_offset, producers=state.producers, epochs=state.leader_epochs, now_ms=now_ms)
         remove_below(path, log.log_start_offset)
         log.finished = bounds
 
 
-def _records(
-    topics: Iterable[TopicState],
-    logs: Mapping[str, LogCopy],
-    metadata: MetadataState,
-    settings: ClusterSettings,
-    directory: uuid.UUID,
-    left_out: list[LeftOut],
-) -> Iterator[bytes]:
+def _records(exporter: Exporter, settings: ClusterSettings, left_out: list[LeftOut]) -> Iterator[bytes]:
     """The cluster's metadata, in Kafka's records."""
+    metadata, directory = exporter.source.metadata, exporter.folder.state.directory_id
     yield records.feature_level("metadata.version", records.METADATA_VERSION)
     for name, value in settings.in_metadata.items():
         yield records.config(records.BROKER_RESOURCE, "", name, value)
-    for topic in topics:
+    for topic in exporter.topics:
         yield records.topic(topic.name, topic.topic_id)
         for name, value in topic_settings(topic.name, topic.configs, left_out).items():
             yield records.config(records.TOPIC_RESOURCE, topic.name, name, value)
         for number in range(len(topic.partitions)):
-            epochs = logs[f"{topic.name}-{number}"].source.epochs
+            epochs = exporter.logs[f"{topic.name}-{number}"].source.epochs
             yield records.partition(
                 topic.topic_id, number, node=NODE_ID, directory=directory, leader_epoch=max(0, epochs.latest)
             )

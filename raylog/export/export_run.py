@@ -11,14 +11,13 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final, Protocol
+from typing import Final
 
 from raylog.coordination.transactions.records import decode_key, decode_value
 from raylog.coordination.transactions.state import Transaction
 from raylog.export.broker_files import finish_folder, finish_logs
 from raylog.export.copier import Copier, Ends
-from raylog.export.export_folder import ExportFolder
-from raylog.export.exporter import Exporter, LogCopy
+from raylog.export.exporter import Exporter
 from raylog.export.kafka_log import segment_offsets
 from raylog.export.log_segment import LOG, segment_file
 from raylog.export.settings import LeftOut
@@ -36,6 +35,8 @@ _LOOK_EVERY_S: Final = 1.0
 _SAMPLE_BYTES: Final = 32 << 20
 
 Say = Callable[[str], None]
+AskEnds = Callable[[list[tuple[str, int]]], Ends]
+"""Asks the cluster where these partitions end. It blocks, and raises RetryError."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -76,8 +77,9 @@ def _behind(ends: Ends, copied: Ends) -> int:
     return sum(max(0, end - copied.get(name, 0)) for name, end in ends.items())
 
 
-def open_transactions(folder: ExportFolder, logs: Mapping[str, LogCopy]) -> list[str]:
+def open_transactions(exporter: Exporter) -> list[str]:
     """The ids, or the partitions whose transactions have none that is known. Raises CorruptError."""
+    folder, logs = exporter.folder, exporter.logs
     waiting = {name for name, log in logs.items() if log.has_open_transactions}
     if not waiting:
         return []
@@ -106,12 +108,6 @@ def _open_in(folder: Path, log_start_offset: int) -> dict[str, Transaction]:
                 if record.value is not None and (state := decode_value(record.value)).status.is_open:
                     found[name] = state
     return found
-
-
-class AskCluster(Protocol):
-    """The cluster that is exported. Its methods block."""
-
-    def ends(self, logs: list[tuple[str, int]]) -> Ends: ...
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -143,27 +139,28 @@ class ExportRun:
             await self._clock.sleep(_LOOK_EVERY_S)
             await self._exporter.refresh()
 
-    async def follow(self, cluster: AskCluster, quiet_s: float) -> None:
+    async def follow(self, ask_ends: AskEnds, quiet_s: float) -> None:
         """Follow the cluster until nothing has been written to its topics for ``quiet_s``, everything is copied, and no
         transaction is open. Raises CorruptError."""
         cut_over = CutOver()
         while True:
             try:
-                standing = await self._look(cluster, cut_over, copies=True)
+                standing = await self._look(ask_ends, cut_over, copies=True)
                 if standing.records_behind:
                     self._tell("following: the newest records are not in the bucket yet")
                 elif standing.quiet_s < quiet_s:
                     self._tell("following: the folder has what the cluster has. Stop the producers when you are ready.")
                     if standing.quiet_s > quiet_s / 2:
-                        await asyncio.to_thread(self._finish_logs)  # in advance, as clients may be waiting already
+                        # In advance, as clients may be waiting already.
+                        await asyncio.to_thread(finish_logs, self._exporter, now_ms=self._clock.wall_ms())
                 elif not standing.is_complete(quiet_s):
                     self._tell("waiting for the offsets that consumers commit")
-                elif pending := self._open_transactions():
+                elif pending := open_transactions(self._exporter):
                     self._tell(
                         f"waiting for open transactions ({', '.join(pending[:5])}): they end by their time-out, or by 'raylog "
                         "transactions abort'"
                     )
-                elif not (await self._look(cluster, cut_over)).records_behind:
+                elif not (await self._look(ask_ends, cut_over)).records_behind:
                     if standing.commits_behind:
                         self._tell("Consumers still commit offsets. The folder does not have the last ones.")
                     return
@@ -175,27 +172,19 @@ class ExportRun:
 
     def finish(self, static: Mapping[str, str]) -> Finished:
         """Write what a broker needs. ``static``: see ``finish_folder``."""
-        exporter, now_ms = self._exporter, self._clock.wall_ms()
-        left_out = finish_folder(
-            exporter.folder, exporter.topics, exporter.logs, exporter.source.metadata, static, now_ms=now_ms
-        )
-        return Finished(as_of_ms=now_ms, left_out=left_out, open_transactions=self._open_transactions())
+        now_ms = self._clock.wall_ms()
+        left_out = finish_folder(self._exporter, static, now_ms=now_ms)
+        return Finished(as_of_ms=now_ms, left_out=left_out, open_transactions=open_transactions(self._exporter))
 
-    async def _look(self, cluster: AskCluster, cut_over: CutOver, *, copies: bool = False) -> Standing:
+    async def _look(self, ask_ends: AskEnds, cut_over: CutOver, *, copies: bool = False) -> Standing:
         """Compare the folder with what the cluster says now. ``copies``: after copying what the bucket has."""
         logs = self._exporter.logs
-        ends = await asyncio.to_thread(cluster.ends, [(log.topic, log.number) for log in logs.values()])
+        ends = await asyncio.to_thread(ask_ends, [(log.topic, log.number) for log in logs.values()])
         if copies:
             await self._exporter.refresh()
             await self.catch_up()
         copied = {name: max(log.next_offset, log.end_offset) for name, log in self._exporter.logs.items()}
         return cut_over.look(ends, copied, now_s=self._clock.monotonic())
-
-    def _finish_logs(self) -> None:
-        finish_logs(self._exporter.folder, self._exporter.logs, now_ms=self._clock.wall_ms())
-
-    def _open_transactions(self) -> list[str]:
-        return open_transactions(self._exporter.folder, self._exporter.logs)
 
     def _tell(self, text: str) -> None:
         """Say it once."""

@@ -112,7 +112,7 @@ def test_a_followed_cluster_is_exported_to_its_last_record(shared_cluster, new_t
         await exporter.refresh()
         folder.open(source.metadata.cluster_id)
         following = ExportRun(exporter, StoreCopier(store), 2, clock=clock, say=say)
-        await following.follow(Ends(shared_cluster), quiet_s=2)
+        await following.follow(Ends(shared_cluster).ends, quiet_s=2)
         finished = following.finish({})
         folder.close()
         await store.close()
