@@ -1,19 +1,25 @@
-"""The options that describe a cluster, for the commands that start one. Builds the configuration from them and from a file."""
+"""The options that describe a cluster, for the commands that start one. Builds the configuration from them and from a file,
+and connects to the Ray cluster that they name."""
 
-from collections.abc import MutableMapping
+from collections.abc import Iterator, MutableMapping
+from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
-from typing import Annotated, Any, Final
+from typing import TYPE_CHECKING, Annotated, Any, Final
 from urllib.parse import urlsplit
 
 import typer
 
 from raylog.cli.options import Command, with_options
 from raylog.model import broker_config
+from raylog.model.clock import SystemClock
 from raylog.model.config import ClusterConfig, read_config_file, without_named_tables
 from raylog.model.errors import InvalidError
 from raylog.model.limits import ON_A_FOLDER, Limits
 from raylog.model.security import CredentialAlteration, user_credentials
+
+if TYPE_CHECKING:
+    from raylog.actors.joined_cluster import JoinedCluster
 
 TlsCertificate = Annotated[
     str | None, typer.Option(metavar="FILE", help="Encrypt clients' connections with this certificate (PEM).")
@@ -89,6 +95,19 @@ def with_settings(command: Command) -> Command:
 
     options = {name: (type_, False if name == "sasl" else None) for name, type_ in _SETTINGS.items()}
     return with_options(options, chosen)(command)
+
+
+@contextmanager
+def joined(address: str) -> Iterator["JoinedCluster"]:
+    """Connect to the Raylog of a Ray cluster. Leaving the context does not stop it."""
+    from raylog.actors.joined_cluster import JoinedCluster
+
+    cluster = JoinedCluster(address, SystemClock())
+    cluster.connect()
+    try:
+        yield cluster
+    finally:
+        cluster.leave()
 
 
 def cluster_config(

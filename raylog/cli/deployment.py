@@ -5,19 +5,18 @@ command line in Raylog's environment.
 
 import os
 import sys
-from collections.abc import Iterator
-from contextlib import contextmanager
 from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
+from rich.console import Console
 
-from raylog.cli.cluster_options import RayAddress, cluster_config, with_admin, with_settings
+from raylog.cli.cluster_options import RayAddress, cluster_config, joined, with_admin, with_settings
 from raylog.cli.interrupts import InterruptedStartError, Interrupts
 from raylog.cli.options import Json, Timeout, Yes, confirm, on_cluster
 from raylog.cli.output import note, note_until_done, print_json, print_table
+from raylog.cli.serve import announce
 from raylog.client.cluster import Cluster
 from raylog.client.controller import finish_upgrade, versions_of, what_is_left
-from raylog.model.clock import SystemClock
 from raylog.model.config import Change, ClusterConfig, change
 from raylog.model.errors import AlreadyExistsError, InvalidError, RetryError
 from raylog.model.features import METADATA_VERSION
@@ -50,9 +49,6 @@ def start(
     Raylog keeps running after this command, and starts on nodes that join later. 'raylog stop' ends it. If it runs already, it
     takes new settings of this command while clients go on, such as another WAL class.
     """
-    from rich.console import Console
-
-    from raylog.cli.serve import announce
 
     def wanted(running: ClusterConfig | None = None) -> tuple[ClusterConfig, list[CredentialAlteration]]:
         return with_admin(cluster_config(**settings, joins=True, running=running), os.environ)
@@ -104,19 +100,6 @@ def stop(address: RayAddress = "auto") -> None:
         cluster.check()
         cluster.stop(note)
     note("stopped")
-
-
-@contextmanager
-def joined(address: str) -> Iterator["JoinedCluster"]:
-    """Connect to the Raylog of a Ray cluster. Leaving the context does not stop it."""
-    from raylog.actors.joined_cluster import JoinedCluster
-
-    cluster = JoinedCluster(address, SystemClock())
-    cluster.connect()
-    try:
-        yield cluster
-    finally:
-        cluster.leave()
 
 
 def drain(

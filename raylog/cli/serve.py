@@ -3,23 +3,30 @@ cluster."""
 
 import os
 from collections.abc import Callable
-from typing import Annotated, Any
+from functools import partial
+from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 from rich.console import Console
 
-from raylog.cli.cluster_options import cluster_config, with_admin, with_settings
+from raylog.cli.cluster_options import cluster_config, joined, with_admin, with_settings
 from raylog.cli.console import open_door, reserve_address
 from raylog.cli.interrupts import InterruptedStartError, Interrupts
 from raylog.model.clock import SystemClock
 from raylog.model.config import ClusterConfig
 from raylog.model.security import OPEN, CredentialAlteration, unverified_claims
 
+if TYPE_CHECKING:
+    from raylog.actors.joined_cluster import JoinedCluster
+    from raylog.actors.local_cluster import LocalCluster
+
 _LOOK_EVERY_S = 0.5
 """How often the command looks whether Ray's own processes have ended."""
 
 Step = Callable[[str], None]
 """It is told what is being done."""
+Check = Callable[[], None]
+"""Raises InterruptedStartError if the command is to stop."""
 Served = tuple[ClusterConfig, list[str]]
 """The configuration in use, and the addresses that are served."""
 
@@ -43,51 +50,33 @@ def serve(
     All state is in the bucket; with a file WAL, the latest seconds are in the WAL's folder. Start again with the same ones, and
     every acknowledged record, offset and topic is there.
     """
-    resolved = cluster_config(**settings, console=console, joins=address is not None)
-    resolved, users = with_admin(resolved, os.environ)
-    return _serve_here(resolved, users) if address is None else _serve_on(resolved, users, address)
+    config, users = with_admin(cluster_config(**settings, console=console, joins=address is not None), os.environ)
+    if address is None:
+        return _serve_here(config, users)
+    with joined(address) as cluster:
+        cluster.require_absent()
+        return _until_interrupted(cluster, config, partial(cluster.start, config, users), is_alone=False)
 
 
 def _serve_here(config: ClusterConfig, users: list[CredentialAlteration]) -> int:
     """Serve from an embedded Ray, and return the exit code."""
     from raylog.actors.local_cluster import LocalCluster
 
-    clock = SystemClock()
-    cluster = LocalCluster(config, clock)
+    cluster = LocalCluster(config, SystemClock())
 
-    def start(step: Step, interrupts: Interrupts) -> Served:
+    def start(step: Step, check: Check) -> Served:
         from raylog.actors.this_node import advertised_address
 
-        cluster.start(users, step, interrupts.check)
+        cluster.start(users, step, check)
         return cluster.config, [str(advertised_address(cluster.config))]
 
-    return _until_interrupted(config, start, cluster.check, cluster.stop, clock, is_alone=True)
-
-
-def _serve_on(config: ClusterConfig, users: list[CredentialAlteration], address: str) -> int:
-    """Serve from a running Ray cluster, and return the exit code."""
-    from raylog.actors.joined_cluster import JoinedCluster
-
-    clock = SystemClock()
-    cluster = JoinedCluster(address, clock)
-    cluster.connect()
-    try:
-        cluster.require_absent()
-
-        def start(step: Step, interrupts: Interrupts) -> Served:
-            return cluster.start(config, users, step, interrupts.check)
-
-        return _until_interrupted(config, start, cluster.check, cluster.stop, clock, is_alone=False)
-    finally:
-        cluster.leave()
+    return _until_interrupted(cluster, config, start, is_alone=True)
 
 
 def _until_interrupted(
+    cluster: "LocalCluster | JoinedCluster",
     wanted: ClusterConfig,
-    start: Callable[[Step, Interrupts], Served],
-    check: Callable[[], None],
-    stop: Callable[[Step], None],
-    clock: SystemClock,
+    start: Callable[[Step, Check], Served],
     *,
     is_alone: bool,
 ) -> int:
@@ -97,6 +86,7 @@ def _until_interrupted(
     interrupts = Interrupts()
     interrupts.install()
     console = Console(stderr=True, highlight=False)
+    clock = SystemClock()
     begun = clock.monotonic()
 
     def step(text: str) -> None:
@@ -104,13 +94,13 @@ def _until_interrupted(
 
     exit_code = 0
     try:
-        config, addresses = start(step, interrupts)
+        config, addresses = start(step, interrupts.check)
         interrupts.install()
         if bound is not None:
             door = open_door(bound, config, ",".join(addresses), clock, is_alone=is_alone)
         announce(console, config, addresses, "  (Ctrl-C stops it)", page="" if door is None else door.url)
         while not interrupts.wait(_LOOK_EVERY_S):
-            check()
+            cluster.check()
     except (InterruptedStartError, SystemExit):
         # While Ray starts, it answers SIGTERM with SystemExit.
         exit_code = interrupts.exit_code
@@ -119,7 +109,7 @@ def _until_interrupted(
         step("stopping")
         if door is not None:
             door.close()
-        stop(step)
+        cluster.stop(step)
     step("stopped before it served" if exit_code else "stopped")
     return exit_code
 

@@ -10,7 +10,7 @@ from typing import Annotated, Any
 import typer
 
 from raylog.cli.balance import size
-from raylog.cli.deployment import joined
+from raylog.cli.cluster_options import joined
 from raylog.cli.options import Json, on_cluster
 from raylog.cli.output import note, print_json, print_table
 from raylog.client.cluster import Cluster
