@@ -7,8 +7,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from raylog.client.group_moves import move, planned_moves
-from raylog.client.groups import Group, by_name, delete_groups, description, positions_of, rows_of
-from raylog.client.offsets import partitions_of
+from raylog.client.groups import Group, by_name, delete_groups, description, rows_of
 from raylog.console.group_pace import LOOKS_MAX, Look, keeps_up, look_of, pace_of, reasons, verdict
 from raylog.console.registry import Ask, Page, answers
 from raylog.model.clock import SystemClock
@@ -65,11 +64,9 @@ def move_offsets(ask: Ask) -> Any:
     if (to is None) == (by is None) or not isinstance(to, str | None) or not isinstance(by, int | None):
         raise InvalidError("Say where the offsets are to go: either 'to' a place, or 'by' a number of records.")
     known = _known(ask)
-    before = positions_of(ask.cluster, known)
-    places = sorted(partitions_of(ask.cluster, [str(topic)])) if topic else sorted(before)
-    if not places:
+    planned = planned_moves(ask.cluster, known, [str(topic)] if topic else (), to, by)
+    if not planned:
         raise InvalidError("The group has no committed offsets: choose a topic.")
-    planned = planned_moves(ask.cluster, places, before, to, by)
     if ask.body.get("preview") is not True:
         move(ask.cluster, known, planned)
         ask.kept.forget(f"group {known.name}", "groups-list")

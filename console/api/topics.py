@@ -7,7 +7,7 @@ from raylog.client.balance_text import why_here
 from raylog.client.connection import describe_resource, raise_refusal
 from raylog.client.controller import balance_of
 from raylog.client.groups import Positions, all_groups, readable_positions
-from raylog.client.lag import lags_of, longest
+from raylog.client.lag import lags_of, total
 from raylog.client.topics import (
     add_partitions,
     alter_settings,
@@ -109,14 +109,10 @@ def groups(ask: Ask) -> Any:
     states, positions = ask.kept.get("groups", _GROUPS_S, lambda _: _committed(ask))
     own = {group: {place: at for place, at in its.items() if place[0] == name} for group, its in positions.items()}
     lags = lags_of(ask.cluster, {group: its for group, its in own.items() if its})
+    totals = {group: total(its.values()) for group, its in lags.items()}
     return [
-        {
-            "group": group,
-            "state": states[group],
-            "records": sum(lag.records or 0 for lag in of_group.values()),
-            "seconds": longest(lag.seconds for lag in of_group.values()),
-        }
-        for group, of_group in lags.items()
+        {"group": group, "state": states[group], "records": lag.records or 0, "seconds": lag.seconds}
+        for group, lag in totals.items()
     ]
 
 

@@ -9,7 +9,7 @@ from typing import Annotated
 import typer
 
 from raylog.cli.options import Json, Yes, confirm, on_cluster
-from raylog.cli.output import note, print_json, print_table
+from raylog.cli.output import note, print_json, print_rows, print_table
 from raylog.client.access import (
     NO_LIMIT,
     Entity,
@@ -92,12 +92,7 @@ def list_acls(cluster: Cluster, json: Json = False) -> None:
     rows = known_acls(cluster)
     if json:
         return print_json(rows)
-    columns = ("principal", "permission", "operation", "resource", "name", "host")
-    print_table(
-        columns,
-        [[row[name] for name in columns] for row in rows],
-        empty="There are no ACLs: 'raylog acls allow' makes some.",
-    )
+    print_rows(rows, empty="There are no ACLs: 'raylog acls allow' makes some.")
 
 
 @acls.command()

@@ -7,11 +7,10 @@ from typing import Annotated
 import typer
 
 from raylog.cli.options import Json, Yes, confirm, on_cluster
-from raylog.cli.output import note, print_json, print_table
+from raylog.cli.output import note, print_json, print_rows, print_table
 from raylog.client.cluster import Cluster
 from raylog.client.group_moves import move, planned_moves
-from raylog.client.groups import Group, by_name, delete_groups, description, no_group, positions_of, rows_of
-from raylog.client.offsets import partitions_of
+from raylog.client.groups import Group, by_name, delete_groups, description, no_group, rows_of
 from raylog.client.redrive import ROUNDS_MAX
 from raylog.doctor.findings import age
 from raylog.model.errors import InvalidError
@@ -108,17 +107,14 @@ def reset_offsets(
     if bool(topic) == all_topics:
         raise InvalidError("Say which offsets are to move: either --topic TOPIC, or --all-topics.")
     group = by_name(cluster).get(name, Group(name=name))
-    committed = positions_of(cluster, group)
-    places = sorted(committed if all_topics else partitions_of(cluster, topic or []))
-    if not places:
+    planned = planned_moves(cluster, group, topic or (), to, by)
+    if not planned:
         raise InvalidError(f"The group '{name}' has no committed offsets: name topics with --topic.")
-    planned = planned_moves(cluster, places, committed, to, by)
     if not dry_run:
         move(cluster, group, planned)
     if json:
         return print_json([{**row, "done": not dry_run} for row in planned])
-    rows = [tuple(row.values()) for row in planned]
-    print_table(("topic", "partition", "before", "after"), rows, title="would move" if dry_run else "moved")
+    print_rows(planned, title="would move" if dry_run else "moved")
 
 
 def _shown_partitions(places: list[dict[str, object]]) -> str:

@@ -5,7 +5,6 @@ A limit's text is the docstring under its field in ``raylog.model.limits``. ``_T
 
 import ast
 import inspect
-import re
 from collections.abc import Iterator
 from dataclasses import fields
 from pathlib import Path
@@ -104,29 +103,16 @@ def document() -> str:
     return "\n".join((*lines, ""))
 
 
-def names_mentioned() -> set[str]:
-    """The limits and settings that the page's own text names."""
-    return set(re.findall(r"`([a-z]+(?:\.[a-z_]+)+)`", _INTRODUCTION)) | _TURNED
-
-
-def limit_names() -> set[str]:
-    return {f"{group}.{f.name}" for group in _GROUPS for f in fields(_group(group))}
-
-
 def _all() -> Iterator[tuple[str, str, str]]:
     """Name, default and text of each."""
     for group in _GROUPS:
-        texts = _docstrings(type(_group(group)))
-        for f in fields(_group(group)):
-            value = _shown(f.name, getattr(_group(group), f.name))
+        defaults = getattr(limits.Limits(), group)
+        texts = _docstrings(type(defaults))
+        for f in fields(defaults):
+            value = _shown(f.name, getattr(defaults, f.name))
             if (there := limits.ON_A_FOLDER.get(f"{group}.{f.name}")) is not None:
                 value += f" (bucket in a folder: {_shown(f.name, there)})"
             yield f"{group}.{f.name}", value, texts[f.name].replace("``", "`")
-
-
-def _group(name: str) -> limits.GatewayLimits:
-    found: limits.GatewayLimits = getattr(limits.Limits(), name)
-    return found
 
 
 def _docstrings(group: type) -> dict[str, str]:

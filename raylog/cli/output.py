@@ -40,7 +40,7 @@ def print_table(columns: Sequence[str], rows: Sequence[Sequence[object]], *, tit
     console.print(table)
 
 
-def print_rows(rows: Iterable[Mapping[str, object]], *, title: str = "", empty: str) -> None:
+def print_rows(rows: Iterable[Mapping[str, object]], *, title: str = "", empty: str = "") -> None:
     """Print a table of rows that name their columns."""
     found = list(rows)
     print_table(list(found[0]) if found else (), [list(row.values()) for row in found], title=title, empty=empty)

@@ -6,19 +6,17 @@ The connection uses librdkafka's settings for TLS and SASL, so that there is onl
 import socket
 import ssl
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import timedelta
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from raylog.client.tokens import mechanism_of, new_token
 from raylog.model.config import HostPort
 from raylog.model.errors import InvalidError, RaylogError, RetryError
 from raylog.source.login import EXTENSIONS, OAUTHBEARER, log_in
 from raylog.source.settings import tls_context
-
-T = TypeVar("T")
 
 DEFAULT_BOOTSTRAP_SERVER: Final = "127.0.0.1:9092"
 
@@ -63,9 +61,7 @@ def ask(servers: Servers, api_key: int, api_version: int, **values: Any) -> Any:
     """Send a request of these plain values to the first bootstrap server that can be reached, and return the answer. Raises
     RetryError when nobody answers, and InvalidError for wrong settings or credentials."""
     request = request_of(api_key, api_version, **values)
-    return _from_any(
-        servers, lambda broker: ask_all(servers, broker, [request])[0], min(servers.timeout_s, _START_S_MAX)
-    )
+    return _ask_any(servers, request, min(servers.timeout_s, _START_S_MAX))
 
 
 def request_of(api_key: int, api_version: int, **values: Any) -> Any:
@@ -91,13 +87,13 @@ def raise_refusal(answer: Any, error: type[RaylogError], begin: str) -> None:
         raise error(f"{begin}: {answer.error_message or answer.error_code.name}")
 
 
-def _from_any(servers: Servers, ask_one: Callable[[str], T], wait_s: float) -> T:
+def _ask_any(servers: Servers, request: Any, wait_s: float) -> Any:
     """Ask the bootstrap servers in turn. While none takes a connection, one may be starting, and gets some time."""
     give_up_s = time.monotonic() + wait_s
     while True:
         for broker in servers.bootstrap.split(","):
             try:
-                return ask_one(broker)
+                return ask_all(servers, broker, [request])[0]
             except UnreachableError as error:
                 unreachable = error
         if time.monotonic() + _PAUSE_S > give_up_s:
@@ -107,7 +103,7 @@ def _from_any(servers: Servers, ask_one: Callable[[str], T], wait_s: float) -> T
 
 def greet(servers: Servers) -> None:
     """Log in at the first server that takes a connection. Raises the errors of ``ask``, and waits for none to start."""
-    _from_any(servers, lambda broker: ask_all(servers, broker, [request_of(_API_VERSIONS, 0)]), 0.0)
+    _ask_any(servers, request_of(_API_VERSIONS, 0), 0.0)
 
 
 def newest_version(servers: Servers, broker: str, api_key: int, version_max: int) -> int:

@@ -1,25 +1,26 @@
 """Moves groups to other offsets, on any Kafka."""
 
-from collections.abc import Mapping
+from collections.abc import Sequence
 from datetime import datetime, timedelta
 from typing import Any
 
 from raylog.client.cluster import Cluster
-from raylog.client.groups import SHARE, Group, move_share_group
-from raylog.client.offsets import Partition, Position, begin_and_end, list_offsets
+from raylog.client.groups import SHARE, Group, move_share_group, positions_of
+from raylog.client.offsets import begin_and_end, list_offsets, partitions_of
 from raylog.model.clock import SystemClock
 from raylog.model.errors import InvalidError
 from raylog.model.group_config import duration_of
 
 
 def planned_moves(
-    cluster: Cluster,
-    places: list[Partition],
-    positions: Mapping[Partition, Position],
-    to: str | None,
-    by: int | None,
+    cluster: Cluster, group: Group, topics: Sequence[str], to: str | None, by: int | None
 ) -> list[dict[str, Any]]:
-    """Return each partition's offset ``before`` and ``after``, which is one that the partition has. Raises InvalidError."""
+    """Return each partition's offset ``before`` and ``after``, which is one that the partition has. ``topics`` are as for
+    ``partitions_of``. Without any, all committed offsets move, which may be none. Raises InvalidError."""
+    positions = positions_of(cluster, group)
+    places = sorted(partitions_of(cluster, topics) if topics else positions)
+    if not places:
+        return []
     bounds = begin_and_end(cluster, places)
     if by is not None:
         missing = [place for place in places if place not in positions]

@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from raylog.client.cluster import Cluster, or_raise, patiently, raise_first
 from raylog.client.connection import ask, ask_all, newest_version, request_of
-from raylog.client.lag import lags_of, longest
+from raylog.client.lag import lags_of, total
 from raylog.client.offsets import Partition, Position
 from raylog.model.config import HostPort
 from raylog.model.errors import InvalidError, RaylogError
@@ -186,10 +186,9 @@ def rows_of(cluster: Cluster) -> list[dict[str, Any]]:
     lags = lags_of(cluster, readable_positions(cluster, found))
     rows = []
     for group in found:
-        known = [lag for lag in lags.get(group.name, {}).values() if lag.records is not None]
-        records = sum(lag.records or 0 for lag in known) if known else None
+        lag = total(lags.get(group.name, {}).values())
         row = {"group": group.name, "state": group.state, "protocol": group.kind}
-        rows.append({**row, "lag": records, "lag_seconds": longest(lag.seconds for lag in known)})
+        rows.append({**row, "lag": lag.records, "lag_seconds": lag.seconds})
     return rows
 
 

@@ -6,7 +6,7 @@ read one place of a partition after the other, and take half a second for each.
 """
 
 import sys
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
@@ -80,9 +80,11 @@ def _leaders(cluster: Cluster, wanted: set[Partition]) -> dict[Partition, str]:
     }
 
 
-def longest(seconds: Iterable[float | None]) -> float | None:
-    """Return the largest of the known ages. None if none is known."""
-    return max((each for each in seconds if each is not None), default=None)
+def total(lags: Collection[Lag]) -> Lag:
+    """Return the lag in several partitions: the known records together, and the largest known age."""
+    records = [lag.records for lag in lags if lag.records is not None]
+    seconds = [lag.seconds for lag in lags if lag.seconds is not None]
+    return Lag(records=sum(records) if records else None, seconds=max(seconds, default=None))
 
 
 def _times_of_first(cluster: Cluster, places: Iterable[tuple[str, Place]]) -> dict[Place, int]:

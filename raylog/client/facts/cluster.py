@@ -14,7 +14,7 @@ from raylog.client.cluster import Cluster
 from raylog.client.connection import certificate_of
 from raylog.client.controller import balance_of, branches_of, links_of, producers_of, tables_of
 from raylog.client.groups import all_groups, readable_positions
-from raylog.client.lag import Lag, lags_of, longest
+from raylog.client.lag import Lag, lags_of, total
 from raylog.client.node_metrics import read_samples
 from raylog.client.offsets import LATEST, Partition, led_partitions, list_offsets
 from raylog.client.tokens import mechanism_of
@@ -243,12 +243,8 @@ def _groups(cluster: Cluster, ends: Mapping[Partition, int]) -> list[Group]:
         by_topic: dict[str, list[Lag]] = {}
         for (topic, _), lag in lags.get(group.name, {}).items():
             by_topic.setdefault(topic, []).append(lag)
-        waiting = [
-            Waiting(
-                topic=topic, records=sum(lag.records or 0 for lag in own), seconds=longest(lag.seconds for lag in own)
-            )
-            for topic, own in by_topic.items()
-        ]
+        totals = {topic: total(own) for topic, own in by_topic.items()}
+        waiting = [Waiting(topic=topic, records=lag.records or 0, seconds=lag.seconds) for topic, lag in totals.items()]
         groups.append(Group(name=group.name, has_members=group.state not in _NO_MEMBERS, waiting=waiting))
     return groups
 

@@ -1,9 +1,13 @@
 """docs/limits.md says what the limits are, and names none that is not there."""
 
 import re
+from dataclasses import asdict
 
-from raylog.cli.limits_page import DOCUMENT, document, limit_names, names_mentioned
+from raylog.cli.limits_page import _INTRODUCTION, _TURNED, DOCUMENT, document
 from raylog.model.broker_config import BROKER_CONFIGS
+from raylog.model.limits import Limits
+
+LIMITS = {f"{group}.{name}" for group, own in asdict(Limits()).items() for name in own}
 
 
 def test_the_page_is_what_the_source_says() -> None:
@@ -12,9 +16,10 @@ def test_the_page_is_what_the_source_says() -> None:
 
 def test_every_limit_is_on_it_once() -> None:
     text = document()
-    for name in limit_names():
+    for name in LIMITS:
         assert len(re.findall(rf"(?:^[|-]|,) `{re.escape(name)}` ", text, re.MULTILINE)) == 1
 
 
 def test_its_text_names_limits_and_settings_that_there_are() -> None:
-    assert names_mentioned() <= limit_names() | set(BROKER_CONFIGS)
+    mentioned = set(re.findall(r"`([a-z]+(?:\.[a-z_]+)+)`", _INTRODUCTION)) | _TURNED
+    assert mentioned <= LIMITS | set(BROKER_CONFIGS)
