@@ -73,7 +73,7 @@ def observer(bootstrap: str, *, has_links: bool) -> Callable[[], Seen]:
 
 
 def _behind(cluster: Cluster) -> tuple[int, float] | None:
-
+    """How many records and seconds the copies of all linked topics are behind."""
     topics = [topic for link in links_of(cluster) for topic in link["topics"]]
     if not topics or any(topic["records_behind"] is None for topic in topics):
         return None

@@ -186,7 +186,7 @@ def _print_finished(exporter: "Exporter", finished: "Finished", *, follow: bool,
 
 
 def _bucket(cluster: Cluster) -> str:
-    """The URL of its bucket. Raises InvalidError, RetryError."""
+    """Where the cluster says that its bucket is. Raises InvalidError, RetryError."""
     try:
         url = bucket_url(cluster)
     except RetryError as error:
@@ -209,7 +209,6 @@ def _ends(cluster: Cluster, logs: Iterable[tuple[str, int]]) -> dict[str, int]:
 
 def _static_settings(cluster: Cluster) -> dict[str, str]:
     """The settings of brokers in Raylog's configuration file. Raises RetryError."""
-
     broker = str(next(iter(cluster.metadata().brokers)))
     entries: Mapping[str, Any] = settings_of(cluster, [broker], of_brokers=True)[broker]
     return {
