@@ -102,8 +102,8 @@ def test_offsets_are_committed_of_what_was_read_though_the_topic_grows(
 
     def read_topic(topic: str, *, start: Bound, end: Bound, **_: object) -> SimpleNamespace:
         """Plans the read as it does, after the first window was planned for fewer partitions."""
-        admin = kafka.admin()
-        if len(kafka.metadata(admin, topic).topics[topic].partitions) == PARTITIONS:
+        admin = kafka.admin
+        if len(kafka.metadata(topic).topics[topic].partitions) == PARTITIONS:
             admin.create_partitions([NewPartitions(topic, PARTITIONS + 1)])[topic].result(30)
             producer = Producer({"bootstrap.servers": shared_cluster.bootstrap})
             producer.produce(topic, b"", partition=PARTITIONS)
