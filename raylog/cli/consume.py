@@ -137,7 +137,7 @@ def consume(
     if from_beginning and offset is not None:
         raise InvalidError("Records start either --from-beginning or at --offset: choose one.")
     if json and output_format != DEFAULT_FORMAT:
-        raise InvalidError("Records are printed either as --json or by --format: choose one.")
+        note("--format has no effect beside --json.")
     render = json_line if json else RecordFormat(output_format).render
     consumer = cluster.consumer(
         {

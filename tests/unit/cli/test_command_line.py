@@ -48,7 +48,6 @@ def test_a_wrong_command_line_is_told_where_help_is(cli: Any, arguments: list[st
         (["produce", "t", "--compression", "rar"], 'A client setting is wrong: Invalid value "rar"'),
         (["consume", "t", "--group", "g", "--offset", "3"], "A group chooses partitions and offsets by itself"),
         (["consume", "t", "--from-beginning", "--offset", "3"], "choose one"),
-        (["consume", "t", "--json", "--format", "%k"], "either as --json or by --format: choose one"),
         (["consume", "t", "--format", "%q"], "has '%q', which means nothing: %s value"),
         (["groups", "reset-offsets", "g", "--all-topics"], "Say where the offsets are to go"),
         (["groups", "reset-offsets", "g", "--to", "latest", "--by", "1"], "Say where the offsets are to go"),
