@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 from hypothesis import settings
 
-settings.register_profile("raylog", deadline=None)
+settings.register_profile("raylog", deadline=None, derandomize=True)
 settings.load_profile("raylog")
-"""No bound by the wall clock: the machine may be busy."""
+"""No bound by the wall clock, as the machine may be busy. Each test is its own seed."""
 
 _crashed: list[str] = []
 

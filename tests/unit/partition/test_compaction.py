@@ -130,7 +130,7 @@ def test_partitions_of_one_size_are_read_in_long_runs_whatever_their_number(part
     assert sources <= 2 * 200, "requests do not depend on the number of partitions"
 
 
-@settings(max_examples=30, deadline=None, derandomize=True)
+@settings(max_examples=30)
 @given(
     seed=st.integers(0, 2**32),
     partitions=st.sampled_from([1, 2, 7, 40, 100]),

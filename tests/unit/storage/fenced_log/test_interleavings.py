@@ -3,7 +3,7 @@
 import asyncio
 from dataclasses import dataclass, field
 
-from hypothesis import HealthCheck, given, settings
+from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 
 from raylog.model.errors import FencedError
@@ -81,14 +81,15 @@ async def run(bench, actions) -> None:
             getattr(waiting[which % len(waiting)], what)()
         await bench.settle()
 
+    tasks = [task for writer in everyone for task in [writer.opening, *writer.appends]]
     for _ in range(400):
         waiting = [put for put in store.puts if not put.answer.done()]
-        if not waiting:
+        if not waiting and all(task.done() for task in tasks):
             break
         for put in waiting:
             put.respond()
         await bench.settle()
-    assert all(task.done() for writer in everyone for task in [writer.opening, *writer.appends])
+    assert all(task.done() for task in tasks)
     store.held = False
     _, slots = await bench.open()
     for put in store.puts:
@@ -121,5 +122,6 @@ def check(everyone, replay) -> None:
 
 @settings(max_examples=150, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(seed=st.integers(0, 3), actions=st.lists(ACTIONS, max_size=80))
+@example(seed=0, actions=[*[("append", 0)] * 10, ("open", 0)])  # a long replay
 def test_whatever_the_order_acknowledged_appends_are_replayed(new_bench, seed, actions):
     asyncio.run(run(new_bench(seed), actions))
