@@ -109,6 +109,8 @@ class PastTopic:
     replication_factor: int
     next_wal: str
     partitions: tuple[PastPartition, ...]
+    unsure: frozenset[LeaderId] = frozenset()
+    """The leaders that may have had more of it in their WALs."""
 
 
 class Past(Protocol):

@@ -43,7 +43,7 @@ class PastTopics:
         self._context = context
         self._metadata = context.metadata
 
-    async def restore_topic(self, name: str, at_ms: int, new_name: str = "") -> None:
+    async def restore_topic(self, name: str, at_ms: int, new_name: str = "") -> frozenset[LeaderId]:
         new_name = new_name or name
         topic_id = new_topic_id(self._context.rng)
         past = self._context.ports.past
@@ -63,6 +63,7 @@ class PastTopics:
             raise InvalidError(str(refusal)) from None
         await self._metadata.settled()
         await self._metadata.wait_until(lambda: self._is_adopted(topic_id), _ADOPTED_S_MAX)
+        return found.unsure
 
     def _is_adopted(self, topic_id: TopicId) -> bool:
         topic = self._metadata.durable.topics.get(topic_id)

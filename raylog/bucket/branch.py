@@ -5,7 +5,7 @@ there with slots of its own. The batches stay where they are (``raylog.storage.b
 or not, and gets no request: leaders with a WAL beside the bucket are told there to flush (``raylog.storage.common_moment``).
 
 A branch of a past moment needs the logs of then, and all objects that they name. It is whole or not at all
-(``raylog.storage.doomed``).
+(``raylog.storage.doomed``). What only WALs had then comes from later slots (``raylog.bucket.unflushed``).
 """
 
 import asyncio
@@ -19,6 +19,7 @@ from raylog.bucket.branches import clear
 from raylog.bucket.open_transactions import bring_into_step
 from raylog.bucket.present import Present, flushed_present
 from raylog.bucket.source import Source
+from raylog.bucket.unflushed import Unflushed
 from raylog.controller.metadata.new_ids import new_cluster_id
 from raylog.controller.metadata.records import Record, encode_records
 from raylog.leader.log.checkpoint_format import encode_checkpoint
@@ -32,9 +33,9 @@ from raylog.model.features import BRANCHES_SINCE
 from raylog.model.ids import LeaderId, LogEpoch
 from raylog.model.limits import Limits, LogLimits
 from raylog.storage.branch import NUMBER_BITS, Branch, put_branch
-from raylog.storage.branch_history import CLOCKS_MS, keep_history
+from raylog.storage.branch_history import CLOCKS_MS, NOT_KEPT, keep_history
 from raylog.storage.checkpoint import NOBODY, Checkpoint, write_checkpoint
-from raylog.storage.doomed import all_stay
+from raylog.storage.doomed import all_stay, slot_of_log
 from raylog.storage.fenced_log import MAX_IN_FLIGHT
 from raylog.storage.in_parallel import in_parallel
 from raylog.storage.key_set import KeySet
@@ -43,8 +44,6 @@ from raylog.storage.keys import (
     PARENT_KEY,
     ObjectKind,
     begun_branch_key,
-    checkpoint_key,
-    checkpoint_prefix,
     handover_key,
     leader_prefix,
     log_prefix,
@@ -57,8 +56,6 @@ from raylog.storage.stores.bucket_copy import SETTLE_S
 from raylog.storage.stores.moment import Moment
 from raylog.storage.stores.object_store import ObjectStore, first_object
 
-KEEP_MORE: Final = "'raylog branch history STORE --keep 7d' keeps more of the past from now on"
-NOT_KEPT: Final = f"The bucket has not kept all that it had then: choose a later moment; {KEEP_MORE}."
 _LOGS_AT_ONCE: Final = 16
 
 Step = Callable[[str], None]
@@ -68,7 +65,7 @@ Step = Callable[[str], None]
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Created:
     moment_ms: int
-    """The branch has what the parent's bucket had then: milliseconds since 1970, by the store's clock."""
+    """The branch has what the parent had then: milliseconds since 1970."""
     cluster_id: str
     topics: int
     """Without the internal ones."""
@@ -90,9 +87,9 @@ async def create_branch(
     at_ms: int | None = None,
     limits: Limits | None = None,
 ) -> Created:
-    """Create a branch of the present moment, or of ``at_ms``. Raises InvalidError if there is no cluster to branch from, if it
-    can still go back to an earlier Raylog, if it has not kept that moment, or if the target is not empty. Also raises
-    CorruptError, and RetryError: then there is no branch."""
+    """Create a branch of the present moment, or of the second that begins at ``at_ms``. Raises InvalidError if there is no
+    cluster to branch from, if it can still go back to an earlier Raylog, if it has not kept that moment, or if the target is not
+    empty. Also raises CorruptError, and RetryError: then there is no branch."""
     limits = limits or Limits()
     await _check_empty(target)
     now = await _check_parent(parent, clock, rng, limits.log)
@@ -101,8 +98,11 @@ async def create_branch(
         parent, target.url, at_ms=at_ms, clock=clock, rng=rng, limits=limits, step=step, flushed=flushed
     ) as begun:
         source = begun.source
+        unflushed = Unflushed(parent, source, begun.moment_ms, clock)
+        if at_ms is not None:
+            await unflushed.add(begun.unsure, step, waits=waits_for_wals)
         keys = KeySet.of(references(source))
-        if at_ms is not None and not await all_stay(parent, keys, at_ms, clock):
+        if at_ms is not None and not await all_stay(parent, keys, at_ms, clock, unflushed.later_slots):
             raise InvalidError(NOT_KEPT)
         await begun.needs(keys)
         step("writing the branch")
@@ -114,7 +114,7 @@ async def create_branch(
         cluster_id=cluster_id,
         topics=sum(not topic.internal for topic in source.metadata.topics.values()),
         objects=len(keys),
-        unsure=begun.unsure,
+        unsure=begun.unsure if at_ms is None else unflushed.unsure,
     )
 
 
@@ -126,7 +126,7 @@ class Beginning:
     source: Source
     """It reads the bucket as it was then."""
     unsure: frozenset[LeaderId]
-    """The leaders that may have had more in their WALs then."""
+    """The leaders that may have had more in their WALs then than the bucket had."""
     needs: Callable[[KeySet], Awaitable[None]]
     """These objects stay for the branch. Raises RetryError if it comes too late."""
 
@@ -161,7 +161,8 @@ async def beginning(
         if present.ends is None:
             await clock.sleep(max(0.0, SETTLE_S + min(moment_ms - begun_ms, CLOCKS_MS) / 1000))
         step("reading the logs")
-        moment = Moment(parent, moment_ms, present.ends)
+        # A store's times may be whole seconds. Then what it wrote at ``at_ms`` came later.
+        moment = Moment(parent, moment_ms if at_ms is None else at_ms - 1, present.ends)
         source = Source(moment, clock=clock, rng=rng, limits=limits.log)
         if at_ms is None:
             await source.refresh()
@@ -187,16 +188,10 @@ async def read_past(store: ObjectStore, source: Source) -> bool:
     RetryError."""
     try:
         await source.refresh()
-        return all(await in_parallel(lambda log: _ended_there(store, *log), _ends(source), at_once=_LOGS_AT_ONCE))
+        await in_parallel(lambda log: slot_of_log(store, *log), _ends(source), at_once=_LOGS_AT_ONCE)
     except (InvalidError, MissingHandoverError, NotFoundError):
         return False
-
-
-async def _ended_there(store: ObjectStore, prefix: str, end: int) -> bool:
-    """Slots are deleted only below a checkpoint. There, a log that seems to end at a hole went on. A slot that is younger than
-    the checkpoint is a fenced writer's, in a hole."""
-    above = await first_object(store, checkpoint_prefix(prefix), start_after=checkpoint_key(prefix, end - 1))
-    return above is None or (await store.head(slot_key(prefix, end))).modified_ms <= above.modified_ms + CLOCKS_MS
+    return True
 
 
 def _moment(begun_ms: int, at_ms: int | None) -> int:
@@ -276,7 +271,7 @@ async def _write(
     except AlreadyExistsError as error:
         raise InvalidError(f"Another branch is being created in {target.url}: name another place.") from error
     try:
-        if begun.unsure:
+        if begun.unsure:  # even if their WALs were added: that went by their clocks, which may disagree
             await bring_into_step(begun.source, target, begun.unsure, clock, rng)
         await _write_logs(target, begun.source, metadata)
     except BaseException:

@@ -54,7 +54,7 @@ async def bring_into_step(
         for core in cores
         if core.topic_name == GroupsTopic
     }
-    await abort_transactions(target, cores, clock, rng, Limits(), spared=spared, changes=changes)
+    await end_transactions(target, cores, clock, rng, Limits(), spared=spared, changes=changes)
 
 
 def _mended_offsets(
@@ -82,22 +82,23 @@ def _mended_offsets(
                     yield KeyValue(key, records.encode_pending(epoch, back))
 
 
-async def abort_transactions(
+async def end_transactions(
     target: ObjectStore,
     cores: Sequence[Partition],
     clock: Clock,
     rng: Random,
     limits: Limits,
     *,
+    committed: Mapping[int, Transaction] = MappingProxyType({}),
     spared: Mapping[int, Transaction] = MappingProxyType({}),
     changes: Mapping[TopicPartition, Sequence[KeyValue]] = MappingProxyType({}),
 ) -> None:
-    """End the open transactions but for those ``spared``, and append the ``changes``. What is appended is in a segment of
-    ``target``, and has the next leader epoch."""
+    """Abort the open transactions but for those that are to be ``committed`` or ``spared``, and append the ``changes``. What is
+    appended is in a segment of ``target``, and has the next leader epoch."""
     now_ms = clock.wall_ms()
     buffer = WriteBuffer(limits.leader.plan_run_bytes_max)
     for core in cores:
-        markers, changed = list(_markers(core, spared)), changes.get(core.partition, ())
+        markers, changed = list(_markers(core, committed, spared)), changes.get(core.partition, ())
         if markers or changed:
             core.become_leader(LeaderEpoch(core.epochs.latest + 1))
         outcomes: list[AppendOutcome | None] = [core.end_transaction(marker, now_ms=now_ms) for marker in markers]
@@ -120,14 +121,17 @@ async def abort_transactions(
             core.slot_flushed(SEGMENT, number, *cut.partitions[core.partition])
 
 
-def _markers(core: Partition, spared: Mapping[int, Transaction]) -> Iterator[EndMarker]:
-    place = core.topic_name, core.partition.partition
-    for producer in core.producers():
-        is_spared = producer.producer_id in spared and place in spared[producer.producer_id].partitions
-        if producer.transaction_first_offset >= 0 and not is_spared:
-            yield EndMarker(
-                producer.producer_id, producer.producer_epoch, max(0, producer.coordinator_epoch), is_commit=False
-            )
+def _markers(
+    core: Partition, committed: Mapping[int, Transaction], spared: Mapping[int, Transaction]
+) -> Iterator[EndMarker]:
+    def is_among(transactions: Mapping[int, Transaction], producer_id: int) -> bool:
+        found = transactions.get(producer_id)
+        return found is not None and (core.topic_name, core.partition.partition) in found.partitions
+
+    for one in core.producers():
+        if one.transaction_first_offset >= 0 and not is_among(spared, one.producer_id):
+            is_commit = is_among(committed, one.producer_id)
+            yield EndMarker(one.producer_id, one.producer_epoch, max(0, one.coordinator_epoch), is_commit=is_commit)
 
 
 async def committing(store: ObjectStore, coordinators: Iterable[Partition]) -> dict[int, Transaction]:

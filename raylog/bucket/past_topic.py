@@ -7,34 +7,36 @@ need, nor those that partitions need which it has handed over. So nothing else h
 A topic comes back whole or not at all. The search begins a branch, and goes on only if all objects are there and stay
 (``raylog.storage.doomed``).
 
-Transactions that were open then are aborted, as their coordinator no longer knows of them. Producers are forgotten: they have
-gone on since, and begin anew here.
+Transactions that were open then are ended, as their coordinator no longer knows of them: those that it had decided to commit by
+the moment are committed, and the others aborted. Producers are forgotten: they have gone on since, and begin anew here.
 """
 
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from itertools import starmap
 from typing import Final
 
-from raylog.bucket.branch import KEEP_MORE, NOT_KEPT, beginning
-from raylog.bucket.open_transactions import abort_transactions
-from raylog.bucket.source import Source
+from raylog.bucket.branch import Beginning, beginning
+from raylog.bucket.open_transactions import committing, end_transactions
+from raylog.bucket.unflushed import Unflushed
 from raylog.controller.metadata.entities import TopicState
 from raylog.controller.metadata.metadata_log import checkpoint_records, slot_records
 from raylog.controller.metadata.records import TopicDeleted
 from raylog.controller.metadata.state import MetadataState
 from raylog.controller.ports import PastPartition, PastTopic
+from raylog.coordination.transactions.state import Transaction
 from raylog.leader.log.checkpoint_format import encode_checkpoint
 from raylog.leader.log.followed_log import FollowedLog
 from raylog.leader.log.log_state import LedSnapshot
 from raylog.leader.log.row_location import object_key
 from raylog.model.clock import Clock, Random
-from raylog.model.errors import InvalidError, RetryError
+from raylog.model.errors import InvalidError, NotFoundError, RetryError
 from raylog.model.ids import LeaderId, LogEpoch, TopicId, TopicPartition
 from raylog.model.limits import Limits
+from raylog.model.routing import TransactionsTopic
 from raylog.partition.partition import Partition
-from raylog.storage.branch_history import kept_since, surely_before
+from raylog.storage.branch_history import KEEP_MORE, NOT_KEPT, kept_since, surely_before
 from raylog.storage.checkpoint import latest_checkpoint
 from raylog.storage.doomed import all_stay
 from raylog.storage.handover import NUMBER_BITS, Handover, write_handover
@@ -60,18 +62,21 @@ _Found = tuple[TopicState, list[Partition]]
 async def find_topic(
     store: ObjectStore, name: str, at_ms: int, topic_id: TopicId, *, clock: Clock, rng: Random, limits: Limits
 ) -> PastTopic:
-    """The topic as it was at ``at_ms``, by the store's clock, for its return under the id. 0: with all that it had when it was
+    """The topic as it was when the second ``at_ms`` began, for its return under the id. 0: with all that it had when it was
     deleted. What it needs stays for the grace of garbage collection. Raises InvalidError if the bucket has not kept that, or had
     no such topic; CorruptError, RetryError."""
     async with beginning(store, "", at_ms=at_ms or None, clock=clock, rng=rng, limits=limits) as begun:
+        unflushed = Unflushed(store, begun.source, begun.moment_ms, clock)
+        committed: Mapping[int, Transaction] = {}
         if at_ms:
-            topic, found = _as_it_was(begun.source, name)
+            topic, found = await _as_it_was(begun, unflushed, name)
+            committed = await _committed(begun, unflushed, found)
         else:
             topic, found = await _as_it_ended(store, name, begun.moment_ms, clock, rng, limits)
-        if not await all_stay(store, KeySet.of(_keys(found)), begun.moment_ms, clock):
+        if not await all_stay(store, KeySet.of(_keys(found)), begun.moment_ms, clock, unflushed.later_slots):
             raise InvalidError(NOT_KEPT)
         cores = [_again(core, topic_id) for core in found]
-        await abort_transactions(store, cores, clock, rng, limits)
+        await end_transactions(store, cores, clock, rng, limits, committed=committed)
         by_leader: defaultdict[LeaderId, list[Partition]] = defaultdict(list)
         for partition, core in zip(topic.partitions, cores, strict=True):
             by_leader[partition.leader_id].append(core)
@@ -90,6 +95,7 @@ async def find_topic(
         configs=topic.configs,
         replication_factor=topic.replication_factor,
         next_wal=topic.next_wal,
+        unsure=unflushed.unsure,
         partitions=tuple(
             PastPartition(partition.leader_id, handovers[partition.leader_id], core.epochs.latest)
             for partition, core in zip(topic.partitions, cores, strict=True)
@@ -97,17 +103,32 @@ async def find_topic(
     )
 
 
-def _as_it_was(source: Source, name: str) -> _Found:
+async def _as_it_was(begun: Beginning, unflushed: Unflushed, name: str) -> _Found:
+    source = begun.source
     if (topic := source.metadata.topic(name)) is None:
         raise InvalidError(f"There was no topic '{name}' then: choose a moment at which it was there.")
     if topic.internal:
         raise InvalidError(
             f"The internal topic '{name}' is always there: 'raylog branch create' begins with that of then."
         )
+    await unflushed.add(topic.leaders & begun.unsure)
     cores = [core for _, core in source.partitions(topic) if core is not None]
     if len(cores) < len(topic.partitions):
         raise InvalidError("A partition was on its way to another leader then: choose a moment some seconds earlier.")
     return topic, cores
+
+
+async def _committed(begun: Beginning, unflushed: Unflushed, cores: Iterable[Partition]) -> Mapping[int, Transaction]:
+    """The commits that were under way, if any of them can be in these partitions."""
+    source = begun.source
+    topic = source.metadata.topic(TransactionsTopic)
+    if topic is None or all(core.last_stable_offset == core.high_watermark for core in cores):
+        return {}
+    await unflushed.add(topic.leaders & begun.unsure)
+    try:
+        return await committing(source.store, (core for _, core in source.partitions(topic) if core is not None))
+    except NotFoundError as error:
+        raise InvalidError(NOT_KEPT) from error
 
 
 async def _as_it_ended(store: ObjectStore, name: str, now_ms: int, clock: Clock, rng: Random, limits: Limits) -> _Found:

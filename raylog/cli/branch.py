@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from raylog.cli.options import Json, Yes, confirm, seconds_of, time_of
+from raylog.cli.options import Json, Yes, confirm, second_of, seconds_of
 from raylog.cli.output import note, print_json, print_table, progress, time_text
 from raylog.cli.store import AtOnce, note_unsure
 from raylog.doctor.findings import age, count
@@ -42,7 +42,7 @@ def create(
         str | None,
         typer.Option(
             metavar="TIME",
-            help="Begin with what was there at this second, like 2026-11-26T04:00:00Z, if the bucket still has all of it.",
+            help="Begin with what was there when this second began, like 2026-11-26T04:00:00Z, if the bucket still has it all.",
             show_default="now",
         ),
     ] = None,
@@ -51,12 +51,11 @@ def create(
     """Create a branch of a cluster as it is now, or was.
 
     'raylog serve --store BRANCH' has every topic, record, offset, group and user of that moment, and keeps what it writes to
-    itself. The cluster keeps the objects that the branch reads, until the branch is deleted. For 2 s its file and zones WALs
-    acknowledge no sooner than the bucket does.
+    itself. The cluster keeps the objects that the branch reads, until the branch is deleted.
     """
     if target.startswith("memory:"):
         raise InvalidError("A branch in memory would end with this command: name a folder or a bucket.")
-    at_ms = None if at is None else time_of(at, "--at")
+    at_ms = None if at is None else second_of(at, "--at")
     created = asyncio.run(_create(parent, target, keep or [], at_ms, waits_for_wals=not at_once))
     note(
         f"{target} has what {parent} had at {time_text(created.moment_ms)}: {count(created.topics, 'topic')}. It reads "

@@ -110,6 +110,11 @@ def time_of(text: str, option: str) -> int:
         ) from None
 
 
+def second_of(text: str, option: str) -> int:
+    """Return the beginning of the second that ``time_of`` finds."""
+    return _after_1970(time_of(text, option) // 1000 * 1000)
+
+
 def _after_1970(ms: int) -> int:
     """In requests, 0 and negative numbers are no times: they mean 'the latest', for example."""
     return max(ms, 1)

@@ -7,8 +7,9 @@ from typing import Annotated
 
 import typer
 
-from raylog.cli.options import Json, Topic, Topics, Yes, confirm, on_cluster, time_of
+from raylog.cli.options import Json, Topic, Topics, Yes, confirm, on_cluster, second_of
 from raylog.cli.output import note, print_json, print_table, time_text
+from raylog.cli.store import note_unsure
 from raylog.client.cluster import Cluster, no_topic, pairs_of
 from raylog.client.controller import kept_past_s, restore_topic
 from raylog.client.topics import (
@@ -139,7 +140,7 @@ def restore(
         str | None,
         typer.Option(
             metavar="TIME",
-            help="As it was then: '10 minutes ago', or like 2026-11-26T04:00:00Z.",
+            help="As it was when this second began: '10 minutes ago', or like 2026-11-26T04:00:00Z.",
             show_default="when it was deleted",
         ),
     ] = None,
@@ -153,8 +154,8 @@ def restore(
     A deleted topic stays for an hour, or for a minute in a folder. --at takes any moment that the bucket still has all of.
     'raylog branch history' keeps the past for longer.
     """
-    at_ms = 0 if at is None else time_of(at, "--at")
-    restore_topic(cluster, name, at_ms, new_name or "")
+    at_ms = 0 if at is None else second_of(at, "--at")
+    note_unsure(restore_topic(cluster, name, at_ms, new_name or ""))
     if json:
         return print_json({"name": new_name or name, "restored": True})
     beside = f" as '{new_name}'" if new_name else ""

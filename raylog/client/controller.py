@@ -100,9 +100,11 @@ def kept_past_s(cluster: Cluster) -> int:
     return int(_shown(cluster, PAST_RESOURCE, "")["kept_s"])
 
 
-def restore_topic(cluster: Cluster, name: str, at_ms: int = 0, new_name: str = "") -> None:
-    """Have a topic come back as it was then, or when it was deleted (0). Raises InvalidError, in the controller's words."""
-    _order(cluster, PAST_RESOURCE, name, "restore", json.dumps({"at_ms": at_ms, "as": new_name}))
+def restore_topic(cluster: Cluster, name: str, at_ms: int = 0, new_name: str = "") -> list[int]:
+    """Have a topic come back as it was then, or when it was deleted (0). Return the leaders whose WALs may have had more of it.
+    Raises InvalidError, in the controller's words."""
+    told = _order(cluster, PAST_RESOURCE, name, "restore", json.dumps({"at_ms": at_ms, "as": new_name}))
+    return list(json.loads(told)["unsure"])
 
 
 def branches_of(cluster: Cluster) -> tuple[str, list[Branch]]:
@@ -139,12 +141,13 @@ def _shown(cluster: Cluster, kind: int, name: str) -> Any:
     return json.loads(result.configs[0].value)
 
 
-def _order(cluster: Cluster, kind: int, name: str, what: str, value: str) -> None:
-    """Raises InvalidError and RetryError."""
+def _order(cluster: Cluster, kind: int, name: str, what: str, value: str) -> str:
+    """Return the answer's message. Raises InvalidError and RetryError."""
     config = {"name": what, "config_operation": _SET, "value": value}
     resource = {"resource_type": kind, "resource_name": name, "configs": [config]}
     (result,) = ask(cluster, _ALTER_CONFIGS, 1, resources=[resource], validate_only=False).responses
     _check(result, kind)
+    return result.error_message or ""
 
 
 def _check(result: Any, kind: int) -> None:

@@ -192,7 +192,7 @@ class LeaderParts:
         for event in recovered.taken_over:
             self.partitions[event.partition].is_adopted = False
             self.flush.buffer.add_event(event)
-        for partition, batches in recovered.tail:
+        for partition, batches, second in recovered.tail:
             hosted = self.partitions.get(partition)
             assert hosted is not None, partition
-            self.write.appender.recovered(hosted, batches)
+            self.write.appender.recovered(hosted, batches, second)

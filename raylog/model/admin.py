@@ -421,10 +421,10 @@ class ControllerClient(Protocol):
     ) -> list[TopicResult]: ...
 
     @_waits(Patience.UNTIL_DONE)
-    async def restore_topic(self, name: str, at_ms: int, new_name: str = "") -> None:
-        """Have a topic come back as it was at ``at_ms``, by the store's clock. 0: with all that it had when it was deleted. It
-        gets the new name if there is one. Returns once it serves. Raises InvalidError if the bucket has not kept that, or if the
-        name is taken."""
+    async def restore_topic(self, name: str, at_ms: int, new_name: str = "") -> frozenset[LeaderId]:
+        """Have a topic come back as it was when the second ``at_ms`` began. 0: with all that it had when it was deleted. It gets
+        the new name if there is one. Returns once it serves, with the leaders whose WALs may have had more of it. Raises
+        InvalidError if the bucket has not kept that, or if the name is taken."""
         ...
 
     async def kept_past_s(self) -> int:

@@ -1,4 +1,4 @@
-"""Makes Arrow record batches of whole numbers and ids from columns of Python values, without looking at each value.
+"""Makes Arrow record batches of whole numbers and bytes from columns of Python values, without looking at each value.
 
 The bytes are the same as with ``pa.array``, at a third of the cost for a few rows. That matters because every acknowledgement
 waits for the encoding of a slot.
@@ -6,6 +6,7 @@ waits for the encoding of a slot.
 
 from array import array
 from collections.abc import Iterable, Sequence
+from itertools import accumulate
 from typing import Any, Final
 
 import pyarrow as pa
@@ -14,17 +15,20 @@ _TYPECODES: Final = {pa.int16(): "h", pa.int32(): "i", pa.int64(): "q"}
 
 
 class BatchEncoder:
-    """It encodes one schema. Its columns are of int16, int32, int64 and fixed-size binary, and none is nullable."""
+    """It encodes one schema. Its columns are of int16, int32, int64 and binary, and no value is null."""
 
     def __init__(self, schema: Any) -> None:
         self._schema = schema
-        self._columns = [(field.type, _TYPECODES.get(field.type)) for field in schema]
+        self._columns = [(field.type, _TYPECODES.get(field.type), pa.types.is_binary(field.type)) for field in schema]
 
     def batch(self, columns: Iterable[Sequence[Any]]) -> Any:
         """The columns must have the same length. They are copied. Raises OverflowError for a number that its type cannot
         hold."""
         arrays = []
-        for values, (type_, typecode) in zip(columns, self._columns, strict=True):
+        for values, (type_, typecode, has_offsets) in zip(columns, self._columns, strict=True):
             content = b"".join(values) if typecode is None else array(typecode, values)
-            arrays.append(pa.Array.from_buffers(type_, len(values), [None, pa.py_buffer(content)], 0))
+            buffers = [None, pa.py_buffer(content)]
+            if has_offsets:
+                buffers.insert(1, pa.py_buffer(array("i", accumulate(map(len, values), initial=0))))
+            arrays.append(pa.Array.from_buffers(type_, len(values), buffers, 0))
         return pa.RecordBatch.from_arrays(arrays, schema=self._schema)

@@ -23,6 +23,8 @@ from raylog.storage.stores.object_store import ObjectMeta, ObjectStore
 
 CLOCKS_MS: Final = 1000
 """The store's machines may disagree about the time by less than this."""
+KEEP_MORE: Final = "'raylog branch history STORE --keep 7d' keeps more of the past from now on"
+NOT_KEPT: Final = f"The bucket has not kept all that it had then: choose a later moment; {KEEP_MORE}."
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -59,6 +59,7 @@ _INDEX_SCHEMA = pa.schema(
     ]
 )
 _UPLOADS_SCHEMA = pa.schema([*_INDEX_SCHEMA, pa.field("upload", pa.int64(), nullable=False)])
+_MARKS = pa.field("marks", pa.binary())
 _PRODUCERS_SCHEMA = pa.schema(
     [
         pa.field("topic_id", _TOPIC_ID, nullable=False),
@@ -82,17 +83,19 @@ class _TableEncoder:
         self._column_count = len(schema)
         self._schema_bytes = schema.serialize().to_pybytes()
 
-    def encode(self, rows: Sequence[tuple[Any, ...]]) -> bytes:
-        """A row begins with the schema's columns, in their order. No rows become no bytes."""
+    def encode(self, rows: Sequence[tuple[Any, ...]], *last: Sequence[Any]) -> bytes:
+        """A row begins with the schema's columns, in their order, but for the ``last`` ones. No rows become no bytes."""
         if not rows:
             return b""
-        topic_ids, *numbers = islice(zip(*rows, strict=True), self._column_count)
-        batch = self._batches.batch(([topic_id.bytes for topic_id in topic_ids], *numbers))
+        topic_ids, *numbers = islice(zip(*rows, strict=True), self._column_count - len(last))
+        batch = self._batches.batch(([topic_id.bytes for topic_id in topic_ids], *numbers, *last))
         return b"".join((self._schema_bytes, batch.serialize(), _END_OF_STREAM))
 
 
 _INDEX = _TableEncoder(_INDEX_SCHEMA)
 _UPLOADS = _TableEncoder(_UPLOADS_SCHEMA)
+_MARKED_INDEX = _TableEncoder(_INDEX_SCHEMA.append(_MARKS))
+_MARKED_UPLOADS = _TableEncoder(_UPLOADS_SCHEMA.append(_MARKS))
 _PRODUCERS = _TableEncoder(_PRODUCERS_SCHEMA)
 
 
@@ -136,6 +139,8 @@ class SlotMeta:
 
     index: Sequence[IndexRow] = ()
     """The rows of a partition are in the order of offsets."""
+    marks: Sequence[bytes] = ()
+    """For each row of the index, when its batches were appended (``raylog.storage.append_times``). Empty: it is not known."""
     producers: Sequence[ProducerRow] = ()
     """The rows of a producer are in the order of appends. There are at least its last five batches of each partition in this
     slot."""
@@ -179,7 +184,10 @@ def encode_meta(meta: SlotMeta) -> bytes:
     version = _VERSION_WITHOUT_MOVES if has_uploads else _VERSION_WITHOUT_UPLOADS
     if any(isinstance(event, HandOver | TakeOver) for event in meta.events):
         version, has_uploads = META_VERSION, True
-    index = (_UPLOADS if has_uploads else _INDEX).encode(meta.index)
+    if meta.marks:
+        index = (_MARKED_UPLOADS if has_uploads else _MARKED_INDEX).encode(meta.index, meta.marks)
+    else:
+        index = (_UPLOADS if has_uploads else _INDEX).encode(meta.index)
     producers = _PRODUCERS.encode(meta.producers)
     events = b""
     if meta.events:
@@ -207,20 +215,21 @@ def decode_meta(data: bytes) -> SlotMeta:
     topic_ids: dict[bytes, TopicId] = {}
     schema = _INDEX_SCHEMA if version == _VERSION_WITHOUT_UPLOADS else _UPLOADS_SCHEMA
     try:
+        index, producers = (pa.ipc.open_stream(pa.py_buffer(part)).read_all() if part else None for part in parts[:2])
         return SlotMeta(
-            index=list(starmap(IndexRow, _decode_table(schema, parts[0], topic_ids))),
-            producers=list(map(ProducerRow._make, _decode_table(_PRODUCERS_SCHEMA, parts[1], topic_ids))),
+            index=list(starmap(IndexRow, _rows(schema, index, topic_ids))),
+            marks=index[_MARKS.name].to_pylist() if index and _MARKS.name in index.schema.names else (),
+            producers=list(map(ProducerRow._make, _rows(_PRODUCERS_SCHEMA, producers, topic_ids))),
             events=[event_from_json(e) for e in json.loads(bytes(parts[2]))] if parts[2] else (),
         )
     except (pa.ArrowException, ValueError, KeyError, TypeError, OSError) as error:
         raise CorruptError(f"A slot's meta cannot be decoded: {error}") from error
 
 
-def _decode_table(schema: Any, data: memoryview, topic_ids: dict[bytes, TopicId]) -> Iterable[tuple[Any, ...]]:
+def _rows(schema: Any, table: Any, topic_ids: dict[bytes, TopicId]) -> Iterable[tuple[Any, ...]]:
     """The rows. They share one object for each topic id, as ids are compared and hashed often."""
-    if not data:
+    if table is None:
         return ()
-    table = pa.ipc.open_stream(pa.py_buffer(data)).read_all()
     raw, *columns = (table.column(field.name).to_pylist() for field in schema)
     topic_ids.update((id_, TopicId(UUID(bytes=id_))) for id_ in set(raw) if id_ not in topic_ids)
     return zip([topic_ids[id_] for id_ in raw], *columns, strict=True)

@@ -6,22 +6,24 @@
 So the deleter sees the branch, or the creation sees the sign, or it sees that an object is gone. No clock is involved: a deleter
 that seems dead may be asleep, so others remove its sign only when all that it names is gone.
 
-Checkpoints and the metadata log need no sign. A branch reads them once, and notices if a part is gone (``raylog.bucket.branch``).
+Checkpoints and the metadata log need no sign. A branch reads them once, and notices if a part is gone (``slot_of_log``).
 
 If a disk has no room for a sign, an empty file stands for all objects. That one goes after the grace.
 """
 
 import contextlib
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Iterable, Mapping
+from types import MappingProxyType
 from typing import Final
 
 from raylog.model.clock import Clock, Random
 from raylog.model.errors import NotFoundError, RetryError
 from raylog.storage.branch import NUMBER_BITS, Branch, put_branch, read_branch
+from raylog.storage.branch_history import CLOCKS_MS
 from raylog.storage.in_parallel import in_parallel
 from raylog.storage.key_set import KeySet
-from raylog.storage.keys import DOOMED_PREFIX, is_shared, numbered
-from raylog.storage.stores.object_store import ObjectMeta, ObjectStore
+from raylog.storage.keys import DOOMED_PREFIX, checkpoint_key, checkpoint_prefix, is_shared, numbered, slot_key
+from raylog.storage.stores.object_store import ObjectMeta, ObjectStore, first_object
 
 _LOOKS: Final = 20
 _PAUSE_S: Final = 0.5
@@ -55,14 +57,29 @@ async def forget_signs(store: ObjectStore, *, aged_before_ms: int) -> None:
                 await store.delete([sign.key])
 
 
-async def all_stay(store: ObjectStore, keys: KeySet, moment_ms: int, clock: Clock) -> bool:
+async def all_stay(
+    store: ObjectStore, keys: KeySet, moment_ms: int, clock: Clock, later: Mapping[str, int] = MappingProxyType({})
+) -> bool:
     """Whether these objects of a moment are there, and nobody is about to delete one. A branch must be begun: a deleter that sees
-    it takes its sign back, and this waits a while for that. Raises CorruptError, RetryError."""
+    it takes its sign back, and this waits a while for that. ``later``: by when those were written that came after the moment.
+    Raises CorruptError, RetryError."""
     for _ in range(_LOOKS):
         if not await _is_any_doomed(store, keys):
-            return await _are_there(store, keys, moment_ms)
+            return await _are_there(store, keys, moment_ms, later)
         await clock.sleep(_PAUSE_S)
     return False
+
+
+async def slot_of_log(store: ObjectStore, prefix: str, number: int) -> ObjectMeta | None:
+    """The slot that a log's writers have put under this number. None: they have not come so far. Raises NotFoundError if it is
+    gone. Slots are deleted only below a checkpoint, and one that is younger than that is a fenced writer's, in the hole."""
+    found, key = None, slot_key(prefix, number)
+    with contextlib.suppress(NotFoundError):
+        found = await store.head(key)
+    above = await first_object(store, checkpoint_prefix(prefix), start_after=checkpoint_key(prefix, number - 1))
+    if above is not None and (found := found or await store.head(key)).modified_ms > above.modified_ms + CLOCKS_MS:
+        raise NotFoundError(f"{key} has been deleted.")
+    return found
 
 
 async def _is_any_doomed(store: ObjectStore, keys: KeySet) -> bool:
@@ -73,7 +90,7 @@ async def _is_any_doomed(store: ObjectStore, keys: KeySet) -> bool:
     return False
 
 
-async def _are_there(store: ObjectStore, keys: KeySet, moment_ms: int) -> bool:
+async def _are_there(store: ObjectStore, keys: KeySet, moment_ms: int, later: Mapping[str, int]) -> bool:
     large = [folder for folder, numbers in keys.folders.items() if len(numbers) > _HEADS_MAX]
     found = {one.key: one async for one in _listed(store, keys, large)}
     try:  # no listing has the objects that a branch reads in its parent
@@ -81,7 +98,9 @@ async def _are_there(store: ObjectStore, keys: KeySet, moment_ms: int) -> bool:
     except NotFoundError:
         return False
     # A fenced writer may have taken the number of a deleted slot.
-    return all(one.modified_ms <= moment_ms for one in (*found.values(), *others) if "/log/" in one.key)
+    return all(
+        one.modified_ms <= later.get(one.key, moment_ms) for one in (*found.values(), *others) if "/log/" in one.key
+    )
 
 
 async def _listed(store: ObjectStore, keys: KeySet, folders: Iterable[str]) -> AsyncIterator[ObjectMeta]:

@@ -60,6 +60,10 @@ class LogReplay:
                 read.cancel()
             await asyncio.gather(*(read for _, read in reads), return_exceptions=True)
 
+    async def read(self, found: ObjectMeta) -> Slot | None:
+        """The slot ``next_slot`` alone, which is this object. None: it is an orphan. Raises what ``slots`` does."""
+        return await self._next(found, asyncio.create_task(self._store.read_slot(found)))
+
     async def _next(self, found: ObjectMeta, read: _Read) -> Slot | None:
         try:
             record, meta = await self._store.read_slot_soon(found, read)
@@ -150,6 +154,11 @@ class LogFollower:
                 return
             self._replay = None
         raise RetryError(f"The log '{self._store.prefix}' was trimmed each time while it was read.")
+
+    async def pass_over(self, found: ObjectMeta) -> Slot | None:
+        """Go past the next slot without applying it. As ``LogReplay.read``."""
+        assert self._replay is not None, "the log was not read yet"
+        return await self._replay.read(found)
 
     async def _open(self) -> LogReplay:
         checkpoint = await latest_checkpoint(self._store.store, self._store.prefix)

@@ -33,6 +33,7 @@ from tests.golden.partitions import (
     HANDOVER,
     META,
     META_WITH_A_CLEANING,
+    META_WITH_MARKS,
     META_WITH_MOVES,
     META_WITH_TRANSACTIONS,
     META_WITH_UPLOADS,
@@ -221,6 +222,14 @@ OBJECTS = [
         read=_read_slot(SLOT_KEY),
         value=((SlotKind.APPEND, SLOT, EPOCH, WRITER_ID), b"", _rows(META_WITH_TRANSACTIONS)),
         write=lambda: slot(SlotKind.APPEND, SLOT, b"", encode_meta(META_WITH_TRANSACTIONS)),
+        newer={"slot": newer_slot, "meta": with_meta(newer_envelope, SLOT_KEY)},
+    ),
+    Golden(
+        file="leader-slot-v1-with-marks.bin",
+        section="Meta of a leader's slot",
+        read=lambda data: decode_meta(parts_of(data, SLOT_KEY)[2]),
+        value=META_WITH_MARKS,
+        write=lambda: slot(SlotKind.APPEND, SLOT, BODY, encode_meta(META_WITH_MARKS)),
         newer={"slot": newer_slot, "meta": with_meta(newer_envelope, SLOT_KEY)},
     ),
     Golden(

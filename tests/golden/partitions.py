@@ -11,6 +11,7 @@ from raylog.partition.offset_index import SEGMENT, UPLOAD, IndexSnapshot
 from raylog.partition.outcomes import AbortedTransaction
 from raylog.partition.producer_state import ProducerBatch, ProducerSnapshot
 from raylog.partition.transactions import TransactionsSnapshot
+from raylog.storage.append_times import AS_BEFORE, mark
 from raylog.storage.data_object import IndexRow, ProducerRow, SlotMeta
 from raylog.storage.slot_events import (
     Adopt,
@@ -98,6 +99,11 @@ META_WITH_TRANSACTIONS = SlotMeta(
             aborted=((1002, 20, 130, 100),),
         )
     ],
+)
+META_WITH_MARKS = SlotMeta(
+    index=META.index,
+    marks=[mark(AS_BEFORE, 0) + mark(1_700_000_000, 7), mark(1_700_000_001, 0), mark(2**32 - 1, 0)],
+    producers=META.producers,
 )
 
 UPLOAD_NUMBER = 1_700_000_000_000 << 21 | 12345

@@ -5,8 +5,9 @@ from collections.abc import Iterator
 from typing import Any
 from unittest.mock import patch
 
-from raylog.bucket import branch, present
+from raylog.bucket import branch, past_topic, present, unflushed
 from raylog.controller.admin import past_topics
+from raylog.leader.log import recovery
 from raylog.leader.maintenance import garbage
 from raylog.leader.moments import Moments
 from raylog.storage import doomed, fenced_log
@@ -26,6 +27,11 @@ SCENARIO_OF = {
     "checkpoints_after_a_moment_are_left_out": "branched_file_wals",
     "a_leader_that_does_not_answer_has_written_nothing": "branched_file_wals",
     "the_metadata_do_not_change_around_a_moment": "branched_file_wals",
+    "the_past_has_what_only_wals_had": "unflushed",
+    "the_past_ends_within_a_slot": "unflushed",
+    "the_past_has_adoptions_that_only_wals_had": "unflushed",
+    "a_successor_keeps_the_seconds": "unflushed",
+    "a_restore_ends_commits_that_were_under_way": "unflushed",
     "a_deletion_leaves_a_sign": "restored",
     "a_collection_says_what_it_will_delete": "unkept",
     "a_collection_looks_again_after_its_sign": "unkept",
@@ -91,6 +97,46 @@ def the_metadata_do_not_change_around_a_moment() -> Iterator[None]:
         return span._replace(metadata_slot=first.setdefault(moment_ms, span.metadata_slot))
 
     with patch.object(Moments, "_read", as_at_first):
+        yield
+
+
+@mutation
+def the_past_has_what_only_wals_had() -> Iterator[None]:
+    """A past moment has the slots of then."""
+    with patch.object(unflushed.Unflushed, "add", _none):
+        yield
+
+
+@mutation
+def the_past_ends_within_a_slot() -> Iterator[None]:
+    """A row that has begun before the moment is there as a whole."""
+    first_since = unflushed.first_since
+    with patch.object(unflushed, "first_since", lambda marks, second: None if first_since(marks, second) != 0 else 0):
+        yield
+
+
+@mutation
+def the_past_has_adoptions_that_only_wals_had() -> Iterator[None]:
+    """Only batches are added to a past moment."""
+    with patch.object(unflushed, "TakeOver", unflushed.Adopt):
+        yield
+
+
+@mutation
+def a_successor_keeps_the_seconds() -> Iterator[None]:
+    """A recovery does not heed the ticks in the WAL."""
+    with patch.object(recovery, "second_of", lambda _: recovery.AS_BEFORE):
+        yield
+
+
+@mutation
+def a_restore_ends_commits_that_were_under_way() -> Iterator[None]:
+    """It aborts each transaction that is open in a partition."""
+
+    async def no_commits(*_: Any) -> Any:
+        return {}
+
+    with patch.object(past_topic, "_committed", no_commits):
         yield
 
 
@@ -186,7 +232,7 @@ def the_objects_of_the_past_are_looked_for() -> Iterator[None]:
 @mutation
 def a_hole_is_not_the_end_of_a_past_log() -> Iterator[None]:
     """A log of the past ends at the first slot that is not there."""
-    with patch.object(branch, "_ended_there", _yes):
+    with patch.object(branch, "slot_of_log", _none):
         yield
 
 

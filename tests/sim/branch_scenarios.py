@@ -46,6 +46,7 @@ class _Branch:
     """That moment."""
     after: dict[Part, int] = field(default_factory=dict)
     """The first offset of what was sent after the branch's moment."""
+    waits_for_wals: bool = True
     created: Created | None = None
 
 
@@ -141,6 +142,7 @@ async def _create(run: Run, process: Process, branch: _Branch) -> None:
             rng=roles.rng(process),
             limits=run.shape.limits,
             at_ms=branch.at_ms,
+            waits_for_wals=branch.waits_for_wals,
         )
     except RaylogError as error:
         run.trace.event("no-branch", f"{process.name} {error}")

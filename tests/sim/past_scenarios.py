@@ -116,7 +116,9 @@ class _Meeting:
         run = self.run
         at_ms, ends = self._moments[run.rng.choice(moments)]
         self._branches.append(
-            attempt := _Branch(bucket=MemoryStore(run.clock), created_ms=at_ms, before=ends, at_ms=at_ms)
+            attempt := _Branch(
+                bucket=MemoryStore(run.clock), created_ms=at_ms, before=ends, at_ms=at_ms, waits_for_wals=False
+            )
         )
         run.cluster._start_task("creator", lambda process: _create(run, process, attempt))
 

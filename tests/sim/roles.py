@@ -187,7 +187,10 @@ class Roles:
     def clock(self, process: Process) -> LoopClock:
         """Of its node: those of two nodes may differ."""
         of_node = Random(f"{self._seed}/skew/{process.node}")
-        return LoopClock(self._loop, wall_skew_ms=of_node.randrange(-500, 500), up_s=of_node.uniform(0, 1e6))
+        skew_ms = of_node.randrange(-500, 500)
+        return LoopClock(
+            self._loop, wall_skew_ms=0 if self._shape.clocks_agree else skew_ms, up_s=of_node.uniform(0, 1e6)
+        )
 
     def rng(self, process: Process) -> Random:
         return Random(f"{self._seed}/{process.name}")

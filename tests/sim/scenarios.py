@@ -26,6 +26,7 @@ from tests.sim.restore_scenarios import RESTORED_SHAPE, restored
 from tests.sim.run import Run, amid_random_trouble, random_trouble
 from tests.sim.shape import SPILLING_BYTES, Shape, limits
 from tests.sim.transactions import TIMEOUT_MS
+from tests.sim.unflushed_scenarios import UNFLUSHED_SHAPE, unflushed
 from tests.sim.upload_scenarios import LATE_REFERENCES_SHAPE, ZONES_SHAPE, late_references, zones
 from tests.sim.wal_scenarios import ZONE_TAKEOVERS_SHAPE, ZONE_WALS_SHAPE, zone_takeovers, zone_wals
 
@@ -438,6 +439,7 @@ SCENARIOS = {
     "late_references": (LATE_REFERENCES_SHAPE, late_references),
     "branched": (BRANCHED_SHAPE, branched),
     "branched_file_wals": (FLUSHED_SHAPE, branched_file_wals),
+    "unflushed": (UNFLUSHED_SHAPE, unflushed),
     "restored": (RESTORED_SHAPE, restored),
     "unkept": (UNKEPT_SHAPE, unkept),
     "overslept": (UNKEPT_SHAPE, overslept),

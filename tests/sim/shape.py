@@ -81,6 +81,8 @@ class Shape:
     """The size of the disk that the bucket is on. None: it is not on any."""
     has_nodes: bool = False
     """The controller is told of nodes, one for each gateway, and places leaders on them."""
+    clocks_agree: bool = False
+    """Otherwise those of nodes are up to half a second off."""
     leaders_rest: bool = False
     """The controller ends leaders that nobody asks for anything."""
     has_zones: bool = False

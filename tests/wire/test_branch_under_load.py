@@ -119,17 +119,25 @@ def goes_on(journal):
     until(lambda: all(journal.progress(part).acknowledged_sent_at > now for part in PARTS), "records", looks=4800)
 
 
-async def branch_off(parent_url, url, collector):
+async def branch_off(parent_url, url, collector, at_ms=None):
     """Return the branch's moment. A collector waits for a creation as long as its grace lasts, so that grows until it does."""
     rng = Random(3)
     async with opened(parent_url, "store", CLOCK, rng) as parent, opened(url, "store", CLOCK, rng) as target:
         for collector.grace_s in (6, 30, 300):
             with suppress(RetryError):
-                created = await create_branch(parent, target, clock=CLOCK, rng=rng)
+                created = await create_branch(parent, target, clock=CLOCK, rng=rng, at_ms=at_ms)
                 collector.grace_s = _GRACE_S
                 assert not created.unsure
                 return created.moment_ms
     raise AssertionError("no branch was created")
+
+
+async def branch_back(parent_url, url, collector):
+    """Return the moment of a branch that begins in the past, between two flushes. The bucket keeps no history."""
+    collector.grace_s = 6
+    at_ms = (CLOCK.wall_ms() // 1000 + 1) * 1000
+    await CLOCK.sleep(2)
+    return await branch_off(parent_url, url, collector, at_ms)
 
 
 async def copy_off(parent_url, url, collector):
@@ -179,7 +187,8 @@ def as_of(events, earliest, latest, begun):
 
 
 @pytest.mark.parametrize(
-    ("wal", "take"), [("object", branch_off), ("file", branch_off), ("zones", branch_off), ("file", copy_off)]
+    ("wal", "take"),
+    [("object", branch_off), ("file", branch_off), ("zones", branch_off), ("file", branch_back), ("file", copy_off)],
 )
 def test_both_clusters_have_all_that_they_must_and_the_branch_nothing_later(make_cluster, tmp_path, wal, take):
     options = {
@@ -203,7 +212,7 @@ def test_both_clusters_have_all_that_they_must_and_the_branch_nothing_later(make
             until(lambda: has_cleaned(tmp_path / "bucket"), "the compacted topic is cleaned", looks=4800)
             moment_ms = asyncio.run(take(parent.store_url, url, collector))
             before, since_s, after = first.now(), (CLOCK.wall_ms() - moment_ms) / 1000, first.now()
-            if take is branch_off:
+            if take is not copy_off:
                 until(
                     lambda: pause(0.3) or kept_bytes(parent.store_url), "the parent is done with objects of the branch"
                 )

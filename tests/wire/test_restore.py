@@ -118,6 +118,53 @@ def test_an_earlier_state_comes_back_beside_the_present_one_and_after_the_deleti
     assert "has not come yet" in capsys.readouterr().err
 
 
+def between_two_loads(cluster):
+    """Returns a moment, and what the topic had then. It has got more since."""
+    _, written = with_a_topic(cluster)
+    a_second_passes(cluster)
+    then = datetime.now(UTC).isoformat()
+    producer = SteadyProducer(cluster.bootstrap, "old")
+    producer.advance()
+    producer.finish()
+    return then, written
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_killed", [False, True])
+def test_a_past_moment_has_what_only_a_file_wal_had_and_nothing_later(make_cluster, tmp_path, capsys, is_killed):
+    """Nothing is flushed until the command asks for it."""
+    wal = {"file": f"file://{tmp_path / 'wal'}?capacity=1GiB&segment=16MiB&flush_interval_ms=3600000"}
+    cluster = make_cluster(wal=wal, leaders_per_class=1)
+    then, written = between_two_loads(cluster)
+    if is_killed:
+        cluster.kill_leader(*cluster.leader_ids)
+    assert topics(cluster, "restore", "old", "--at", then, "--as", "older") == 0
+    branched(cluster, tmp_path / "branch", "--at", then)
+    assert "did not flush" not in capsys.readouterr().err
+    assert read_all(cluster.bootstrap, "older") == written
+    assert run(["store", "check", "--store", cluster.store_url, "--verify"]) == 0
+    cluster.stop()
+    branch = make_cluster(tmp_path / "other", store_url=(tmp_path / "branch").as_uri())
+    assert read_all(branch.bootstrap, "old") == written
+    assert run(["store", "check", "--store", branch.store_url, "--verify"]) == 0
+
+
+@pytest.mark.long
+def test_a_moment_is_refused_if_a_later_slot_is_gone_that_may_have_had_a_part_of_it(make_cluster, tmp_path, capsys):
+    wal = {"file": f"file://{tmp_path / 'wal'}?capacity=1GiB&segment=16MiB&flush_interval_ms=3600000"}
+    cluster = make_cluster(wal=wal, leaders_per_class=1)
+    then, _ = between_two_loads(cluster)
+    branched(cluster, tmp_path / "early", "--at", then, "--at-once")
+    assert "did not flush" in capsys.readouterr().err
+    (leader_id,) = cluster.leader_ids
+    parts = cluster.leader(leader_id)._parts
+    cluster.run(parts.flush.flusher.drain(), PATIENCE_S)
+    cluster.run(parts.checkpoints.write(), PATIENCE_S)
+    max((tmp_path / "bucket" / LEADERS_PREFIX).glob("*/log/*"), key=lambda slot: slot.stat().st_size).unlink()
+    assert topics(cluster, "restore", "old", "--at", then, "--as", "older") == 1
+    assert "has not kept" in capsys.readouterr().err
+
+
 def delete_records(admin):
     for done in admin.delete_records([TopicPartition("old", number, -1) for number in range(PARTITIONS)]).values():
         done.result(20)

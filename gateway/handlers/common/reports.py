@@ -174,17 +174,23 @@ async def _ask(context: RequestContext, what: str, call: Callable[[], Awaitable[
         return (ErrorCode.invalid_request, str(error)), None
 
 
+class _Told(NamedTuple):
+    """An order is carried out, and has this message."""
+
+    message: str
+
+
 async def order(
     context: RequestContext, resource_type: int, name: str, settings: Sequence[ConfigChange], *, validate_only: bool
 ) -> Fault | None:
-    """Carry out the order in the settings of a request. Returns what is wrong, if anything is."""
+    """Carry out the order in the settings of a request. Returns what is wrong or else to be told, if anything is."""
     form, calls, values = ORDERS[resource_type]
     call = calls.get(settings[0].key) if len(settings) == 1 else None
     if call is None or validate_only or (values and settings[0].value not in values):
         return ErrorCode.invalid_request, form
     controller = context.services.controller
-    fault, _ = await _ask(context, REPORTS[resource_type].what, lambda: call(controller, name, settings[0].value))
-    return fault
+    fault, done = await _ask(context, REPORTS[resource_type].what, lambda: call(controller, name, settings[0].value))
+    return (ErrorCode.none, done.message) if isinstance(done, _Told) else fault
 
 
 class _Details:
@@ -210,9 +216,10 @@ class _Details:
         return tuple(self.get(name, list, []))
 
 
-async def _restore(controller: ControllerClient, name: str, text: str | None) -> None:
+async def _restore(controller: ControllerClient, name: str, text: str | None) -> _Told:
     details = _Details(text)
-    await controller.restore_topic(name, details.get("at_ms", int, 0), details.get("as", str, ""))
+    unsure = await controller.restore_topic(name, details.get("at_ms", int, 0), details.get("as", str, ""))
+    return _Told(json.dumps({"unsure": sorted(unsure)}))
 
 
 def _link(name: str, text: str | None) -> Link:
@@ -247,7 +254,7 @@ async def _delete(controller: ControllerClient, name: str, text: str | None) -> 
     await controller.delete_link(deletion)
 
 
-_Order = Callable[[ControllerClient, str, str | None], Awaitable[None]]
+_Order = Callable[[ControllerClient, str, str | None], Awaitable[object]]
 
 
 class _Orders(NamedTuple):

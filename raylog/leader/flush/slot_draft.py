@@ -17,6 +17,7 @@ from raylog.partition.outcomes import PlacedBatch
 from raylog.partition.producer_state import WINDOW_BATCHES
 from raylog.partition.transactions import SlotTransactions
 from raylog.protocol.batch import CONTROL
+from raylog.storage.append_times import mark
 from raylog.storage.slot_events import SlotEvent
 
 _SMALL_BYTES = 4096
@@ -67,9 +68,11 @@ class Run:
         "first_offset",
         "last_offset",
         "leader_epoch",
+        "marks",
         "max_timestamp_ms",
         "position",
         "record_count",
+        "second",
         "size_bytes",
         "upload",
     )
@@ -83,6 +86,9 @@ class Run:
         self.record_count = 0
         self.size_bytes = 0
         self.upload = upload
+        self.marks = b""
+        self.second: int | None = None
+        """That of the last mark."""
 
 
 class PartitionRuns:
@@ -101,7 +107,7 @@ class PartitionRuns:
         self.row_count = 0
         """The number of runs and of producers' batches."""
 
-    def add(self, batch: PlacedBatch, run_bytes_max: int, *, is_spilled: bool) -> None:
+    def add(self, batch: PlacedBatch, run_bytes_max: int, second: int | None, *, is_spilled: bool) -> None:
         size, upload = batch.size_bytes, batch.upload
         run = self.runs[-1] if self.runs else None
         if (
@@ -115,6 +121,9 @@ class PartitionRuns:
             run = Run(batch.base_offset, batch.leader_epoch, position, upload)
             self.runs.append(run)
             self.row_count += 1
+        if second != run.second and second is not None:
+            run.second = second
+            run.marks += mark(second, run.size_bytes)
         run.last_offset = batch.last_offset
         run.size_bytes += size
         run.record_count += batch.record_count

@@ -17,6 +17,7 @@ from raylog.model.errors import CorruptError
 from raylog.model.ids import Lsn, TopicPartition
 from raylog.model.logs import RoleLogger, fields
 from raylog.protocol.batch import headers
+from raylog.storage.append_times import NO_PARTITION
 from raylog.storage.wals.wal import Wal, WalEntry
 
 
@@ -153,6 +154,7 @@ def _by_partition(entries: Sequence[WalEntry]) -> _ReadBack:
     contents: defaultdict[TopicPartition, Content] = defaultdict(Content)
     for entry in entries:
         contents[entry.partition].add(entry.parts)
+    contents.pop(NO_PARTITION, None)
     return _ReadBack(
         bodies={partition: content.whole() for partition, content in contents.items()},
         size_bytes=sum(entry.size_bytes for entry in entries),

@@ -120,12 +120,14 @@ class WriteBuffer:
         lsn: Lsn,
         partition: TopicPartition,
         batches: tuple[PlacedBatch, ...],
+        second: int | None = None,
         *,
         write_by_s: float | None = None,
     ) -> None:
         """Batches with their offsets assigned; a partition's batches come in offset order. LSN 0: of an earlier writer.
 
-        ``write_by_s``: the batches lie in uploads, and their slot has to be durable by then (boottime).
+        ``second``: that of their append, for all batches of a buffer or for none. ``write_by_s``: the batches lie in uploads, and
+        their slot has to be durable by then (boottime).
         """
         if self.before_adding is not None:
             self.before_adding()
@@ -144,7 +146,7 @@ class WriteBuffer:
             held = draft.partitions[partition] = PartitionRuns()
         before = held.row_count
         for batch in batches:
-            held.add(batch, self._run_bytes_max, is_spilled=draft.is_spilled)
+            held.add(batch, self._run_bytes_max, second, is_spilled=draft.is_spilled)
         draft.row_count += held.row_count - before
         self._row_count += held.row_count - before
         self.size_bytes += size_bytes
@@ -210,6 +212,7 @@ class WriteBuffer:
             self._spilled_waiting -= 1
             self.held_bytes += draft.size_bytes  # as soon as it is read back
         index: list[IndexRow] = []
+        marks: list[bytes] = []
         producers: list[ProducerRow] = []
         body: list[Buffer] = []
         partitions: dict[TopicPartition, SlotRows] = {}
@@ -224,13 +227,14 @@ class WriteBuffer:
                 events = [*events, transactions]
             partitions[partition] = SlotRows(rows, batches, transactions)
             index.extend(rows)
+            marks += [run.marks for run in held.runs if run.marks]
             producers.extend(batches)
             body.extend(held.content.whole())
             start += held.size_bytes
         return Cut(
             draft=draft,
             body=body,
-            meta=SlotMeta(index=index, producers=producers, events=events),
+            meta=SlotMeta(index=index, marks=marks, producers=producers, events=events),
             partitions=partitions,
         )
 

@@ -11,14 +11,14 @@ from raylog.model.errors import reading
 from raylog.model.ids import LeaderId, LogEpoch, TopicPartition
 from raylog.model.limits import LogLimits
 from raylog.storage.checkpoint import Checkpoint
-from raylog.storage.data_object import decode_meta
+from raylog.storage.data_object import SlotMeta, decode_meta
 from raylog.storage.garbage import LogMark
 from raylog.storage.keys import handover_key, leader_prefix, segment_key
 from raylog.storage.log_replay import LogFollower
 from raylog.storage.log_store import LogStore
 from raylog.storage.slot_events import TakeOver
 from raylog.storage.slot_format import Slot, SlotKind
-from raylog.storage.stores.object_store import ObjectStore
+from raylog.storage.stores.object_store import ObjectMeta, ObjectStore
 
 
 class FollowedLog:
@@ -54,6 +54,12 @@ class FollowedLog:
         self._reader = HandoverReader(self._store)  # it keeps what it reads, and this may go on for years
         with reading(f"The log '{self._prefix}'"):
             await self._follower.read_on()
+
+    async def pass_over(self, found: ObjectMeta) -> SlotMeta:
+        """Go past the next slot, which is this object, and leave its meta to the caller. Raises CorruptError, RetryError."""
+        slot = await self._follower.pass_over(found)
+        with reading(f"'{found.key}'"):
+            return decode_meta(slot.meta) if slot is not None and slot.kind is SlotKind.APPEND else SlotMeta()
 
     def _begin(self, checkpoint: Checkpoint | None) -> None:
         self.state = state_at(self.leader_id, checkpoint)

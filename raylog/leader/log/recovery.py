@@ -27,6 +27,7 @@ from raylog.model.limits import LeaderLimits, Limits, LogLimits
 from raylog.model.logs import RoleLogger, fields
 from raylog.partition.outcomes import PlacedBatch
 from raylog.protocol.batch import headers
+from raylog.storage.append_times import AS_BEFORE, NO_PARTITION, second_of
 from raylog.storage.checkpoint import NOBODY, Checkpoint
 from raylog.storage.data_object import SlotMeta, decode_meta, encode_meta
 from raylog.storage.fenced_log import FencedLog
@@ -46,8 +47,8 @@ class Recovered:
     partitions: dict[TopicPartition, Led]
     taken_over: list[TakeOver]
     """Take-overs that only the WAL holds. They are to be written before the tail."""
-    tail: list[tuple[TopicPartition, tuple[PlacedBatch, ...]]]
-    """Batches that only the WAL holds, in append order."""
+    tail: list[tuple[TopicPartition, tuple[PlacedBatch, ...], int]]
+    """Batches that only the WAL holds, in append order, each with the second of its append."""
     releases: Releases
     slots: int
     """Replayed, and those written since."""
@@ -88,6 +89,8 @@ async def recover(
     async for entry in wal.recover():
         if entry.is_take_over:
             await _replay_take_over(entry, state, tail, reader, retries)
+        elif entry.partition == NO_PARTITION:
+            tail.second = second_of(entry)
         else:
             await _replay_batches(entry, state, tail, now_ms)
     for led in state.partitions.values():
@@ -147,7 +150,9 @@ class _Tail:
         self._limits = limits
         self._kept_bytes = 0
         self.taken_over: list[TakeOver] = []
-        self.kept: list[tuple[TopicPartition, tuple[PlacedBatch, ...]]] = []
+        self.kept: list[tuple[TopicPartition, tuple[PlacedBatch, ...], int]] = []
+        self.second = AS_BEFORE
+        """That of the last tick."""
         self.last_slot = log.open_slot
         self.slots = 0
         """Written."""
@@ -162,7 +167,7 @@ class _Tail:
 
     async def add(self, partition: TopicPartition, batches: tuple[PlacedBatch, ...]) -> None:
         """Raises FencedError when it has to be written and another writer has come."""
-        self.kept.append((partition, batches))
+        self.kept.append((partition, batches, self.second))
         self._kept_bytes += sum(batch.size_bytes for batch in batches)
         if self._kept_bytes > self._limits.unflushed_bytes_max // 2:
             await self._write()
@@ -171,8 +176,8 @@ class _Tail:
         buffer = WriteBuffer(self._limits.plan_run_bytes_max)
         for event in self.taken_over:
             buffer.add_event(event)  # they take effect before the batches, as in the WAL
-        for partition, batches in self.kept:
-            buffer.add(Lsn(0), partition, batches)
+        for partition, batches, second in self.kept:
+            buffer.add(Lsn(0), partition, batches, second)
         cut = buffer.cut()
         slot = await self._log.append(cut.body, encode_meta(cut.meta))
         for partition, settled in cut.partitions.items():

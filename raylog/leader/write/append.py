@@ -24,6 +24,7 @@ from raylog.partition.copied import CopiedBatch
 from raylog.partition.outcomes import Appended, AppendOutcome, PlacedBatch, Rejected
 from raylog.protocol.batch import BatchHeader
 from raylog.protocol.markers import EndMarker
+from raylog.storage.append_times import tick
 from raylog.storage.reference import Reference
 from raylog.storage.slot_events import TakeOver
 from raylog.storage.upload import uploaded_at_ms
@@ -105,6 +106,9 @@ class Appender:
         """The age that an upload may have when it is referred to, and the time that its slot then has to become durable. Both
         together are half of the grace of garbage collection, so no collection takes what a slot will name."""
         self._bucket_room = BucketRoom(environment)
+        self._notes_seconds = wal.can_read_back
+        """Not with an object WAL, where the time of a slot says what was acknowledged."""
+        self._second: int | None = None
         self._appended_bytes = 0
         self.unflushed_bytes = 0
         self.last_lsn = Lsn(0)
@@ -227,9 +231,9 @@ class Appender:
         self._flusher.poke()
         return written
 
-    def recovered(self, hosted: HostedPartition, batches: tuple[PlacedBatch, ...]) -> None:
+    def recovered(self, hosted: HostedPartition, batches: tuple[PlacedBatch, ...], second: int) -> None:
         """Batches that an earlier writer left in the WAL: durable already, but in no slot."""
-        self._keep(Lsn(0), hosted, batches, sum(batch.size_bytes for batch in batches))
+        self._keep(Lsn(0), hosted, batches, sum(batch.size_bytes for batch in batches), second)
 
     def flushed(self, cut: Cut) -> None:
         """The slot is durable, and each before it."""
@@ -238,16 +242,21 @@ class Appender:
     def _write(self, hosted: HostedPartition, appended: Appended) -> None:
         batches, size_bytes = appended.batches, appended.size_bytes
         parts = batches[0].parts if len(batches) == 1 else _all_parts(batches)
+        if self._notes_seconds and (second := batches[0].append_time_ms // 1000) != self._second:
+            self._second, self.last_lsn = second, Lsn(self.last_lsn + 1)
+            self._wal.append(tick(self.last_lsn, second))
         lsn = self.last_lsn = Lsn(self.last_lsn + 1)
         self._wal.append(_new(WalEntry, (lsn, hosted.core.partition, parts, size_bytes, False)))
-        self._keep(lsn, hosted, batches, size_bytes)
+        self._keep(lsn, hosted, batches, size_bytes, self._second)
         self._acks.appended(lsn, hosted, appended.last_offset + 1, size_bytes)
         self._metrics.appended_bytes.add(size_bytes)
         hosted.work.bytes_in += size_bytes
         self._flusher.poke()
 
-    def _keep(self, lsn: Lsn, hosted: HostedPartition, batches: tuple[PlacedBatch, ...], size_bytes: int) -> None:
-        self._buffer.add(lsn, hosted.core.partition, batches)
+    def _keep(
+        self, lsn: Lsn, hosted: HostedPartition, batches: tuple[PlacedBatch, ...], size_bytes: int, second: int | None
+    ) -> None:
+        self._buffer.add(lsn, hosted.core.partition, batches, second)
         for batch in batches:
             self._cache.append(hosted.tail, batch.last_offset, batch.parts, batch.size_bytes)
         self.unflushed_bytes += size_bytes

@@ -19,9 +19,9 @@ from raylog.model.ids import LogEpoch, Lsn, TopicPartition
 
 
 class WalEntry(NamedTuple):
-    """Batches that were appended to one partition in one step, or the take-over that stands before the first of them. Joined,
-    the ``parts`` are whole record batches with their offsets, or the take-over's bytes. It is a tuple, as each append makes
-    one."""
+    """Batches that were appended to one partition in one step, the take-over that stands before the first of them, or a tick
+    (``raylog.storage.append_times``). Joined, the ``parts`` are whole record batches with their offsets, or the others' bytes. It
+    is a tuple, as each append makes one."""
 
     lsn: Lsn
     partition: TopicPartition

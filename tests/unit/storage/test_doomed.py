@@ -4,16 +4,15 @@ from random import Random
 
 import pytest
 
-from raylog.bucket.branch import _ended_there
 from raylog.bucket.check import State, check_bucket
 from raylog.leader.maintenance.garbage import collect_garbage
-from raylog.model.errors import RetryError
+from raylog.model.errors import NotFoundError, RetryError
 from raylog.model.limits import Limits
 from raylog.model.logs import role_logger
 from raylog.storage.branch import Branch, put_branch
 from raylog.storage.branch_history import Past
 from raylog.storage.disk_room import Room
-from raylog.storage.doomed import all_stay, forget_signs, put_sign
+from raylog.storage.doomed import all_stay, forget_signs, put_sign, slot_of_log
 from raylog.storage.key_set import KeySet
 from raylog.storage.keys import (
     DOOMED_PREFIX,
@@ -127,8 +126,11 @@ async def test_a_fenced_writers_slot_in_a_hole_is_not_the_one_that_was_there(sto
     clock.now_s += DAY_S
     await store.put(slot_key(LOG, 3), [b"late"])
     assert not await all_stay(store, KeySet.of([slot_key(LOG, 3)]), moment_ms, clock)
-    assert not await _ended_there(store, LOG, 3)
-    assert await _ended_there(store, LOG, 4)
+    for gone in (3, 5):
+        with pytest.raises(NotFoundError):
+            await slot_of_log(store, LOG, gone)
+    assert await slot_of_log(store, LOG, 4) == await store.head(slot_key(LOG, 4))
+    assert await slot_of_log(store, LOG, 10) is None
 
 
 async def test_an_old_sign_stays_while_a_sleeping_deleter_could_still_take_something(store, clock):

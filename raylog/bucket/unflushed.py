@@ -1,0 +1,168 @@
+"""Adds to a past moment of a bucket what only file and zones WALs had then.
+
+Their batches have reached later slots since, which say in which second each was appended (``raylog.storage.append_times``). So
+each log is read on up to its first batch of the moment's second, and what came before is added as a recovery adds a WAL's tail:
+batches, and the adoptions that they need. Other events were not durable yet, so they had no effect. A row that ends within a
+slot still points into that slot: nothing is copied.
+
+A log without such a batch has not been written to since, or its leader has yet to flush. That one is asked to.
+"""
+
+from collections import defaultdict
+from collections.abc import Callable, Collection, Mapping, Sequence
+from typing import Final
+
+from raylog.bucket.source import Source
+from raylog.leader.flush.write_buffer import WriteBuffer
+from raylog.leader.log.followed_log import FollowedLog
+from raylog.model.clock import Clock
+from raylog.model.errors import InvalidError, NotFoundError
+from raylog.model.ids import LeaderId, Lsn, TopicPartition
+from raylog.model.limits import LeaderLimits
+from raylog.partition.partition import Partition
+from raylog.protocol.batch import headers
+from raylog.storage.append_times import first_since
+from raylog.storage.branch_history import CLOCKS_MS, NOT_KEPT
+from raylog.storage.common_moment import ask
+from raylog.storage.data_object import IndexRow, SlotMeta
+from raylog.storage.doomed import slot_of_log
+from raylog.storage.in_parallel import in_parallel
+from raylog.storage.keys import leader_prefix
+from raylog.storage.slot_events import Adopt, TakeOver
+from raylog.storage.slot_format import RECORD_BYTES
+from raylog.storage.stores.object_store import ObjectMeta, ObjectStore
+
+_LOGS_AT_ONCE: Final = 8
+"""Each may have a whole slot in memory."""
+
+
+class Unflushed:
+    """``source`` has read the logs as they were at ``at_ms``, the beginning of a second. ``store`` is the bucket as it is."""
+
+    def __init__(self, store: ObjectStore, source: Source, at_ms: int, clock: Clock) -> None:
+        self._store = store
+        self._source = source
+        self._at_ms = at_ms
+        self._clock = clock
+        self._tails: dict[LeaderId, _Tail] = {}
+
+    @property
+    def unsure(self) -> frozenset[LeaderId]:
+        """Those of the added leaders whose WALs may have had more."""
+        return frozenset(one for one, tail in self._tails.items() if not tail.is_whole)
+
+    @property
+    def later_slots(self) -> Mapping[str, int]:
+        """The keys of the slots that were read, each with a time by which it was written."""
+        return {found.key: found.modified_ms + CLOCKS_MS for tail in self._tails.values() for found in tail.slots}
+
+    async def add(
+        self, leaders: Collection[LeaderId], step: Callable[[str], None] = lambda _: None, *, waits: bool = True
+    ) -> None:
+        """Add what these leaders' WALs had, to the source. ``waits``: for them to flush. Raises InvalidError if a slot is gone
+        that may have had some of it; CorruptError, RetryError."""
+        tails = {
+            log.leader_id: _Tail(self._store, self._source, log, self._at_ms)
+            for log in self._source.leaders
+            if log.leader_id in leaders and log.leader_id not in self._tails
+        }
+        self._tails |= tails
+        await in_parallel(_Tail.read_on, tails.values(), at_once=_LOGS_AT_ONCE)
+        if waits and (behind := {one for one, tail in tails.items() if not tail.has_ended}):
+            step("waiting until the leaders have flushed")
+            answers = (await ask(self._store, behind.issubset, self._clock)).answers
+            await in_parallel(_Tail.read_on, tails.values(), at_once=_LOGS_AT_ONCE)
+            for leader_id in behind.intersection(answers):
+                tails[leader_id].has_ended = True
+
+
+class _Tail:
+    """What one log has beyond the moment's slots."""
+
+    def __init__(self, store: ObjectStore, source: Source, log: FollowedLog, at_ms: int) -> None:
+        self._store = store
+        self._source = source
+        self._log = log
+        self._at_ms = at_ms
+        self._adoptions: dict[TopicPartition, Adopt | TakeOver] = {}
+        self._lacks_batches = False
+        self.slots: list[ObjectMeta] = []
+        self.has_ended = False
+        """No further slot adds anything."""
+
+    @property
+    def is_whole(self) -> bool:
+        return self.has_ended and not self._lacks_batches
+
+    async def read_on(self) -> None:
+        try:
+            await self._read_on()
+        except NotFoundError as error:
+            raise InvalidError(NOT_KEPT) from error
+
+    async def _read_on(self) -> None:
+        prefix = leader_prefix(self._log.leader_id)
+        while not self.has_ended and (found := await slot_of_log(self._store, prefix, self._log.next_slot)):
+            slot, meta = self._log.next_slot, await self._log.pass_over(found)
+            self.slots.append(found)
+            self._adoptions |= {event.partition: event for event in meta.events if isinstance(event, Adopt | TakeOver)}
+            if meta.index and not meta.marks:  # an earlier Raylog has written it, or a leader with an object WAL
+                self.has_ended = self._lacks_batches = True
+                return
+            earlier, self.has_ended = _earlier(meta, self._at_ms // 1000)
+            cores = {
+                partition: core for partition, rows in earlier.items() if (core := self._core(slot, partition, rows))
+            }
+            self._lacks_batches |= len(cores) < len(earlier)
+            if self.has_ended:
+                await self._add_batches(
+                    found, slot, {partition: (core, earlier[partition]) for partition, core in cores.items()}
+                )
+            else:
+                index = [row for partition in cores for row in earlier[partition]]
+                events = list(meta.transactions.values())
+                self._log.state.apply(slot, SlotMeta(index=index, producers=meta.producers, events=events))
+
+    def _core(self, slot: int, partition: TopicPartition, rows: Sequence[IndexRow]) -> Partition | None:
+        """The partition that the rows continue. None: the store's clock has it elsewhere, and so disagrees with the leader's."""
+        state, assigned = self._log.state, self._source.metadata.partition(partition)
+        is_assigned = assigned is not None and assigned.leader_id == self._log.leader_id
+        if (
+            (event := self._adoptions.pop(partition, None))
+            and is_assigned
+            and (core := self._source.partition(partition))
+        ):
+            state.apply(slot, SlotMeta(events=[event]), {partition: core.snapshot()})
+        led = state.partitions.get(partition)
+        return led.core if led is not None and led.core.log_end_offset == rows[0].first_offset else None
+
+    async def _add_batches(
+        self, found: ObjectMeta, slot: int, parts: Mapping[TopicPartition, tuple[Partition, Sequence[IndexRow]]]
+    ) -> None:
+        """The slot's meta sums up all of its batches, so the first ones have to be read."""
+        if not parts:
+            return
+        length = max(rows[-1].position + rows[-1].size_bytes for _, rows in parts.values())
+        content = memoryview(await self._store.get(found.key, length=length))
+        for partition, (core, rows) in parts.items():
+            records = content[rows[0].position : rows[-1].position + rows[-1].size_bytes]
+            buffer = WriteBuffer(LeaderLimits().plan_run_bytes_max)
+            buffer.add(Lsn(0), partition, core.replay_batches(records, headers(records), now_ms=self._at_ms))
+            runs, producers, transactions = buffer.cut().partitions[partition]
+            placed = [run._replace(position=run.position - RECORD_BYTES + rows[0].position) for run in runs]
+            core.slot_flushed(self._log.leader_id, slot, placed, producers, transactions)
+
+
+def _earlier(meta: SlotMeta, second: int) -> tuple[dict[TopicPartition, list[IndexRow]], bool]:
+    """The slot's rows before the second, and whether it has others. Of a row that goes on, only the size is cut."""
+    earlier: defaultdict[TopicPartition, list[IndexRow]] = defaultdict(list)
+    ended: set[TopicPartition] = set()
+    for row, marks in zip(meta.index, meta.marks, strict=True):
+        if (partition := TopicPartition(row.topic_id, row.partition)) in ended:
+            continue
+        if (size_bytes := first_since(marks, second)) is not None:
+            ended.add(partition)
+            row = row._replace(size_bytes=size_bytes)
+        if row.size_bytes:
+            earlier[partition].append(row)
+    return earlier, bool(ended)
