@@ -83,6 +83,7 @@ LIKELY = {
     "the_log_says_who_has_what": 1,
     "the_log_says_who_has_which_task": 1,
     "the_metadata_do_not_change_around_a_moment": 4,
+    "the_past_has_adoptions_that_only_wals_had": 11,
     "writer_id_check": 39,
 }
 """Where each was found last: tried first."""

@@ -14,6 +14,7 @@ from raylog.model.errors import InvalidError
 from raylog.model.ids import TopicId
 from raylog.partition.partition import Partition
 from raylog.storage.handover import read_handover
+from raylog.storage.keys import METADATA_PREFIX
 from raylog.storage.stores.memory_store import MemoryStore
 from tests.sim import transactions
 from tests.sim.branch_scenarios import _Branch, _create, _ends, _problems
@@ -43,7 +44,7 @@ async def unflushed(run: Run) -> None:
     acknowledged before, and nothing that was sent later. The topic has whole transactions."""
     cluster, rng = run.cluster, run.rng
     nemesis = Nemesis(cluster, rng)
-    troubles = (nemesis.move, nemesis.move, nemesis._kill, nemesis._kill, lambda: cluster.bucket.go_away(1.5))
+    troubles = (nemesis.move, nemesis.move, nemesis._kill, nemesis._kill, lambda: _move_into_an_outage(run, nemesis))
     ledger = run.transactions._transactions
     seconds: list[_Second] = []
     for _ in range(_SECONDS):
@@ -54,6 +55,7 @@ async def unflushed(run: Run) -> None:
         await asyncio.sleep(0.002)
         asked = {one.number for one in ledger if one.may_be_committed}
         seconds.append(_Second(run.clock.wall_ms() // 1000 * 1000, ends, committed, asked))
+    cluster.bucket.ambush = None
     run.world.is_over = rng.random() < 0.5  # then leaders have no later batches, and are asked to flush
     await asyncio.sleep(1.0)
     run.world.is_over = True
@@ -61,6 +63,21 @@ async def unflushed(run: Run) -> None:
     for second in seconds:
         await _branch(run, second)
         await Process(run.loop, "finder", "clients").run(_restore(run, second))
+
+
+def _move_into_an_outage(run: Run, nemesis: Nemesis) -> None:
+    """The bucket goes away once the controller has written a release: the next leader serves by its WAL alone."""
+    bucket, keys = run.cluster.bucket, []
+
+    def ambush(_: Process, what: str, key: str) -> None:
+        if what == "put-new":
+            keys.append(key)
+            if key.startswith(METADATA_PREFIX) and any("/handover/" in earlier for earlier in keys):
+                bucket.ambush = None
+                bucket.go_away(1.5)
+
+    bucket.ambush = ambush
+    nemesis.move()
 
 
 async def _branch(run: Run, second: _Second) -> None:
