@@ -22,8 +22,8 @@ SMALL = {
     "plan_run_bytes_max": UNFLUSHED_BYTES,
 }
 CAPACITY_BYTES = 4 << 20
-ENTRY_BYTES = 20 * 1024
-"""51 of them fill a segment to its end, so that it does not matter for a WAL's room how many come at once."""
+ENTRY_BYTES = 20 * 1024 - 32
+"""51 of them fill a segment, but for room for ticks, so that it does not matter for a WAL's room how many come at once."""
 _SIZED_BATCH = encode_batch([Record(value=bytes(ENTRY_BYTES // 2), timestamp_ms=0)])
 VALUE_BYTES = ENTRY_BYTES - ENTRY_HEADER_BYTES - (len(_SIZED_BATCH) - ENTRY_BYTES // 2) - len(b"0000")
 _LATEST = -1
@@ -81,7 +81,7 @@ class TestFileWal:
         values = [b"%04d" % n + bytes(VALUE_BYTES) for n in range(CAPACITY_BYTES * 3 // 2 // VALUE_BYTES)]
         answers = [producer.send(kit.produce_request({0: kit.batch(value)}, timeout_ms=60_000)) for value in values]
         await until(lambda: parts.write.admission.held == 1 and not parts.write.acks.waiting, looker, kit)
-        taken = parts.write.appender.last_lsn
+        taken = next(iter(parts.partitions)).core.log_end_offset
         # All that the WAL has room for is acknowledged, and can be read; memory has little of it.
         assert CAPACITY_BYTES - (1 << 20) < parts.write.appender.unflushed_bytes <= CAPACITY_BYTES
         assert parts.flush.buffer.held_bytes <= UNFLUSHED_BYTES
