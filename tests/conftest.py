@@ -1,18 +1,34 @@
 """Fixtures for every kind of test."""
 
+import gc
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
 import pytest
-from hypothesis import settings
+from hypothesis import is_hypothesis_test, settings
 
 settings.register_profile("raylog", deadline=None, derandomize=True)
 settings.load_profile("raylog")
 """No bound by the wall clock, as the machine may be busy. Each test is its own seed."""
 
 _crashed: list[str] = []
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_collection_modifyitems(items: list[pytest.Function]) -> None:
+    """Searches are long: Hypothesis' tests, and a test's seeds after its first one."""
+    first_seeds: dict[tuple[Path, str], object] = {}
+    for item in items:
+        seed = item.callspec.params.get("seed") if hasattr(item, "callspec") else None
+        if is_hypothesis_test(item.obj) or seed != first_seeds.setdefault((item.path, item.originalname), seed):
+            item.add_marker(pytest.mark.long)
+
+
+def pytest_collection_finish() -> None:
+    """No collection of garbage need go through the tests and their modules again."""
+    gc.freeze()
 
 
 @pytest.hookimpl(optionalhook=True)

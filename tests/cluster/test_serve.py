@@ -103,6 +103,7 @@ def test_a_port_in_use_is_named_with_the_remedy(tmp_path: Path) -> None:
     assert "--listen" in done
 
 
+@pytest.mark.long
 def test_a_bucket_of_a_newer_raylog_is_refused_at_once_and_by_name(tmp_path: Path) -> None:
     golden = Path(metadata.__file__).parent / "files" / "metadata-slot-v4.bin"
     log = tmp_path / "bucket" / "metadata" / "log"

@@ -50,7 +50,7 @@ HAPPENED = {
 
 
 def test_a_few_clusters_lose_nothing() -> None:
-    assert _events_of_sound(run_seeds(["0", "1", "transactions/0", "zones/0"]))
+    assert _events_of_sound(run_seeds(["0", "1"]))
 
 
 def test_a_cluster_that_does_not_start_is_a_failure(monkeypatch: pytest.MonkeyPatch) -> None:

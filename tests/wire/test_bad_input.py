@@ -147,6 +147,7 @@ class GoodClient:
         self._thread.join(30)
 
 
+@pytest.mark.long
 async def test_a_siege_of_bad_clients_harms_nobody(shared_cluster, new_topic):
     topic = new_topic(1)
     port = port_of(shared_cluster)

@@ -240,6 +240,7 @@ def test_a_transaction_whose_end_was_in_a_file_wal_alone_holds_nobody_up_in_the_
     assert read_all(branch.bootstrap, "old", [0]) == {0: [b"later"]}
 
 
+@pytest.mark.long
 def test_offsets_of_a_transaction_that_is_aborted_in_the_branch_hold_no_group_up(make_cluster, tmp_path):
     def start(name, **options):
         wal = {"file": f"file://{tmp_path / name / 'wal'}?capacity=1GiB&segment=16MiB"}
@@ -271,6 +272,7 @@ def without_flushes(make_cluster, folder, **options):
     return make_cluster(folder, wal=wal, default_wal="object", leaders_per_class=1, **options)
 
 
+@pytest.mark.long
 def test_a_group_that_has_read_what_was_not_flushed_goes_back_to_the_end(make_cluster, tmp_path, capsys):
     parent = without_flushes(make_cluster, tmp_path / "parent")
     admin = AdminClient({"bootstrap.servers": parent.bootstrap})
@@ -289,6 +291,7 @@ def test_a_group_that_has_read_what_was_not_flushed_goes_back_to_the_end(make_cl
     assert committed_offsets(branch.bootstrap, "old") == [0] * PARTITIONS
 
 
+@pytest.mark.long
 def test_a_commit_that_was_under_way_when_the_cluster_stopped_is_whole(make_cluster, tmp_path, monkeypatch):
     parent = without_flushes(make_cluster, tmp_path / "parent")
     admin = AdminClient({"bootstrap.servers": parent.bootstrap})
@@ -327,6 +330,7 @@ def test_a_branch_is_not_deleted_under_its_cluster_nor_created_in_memory(make_cl
     assert not [path for path in (tmp_path / "branch").glob("[!.]*/**/*") if path.is_file()]
 
 
+@pytest.mark.long
 def test_a_deleted_topic_comes_back_online(make_cluster, tmp_path, capsys):
     """With all that was acknowledged, even if it was in a file WAL alone, or as it was earlier."""
     limits = Limits(leader=LeaderLimits(checkpoint_slots=1))

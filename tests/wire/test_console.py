@@ -141,6 +141,7 @@ def test_the_console_of_a_server_starts_with_its_first_visitor(shared_cluster: A
         browser.session()
 
 
+@pytest.mark.long
 def test_the_command_serves_until_it_is_interrupted(shared_cluster: Any) -> None:
     command = [sys.executable, "-m", "raylog.cli.main", "console", "-b", shared_cluster.bootstrap]
     with subprocess.Popen([*command, "--listen", "127.0.0.1:0"], stderr=subprocess.PIPE, text=True) as process:

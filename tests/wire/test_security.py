@@ -167,6 +167,7 @@ def test_users_are_made_and_deleted_by_command(secured: InProcessCluster, cli: C
     assert "No encrypted connection" in cli("users", "list", fails=True, ssl_ca_location="/etc/hosts")
 
 
+@pytest.mark.long
 def test_commands_say_why_they_are_not_let_in(cli: Callable[..., str], tmp_path: Path) -> None:
     """Their client only says that no broker answers."""
     trustme.CA().cert_pem.write_to_path(str(tmp_path / "other.pem"))

@@ -76,6 +76,7 @@ def are_in(cluster, topics, wal):
     return all(cluster.wal_of(topic) == wal for topic in topics)
 
 
+@pytest.mark.long
 def test_a_group_copies_in_transactions_while_every_topic_changes_its_class_there_and_back(shared_cluster, new_topic):
     cluster = shared_cluster
     source, target = new_topic(PARTITIONS), new_topic(PARTITIONS)

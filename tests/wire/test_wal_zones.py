@@ -26,6 +26,7 @@ def cluster(tmp_path, brakes):
         yield cluster
 
 
+@pytest.mark.long
 def test_clients_go_on_without_any_one_of_the_buckets(cluster, brakes, make_topic):
     topic = make_topic(cluster)(PARTITIONS)
     with SteadyProducer(cluster.bootstrap, topic, pause_s=0.005) as producer:

@@ -46,6 +46,7 @@ def test_a_slow_start_is_waited_for_while_its_raylet_runs(monkeypatch: pytest.Mo
     assert services.get_node("head", "a") == "a at head"
 
 
+@pytest.mark.long
 def test_rays_own_commands_are_there_with_their_own_help() -> None:
     done = subprocess.run(
         [sys.executable, "-m", "raylog.cli.main", "ray", "start", "--help"], capture_output=True, text=True, check=True

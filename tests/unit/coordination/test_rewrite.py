@@ -28,6 +28,7 @@ def commits(driver: Any, count: int) -> None:
         driver.commit(offset, partition=offset % 5)
 
 
+@pytest.mark.long
 def test_the_log_stays_short(make_driver: MakeDriver) -> None:
     driver = make_driver(**SMALL)
     driver.stable_group(3)

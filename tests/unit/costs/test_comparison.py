@@ -88,6 +88,7 @@ def test_nodes_are_there_for_the_peak_and_bytes_are_billed_on_average() -> None:
     assert uneven["storage"] == pytest.approx(steady["storage"] / 3)
 
 
+@pytest.mark.long
 def test_more_of_anything_is_never_cheaper_and_zones_have_as_many_nodes_each() -> None:
     rng = Random(5)
     for _ in range(30):

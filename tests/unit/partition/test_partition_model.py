@@ -6,6 +6,7 @@ from that list each time; the partition must answer the same from its windows, c
 
 from dataclasses import dataclass
 
+import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule, run_state_machine_as_test
@@ -320,6 +321,7 @@ class PartitionMachine(RuleBasedStateMachine):
                 assert self.partition.epochs.epoch_at(sent.placed.base_offset) == sent.placed.leader_epoch
 
 
+@pytest.mark.long
 def test_a_partition_lives_as_its_model(lab):
     PartitionMachine.lab = lab
     run_state_machine_as_test(

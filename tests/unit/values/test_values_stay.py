@@ -87,6 +87,7 @@ def in_columns_of(known: pa.StructType, type_: Any, values: list[Any], *, may_gr
 
 @pytest.mark.parametrize("place", PLACES)
 @pytest.mark.parametrize("may_grow", [True, False])
+@pytest.mark.long
 def test_no_value_in_avro_changes_in_any_column(place: str, may_grow: bool) -> None:
     around, within = PLACES[place]
     for (first, (known, _)), (name, (later, values)) in product(AVRO.items(), AVRO.items()):

@@ -151,6 +151,7 @@ async def test_answers_keep_their_order_when_a_request_is_read_as_soon_as_anothe
     assert [(await client.receive_frame())[:4] for _ in ids] == [struct.pack(">i", each) for each in ids]
 
 
+@pytest.mark.long
 async def test_a_client_that_does_not_read_is_not_read(make_world):
     world = await make_world(answer_bytes_max=64 * 1024)
     world_topics = "t" * 200

@@ -132,6 +132,7 @@ async def test_who_takes_its_answers_goes_on_in_small_bites_while_others_use_the
     assert [request.max_bytes for request in leader.requests] == [30 << 20, *[100_000] * 3, 30 << 20]
 
 
+@pytest.mark.long
 async def test_any_number_of_clients_that_ask_for_much_and_read_nothing_hold_a_bounded_memory(make_world):
     """All ask before any answer is there, as consumers at a log's end do when a burst of records comes."""
     world = await make_world(fetch_total_bytes_max=8 << 20, answer_bytes_max=100_000)

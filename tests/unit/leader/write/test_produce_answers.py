@@ -20,6 +20,7 @@ NAMES = st.one_of(st.text(st.characters(codec="utf-8"), max_size=60), st.just("\
 
 
 @pytest.mark.parametrize("version", range(3, 14))
+@pytest.mark.long
 def test_template_equals_the_codec(version: int) -> None:
     answers = ProduceAnswers()
 

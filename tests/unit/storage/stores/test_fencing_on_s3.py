@@ -14,6 +14,7 @@ from raylog.storage.stores.s3.s3_location import S3Location
 from raylog.storage.stores.s3.s3_store import S3Store
 
 
+@pytest.mark.long
 async def test_a_fenced_writers_slot_of_40_mib_does_not_replace_its_successors(
     s3_endpoint: str, s3_bucket: str
 ) -> None:

@@ -155,6 +155,7 @@ async def test_listing_is_in_byte_order_across_folders(store: ObjectStore) -> No
         assert await keys_of(store, "a/", start_after) == [key for key in expected if key.startswith("a/")]
 
 
+@pytest.mark.long
 async def test_a_listing_longer_than_a_page(store: ObjectStore, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("MOTO_S3_DEFAULT_MAX_KEYS", "50")
     monkeypatch.setattr(local_store, "_LIST_CHUNK", 50)
@@ -164,6 +165,7 @@ async def test_a_listing_longer_than_a_page(store: ObjectStore, monkeypatch: pyt
     assert await keys_of(store, "log/", keys[54]) == keys[55:]
 
 
+@pytest.mark.long
 async def test_more_keys_are_deleted_than_a_request_names(store: ObjectStore) -> None:
     keys = [f"log/{number:08d}" for number in range(1100)]
     for key in keys[::100]:
