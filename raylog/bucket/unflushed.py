@@ -10,6 +10,7 @@ A log without such a batch has not been written to since, or its leader has yet 
 
 from collections import defaultdict
 from collections.abc import Callable, Collection, Mapping, Sequence
+from itertools import chain
 from typing import Final
 
 from raylog.bucket.source import Source
@@ -19,7 +20,6 @@ from raylog.model.clock import Clock
 from raylog.model.errors import InvalidError, NotFoundError
 from raylog.model.ids import LeaderId, Lsn, TopicPartition
 from raylog.model.limits import LeaderLimits
-from raylog.partition.partition import Partition
 from raylog.protocol.batch import headers
 from raylog.storage.append_times import first_since
 from raylog.storage.branch_history import CLOCKS_MS, NOT_KEPT
@@ -27,7 +27,7 @@ from raylog.storage.common_moment import ask
 from raylog.storage.data_object import IndexRow, SlotMeta
 from raylog.storage.doomed import slot_of_log
 from raylog.storage.in_parallel import in_parallel
-from raylog.storage.keys import leader_prefix
+from raylog.storage.keys import leader_prefix, number_of
 from raylog.storage.slot_events import Adopt, TakeOver
 from raylog.storage.slot_format import RECORD_BYTES
 from raylog.storage.stores.object_store import ObjectMeta, ObjectStore
@@ -95,56 +95,48 @@ class _Tail:
         return self.has_ended and not self._lacks_batches
 
     async def read_on(self) -> None:
+        log, prefix = self._log, leader_prefix(self._log.leader_id)
         try:
-            await self._read_on()
+            while not self.has_ended and (found := await slot_of_log(self._store, prefix, log.next_slot)):
+                self.slots.append(found)
+                await self._add(number_of(found.key), await log.pass_over(found))
         except NotFoundError as error:
             raise InvalidError(NOT_KEPT) from error
 
-    async def _read_on(self) -> None:
-        prefix = leader_prefix(self._log.leader_id)
-        while not self.has_ended and (found := await slot_of_log(self._store, prefix, self._log.next_slot)):
-            slot, meta = self._log.next_slot, await self._log.pass_over(found)
-            self.slots.append(found)
-            self._adoptions |= {event.partition: event for event in meta.events if isinstance(event, Adopt | TakeOver)}
-            if meta.index and not meta.marks:  # an earlier Raylog has written it, or a leader with an object WAL
-                self.has_ended = self._lacks_batches = True
-                return
-            earlier, self.has_ended = _earlier(meta, self._at_ms // 1000)
-            cores = {
-                partition: core for partition, rows in earlier.items() if (core := self._core(slot, partition, rows))
-            }
-            self._lacks_batches |= len(cores) < len(earlier)
-            if self.has_ended:
-                await self._add_batches(
-                    found, slot, {partition: (core, earlier[partition]) for partition, core in cores.items()}
-                )
-            else:
-                index = [row for partition in cores for row in earlier[partition]]
-                events = list(meta.transactions.values())
-                self._log.state.apply(slot, SlotMeta(index=index, producers=meta.producers, events=events))
-
-    def _core(self, slot: int, partition: TopicPartition, rows: Sequence[IndexRow]) -> Partition | None:
-        """The partition that the rows continue. None: the store's clock has it elsewhere, and so disagrees with the leader's."""
-        state, assigned = self._log.state, self._source.metadata.partition(partition)
-        is_assigned = assigned is not None and assigned.leader_id == self._log.leader_id
-        if (
-            (event := self._adoptions.pop(partition, None))
-            and is_assigned
-            and (core := self._source.partition(partition))
-        ):
-            state.apply(slot, SlotMeta(events=[event]), {partition: core.snapshot()})
-        led = state.partitions.get(partition)
-        return led.core if led is not None and led.core.log_end_offset == rows[0].first_offset else None
-
-    async def _add_batches(
-        self, found: ObjectMeta, slot: int, parts: Mapping[TopicPartition, tuple[Partition, Sequence[IndexRow]]]
-    ) -> None:
-        """The slot's meta sums up all of its batches, so the first ones have to be read."""
-        if not parts:
+    async def _add(self, slot: int, meta: SlotMeta) -> None:
+        if meta.index and not meta.marks:  # an earlier Raylog has written it, or a leader with an object WAL
+            self.has_ended = self._lacks_batches = True
             return
-        length = max(rows[-1].position + rows[-1].size_bytes for _, rows in parts.values())
-        content = memoryview(await self._store.get(found.key, length=length))
-        for partition, (core, rows) in parts.items():
+        self._adoptions |= {event.partition: event for event in meta.events if isinstance(event, Adopt | TakeOver)}
+        earlier, self.has_ended = _earlier(meta, self._at_ms // 1000)
+        for partition in [partition for partition in earlier if partition in self._adoptions]:
+            self._adopt(slot, self._adoptions.pop(partition))
+        fitting = {partition: rows for partition, rows in earlier.items() if self._ends_before(partition, rows[0])}
+        self._lacks_batches |= len(fitting) < len(earlier)
+        if not self.has_ended:
+            index, events = list(chain(*fitting.values())), list(meta.transactions.values())
+            self._log.state.apply(slot, SlotMeta(index=index, producers=meta.producers, events=events))
+        elif fitting:
+            await self._add_batches(slot, fitting)
+
+    def _adopt(self, slot: int, event: Adopt | TakeOver) -> None:
+        assigned = self._source.metadata.partition(event.partition)
+        if assigned is None or assigned.leader_id != self._log.leader_id:
+            return
+        if (core := self._source.partition(event.partition)) is not None:
+            self._log.state.apply(slot, SlotMeta(events=[event]), {event.partition: core.snapshot()})
+
+    def _ends_before(self, partition: TopicPartition, row: IndexRow) -> bool:
+        """False: by the store's clock the partition was elsewhere, so that disagrees with the leader's."""
+        led = self._log.state.partitions.get(partition)
+        return led is not None and led.core.log_end_offset == row.first_offset
+
+    async def _add_batches(self, slot: int, earlier: Mapping[TopicPartition, Sequence[IndexRow]]) -> None:
+        """The slot's meta sums up all of its batches, so the first ones have to be read."""
+        length = max(rows[-1].position + rows[-1].size_bytes for rows in earlier.values())
+        content = memoryview(await self._store.get(self.slots[-1].key, length=length))
+        for partition, rows in earlier.items():
+            core = self._log.state.partitions[partition].core
             records = content[rows[0].position : rows[-1].position + rows[-1].size_bytes]
             buffer = WriteBuffer(LeaderLimits().plan_run_bytes_max)
             buffer.add(Lsn(0), partition, core.replay_batches(records, headers(records), now_ms=self._at_ms))
