@@ -21,6 +21,8 @@ _PIECE_BYTES = 64 << 20
 _QUIET_S = 5.0
 _STALL_S = 0.02
 _SYNCS_PAUSE_S = 0.005
+_LOOK_S = 1.0
+_BUSY_CORES = 0.5
 
 
 def touch(size_bytes: int) -> None:
@@ -33,8 +35,10 @@ def touch(size_bytes: int) -> None:
 
 
 def wait_until_quiet(folder: Path, seconds_max: float) -> None:
-    """Return when the folder's disk has not stood still for five seconds, or after ``seconds_max``."""
-    quiet_since = started = time.perf_counter()
+    """Return when the folder's disk has not stood still and no core was busy for five seconds, or after ``seconds_max``. A server
+    starts its spare processes some seconds after it is ready."""
+    quiet_since = looked = started = time.perf_counter()
+    psutil.cpu_percent(percpu=True)
     path = folder / "quiet"
     with path.open("wb", buffering=0) as file:
         while (began := time.perf_counter()) - quiet_since < _QUIET_S and began - started < seconds_max:
@@ -43,5 +47,9 @@ def wait_until_quiet(folder: Path, seconds_max: float) -> None:
             ended = time.perf_counter()
             if ended - began > _STALL_S:
                 quiet_since = ended
+            if ended - looked > _LOOK_S:
+                looked = ended
+                if sum(psutil.cpu_percent(percpu=True)) > 100 * _BUSY_CORES:
+                    quiet_since = ended
             time.sleep(_SYNCS_PAUSE_S)
     path.unlink()
