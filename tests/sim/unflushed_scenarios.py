@@ -85,7 +85,7 @@ async def _branch(run: Run, second: _Second) -> None:
     for batch in run.history.batches:
         if batch.is_acknowledged and batch.sent_at_ms >= second.at_ms and batch.base_offset >= 0:
             branch.after[batch.part] = min(batch.base_offset, branch.after.get(batch.part, batch.base_offset))
-    creator = Process(run.loop, "creator", "clients")
+    creator = Process(run.loop, f"creator-{second.at_ms}", "clients")
     await creator.run(_create(run, creator, branch))
     if branch.created is not None:
         run.trace.event("branch", f"{second.at_ms}")
