@@ -10,7 +10,7 @@ from raylog.bucket.past_topic import find_topic
 from raylog.leader.log.checkpoint_format import decode_checkpoint_state
 from raylog.leader.maintenance.segment_writer import read_rows
 from raylog.leader.partitions.hosted import config_of
-from raylog.model.errors import InvalidError
+from raylog.model.errors import InvalidError, RetryError
 from raylog.model.ids import TopicId
 from raylog.partition.partition import Partition
 from raylog.storage.handover import read_handover
@@ -18,6 +18,7 @@ from raylog.storage.keys import METADATA_PREFIX
 from raylog.storage.stores.memory_store import MemoryStore
 from tests.sim import transactions
 from tests.sim.branch_scenarios import _Branch, _create, _ends, _problems
+from tests.sim.bucket import BucketClient
 from tests.sim.kafka import Part
 from tests.sim.loop import Process
 from tests.sim.nemesis import Nemesis
@@ -95,10 +96,10 @@ async def _branch(run: Run, second: _Second) -> None:
 
 
 async def _restore(run: Run, second: _Second) -> None:
-    objects, tools = run.cluster.bucket.objects, {"clock": run.clock, "rng": run.rng, "limits": run.shape.limits}
+    objects, tools = BucketClient(run.cluster.bucket), {"clock": run.clock, "rng": run.rng, "limits": run.shape.limits}
     try:
         topic = await find_topic(objects, _TOPIC, second.at_ms, TopicId(UUID(int=7)), **tools)
-    except InvalidError as error:
+    except (InvalidError, RetryError) as error:
         run.trace.event("not-restored", f"{second.at_ms} {error}")
         return
     run.trace.event("restored", f"{second.at_ms}")
