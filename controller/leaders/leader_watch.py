@@ -73,6 +73,9 @@ class LeaderWatch:
         self._silence_s_max = silence_s_max
         self._log = log
         self._leaders: dict[LeaderId, _Leader] = {}
+        self._owed: dict[LeaderId, frozenset[str]] = {}
+        """Leaders whose successors could not be started, each with what was ``away`` then. One whose node only lacks the bucket
+        goes on polling, so its silence would never bring it another attempt."""
         self.away: frozenset[str] = frozenset()
         """The starts of nodes that do not answer. No process comes up there. ``NodeKeeper`` sets it."""
         self.is_cut_off = False
@@ -91,6 +94,7 @@ class LeaderWatch:
     def forget(self, leader_id: LeaderId) -> None:
         """The leader has been ended on purpose."""
         self._leaders.pop(leader_id, None)
+        self._owed.pop(leader_id, None)
 
     def lost_node(self, leader_id: LeaderId) -> None:
         """The leader's node is gone. The leader counts as away until it is heard again, from another node."""
@@ -105,7 +109,8 @@ class LeaderWatch:
             if leader_id not in self._leaders:  # an earlier controller has heard it
                 self.heard(leader_id)
             self.lost_node(leader_id)
-        await asyncio.gather(*(self._judge(id_, site, self._leaders[id_], now_s) for id_, site in sites.items()))
+        done = await asyncio.gather(*(self._judge(id_, site, self._leaders[id_], now_s) for id_, site in sites.items()))
+        self._owed |= {leader_id: self.away for leader_id, is_done in zip(sites, done, strict=True) if not is_done}
 
     def is_there(self, leader_id: LeaderId) -> bool:
         """Whether the leader was heard recently, so that it can be given partitions. It need not lead any yet."""
@@ -130,26 +135,30 @@ class LeaderWatch:
 
     async def _look(self, now_s: float) -> None:
         needed = self._needed()
+        owed, self._owed = self._owed, {}
+        await self.succeed({id_: needed[id_] for id_, away in owed.items() if id_ in needed and away & self.away})
         due = [(id_, leader) for id_, leader in self._leaders.items() if id_ in needed and leader.is_due(now_s)]
         await asyncio.gather(*(self._judge(id_, needed[id_], leader, now_s) for id_, leader in due))
 
-    async def _judge(self, leader_id: LeaderId, site: LeaderSite, leader: _Leader, now_s: float) -> None:
+    async def _judge(self, leader_id: LeaderId, site: LeaderSite, leader: _Leader, now_s: float) -> bool:
+        """False: the launcher has failed."""
         try:
             is_starting = await self._launcher.is_starting(leader_id, self.away)
         except RetryError as error:
             self._log.warning(
                 "a leader does not answer, and neither does Ray", extra=fields(leader=leader_id, error=error)
             )
-            return
+            return False
         since_s = leader.starting_since_s
         if is_starting and since_s is None:
             leader.starts(now_s)
         elif not is_starting and since_s is not None:
             leader.is_up(now_s)
         elif since_s is None or now_s - since_s > max(_START_S_MAX, leader.patience_s):
-            await self._replace(leader_id, site, leader, now_s)
+            return await self._replace(leader_id, site, leader, now_s)
+        return True
 
-    async def _replace(self, leader_id: LeaderId, site: LeaderSite, leader: _Leader, now_s: float) -> None:
+    async def _replace(self, leader_id: LeaderId, site: LeaderSite, leader: _Leader, now_s: float) -> bool:
         self._log.warning(
             "a leader is silent, starting a successor",
             extra=fields(leader=leader_id, silent_s=round(now_s - leader.heard_at_s)),
@@ -160,6 +169,7 @@ class LeaderWatch:
             self._log.warning(
                 "the successor cannot be started, trying again", extra=fields(leader=leader_id, error=error)
             )
-            return
+            return False
         if self._leaders.get(leader_id) is leader:  # not heard again meanwhile
             leader.starts(now_s)
+        return True

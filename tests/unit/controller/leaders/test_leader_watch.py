@@ -1,11 +1,13 @@
 """Leaders that fall silent get a successor: first soon, then ever more rarely, and never because the controller was away."""
 
 import asyncio
+from unittest.mock import patch
 
 import pytest
 
 from raylog.controller.leaders.leader_watch import LeaderWatch
 from raylog.controller.ports import LeaderSite
+from raylog.model.errors import RetryError
 from raylog.model.logs import role_logger
 from tests.harness.clocks import HeldClock
 
@@ -180,3 +182,19 @@ async def test_a_successor_follows_at_once_where_the_node_is_lost_even_if_only_a
     await watch.succeed({2: LeaderSite(wal_class="object", node="elsewhere")})
     assert cluster.launcher.replaced == [(2, "object")]
     assert not watch.is_there(2)
+
+
+@pytest.mark.parametrize("is_back", [False, True])
+async def test_a_successor_is_tried_again_while_the_node_is_away_though_the_leader_polls(
+    cluster, clock, watch, is_back
+):
+    watch.away = frozenset({"without the bucket"})
+    with patch.object(cluster.launcher, "replace_leader", side_effect=RetryError("Ray is away.")):
+        await watch.succeed({2: watch.needed[2]})
+        await clock.advance(TICK_S)
+    if is_back:
+        watch.away = frozenset()
+    for _ in range(5):
+        watch.heard(2)
+        await clock.advance(TICK_S)
+    assert cluster.launcher.replaced == ([] if is_back else [(2, "object")])
