@@ -174,12 +174,6 @@ async def _ask(context: RequestContext, what: str, call: Callable[[], Awaitable[
         return (ErrorCode.invalid_request, str(error)), None
 
 
-class _Told(NamedTuple):
-    """An order is carried out, and has this message."""
-
-    message: str
-
-
 async def order(
     context: RequestContext, resource_type: int, name: str, settings: Sequence[ConfigChange], *, validate_only: bool
 ) -> Fault | None:
@@ -189,8 +183,8 @@ async def order(
     if call is None or validate_only or (values and settings[0].value not in values):
         return ErrorCode.invalid_request, form
     controller = context.services.controller
-    fault, done = await _ask(context, REPORTS[resource_type].what, lambda: call(controller, name, settings[0].value))
-    return (ErrorCode.none, done.message) if isinstance(done, _Told) else fault
+    fault, told = await _ask(context, REPORTS[resource_type].what, lambda: call(controller, name, settings[0].value))
+    return fault if told is None else (ErrorCode.none, told)
 
 
 class _Details:
@@ -216,10 +210,10 @@ class _Details:
         return tuple(self.get(name, list, []))
 
 
-async def _restore(controller: ControllerClient, name: str, text: str | None) -> _Told:
+async def _restore(controller: ControllerClient, name: str, text: str | None) -> str:
     details = _Details(text)
     unsure = await controller.restore_topic(name, details.get("at_ms", int, 0), details.get("as", str, ""))
-    return _Told(json.dumps({"unsure": sorted(unsure)}))
+    return json.dumps({"unsure": sorted(unsure)})
 
 
 def _link(name: str, text: str | None) -> Link:
@@ -254,7 +248,8 @@ async def _delete(controller: ControllerClient, name: str, text: str | None) -> 
     await controller.delete_link(deletion)
 
 
-_Order = Callable[[ControllerClient, str, str | None], Awaitable[object]]
+_Order = Callable[[ControllerClient, str, str | None], Awaitable[str | None]]
+"""It may return a message for the client."""
 
 
 class _Orders(NamedTuple):
