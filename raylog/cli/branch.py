@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from raylog.cli.options import Json, Yes, confirm, second_of, seconds_of
+from raylog.cli.options import Json, Yes, confirm, seconds_of, whole_second_of
 from raylog.cli.output import note, print_json, print_table, progress, time_text
 from raylog.cli.store import AtOnce, note_unsure
 from raylog.doctor.findings import age, count
@@ -55,7 +55,7 @@ def create(
     """
     if target.startswith("memory:"):
         raise InvalidError("A branch in memory would end with this command: name a folder or a bucket.")
-    at_ms = None if at is None else second_of(at, "--at")
+    at_ms = None if at is None else whole_second_of(at, "--at")
     created = asyncio.run(_create(parent, target, keep or [], at_ms, waits_for_wals=not at_once))
     note(
         f"{target} has what {parent} had at {time_text(created.moment_ms)}: {count(created.topics, 'topic')}. It reads "

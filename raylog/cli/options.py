@@ -110,7 +110,7 @@ def time_of(text: str, option: str) -> int:
         ) from None
 
 
-def second_of(text: str, option: str) -> int:
+def whole_second_of(text: str, option: str) -> int:
     """Return the beginning of the second that ``time_of`` finds."""
     return _after_1970(time_of(text, option) // 1000 * 1000)
 

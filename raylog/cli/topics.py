@@ -7,7 +7,7 @@ from typing import Annotated
 
 import typer
 
-from raylog.cli.options import Json, Topic, Topics, Yes, confirm, on_cluster, second_of
+from raylog.cli.options import Json, Topic, Topics, Yes, confirm, on_cluster, whole_second_of
 from raylog.cli.output import note, print_json, print_table, time_text
 from raylog.cli.store import note_unsure
 from raylog.client.cluster import Cluster, no_topic, pairs_of
@@ -154,7 +154,7 @@ def restore(
     A deleted topic stays for an hour, or for a minute in a folder. --at takes any moment that the bucket still has all of.
     'raylog branch history' keeps the past for longer.
     """
-    at_ms = 0 if at is None else second_of(at, "--at")
+    at_ms = 0 if at is None else whole_second_of(at, "--at")
     note_unsure(restore_topic(cluster, name, at_ms, new_name or ""))
     if json:
         return print_json({"name": new_name or name, "restored": True})
