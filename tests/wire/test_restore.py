@@ -33,6 +33,10 @@ def topics(cluster, *words):
     return run(["topics", *words, "--bootstrap-server", cluster.bootstrap])
 
 
+def seldom_flushed(folder):
+    return {"file": f"file://{folder / 'wal'}?capacity=1GiB&segment=16MiB&flush_interval_ms=3600000"}
+
+
 def size_of(written):
     return sum(len(value) for values in written.values() for value in values)
 
@@ -79,7 +83,7 @@ def collection(cluster, clock, *, stops_before):
 
 
 def test_with_default_settings_a_topic_comes_back_with_what_only_a_file_wal_had(make_cluster, tmp_path, capsys):
-    wal = {"file": f"file://{tmp_path / 'wal'}?capacity=1GiB&segment=16MiB&flush_interval_ms=3600000"}
+    wal = seldom_flushed(tmp_path)
     cluster = make_cluster(wal=wal)
     _, written = with_a_topic(cluster)
     before_ms = SystemClock().wall_ms()
@@ -133,7 +137,7 @@ def between_two_loads(cluster):
 @pytest.mark.parametrize("is_killed", [False, True])
 def test_a_past_moment_has_what_only_a_file_wal_had_and_nothing_later(make_cluster, tmp_path, capsys, is_killed):
     """Nothing is flushed until the command asks for it."""
-    wal = {"file": f"file://{tmp_path / 'wal'}?capacity=1GiB&segment=16MiB&flush_interval_ms=3600000"}
+    wal = seldom_flushed(tmp_path)
     cluster = make_cluster(wal=wal, leaders_per_class=1)
     then, written = between_two_loads(cluster)
     if is_killed:
@@ -151,7 +155,7 @@ def test_a_past_moment_has_what_only_a_file_wal_had_and_nothing_later(make_clust
 
 @pytest.mark.long
 def test_a_moment_is_refused_if_a_later_slot_is_gone_that_may_have_had_a_part_of_it(make_cluster, tmp_path, capsys):
-    wal = {"file": f"file://{tmp_path / 'wal'}?capacity=1GiB&segment=16MiB&flush_interval_ms=3600000"}
+    wal = seldom_flushed(tmp_path)
     cluster = make_cluster(wal=wal, leaders_per_class=1)
     then, _ = between_two_loads(cluster)
     branched(cluster, tmp_path / "early", "--at", then, "--at-once")
