@@ -57,7 +57,11 @@ class Readiness:
         self._ping: asyncio.Task[bool] | None = None
 
     def state(self) -> ReadyState:
-        """Return the current state. Probing begins with the first call, so it costs nothing where it is not used."""
+        """Return whether the gateway is ready for clients, or the reason why it is not.
+
+        The first call starts the background checks for network isolation, so a gateway whose readiness is never queried
+        does not run them.
+        """
         self._is_needed.set()
         routes = self._routes.index
         if self._phase is not ReadyState.READY:
@@ -125,7 +129,11 @@ def _other_nodes(routes: RouteIndex) -> list[list[LeaderEndpoint]]:
 
 
 async def _has_lost_own_leader(routes: RouteIndex) -> bool:
-    """Return whether a needed leader on this node has exited, while all leaders of some other node are running."""
+    """Return whether a leader on this node refuses connections, while some other node has all its leaders running.
+
+    This suggests that this node is isolated, and that its leader exited because the controller replaced it. Requiring
+    one healthy node prevents all nodes from leaving the load balancer together.
+    """
     lost = map(routes.table.leaders.get, routes.out_of_reach.leaders)
     if not any(leader is not None and leader.node_id == routes.own_node for leader in lost):
         return False

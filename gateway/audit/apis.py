@@ -27,7 +27,7 @@ from raylog.protocol.refusals import refused
 
 @dataclass(frozen=True, slots=True)
 class Recorded:
-    """How the requests of one API are recorded."""
+    """Tells the audit log how to find the changes in one API's requests, and their results in its responses."""
 
     describe: Callable[[RequestContext, Any], changes.Changes]
     entries: str = ""
@@ -35,7 +35,8 @@ class Recorded:
     key: Callable[[Any], Hashable] | None = None
     """Identifies an entry's target. None if the entries are in the order of the request."""
     is_routine: bool = False
-    """Whether applications send the same request as admin tools. It then never waits for the audit log."""
+    """Whether ordinary applications send this request too, as with OffsetCommit. Such a request never waits for its
+    audit record to be written."""
 
     def outcomes(self, keys: Sequence[Hashable], response: Any) -> list[Outcome]:
         if not self.entries or getattr(response, "error_code", None):
@@ -104,7 +105,7 @@ NOT_RECORDED: Final = frozenset({
 
 
 def audited(apis: ApiTable, log: AuditLog) -> ApiTable:
-    """Return the APIs with handlers that record their changes while the audit log is enabled."""
+    """Return a copy of the API table in which the handlers of audited APIs also write to the audit log, if enabled."""
     return {
         key: replace(api, handler=_AuditedHandler(api.handler, RECORDED[api.name], log))
         if api.name in RECORDED

@@ -162,7 +162,10 @@ def remove_members(context: RequestContext, request: Any) -> Changes:
 
 
 def request_streams_topics(context: RequestContext, request: Any) -> Changes:
-    """Describe a topology whose internal topics are missing, and which the group coordinator will therefore create."""
+    """Describe a Kafka Streams heartbeat for the audit log if it will cause internal topics to be created.
+
+    The group coordinator creates a topology's missing repartition and changelog topics. If all exist, yield nothing.
+    """
     parts = () if request.topology is None else request.topology.subtopologies
     names = {topic.name for part in parts for topic in (*part.repartition_source_topics, *part.state_changelog_topics)}
     if missing := sorted(name for name in names if name not in context.table.topics):
@@ -170,7 +173,10 @@ def request_streams_topics(context: RequestContext, request: Any) -> Changes:
 
 
 def fence_producer(context: RequestContext, request: Any) -> Changes:
-    """Describe the takeover of a transactional id, which aborts its open transaction."""
+    """Describe a transactional InitProducerId request for the audit log.
+
+    The request is audited because it takes over the transactional id and aborts any open transaction.
+    """
     if request.transactional_id:
         yield None, Target("transactional_id", request.transactional_id)
 

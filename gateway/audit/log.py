@@ -37,7 +37,7 @@ _DROPPED_LINES: Final = 1000
 
 
 class UnrecordedError(RetryError):
-    """A change was not started, because its attempt could not be recorded."""
+    """An administrative change was rejected, because the audit record that must precede it could not be written."""
 
 
 def origin_of(context: RequestContext, action: str = "") -> Fields:
@@ -54,7 +54,10 @@ def _origin(action: str, client: Client, user: str, client_id: str) -> Fields:
 
 
 class AuditLog:
-    """Implements ``gateway.context.Auditor``. Both ``run`` and ``writer.run`` must be running."""
+    """Records one gateway's administrative changes, denied requests and authentication failures in the audit topic.
+
+    Implements ``gateway.context.Auditor``. The caller must keep ``run`` and ``writer.run`` running as background tasks.
+    """
 
     def __init__(
         self,
@@ -84,7 +87,11 @@ class AuditLog:
         return self._routes.index.config.raylog_audit_enable
 
     async def run(self) -> None:
-        """Record when auditing starts and stops, and summarise each interval, until cancelled."""
+        """Write the audit log's own status records, until cancelled.
+
+        One is written whenever auditing is enabled or disabled. Periodic summaries count the events that were
+        suppressed by rate limiting or dropped.
+        """
         while True:
             end_s = self._clock.monotonic() + self._limits.audit_interval_s
             while (left_s := end_s - self._clock.monotonic()) > 0:
@@ -110,7 +117,11 @@ class AuditLog:
         perform: Callable[[], Awaitable[T]],
         outcomes_of: Callable[[T], Sequence[Outcome]],
     ) -> T:
-        """Record an attempt for each target, perform the change, and record the results. Raises UnrecordedError."""
+        """Make an administrative change by calling ``perform``, with audit records before and after it.
+
+        Each resource in ``targets`` gets an "attempt" record and a result record. If ``raylog.audit.required`` is set
+        and the attempt records cannot be written, raise UnrecordedError without making the change.
+        """
         is_required = self._routes.index.config.raylog_audit_required
         origins = [{"id": self._new_id(), **origin} for _ in targets]
         attempts = (self._encode(event(*each, Outcome("attempt"))) for each in zip(origins, targets, strict=True))
@@ -150,9 +161,10 @@ class AuditLog:
     # Rate-limited events
 
     def observed(self, context: RequestContext, target: Target, outcome: Outcome) -> None:
-        """Record a change that applications also make in normal operation.
+        """Audit a request that both applications and admin tools send, such as LeaveGroup.
 
-        Repeats are counted per connection, so that an application's requests do not hide those of an admin tool.
+        These requests can be frequent, so repeats are only counted. Each connection is counted separately, so that an
+        admin tool's request is not mistaken for a repeat of an application's.
         """
         origin = origin_of(context)
         self._limited(origin["action"], context.client.port, origin, target, outcome)

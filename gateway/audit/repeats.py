@@ -8,7 +8,11 @@ from raylog.gateway.audit.records import Fields, encode
 
 
 class Repeats:
-    """The events of one interval. It holds at most ``kinds_max`` events, each truncated like a record."""
+    """Counts repeated audit events during one rate-limiting interval, so that a summary can replace the repeats.
+
+    To bound memory, it tracks at most ``kinds_max`` kinds of event. For each kind it keeps only the latest repeat,
+    truncated to the maximum size of an audit record.
+    """
 
     def __init__(self, kinds_max: int) -> None:
         self._kinds_max = kinds_max
@@ -18,7 +22,10 @@ class Repeats:
         """The number of events that were suppressed because the interval had too many kinds."""
 
     def admits(self, kind: Hashable, event: Fields, now_ms: int) -> bool:
-        """Return whether to record the event now. Otherwise count it."""
+        """Return whether to write this audit event now, which is true for the first of its kind in the interval.
+
+        Repeats are only counted. So are new kinds of event, once the limit on the number of kinds has been reached.
+        """
         if kind in self._counts:
             self._counts[kind] += 1
             self._latest[kind] = encode(event, now_ms).value or b""

@@ -32,13 +32,21 @@ _NAME_FIELDS: Final = {
 
 
 def codes_in(entity: Any) -> set[ErrorCode]:
-    """Return the error codes in a response or an entry of one. The entity's own NONE counts only if it has no parts."""
+    """Return all error codes in a response struct, including those in its nested entries.
+
+    A top-level NONE is omitted if the entries have their own codes. Otherwise a request whose partitions all failed
+    would appear to have partly succeeded.
+    """
     found = [(owner, getattr(owner, name)) for owner, name in fields_of_kind(entity, "error_code")]
     return {code for owner, code in found if code or owner is not entity} or {ErrorCode.none}
 
 
 def outcome_of(codes: Collection[ErrorCode]) -> Outcome:
-    """Summarise the error codes of one target, such as those of a topic's partitions."""
+    """Reduce one resource's error codes to an audit result: success, partial, failure or unknown.
+
+    For example, a topic has one code per partition. The result is unknown if there are no codes, or if the change may
+    have been applied despite an error, as after a timeout.
+    """
     errors = tuple(sorted(code.name.upper() for code in codes if code))
     if not codes or not _INDEFINITE.isdisjoint(codes):
         return Outcome("unknown", errors)
@@ -54,7 +62,10 @@ def denied_resources(context: RequestContext, response: Any) -> list[NamedResour
 
 
 def _denials(context: RequestContext, path: tuple[Any, ...]) -> Iterator[NamedResource]:
-    """Yield the denials in ``path[0]``. The rest of the path are the structs that contain it."""
+    """Search a response struct recursively, and yield each resource that has an authorization error.
+
+    ``path`` is that struct followed by its enclosing structs, which may hold the resource's name.
+    """
     entity = path[0]
     if (kind := DENIALS.get(getattr(entity, "error_code", ErrorCode.none))) is not None:
         yield kind, _name(context, kind, path)

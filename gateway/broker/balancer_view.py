@@ -1,7 +1,7 @@
-"""The parts of a load-balanced listener's single broker that depend on the client or on the real brokers.
+"""Chooses the advertised address and translates replica lists for clients behind a load balancer.
 
-Such a listener shows the whole cluster as one broker (``RouteIndex.as_one_broker``), because each connection may reach
-any gateway. docs/decisions/0061-a-load-balancer-is-one-broker.md gives the reasons.
+These clients see the whole cluster as one broker (``RouteIndex.as_one_broker``), because each connection may reach any
+gateway. docs/decisions/0061-a-load-balancer-is-one-broker.md gives the reasons.
 """
 
 from collections.abc import Iterable
@@ -15,9 +15,10 @@ from raylog.model.listeners import Listener
 
 
 def balancer_address(listener: Listener, routes: RouteIndex, host: str, client_id: str) -> HostPort:
-    """Return the load balancer of the client's zone, or the cluster's if that zone has no address or no brokers.
+    """Return the load balancer address to advertise to a client.
 
-    The result must not depend on this gateway's own state, or the client would move whenever it reaches another one.
+    Use the address for the client's zone if that zone has one and has brokers. Otherwise use the cluster-wide address.
+    All gateways must give the same result, or the client would switch addresses whenever it reached another gateway.
     """
     zone = named_zone(client_id, routes.zone_sizes) or routes.zone_subnets.zone_of(host)
     if zone is None or zone not in routes.zone_sizes:
@@ -26,9 +27,10 @@ def balancer_address(listener: Listener, routes: RouteIndex, host: str, client_i
 
 
 def real_replicas(routes: RouteIndex, named: Iterable[int], first: BrokerId = BROKER_ID_NONE) -> tuple[BrokerId, ...]:
-    """Translate a client's replica list into real broker ids.
+    """Translate the replica assignment in an admin request into real broker ids.
 
-    A list that names only the load balancer's broker becomes equally many real brokers, starting with ``first``.
+    A client behind a load balancer sees only one placeholder broker. If its list contains only that id, return a list
+    of real brokers of the same length, starting with ``first``.
     """
     replicas = tuple(map(own_broker_id, named))
     if set(replicas) != {BALANCER_BROKER_ID} or not routes.brokers:

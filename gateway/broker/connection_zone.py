@@ -59,14 +59,18 @@ class ConnectionZone:
         return known
 
     def take_redirect_turn(self) -> bool:
-        """Return whether to redirect the current fetch to the client's rack, and advance the backoff if so.
+        """Return whether to reject this fetch, so that the consumer refreshes its metadata and moves to its own zone.
 
-        The rack must be another zone with reachable brokers, and the backoff after the last redirect must have expired.
+        This applies if its ``client.rack`` names another zone that has reachable brokers. The consumer may come back,
+        so redirects are spaced by a growing backoff, which this call advances.
         """
         return self._take_turn(self._rack)
 
     async def take_share_redirect_turn(self) -> bool:
-        """Return whether to redirect a ShareFetch, using the rack that the member sent to its group coordinator."""
+        """Return whether to reject a ShareFetch, so that the consumer moves to a broker in its own zone.
+
+        ShareFetch has no rack field, so this uses the ``client.rack`` that the consumer sent to its group coordinator.
+        """
         zone, evidence = await self._zones.locate(self._host, self._client_id)
         return evidence is Evidence.RACK and self._take_turn(zone)
 

@@ -74,9 +74,11 @@ class BrokerView:
     partitions_per_id_min: int = 1
 
     def brokers(self, routes: RouteIndex) -> Iterable[BrokerEndpoint]:
-        """Return the broker list for Metadata: each broker once under its real id, and once under each virtual id.
+        """Return the broker list for a Metadata response.
 
-        The result does not depend on the requested topics, because clients keep their cached metadata of other topics.
+        A producer that has opted in also sees each broker under extra (virtual) ids, which lets it have more requests
+        in flight. The list does not depend on the requested topics, because clients keep their cached metadata of other
+        topics.
         """
         if self.ids == 1 or not routes.clients_write_to_bucket:
             return routes.table.brokers
@@ -126,9 +128,10 @@ def broker_view(
 def views_for_producers(
     routes: RouteIndex, topic: TopicRoute, views: Iterable[MetadataResponsePartition], ids: int
 ) -> Iterator[MetadataResponsePartition]:
-    """Spread the topic's partitions round-robin over ``ids`` broker ids.
+    """Rewrite a topic's partition metadata so that its leaders appear as up to ``ids`` brokers per zone.
 
-    The choice depends on the partition number, so a partition keeps its broker id when other partitions move.
+    Producers limit their in-flight requests per broker id, so each real broker gets several virtual ids. Partitions are
+    assigned to these round-robin by partition number, so a partition keeps its id when other partitions move.
     """
     first = sum(topic.topic_id.bytes)  # otherwise partition 0 of every topic would get the same virtual id
     for view in views:

@@ -124,7 +124,11 @@ class ResponseQueue(deque[PendingResponse]):
         return ready
 
     def blocking(self, api_key: int, since_s: float) -> list[PendingResponse]:
-        """Return this API's unfinished requests that arrived by ``since_s`` and block a later, finished response."""
+        """Return the overdue requests of one API that cause head-of-line blocking on this connection.
+
+        A request is overdue if it arrived by ``since_s`` and is still unfinished. It blocks if a later request of the
+        same API has a response ready to send.
+        """
         if not self or self[0].received_s > since_s:
             return []
         own = [pending for pending in self if pending.api.key == api_key]

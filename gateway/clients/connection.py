@@ -121,7 +121,7 @@ class ClientConnection(FrameProtocol):
     def __init__(
         self, owner: ConnectionOwner, shared: SharedByClients, listener: Listener, client: HostPort | None = None
     ) -> None:
-        """``client`` replaces the address of the socket's peer, which may be a proxy."""
+        """Create a connection. Behind a proxy, pass the client's real address as ``client``."""
         services = shared.services
         limits = services.broker.limits
         super().__init__(max_frame_bytes=limits.request_bytes_max)
@@ -188,7 +188,10 @@ class ClientConnection(FrameProtocol):
             self.close()
 
     def fail_blocking_requests(self, now: float) -> None:
-        """Fail overdue Produce requests that wait for one leader and block the responses of other leaders."""
+        """Fail overdue Produce requests that hold up later, completed responses on this connection.
+
+        Responses must be sent in order, so one stuck leader would otherwise delay those from all other leaders.
+        """
         for pending in self._queue.blocking(PRODUCE, now - HELD_UP_S_MAX):
             if pending.response is not None:
                 self._services.leaders.channels.give_up(pending.response)

@@ -32,7 +32,7 @@ Account = tuple[str, Subject]
 
 
 class QuotaUsage:
-    """Tracks the usage of each quota account. Each gateway has one."""
+    """Tracks clients' usage of their byte-rate quotas, and computes throttle times. Each gateway has one instance."""
 
     def __init__(self, routes: RouteFollower, clock: Clock) -> None:
         self._routes = routes
@@ -58,9 +58,10 @@ class QuotaUsage:
         return min(_THROTTLE_S_MAX, max(0.0, self.pay(account, used_s) - self._routes.index.quota_window_s))
 
     def pay(self, account: Account, used_s: float) -> float:
-        """Add usage to a quota account, and return how many seconds the quota needs to cover all its usage so far.
+        """Charge usage to a client's quota, and return the client's total debt in seconds.
 
-        ``used_s`` is the number of bytes used, divided by the quota's byte rate.
+        Usage is measured in time: ``used_s`` is a byte count divided by the quota's byte rate. The debt shrinks in real
+        time, so the result is how long the client would have to stay idle to clear it.
         """
         now = self._clock.monotonic()
         paid_at_s = max(now, self._paid_at_s.get(account, now)) + used_s

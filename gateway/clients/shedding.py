@@ -15,7 +15,7 @@ _NO_ROUTE: Final = frozenset(
 
 
 class SheddingRule:
-    """Tracks whether another gateway might serve one connection's client better."""
+    """Decides when to close a connection so that the load balancer can send its client to a healthier gateway."""
 
     __slots__ = ("_is_stranded", "_opened_s")
 
@@ -24,10 +24,18 @@ class SheddingRule:
         self._is_stranded = False
 
     def note_errors(self, codes: Set[ErrorCode], lost: OutOfReach) -> None:
-        """Record a response's errors. An ordinary failover is no reason to close, because it affects all gateways."""
+        """Mark the connection for closing if a response's errors suggest that this gateway is cut off from a leader.
+
+        ``lost`` lists the nodes and leaders that this gateway cannot reach. Errors from an ordinary failover are
+        ignored, because every other gateway would return them too.
+        """
         if (lost.lasting or lost.leaders) and not _NO_ROUTE.isdisjoint(codes):
             self._is_stranded = True
 
     def is_due(self, now_s: float, *, is_ready: bool) -> bool:
-        """Return whether to close the connection after its requests in flight. ``is_ready`` describes the gateway."""
+        """Return whether to close the connection gracefully, so that the client can reconnect to another gateway.
+
+        This is the case if the gateway is not ready, or could not reach a leader for this client. A connection is
+        always served for at least ``SERVED_S_MIN`` first.
+        """
         return (self._is_stranded or not is_ready) and now_s - self._opened_s >= SERVED_S_MIN

@@ -198,9 +198,10 @@ class _PolledFetch:
         return any(map(_any_news, self._by_leader.values()))
 
     async def _ask_first(self) -> None:
-        """Collect each leader's current response, and query only the leaders whose response is not cached.
+        """Collect a Fetch response from every leader, without waiting for new records.
 
-        Leaders with an empty cached response get a long poll, which keeps the cache current for later fetches.
+        For a leader in another zone, use its cached response if that is still valid. If the cached response has no
+        records, also start a long poll, so that later fetches learn about new ones.
         """
         polls = {}
         for leader_id, state in self._far.items():
@@ -464,7 +465,10 @@ async def _wait_for_more(
     left_s: float,
     others: Collection["asyncio.Task[None]"] = (),
 ) -> list[LeaderId]:
-    """Wait until any leader has its ``available`` bytes plus an equal share of the bytes still ``lacking``.
+    """Long-poll several leaders for a fetch that is ``lacking`` bytes short of its ``min_bytes``.
+
+    ``available`` gives the bytes that each leader already has. The shortfall is divided equally among the leaders, and
+    the wait ends as soon as one has received its part.
 
     Return the leaders that responded. The list is empty on timeout, or if a task in ``others`` finished first.
     """

@@ -63,7 +63,7 @@ class _Prepared(NamedTuple):
 
     @property
     def is_over_its_limit(self) -> bool:
-        """True for a single batch that is larger than the request's limit for the partition."""
+        """Whether the records exceed ``partition_max_bytes``, which happens only for a single oversized batch."""
         return self.size_bytes > int(self.partition.partition_max_bytes)
 
     def fits_in_response(self, given_bytes: int, limit_bytes: int) -> bool:
@@ -92,9 +92,10 @@ class NextFetch:
         self._is_unused = False
 
     def take(self, context: FetchContext, request: FetchRequest) -> PartitionResponses | None:
-        """Return the prepared responses if they cover all requested partitions and reach ``min_bytes``, or else None.
+        """Serve a Fetch from the partition responses that were built in advance, and schedule building the next ones.
 
-        On success, also schedule the preparation of the following response.
+        Return None if those responses do not match all requested partitions or fall short of ``min_bytes``. The caller
+        must then serve the fetch normally.
         """
         ready, self._ready = self._ready, {}
         if not ready or self._request is None or self._request.isolation_level != request.isolation_level:

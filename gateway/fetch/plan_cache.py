@@ -156,8 +156,11 @@ class PlanCache:
         return kept
 
     def keep(self, reader: Reader, request: FetchRequest, parts: FetchParts, responses: PartitionResponses) -> None:
-        """Cache new responses from leaders. Set ``is_sequential`` on each plan that continues the consumer's previous
-        plan."""
+        """Cache the leaders' read plans and end-of-partition responses for this consumer's next fetches.
+
+        If a plan continues the consumer's previous one, also mark it ``is_sequential`` in ``responses``. This enables
+        read-ahead.
+        """
         now = self._clock.monotonic()
         self._forget_old(now)
         for leader_id, pairs in parts.by_leader.items():

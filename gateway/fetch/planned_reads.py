@@ -300,9 +300,10 @@ def _from_page_cache(cache: BlockCache, at: ObjectRange, bounds: Bounds) -> Part
 
 
 def _narrowed(cache: BlockCache, wanted: list[ObjectRange], bounds: Bounds) -> list[ObjectRange] | None:
-    """Trim the first range to the batches within ``bounds``, and keep the following ranges that still fit.
+    """Trim a list of object byte ranges to a fetch's offset and size limits, reading only batch headers.
 
-    Return None if the first range cannot be trimmed without reading it.
+    The first range is cut at batch boundaries, and later ranges are kept whole while they fit. Return None if trimming
+    would require reading the whole first range, for example because it is not in the OS page cache.
     """
     at, *others = wanted
     file = cache.cached_file_range(at.key, at.position, at.size_bytes) if _is_stored_as_sent(at) else None

@@ -94,9 +94,10 @@ class StandingPolls:
         return state
 
     def known(self, state: LeaderState, request: FetchRequest, pairs: Pairs) -> PartitionResponses | None:
-        """Return the leader's response to this request if it is known without a round trip, or else None.
+        """Try to serve a fetch without another request to a leader in a different zone. Return None if one is needed.
 
-        The response comes from a finished poll, or is the last response if the consumer has read up to its end offsets.
+        Use the result of a finished long poll for the same request, if there is one. Otherwise, if the leader's last
+        response is recent and shows that the consumer is caught up, reuse it without records.
         """
         poll = state.poll
         if poll is not None and poll.response.done() and poll.asked == _asked(request, pairs):
@@ -140,7 +141,10 @@ class StandingPolls:
         }
 
     def has_waited(self, poll: Poll) -> bool:
-        """Return whether a finished long poll lasted at least half of its ``max_wait``, so renewing it cannot spin."""
+        """Return whether a finished long poll lasted at least half of its ``max_wait``.
+
+        An empty poll that returned sooner should not be repeated immediately, as that could cause a busy loop.
+        """
         return self._clock.monotonic() - poll.started_s >= self._wait_ms / 2000
 
     def _remember(
@@ -174,7 +178,11 @@ class StandingPolls:
 
 
 def _forget_outdated(state: LeaderState, responses: PartitionResponses) -> None:
-    """Drop a partition's cached response if a long poll returned records or an error with different end offsets."""
+    """Invalidate the cached Fetch responses that a long poll's newer ``responses`` show to be stale.
+
+    A partition's entry is stale if the poll returned records or an error for it, and its high watermark or last stable
+    offset has changed.
+    """
     for key, response in responses.items():
         if has_records_or_error(response) and key in state.last and _ends(response) != _ends(state.last[key]):
             del state.last[key]

@@ -1,13 +1,13 @@
-"""A gateway's copies of batches from the tail caches of leaders in other zones.
+"""Caches recent batches from leaders in other zones, so that they need not cross zones again for each consumer.
 
-The copies are *pieces*: the batches whose last offsets lie in an interval, under a ``TailKey``. Pieces of one key do
-not overlap. A piece exists from the moment it is requested, so that concurrent readers wait for the same request.
-Rules:
+Each cache entry (``Piece``) holds the batches whose last offsets lie in one range. Entries are grouped by ``TailKey``,
+which names the leader, partition and leader epoch, and the entries of one key do not overlap. An entry is created
+before its batches arrive, so that concurrent readers wait for the same request.
 
-- A copy is never stale, as a key and an offset identify a batch for ever. It is used only for a range that a leader has
-  just named, so the leader alone decides what a consumer may see.
-- When the capacity is used up, the oldest piece is dropped. Its present readers keep it.
-- A piece that could not be read is dropped, so the next reader requests it again.
+- Entries are never stale, because a key and an offset always identify the same batch. They are used only for ranges in
+  a leader's read plan, so the leader alone decides what a consumer may see.
+- When the cache is full, the oldest entry is evicted. Readers that already hold it can still use it.
+- An entry whose request failed is removed, so the next reader requests it again.
 """
 
 import asyncio

@@ -108,7 +108,11 @@ async def list_offsets(context: RequestContext, request: ListOffsetsRequest) -> 
 
 
 def _without_internal_timestamps(request: ListOffsetsRequest) -> ListOffsetsRequest:
-    """Raise timestamps below ``SPECS_MIN`` to that unused value, so clients cannot run leaders' internal lookups."""
+    """Replace the ListOffsets timestamps that are reserved for Raylog's internal use.
+
+    Leaders treat values below ``SPECS_MIN`` as special lookups, which clients must not run. Such values are changed to
+    ``SPECS_MIN`` itself, which is unused.
+    """
     if all(part.timestamp >= SPECS_MIN for topic in request.topics for part in topic.partitions):
         return request
     pairs = [

@@ -341,8 +341,11 @@ async def _merge_responses(
     *,
     needs_response: bool,
 ) -> ProduceResponse | None:
-    """Await the leaders in ``sent``, and merge their responses with the known results in ``refusals`` and
-    ``topics``."""
+    """Wait for the leaders among which a Produce request was split, and build one response for the client.
+
+    The response also includes the partitions that the gateway rejected (``refusals``) and any results received earlier
+    (``topics``). If ``needs_response`` is False (acks=0), return None, or close the connection on any error.
+    """
     waiting = deque(sent)
     late = await _late_responses(context, waiting) if needs_response else ()
     while waiting:

@@ -103,7 +103,11 @@ def share_fetch(
 
 
 def _new_holder(context: RequestContext, member_id: str) -> str:
-    """Name a new session so that it supersedes the member's previous one, whose gateway may have been killed."""
+    """Return the name under which the group coordinator will lock records for a new share session.
+
+    The name includes the start time, so that the new session supersedes the member's previous one. That session may
+    never have been closed, if its gateway was killed.
+    """
     clock = context.services.clock
     # Behind a load balancer, that gateway may have been on another node, which has a different boot time.
     began_s = clock.wall_ms() / 1000 if context.client.listener.is_load_balanced else clock.boottime()
@@ -111,7 +115,10 @@ def _new_holder(context: RequestContext, member_id: str) -> str:
 
 
 def _is_renewal_alone(request: ShareFetchRequest) -> bool:
-    """Return False if the request renews locks and also asks for records, which could delay the renewal (KIP-1222)."""
+    """Check KIP-1222's rule that a ShareFetch that renews locks must not also ask for records.
+
+    Fetching could delay the renewal. Return True if the request obeys the rule or renews no locks.
+    """
     wanted = to_ms(request.max_wait), request.min_bytes, request.max_bytes, request.max_records
     return not request.is_renew_ack or not any(wanted)
 
@@ -409,9 +416,10 @@ async def _deliver(
 async def _await_free(
     context: RequestContext, session: ShareSession, known: Mapping[TopicPartition, int], wait_s: float
 ) -> dict[TopicPartition, int]:
-    """Wait at the coordinator until records below the read positions in ``known`` become available for redelivery.
+    """Long-poll the group coordinator until previously delivered records become available for redelivery.
 
-    Return the next offset to read by partition, or an empty dict if the coordinator fails until ``wait_s`` expires.
+    ``known`` has the share group's read position in each partition, and only records before it count. Return the next
+    offset to read by partition, or an empty dict if calls to the coordinator keep failing for ``wait_s``.
     """
     clock = context.services.clock
     deadline = clock.monotonic() + wait_s

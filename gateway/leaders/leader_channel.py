@@ -122,11 +122,13 @@ class LeaderChannel(CompressingProtocol):
         return self
 
     def follow(self, endpoint: LeaderEndpoint | None) -> bool:
-        """Adopt the leader's new endpoint if the channel is connected to it or can still connect to it.
+        """Check this connection against the leader's latest ``endpoint``, and return whether it is still usable.
 
-        Return whether the channel remains usable. ``endpoint`` is None if the routes show that the leader has exited
-        but not yet where it has restarted. The channel then remains usable if it is waiting for the restart or has
-        already reconnected.
+        A changed endpoint is accepted and stored if the channel is already connected to it, or is waiting for the
+        leader to restart.
+
+        ``endpoint`` is None if the leader has exited and the routing table has no new address yet. The channel then
+        remains usable only if it is waiting for the restart or has already reconnected.
         """
         if endpoint is None:
             return self.is_awaiting_return or self.unix_path not in ("", self.endpoint.unix_path)
@@ -158,7 +160,10 @@ class LeaderChannel(CompressingProtocol):
         self.send(lambda correlation_id: encode_ping(correlation_id | OFFER_BIT)).add_done_callback(discard_result)
 
     def is_waiting(self) -> bool:
-        """Return whether a request has been in flight since the previous call, a hint that the node is unreachable."""
+        """Return whether the oldest request in flight is the same as at the previous call of this method.
+
+        This is polled periodically. A lack of progress suggests that the leader's node may be unreachable.
+        """
         seen, self._oldest_seen = self._oldest_seen, next(iter(self._in_flight), None)
         return seen is not None and seen == self._oldest_seen
 

@@ -202,9 +202,10 @@ class LeaderChannels:
                     self.unreported.discard(leader_id)
 
     def waiting(self) -> dict[str, LeaderEndpoint]:
-        """Return the remote nodes to probe: those with a request in flight since the previous call.
+        """Return the remote nodes that may be unreachable and should be probed.
 
-        The result maps each node id to the endpoint of the leader that has not responded.
+        This is polled periodically. A node is listed if a request to one of its leaders has been pending since the
+        previous poll. The result maps the node's id to that leader's endpoint.
         """
         return {
             channel.endpoint.node_id: channel.endpoint

@@ -44,7 +44,10 @@ class PathChoice:
         self._uploads = False
 
     def would_upload(self, size_bytes: int, now_s: float) -> bool:
-        """Return whether a batch of this size would be uploaded now, without counting it towards the traffic rate."""
+        """Predict whether a batch of this size would be uploaded to the bucket rather than sent directly across zones.
+
+        Unlike ``choose``, this does not add the batch to the measured traffic on which the decision is based.
+        """
         if self.break_even_bytes == math.inf:
             return False
         credit_bytes = self._credit_at(now_s)
@@ -53,7 +56,10 @@ class PathChoice:
         return credit_bytes + size_bytes >= _START_UPLOADS * self.break_even_bytes
 
     def choose(self, size_bytes: int, now_s: float) -> bool:
-        """Count a batch for another zone, and return whether to upload it."""
+        """Return whether to upload a batch to the bucket rather than send it directly to its leader in another zone.
+
+        Uploads are cheaper only at high throughput, so this also adds the batch to the measured traffic.
+        """
         self._uploads = self.would_upload(size_bytes, now_s)
         if self.break_even_bytes < math.inf:
             credit_bytes = self._credit_at(now_s) + size_bytes
@@ -62,16 +68,21 @@ class PathChoice:
         return self._uploads
 
     def uploaded(self, now_s: float) -> None:
-        """Record the start of an upload. If it is early, deduct its extra PUT cost from the cross-zone savings."""
+        """Account for the cost of an upload that starts now.
+
+        One upload per flush interval is already budgeted. If this one starts sooner, deduct the extra cost from the
+        running estimate of how much uploads save in cross-zone transfer fees.
+        """
         early_part = 1 - self._intervals(now_s - self._last_upload_s)
         self._last_upload_s = now_s
         if early_part > 0 and self.break_even_bytes < math.inf:
             self._credit_bytes -= early_part * self.break_even_bytes
 
     def pay_for_urgency(self, leaders: int, now_s: float) -> bool:
-        """Return whether the savings from uploading can pay for early flushes at this many leaders.
+        """Return whether the gateway can afford to ask this many leaders to flush early for a blocked producer.
 
-        If they can, with a reserve left over, deduct the cost of the extra PUTs from the savings.
+        Early flushes cost extra PUTs, which must be covered by the cross-zone transfer fees that uploads have saved. If
+        the savings cover them with a reserve left over, deduct the cost and return True.
         """
         if self.break_even_bytes == math.inf:
             return False

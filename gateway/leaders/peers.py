@@ -39,7 +39,7 @@ class LeaderPeers:
         limits: GatewayLimits,
         log: RoleLogger,
     ) -> None:
-        """Must be called on the event loop."""
+        """Set up the routing of requests to other leaders. Must be called on the event loop."""
         leaders = Leaders(controller=controller, connect=connect, clock=clock, rng=rng, limits=limits, log=log)
         self._leaders = leaders
         self._routes = leaders.routes

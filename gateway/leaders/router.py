@@ -122,7 +122,10 @@ class Router:
 
     @property
     def spreads_uploads(self) -> bool:
-        """Whether all leaders understand the upload numbering that spreads keys across the bucket."""
+        """Whether uploads may use the newer key format, which spreads them across the bucket's key space.
+
+        This requires a metadata version at which all leaders understand that format.
+        """
         return self._routes.table.metadata_version >= UPLOADS_SPREAD_SINCE
 
     def coordinator_leader(self, name: str, coordinators: str = GroupsTopic) -> tuple[ErrorCode, LeaderId]:
@@ -137,8 +140,10 @@ class Router:
         return await self._channels.is_reachable(leader_id)
 
     def raise_if_stuck(self, leader_id: LeaderId, lane: Lane) -> None:
-        """Raise StaleRouteError if the leader is marked as stuck, because it blocked other responses and missed a
-        ping."""
+        """Fail fast with StaleRouteError if the leader is known to be unresponsive on this connection (``lane``).
+
+        A leader counts as unresponsive if it delayed a client's other responses and then missed a ping.
+        """
         stuck = self._channels.stuck
         if stuck and (leader_id, lane) in stuck:
             raise StaleRouteError(f"Leader {leader_id} is stuck.")
@@ -207,7 +212,7 @@ class Router:
         lane: Lane = Lane.PRODUCE,
         may_repeat: bool = False,
     ) -> asyncio.Future[Buffer]:
-        """Forward a client's request before returning, changing only its correlation id.
+        """Forward a client's raw request to a leader immediately, changing only its correlation id.
 
         Return a future of the response frame. A handler may return either the frame or the future as its response.
         """

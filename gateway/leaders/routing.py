@@ -68,7 +68,10 @@ class RouteIndex:
 
     @cached_property
     def as_one_broker(self) -> "RouteIndex":
-        """The cluster as a load-balanced listener describes it. Requests must not be routed with this index."""
+        """A view of the cluster with a single broker, as shown to clients behind a load balancer.
+
+        Use it only to build responses such as Metadata, and never to route requests.
+        """
         return RouteIndex(replace(self.table, brokers=(BALANCER_BROKER,), controller_broker=BALANCER_BROKER_ID))
 
     @cached_property

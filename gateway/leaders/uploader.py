@@ -150,7 +150,10 @@ class Uploader:
         return bool(self._stalled_puts)
 
     def would_take(self, path: ProducePath, size_bytes: int) -> bool:
-        """Return whether a batch of this size would be uploaded now, without counting it towards the traffic rate."""
+        """Predict whether a batch would be uploaded, given its size and its topic's ``raylog.produce.path``.
+
+        Unlike ``takes``, this does not add the batch to the measured traffic that decides whether uploads save money.
+        """
         if path != "auto":
             return path == "bucket"
         return not self.is_stalled and self._priced_choice().would_upload(size_bytes, self._clock.monotonic())
@@ -277,7 +280,11 @@ class Uploader:
         put.add_done_callback(lambda _: stall_timer.cancel())
 
     def _bypass_bucket(self, stalled: _Upload) -> None:
-        """Send all waiting batches directly to their leaders, in order. The PUTs continue, to detect recovery."""
+        """Work around a stalled upload by sending all waiting batches directly to their leaders, in order.
+
+        The stalled PUTs keep running, so that the gateway notices when the bucket recovers. Do nothing if any waiting
+        batch has ``raylog.produce.path=bucket``.
+        """
         waiting = (*self._in_flight, self._current)
         if all(upload is not stalled for upload in waiting) or any(upload.may_leave_early for upload in waiting):
             return

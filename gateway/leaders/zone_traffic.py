@@ -25,7 +25,7 @@ def node_zone(routes: RouteIndex, node_id: str) -> str | None:
 
 
 class Link(StrEnum):
-    """The purpose of a connection, and the kind of its other end."""
+    """The connection type in traffic metrics: from a client, or to a leader for produce or fetch requests."""
 
     CLIENT = "client"
     LEADER_PRODUCE = "leader_produce"

@@ -31,7 +31,10 @@ class ProducePaths:
         self._uploader = uploader
 
     def would_upload(self, topic: TopicRoute, size_bytes: int) -> bool:
-        """Return whether batches of this size would be uploaded now, without counting them as load."""
+        """Predict whether batches of this size would be uploaded to the bucket rather than sent directly across zones.
+
+        The batches are not added to the measured traffic that decides whether uploads save money.
+        """
         path = self._router.settings(topic).produce_path
         return self._obstacle(topic) is None and self._uploader.would_take(path, size_bytes)
 
@@ -43,7 +46,10 @@ class ProducePaths:
     def choose(
         self, topic: TopicRoute, partition: int, records: Buffer, header: BatchHeader, *, client_id: str, now_ms: int
     ) -> UploadBatch | None:
-        """Count a batch and choose its path. Return it as an UploadBatch, or None to send it directly to the leader."""
+        """Decide how a produced batch reaches its leader in another zone, and update the traffic statistics.
+
+        Return an UploadBatch if it should go through the bucket, or None if it should be sent directly.
+        """
         cause = self._cause_to_cross(topic, header.size_bytes)
         if cause is None:
             config = _leader_config(self._router.settings(topic))

@@ -52,7 +52,10 @@ class ZonePeers:
         metrics: GatewayMetrics,
         log: RoleLogger,
     ) -> None:
-        """``other_nodes`` is None if the cluster has only this node."""
+        """Create the manager without opening any connections.
+
+        ``other_nodes`` has the settings for connections between nodes, and is None in a single-node cluster.
+        """
         self._controller = controller
         self._routes = routes
         self._other_nodes = other_nodes
@@ -69,7 +72,10 @@ class ZonePeers:
         """The channels to the live peers. Read-only outside this class."""
 
     def owner(self, key: str) -> GatewayEndpoint | None:
-        """Return the live gateway that caches the data for ``key`` (any string) in this zone, or None for this one."""
+        """Return the gateway that is responsible for caching the data of ``key`` in this zone.
+
+        Return None if this gateway is responsible itself. The key may be any string, and only live gateways are chosen.
+        """
         if not self.live:
             return None
         owner = self._owners.of(key)

@@ -194,7 +194,11 @@ class SharedCache(BlockCache):
 
 
 def _first_blocks(ranges: Iterable[tuple[str, int, int]], count: int) -> Iterator[tuple[str, int]]:
-    """Yield the first ``count`` blocks of the ranges, and any further blocks that fit in the same GET as the last."""
+    """Choose the cache blocks to read ahead, and yield each as (object key, block number).
+
+    Take the first ``count`` blocks of the byte ranges. Include further blocks only if they can be fetched in the same
+    GET as the last one.
+    """
     last_key, last_block = "", -1
     for key, position, size_bytes in ranges:
         for block in blocks_of(position, size_bytes, BLOCK_BYTES):

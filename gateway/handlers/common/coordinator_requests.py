@@ -109,9 +109,9 @@ async def forward_to_coordinator(
 
     If the coordinator does not respond, return an error response with the field values in ``otherwise``.
 
-    If the client uses the internal version, request and response are relayed as raw bytes, because most are routine
-    heartbeats. Errors must be counted, though, so a response is decoded if it has an error or can have per-item errors
-    (``has_parts``).
+    Most requests are routine heartbeats, so both directions are relayed as raw bytes if the client uses the same API
+    version as the coordinator. A response with an error is still decoded, for the error metrics. Set ``has_parts`` if
+    the response can have per-member or per-topic errors, so that it is always decoded.
     """
     key, version = context.head.api_key, context.head.api_version
     response: Payload

@@ -178,9 +178,10 @@ def _is_partition(context: RequestContext, name: str) -> bool:
 
 
 async def _ask(context: RequestContext, what: str, call: Callable[[], Awaitable[T]]) -> tuple[Fault | None, T | None]:
-    """Run an admin call, and return its error or its result as a pair (error, result).
+    """Await an admin operation. Return (None, result) on success, or ((error code, message), None) on failure.
 
-    Unless ``what`` is empty, the client needs ALTER permission on the cluster.
+    ``what`` names the feature, such as "Links", in the error for a client that lacks ALTER permission on the cluster.
+    An empty ``what`` skips that permission check.
     """
     if what and not context.may(Operation.ALTER, Resource.CLUSTER):
         fault = f"{what} require permission to alter the cluster."
