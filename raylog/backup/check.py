@@ -143,15 +143,16 @@ Step = Callable[[str, int, int | None], None]
 
 class State(StrEnum):
     DATA = "data"
-    """Live index rows point into the object, or it is a handover that still holds a partition's initial state."""
+    """The object is in use: it holds records of a partition, or it is a handover from which a partition's state must
+    still be loaded."""
     LOG = "log"
-    """Replay needs the object: it is the newest checkpoint, a slot from there on, or a segment that the log has
-    announced since."""
+    """The object is needed to recover a fenced log. It is the newest checkpoint, a slot at or after that checkpoint, or
+    a segment that one of those slots refers to."""
     LOOSE = "loose"
     """Nothing needs the object any more. It stays for the grace period of garbage collection."""
     BEYOND = "beyond the end"
-    """A slot above its log's first free number, and so not part of the log. Writes are in flight, or a fenced writer
-    left it."""
+    """The object is a slot that follows a gap in its log's slot numbers, so it is not part of the log. Either earlier
+    slots are still being written, or a fenced writer left this one behind."""
     UNREAD = "unread"
     """A log cannot be read, so it is unknown whether the object is needed."""
     BRANCH = "for branches"
@@ -198,7 +199,7 @@ class Report:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _Log:
-    """A log, as far as it could be read."""
+    """The result of replaying one fenced log: the objects that it needs, and its first unused slot number."""
 
     mark: LogMark
     next_slot: int
@@ -283,8 +284,11 @@ async def _read_log(
 
 
 async def _pending(store: ObjectStore, state: MetadataState) -> frozenset[str]:
-    """Return the keys that moving partitions need: their handovers and the objects that those point to. During a move,
-    neither leader's log refers to them. Raises CorruptError."""
+    """Return the keys of the objects needed by partitions that are moving between leaders.
+
+    These are the handovers, and the objects that hold those partitions' records. They need a separate search because
+    neither leader's log refers to them during a move. Raises CorruptError.
+    """
     keys: set[str] = set()
     reader = HandoverReader(store)
     for partition, source in state.pending():

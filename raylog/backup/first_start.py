@@ -18,9 +18,12 @@ from raylog.storage.stores.object_store import ObjectStore
 
 
 async def repair_backup(store: ObjectStore, *, clock: Clock, rng: Random, limits: LogLimits) -> None:
-    """End the transactions that no coordinator will end, and move group offsets back to the ends of the logs. Does
-    nothing for other buckets. It can be repeated after an interruption. Raises InvalidError, CorruptError and
-    RetryError."""
+    """Repair a backup that may lack some leaders' unflushed records, before a cluster first starts on it.
+
+    This ends open transactions that their coordinators no longer track, and lowers committed offsets that lie beyond
+    the end of a partition. It does nothing if the bucket is not such a backup, and is safe to repeat after an
+    interruption. Raises InvalidError, CorruptError and RetryError.
+    """
     record = await read_copy_record(store)
     # A bucket with an id has been served, or has adopted the original's WALs, which hold what the copy lacks.
     if record is None or not record.unflushed or (await read_identity(store)).bucket_id:

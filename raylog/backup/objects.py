@@ -101,8 +101,11 @@ async def copy_objects(source: ObjectStore, target: ObjectStore, wanted: list[Ob
 
 
 async def _list(store: ObjectStore, step: Step) -> dict[str, ObjectMeta]:
-    """List the objects that belong in a copy. A branch's inherited objects are included and markers are not, because a
-    copy has neither a parent nor branches."""
+    """List the objects that belong in a backup, by key.
+
+    A backup is independent of other clusters. It therefore includes the objects that a branch shares with its parent,
+    and omits marker objects such as pins.
+    """
     found: dict[str, ObjectMeta] = {}
     parts = [store.list(""), store.shared()] if isinstance(store, BranchStore) else [store.list("")]
     for part in parts:
@@ -126,7 +129,11 @@ def _check_not_newer(
 
 
 def _check_no_gaps(source: ObjectStore, chosen: Sequence[ObjectMeta]) -> None:
-    """Raise IncompleteLogError if a log has a gap after its newest checkpoint that slots in flight cannot explain."""
+    """Raise IncompleteLogError if the objects chosen for the backup lack a slot that recovery needs.
+
+    Only slots after a log's newest checkpoint matter. A gap near the end of a log is allowed, because slots are written
+    concurrently and may arrive out of order.
+    """
     slots: dict[str, set[int]] = defaultdict(set)
     checkpoints: dict[str, int] = defaultdict(int)
     for found in chosen:

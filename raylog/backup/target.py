@@ -1,9 +1,12 @@
-"""Decides whether a bucket may receive a copy: it must be empty, or an unopened copy of the same source.
+"""Checks that it is safe to write a backup into a bucket, the *target*.
 
-A cluster opens the metadata log before it writes anything else, under a new random writer id. So a copy is unopened if
-its metadata log ends with one of the source's writers. The source proves that for as long as it has that slot, or a
-later one of the same writer. After that, the target's ``CopyRecord`` does. Leaders' logs are only checked for
-contradictions, because another tool may have copied them in advance.
+The target must be empty, or hold an earlier backup of the same source that is *unopened*: no cluster has ever started
+on it.
+
+A starting cluster first writes to the metadata log, under a new random writer id. So the target is unopened if the last
+slot of its metadata log was written by one of the source's controllers. The writer id is looked up in the source's own
+log or, if those slots have been deleted, in the ``CopyRecord`` that the earlier backup left in the target. Leaders'
+logs are only checked for conflicts with the source, because another tool may have copied them in advance.
 """
 
 import contextlib
@@ -48,13 +51,14 @@ class Target:
 
     @classmethod
     async def open(cls, store: ObjectStore, source: ObjectStore, cluster_id: str) -> "Target":
-        """Read the target's copy record. ``cluster_id`` is the source's cluster id, or empty if that is unreadable."""
+        """Open ``store`` as the destination for a backup of ``source``, and load the record of any earlier backup
+        there. ``cluster_id`` is the source's cluster id, or empty if that is unreadable."""
         origin = (await read_identity(source)).ref(source)
         return cls(store, source, origin, cluster_id, await read_copy_record(store))
 
     async def check_owner(self, cluster_id: str) -> None:
-        """Reject a target that holds another cluster or a copy of one. ``cluster_id`` comes from the target's metadata,
-        if any."""
+        """Raise InvalidError if the target bucket holds a different cluster from the source, or a backup of one.
+        ``cluster_id`` is the id found in the target's metadata log, or empty if there is none."""
         cluster_id = cluster_id or (self._record.cluster_id if self._record else "")
         if cluster_id and self._cluster_id and cluster_id != self._cluster_id:
             raise InvalidError(
@@ -69,7 +73,8 @@ class Target:
             )
 
     async def check_unopened(self, source_keys: Iterable[str], target_keys: Iterable[str]) -> None:
-        """Reject a target whose logs are not prefixes of the source's logs."""
+        """Raise InvalidError if a cluster has run on the target bucket. In an untouched backup, each fenced log is a
+        prefix of the same log in the source."""
         theirs = _log_objects(source_keys)
         for prefix, keys in _log_objects(target_keys).items():
             key, source_log = keys[-1], theirs.get(prefix, [])

@@ -220,7 +220,7 @@ def drop_topics(collector: EffectCollector, offsets: GroupOffsets, deleted: Coll
 
 
 def forget(collector: EffectCollector, offsets: GroupOffsets, topic: str, partition: int) -> None:
-    """Delete a partition's committed offset and any offsets staged by open transactions. On replay, the single
-    tombstone also deletes both."""
+    """Delete the group's committed offset for a partition, and any offsets pending for it in open transactions. Only
+    one tombstone is written, because replaying it deletes both kinds."""
     if offsets.forget(topic, partition):
         collector.append(OffsetKey(collector.group_id, topic, partition), None)

@@ -145,7 +145,8 @@ the response, or None if the response is deferred. It may raise Refused only bef
 """
 
 _KIND_OF: Final = {request: kind for kind in reversed([*_HANDLERS]) for request in _HANDLERS[kind]}
-"""For each request class in ``_HANDLERS``, the first group type that handles it."""
+"""The group type that each request class belongs to. If several types handle a request, the first in ``_HANDLERS`` is
+used."""
 
 _CHECKS: Final[Mapping[type, Callable[[Any, GroupSettings], None]]] = {
     JoinGroupRequest: membership.check_join,
@@ -358,8 +359,11 @@ class GroupCoordinator:
     # Finishing an event
 
     def _finish(self, collector: EffectCollector, group: Group) -> list[Effect]:
-        """Finish an event, and return the actions for the leader process in order: log appends, timers, then responses.
-        Responses are deferred until the group's appends are durable."""
+        """Turn the changes collected while handling an event into actions for the leader process.
+
+        The actions are returned in order: log appends, timer changes, then responses. Responses are held back if the
+        group has appends that are not yet durable.
+        """
         effects: list[Effect] = []
         if type(group) is ConsumerGroup and migration.should_downgrade(collector, group):
             group = migration.downgrade_group(collector, group) or group

@@ -64,8 +64,8 @@ def described(_collector: EffectCollector, group: ClassicGroup, _event: object) 
 
 
 def unknown_group(name: str) -> ListedGroup:
-    """Return the ListGroups entry for a group in another cluster whose state is not known. "Unknown" is Kafka's
-    term."""
+    """Return a ListGroups entry with Kafka's state "Unknown", for a group that another cluster coordinates and whose
+    state is not known here."""
     return ListedGroup(group_id=group_id(name), protocol_type="", group_state="Unknown", group_type=ClassicGroup.type)
 
 

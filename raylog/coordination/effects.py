@@ -117,8 +117,11 @@ class TimerFired:
 
 @dataclass(frozen=True, slots=True)
 class AppendMarkers:
-    """Asks the coordinator's leader process to append a transaction marker to those ``partitions`` that it leads itself
-    and that can accept the marker immediately. The leader reports which ones did in ``MarkersAppended``."""
+    """Asks the leader process that hosts the transaction coordinator to write a transaction marker locally.
+
+    The leader skips any of ``partitions`` that it does not own, or that cannot accept the marker immediately. It
+    reports the partitions that it wrote to in a ``MarkersAppended`` event.
+    """
 
     transactional_id: str
     marker: EndMarker
@@ -128,8 +131,8 @@ class AppendMarkers:
 
 @dataclass(frozen=True, slots=True)
 class WriteMarkers:
-    """Write a transaction marker to all of these partitions, retrying indefinitely, and then send
-    ``MarkersWritten``."""
+    """Asks the leader process to write a transaction marker to all of ``partitions``. The leader retries until it
+    succeeds, and then sends the coordinator a ``MarkersWritten`` event."""
 
     transactional_id: str
     marker: EndMarker
@@ -139,7 +142,8 @@ class WriteMarkers:
 
 @dataclass(frozen=True, slots=True)
 class EndInSource:
-    """End the transaction in a link's source cluster, retrying indefinitely, and then send ``SourceDecided``."""
+    """Asks the leader process to commit or abort the part of a transaction that was forwarded to a link's source
+    cluster. The leader retries until it has an outcome, which it reports in a ``SourceDecided`` event."""
 
     transactional_id: str
     producer: SourceProducer
@@ -148,8 +152,8 @@ class EndInSource:
 
 @dataclass(frozen=True, slots=True)
 class CopyDeadRecords:
-    """Copy some of the records that a share group has given up on to its dead-letter topic, and then send
-    ``DeadRecordsCopied``."""
+    """Asks the leader process to copy records that a share group failed to process to the group's dead-letter topic.
+    The leader may copy only some of them, and reports which in a ``DeadRecordsCopied`` event."""
 
     group_id: str
     place: TopicPartition
@@ -177,7 +181,8 @@ class DeadRecordsCopied:
 
 @dataclass(frozen=True, slots=True)
 class CreateTopics:
-    """Create topics that a streams group needs, and then send ``TopicsCreated``."""
+    """Asks the leader process to create a streams group's internal topics, and to report the result in a
+    ``TopicsCreated`` event."""
 
     group_id: str
     topics: tuple[NewTopic, ...]
@@ -194,7 +199,8 @@ class TopicsCreated:
 
 @dataclass(frozen=True, slots=True)
 class TrimLog:
-    """Delete the records before ``before_offset``. All live state has been rewritten from that offset on."""
+    """Asks the leader process to delete the coordinator's log records before ``before_offset``. They are obsolete,
+    because the coordinator has appended its full state again from that offset on."""
 
     before_offset: int
 
@@ -259,8 +265,10 @@ class EffectCollector:
         self.records.append(KeyValue(encode_key(key), value))
 
     def write(self, group: Recorded, *parts: Part, of: Any = "") -> None:
-        """Queue a log record with the current value of each of ``parts``, such as the group epoch or a member's
-        assignment. ``of`` names the member, subscription pattern or partition, where one is needed."""
+        """Persist parts of a group's state, such as its epoch, by queuing one log record for each of ``parts``.
+
+        Some parts are stored per member, subscription pattern or partition. For those, ``of`` says which one to write.
+        """
         self.write_all(group, [group.key(part, of) for part in parts])
 
     def write_all(self, group: Recorded, keys: Iterable[GroupKey]) -> None:

@@ -75,8 +75,8 @@ class Group(ABC):
 
     @abstractmethod
     def unused_since_ms(self, offset: CommittedOffset) -> int | None:
-        """Return when retention starts for an offset of an unsubscribed topic, or None if the offset may still be in
-        use."""
+        """Return the time from which a committed offset's retention period is counted, or None if the offset must not
+        expire yet. This is called only for topics that the group does not subscribe to."""
 
     # Persistence
 
@@ -93,7 +93,8 @@ class Group(ABC):
 
     @abstractmethod
     def value(self, part: Part, of: Any) -> bytes | None:
-        """Encode the current value of a record, or return None if that state does not exist."""
+        """Encode one part of the group's state as the value of a log record. Return None, meaning a tombstone, if the
+        group has no such part."""
 
     @abstractmethod
     def erase(self) -> None:

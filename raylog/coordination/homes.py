@@ -39,8 +39,11 @@ class SettleGroup:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StartGroup:
-    """An internal request that ends the initial rebalance delay of a group that has moved here from a link's source
-    cluster, because all its members have joined. The reply is the error code NONE."""
+    """An internal request to end a group's initial rebalance delay early.
+
+    It is used when a group moves here from a link's source cluster: once all its members have joined, there is no
+    reason to wait for more. The reply is the error code NONE.
+    """
 
 
 def lives_here(homes: dict[str, Home], group_id: str) -> bool:

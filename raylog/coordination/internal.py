@@ -78,14 +78,17 @@ class Api(IntEnum):
 INTERNAL_VERSIONS: Final[dict[int, int]] = {api: api.version for api in Api}
 SHARE_ACKNOWLEDGE: Final = 79
 NEWER_GROUPS: Final = frozenset([SHARE_ACKNOWLEDGE, *(api for api in Api if api >= Api.CONSUMER_GROUP_HEARTBEAT)])
-"""The group APIs that are available only from ``features.GROUPS_SINCE`` on."""
+"""The APIs of consumer (KIP-848), share and streams groups. They require the feature level
+``features.GROUPS_SINCE``."""
 
 JOIN_IN_SOURCE: Final = Api.INIT_PRODUCER_ID.version - 1
-"""The InitProducerId version that leaders use to request a transaction's producer in a source cluster."""
+"""The InitProducerId version that marks a special request between leader processes. It asks the transaction coordinator
+for the producer id under which to forward a transaction's writes to a link's source cluster."""
 
 _NO_RETENTION = -1
 _PARTITION_SEPARATOR = "#"
-"""Precedes each expected partition. Earlier releases read these as part of the address, which a listing ignores."""
+"""Separates the client's address and the ``expected_partitions`` in a packed ``ClientContext``. Earlier releases read
+the partitions as part of the address. That is harmless, because ListGroups and ListTransactions ignore the address."""
 _USER_SEPARATOR = " "
 """Separates the client's address from its user name, if it has one. Raylog 0.1 knows only the address."""
 _NOT_BEGUN_MS = 0
@@ -154,8 +157,9 @@ class ClientContext:
 
 
 class JoinsInSource(NamedTuple):
-    """A partition or group to add to a transaction in a link's source cluster. It is packed into the client id of the
-    ``JOIN_IN_SOURCE`` request."""
+    """The arguments of a request to add a partition or group to a transaction that is forwarded to a link's source
+    cluster. They reach the transaction coordinator as JSON, in the client id of an InitProducerId request
+    (``JOIN_IN_SOURCE``)."""
 
     link: str
     """The link's name."""
@@ -185,7 +189,8 @@ def begun_at(time_ms: int) -> TZAware:
 
 
 def start_time_for_client(time: TZAware) -> TZAware:
-    """Convert a start time from ``begun_at`` for a response to a client, in which -1 means not started."""
+    """Convert a transaction's start time from a leader's response to the form that clients expect. For a transaction
+    that has not started, leaders send 0 and clients expect -1."""
     return time if to_timestamp_ms(time) != _NOT_BEGUN_MS else cast(TZAware, timestamp(-1))
 
 
@@ -198,7 +203,8 @@ def qualified(topic: str, topic_id: TopicId | None) -> str:
 
 @lru_cache(maxsize=4096)
 def unqualified(text: str) -> tuple[str, TopicId | None]:
-    """Split the result of ``qualified`` into the topic's name and id. Raises InvalidError."""
+    """Split a string of the form ``<topic id>:<name>`` into the topic's name and id. The id is None for a plain name.
+    Raises InvalidError if the id is malformed."""
     topic_id, colon, topic = text.rpartition(":")
     if not colon:
         return text, None

@@ -19,8 +19,11 @@ _PATTERNS_MAX: Final = 256
 
 
 class KnownTopics:
-    """The cluster's topics, with their ids and partition counts. One instance is reused across routing tables with the
-    same topics, because most table changes only affect leaders."""
+    """The cluster's topics, with their ids and partition counts.
+
+    Most routing table updates only move partitions between leaders, so the same instance is kept until the topics
+    themselves change.
+    """
 
     def __init__(self, version: int, by_name: Mapping[str, TopicRoute]) -> None:
         self.version = version

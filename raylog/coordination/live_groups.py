@@ -118,7 +118,8 @@ class LiveGroups:
     # Rewriting the log
 
     def records(self) -> Iterator[KeyValue]:
-        """Yield the records of all live state. Each value is encoded lazily, so it is current when it is yielded."""
+        """Yield the current state of all groups as log records, so that they can replace the coordinator's older
+        records. Each value is encoded only when it is yielded, and so includes changes made during the iteration."""
         for name in dict.fromkeys([*self.groups, *self.homes]):
             for key in self._keys(name):
                 if (value := self._value(key)) is not None:

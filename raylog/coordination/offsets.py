@@ -79,13 +79,14 @@ class GroupOffsets:
         return [*dict.fromkeys(committed + staged)]
 
     def topic_ids(self, topic: str, partition: int) -> set[TopicId | None]:
-        """Return the topic ids stored in a partition's committed and staged offsets."""
+        """Return the topic ids stored with a partition's committed offset and its pending transactional offsets. The
+        ids can differ if the topic was deleted and recreated."""
         return {offset.topic_id for offset in self._all_of(topic, partition)}
 
     def stage(
         self, producer_id: ProducerId, producer_epoch: int, topic: str, partition: int, offset: CommittedOffset
     ) -> None:
-        """Add an offset of an open transaction."""
+        """Store an offset sent with TxnOffsetCommit. It stays pending until the producer's transaction ends."""
         staged = self.pending.setdefault(producer_id, {})
         _, found = staged.get((topic, partition), _NONE_STAGED)
         self._count(topic, found, offset)
@@ -107,8 +108,11 @@ class GroupOffsets:
         return any((topic, partition) in staged for staged in self.pending.values())
 
     def commit_time_ms(self, topic: str, partition: int, now_ms: int, *, is_staged: bool) -> int:
-        """Return the timestamp for a new offset commit. If transactions are involved, it is made later than those of
-        the partition's committed and pending offsets, because the latest timestamp wins when a transaction commits."""
+        """Return the timestamp to store with a new offset commit, which is normally ``now_ms``.
+
+        When a transactional commit competes with another commit for the same partition, the later timestamp wins. So if
+        a transaction is involved, the result is raised above the timestamps of the partition's existing offsets.
+        """
         if not is_staged and not self.pending:
             return now_ms
         return max([now_ms, *(rival.commit_timestamp_ms + 1 for rival in self._all_of(topic, partition))])

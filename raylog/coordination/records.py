@@ -93,7 +93,8 @@ class GroupKey(NamedTuple):
     part: Part
     group_id: str
     of: str | TopicPartition = ""
-    """The member id, pattern or partition, for parts that have one record for each of these."""
+    """The member id, subscription pattern or partition that the record describes. Empty if it describes the whole
+    group."""
 
 
 class OffsetKey(NamedTuple):
@@ -195,7 +196,7 @@ class PersistedMember:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PersistedGroup:
-    """A generation of a group: GroupMetadataValue."""
+    """The stored state of a classic group in one generation (Kafka's GroupMetadataValue)."""
 
     protocol_type: str
     generation: int
@@ -283,5 +284,6 @@ def encode_pending(producer_epoch: int, value: CommittedOffset) -> bytes:
 
 
 def decode_pending(value: bytes) -> tuple[int, CommittedOffset]:
-    """Decode a staged offset into the producer epoch and the offset. Raises CorruptError."""
+    """Decode the record of an offset commit that is pending in a transaction. Return the producer epoch and the offset.
+    Raises CorruptError."""
     return INT16.read(Input(value)), decode_offset(value[2:])

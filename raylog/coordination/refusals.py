@@ -58,8 +58,8 @@ def missing_group_response(group_id: str, request: Any) -> Answer:
 
 
 def refusal(request: Any, error: ErrorCode, message: str | None = None) -> Answer:
-    """Build a response with the same error for every item in the request, and with the message if it has such a
-    field."""
+    """Build an error response in which every item of the request gets ``error``. ``message`` is included if the
+    response has a field for an error message."""
     match request:
         case JoinGroupRequest():
             return join_refusal(request.member_id, error)

@@ -42,7 +42,8 @@ def record_bytes(key: bytes, value: bytes | None) -> int:
 
 
 class Replay:
-    """Receives a log's records in order, and keeps those that must be replayed."""
+    """Filters a coordinator's log while it is being loaded. It drops values that a later value of the same key
+    overwrites, so that they need not be decoded."""
 
     def __init__(self) -> None:
         self.records: dict[int, KeyValue] = {}
@@ -72,7 +73,8 @@ class Replay:
 
 @dataclass(slots=True, kw_only=True)
 class _Rewrite:
-    """A log rewrite in progress."""
+    """The progress of a log rewrite, in which a coordinator appends its full state again so that older records can be
+    deleted."""
 
     records: Iterator[KeyValue]
     """The records that remain to be written. Each is encoded lazily."""
@@ -87,8 +89,9 @@ class _Rewrite:
 
 class StateLog:
     def __init__(self, settings: LogSettings, live: Callable[[], Iterator[KeyValue]]) -> None:
-        """``live`` yields the records of all live state. It must encode each lazily, as the state may change between
-        records."""
+        """``live`` yields the coordinator's full current state as records, which replace the older records when the log
+        grows too large. It must encode each record only on demand, because the state may change during the iteration.
+        """
         self.settings = settings
         self._live = live
         self._log_bytes = 0

@@ -80,8 +80,8 @@ class StoreCopier:
 
 
 def _portions(pieces: Sequence[CopyPiece]) -> Iterator[list[CopyPiece]]:
-    """Split a job's per-partition index rows, in order, into lists covering about ``_PORTION_BYTES`` of batches
-    each."""
+    """Split a copy job into consecutive portions of about ``_PORTION_BYTES``, so that only one portion's batches are in
+    memory at a time. A partition may be split across portions."""
     portion: list[CopyPiece] = []
     room = _PORTION_BYTES
     for one in pieces:

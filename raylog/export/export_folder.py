@@ -105,8 +105,8 @@ class ExportFolder:
         shutil.rmtree(self.path / name, ignore_errors=True)
 
     def remove_others(self, names: Collection[str]) -> None:
-        """Delete the logs not listed in ``names``. Their topics were deleted, and a broker would treat them as
-        strays."""
+        """Delete the exported partition directories that are not in ``names``. They belong to deleted topics, and a
+        Kafka broker would treat them as stray partitions."""
         for metadata in self.path.glob(f"*/{PARTITION_METADATA}"):
             if metadata.parent.name not in names:
                 self.remove_log(metadata.parent.name)

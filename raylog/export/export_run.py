@@ -84,7 +84,8 @@ def _behind(ends: Ends, copied: Ends) -> int:
 
 
 def open_transactions(exporter: Exporter) -> list[str]:
-    """Return the transactional ids of open transactions, or partition names where the id is unknown.
+    """Return the transactional ids of the transactions that are still open in the exported partitions. If a
+    transaction's id cannot be found, its partition's name is listed instead.
 
     Raises CorruptError.
     """
@@ -132,7 +133,8 @@ class Finished:
 
 
 class ExportRun:
-    """Drives an export to completion. The caller must already have refreshed ``exporter`` once."""
+    """Drives an export to completion. Call ``exporter.refresh()`` first, to load the topics and partitions from the
+    bucket."""
 
     def __init__(self, exporter: Exporter, copier: Copier, concurrency: int, *, clock: Clock, say: Say) -> None:
         self._exporter = exporter

@@ -76,7 +76,7 @@ class LogCopy:
 
     @property
     def rows_left(self) -> range:
-        """The rows of the index that are still to be copied."""
+        """The positions of the entries in the partition's offset index whose batches have not been exported yet."""
         index = self.source.index
         return range(index.row_of(max(self.next_offset, self.log_start_offset)), len(index))
 
@@ -89,7 +89,8 @@ class LogCopy:
         return index.size_bytes if not rows.start else sum(index[row].size_bytes for row in rows)
 
     def take(self, bytes_max: int) -> tuple[IndexEntry, ...]:
-        """Return the next index rows to copy, up to ``bytes_max``. The first row is included even if it is larger."""
+        """Return the offset index entries that locate the next batches to export, covering up to ``bytes_max`` of data.
+        The first entry is included even if it exceeds that limit."""
         taken: list[IndexEntry] = []
         for row in self.rows_left:
             entry = self.source.index[row]
@@ -101,17 +102,18 @@ class LogCopy:
 
 
 def cleaned_part(index: OffsetIndex) -> tuple[int, int]:
-    """Return (last segment number, end offset) of the log prefix that log compaction has cleaned, or (0, 0) if none."""
+    """Return how far log compaction has progressed in a partition: the number of the last compacted segment, and the
+    offset at which it ends. Return (0, 0) if nothing has been compacted."""
     rows = bisect_left(range(len(index)), True, key=lambda row: not _is_clean(index[row]))
     return (index[rows - 1].number, index[rows - 1].last_offset + 1) if rows else (0, 0)
 
 
 def must_restart_copy(index: OffsetIndex, next_offset: int, copied_segment: int) -> bool:
-    """Return whether a copy must restart from scratch, because log compaction has since passed ``next_offset``.
+    """Return whether a partition's export must start again because log compaction has overtaken it.
 
-    Uncopied records may have superseded, deleted or aborted records that are already in the copy. If log compaction has
-    dropped those later records, continuing the copy would resurrect the earlier ones. ``copied_segment`` is the segment
-    that ``cleaned_part`` returned when the copy began.
+    Records below ``next_offset`` are already exported. Compaction beyond that offset may have removed a tombstone or
+    abort marker that applies to them, so continuing would resurrect deleted records. ``copied_segment`` is the last
+    compacted segment when the export began, and shows whether compaction has run since.
     """
     segment, end_offset = cleaned_part(index)
     return 0 < next_offset < end_offset and segment != copied_segment
@@ -207,8 +209,8 @@ class Exporter:
             await wait_and_discard(running)
 
     def _pieces(self, waiting: deque[LogCopy]) -> Iterator[CopyPiece]:
-        """Fill one copy job: pop partitions from ``waiting`` and yield each one's next index rows, up to the job's
-        limits."""
+        """Yield the work for one copy job. Take partitions off the ``waiting`` queue, and yield the location of each
+        one's next batches, until the job reaches its size limit."""
         room = _JOB_BYTES
         for _ in range(_JOB_PIECES_MAX):
             if not waiting or room <= 0:

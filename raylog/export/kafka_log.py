@@ -38,7 +38,7 @@ class SegmentRules:
     bytes_max: int
     ms_max: int
 
-    def has_room(self, segment: LogSegment, header: BatchHeader) -> bool:
+    def fits_in_segment(self, segment: LogSegment, header: BatchHeader) -> bool:
         """Return whether the batch can be appended without rolling the segment."""
         return header.last_offset - segment.base_offset <= _RELATIVE_OFFSET_MAX and (
             not segment.size_bytes
@@ -93,7 +93,7 @@ class KafkaLog:
             if header.last_offset < begins_at:
                 written = header.end
                 continue
-            if self._segment is None or not self._rules.has_room(self._segment, header):
+            if self._segment is None or not self._rules.fits_in_segment(self._segment, header):
                 self._write(view[written : header.position], waiting)
                 written = header.position
                 self._roll(self._base_for(header)).add(header)
@@ -116,16 +116,17 @@ class KafkaLog:
     def _base_for(self, header: BatchHeader) -> int:
         """Return the base offset for a new segment that starts with this batch.
 
-        Kafka treats the first segment's base offset as the log start, and a compacted log may have no record at that
-        offset.
+        This is normally the batch's own base offset. The first segment uses the log start offset where possible,
+        because Kafka derives the log start from that segment. The two offsets differ if compaction removed the first
+        records.
         """
         if self._segment is not None:
             return header.base_offset
         return min(header.base_offset, max(self._log_start_offset, header.last_offset - _RELATIVE_OFFSET_MAX))
 
     def _write(self, added: memoryview, aborted: deque[AbortedTransaction]) -> None:
-        """Write ``added`` to the active segment, and move the transactions that it aborts from ``aborted`` to the
-        segment's transaction index."""
+        """Write the batches in ``added`` to the active segment. For each abort marker among them, pop its transaction
+        from ``aborted`` and add it to the segment's transaction index."""
         if not added:
             return
         assert self._segment is not None

@@ -30,15 +30,16 @@ class FarFetch(StrEnum):
 
 
 FAR_FETCH_IDS: Final = frozenset(FarFetch)
-"""The reserved client ids. A client may use one, but a gateway never forwards it, because the leader would treat it as
-the gateway's instruction."""
+"""The client ids by which a gateway requests special handling of a cross-zone Fetch. If a real client uses one of them,
+the gateway must not forward that id to the leader."""
 
 
 class TailKey(NamedTuple):
-    """Identifies a partition's batches in one leader's tail cache.
+    """The key by which a read plan refers to a partition's batches in a leader's tail cache, instead of an object in
+    the bucket.
 
-    Below the high watermark, the key and an offset identify a batch for ever: a recreated topic has a different id, and
-    offsets are reused (after a lost WAL was abandoned) only in a higher leader epoch.
+    Below the high watermark, the same key and offset always mean the same batch. A recreated topic has a different
+    topic id. Offsets that are reused after the loss of a WAL have a higher leader epoch.
     """
 
     leader_id: LeaderId

@@ -48,10 +48,11 @@ def is_compressed(frame: Buffer) -> bool:
 
 
 class CompressingProtocol(FrameProtocol):
-    """A connection that can carry compressed frames, once both sides have agreed to (``raylog.protocol.internal``).
+    """A connection between a gateway and a leader that can carry compressed frames, once both sides have agreed to
+    (``raylog.protocol.internal``).
 
-    While ``accepts_compressed`` is set, a subclass's ``frame_received`` passes compressed frames to ``decompress``,
-    which calls it again for each frame inside.
+    While ``accepts_compressed`` is set, a subclass must pass each compressed frame that it receives to ``decompress``.
+    That method calls ``frame_received`` for each of the frames inside.
     """
 
     def __init__(self, *, max_frame_bytes: int) -> None:
@@ -106,10 +107,10 @@ class CompressingProtocol(FrameProtocol):
             self._unsent_bytes = sum(map(len, self._unsent))
         super()._send()
 
-    def _cut_frames(self) -> None:
+    def _deliver_frames(self) -> None:
         if self._decompressed:
             self._hand_out_decompressed()
-        super()._cut_frames()
+        super()._deliver_frames()
 
     def _hand_out_decompressed(self) -> None:
         was_cutting, self._is_cutting = self._is_cutting, True

@@ -121,8 +121,11 @@ class FrameMemory:
             self._free.append(number)
 
     def refer(self, buffers: Sequence[Buffer]) -> Sequence[Buffer]:
-        """Encode a request for a leader that has opened this shared memory, replacing each buffer that lies in the
-        memory by its position and size. Other buffers are sent inline."""
+        """Encode a request so that a leader on this machine reads its data from shared memory instead of the socket.
+
+        Each buffer that lies in the shared memory is replaced by its position and size. Other buffers are sent inline.
+        The leader must already have opened the memory.
+        """
         reference = bytearray(_REFERENCE_HEAD.size)
         whole_bytes = referred_bytes = 0
         for buffer in buffers:
@@ -148,8 +151,12 @@ def encode_offer(place: str, correlation_id: int) -> list[Buffer]:
 
 
 def hang_up(transport: asyncio.BaseTransport) -> None:
-    """Shut down a gateway's connection to a leader immediately, if it is open. The leader then discards any request
-    that it copies from shared memory, so the gateway can safely reuse that memory."""
+    """Shut down a gateway's connection to a leader immediately, so that the shared memory of its in-flight requests can
+    be reused.
+
+    Reuse is safe because the leader checks the connection after copying a request from shared memory, and discards the
+    copy if the connection is closed.
+    """
     connection = transport.get_extra_info("socket")
     fd = -1 if connection is None else connection.fileno()
     if fd >= 0:
@@ -169,7 +176,8 @@ class SharedFrames:
         self._view = memoryview(b"")
 
     def open(self, offer: Buffer) -> bytes:
-        """Open the memory that a gateway offers, and return the response frame."""
+        """Handle a gateway's request to map its shared memory into this leader process. Return the response frame,
+        which says whether that succeeded."""
         start = _OFFER_HEAD.size - SIZE_BYTES
         (correlation_id,) = _I32.unpack_from(offer, start - _I32.size)
         try:
@@ -186,10 +194,10 @@ class SharedFrames:
         return _RESPONSE.pack(_I32.size, correlation_id)
 
     def read(self, reference: Buffer, bytes_max: int) -> memoryview | None:
-        """Copy the frame that a reference points to.
+        """Copy a request out of the gateway's shared memory. ``reference`` is the message that gives its location.
 
-        Return None if the connection has been shut down, because the gateway may then have reused the block. Raises
-        InvalidError if the reference is malformed or the frame is longer than ``bytes_max``.
+        Return None if the connection has been shut down, because the gateway may then have overwritten the memory.
+        Raises InvalidError if the reference is malformed or the request is longer than ``bytes_max``.
         """
         try:
             (whole_bytes,) = _I32.unpack_from(reference, _KEY.size)
@@ -215,7 +223,8 @@ def _identity(fd: int) -> str:
 
 
 def is_shared_memory_frame(frame: Buffer) -> bool:
-    """Return whether a gateway's frame is a shared memory offer or reference, rather than a Kafka request."""
+    """Return whether a gateway's frame is a shared memory message rather than a Kafka request. Such a message either
+    asks the leader to open the memory, or gives the location of a request in it."""
     return len(frame) >= _KEY.size and _KEY.unpack_from(frame)[0] in (_OFFER, _REFERENCE)
 
 

@@ -114,7 +114,8 @@ class FrameProtocol(asyncio.BufferedProtocol):
         """Handle the opening of the connection. The transport is now available."""
 
     def files_sent(self) -> None:
-        """Handle the completion of all file ranges that had to wait for the peer."""
+        """Called when file data that was queued behind a full socket buffer has all been sent. Subclasses may override
+        this hook."""
 
     def connection_closed(self, error: Exception | None) -> None:
         """Handle the end of the connection, with or without an error. No hook is called after this one."""
@@ -143,7 +144,8 @@ class FrameProtocol(asyncio.BufferedProtocol):
         return self._files is not None and self._files.unsent_bytes > 0
 
     def limit_unsent(self, bytes_max: int) -> None:
-        """Make ``is_writable`` False above this many unsent bytes in memory. Call it when the connection is open."""
+        """Set the write buffer's high-water mark: ``is_writable`` becomes False when more than ``bytes_max`` bytes are
+        waiting in memory to be sent. The connection must be open."""
         self._unsent_bytes_max = bytes_max
         if self._transport is not None:
             self._transport.set_write_buffer_limits(high=bytes_max)
@@ -209,7 +211,7 @@ class FrameProtocol(asyncio.BufferedProtocol):
             return
         self.is_reading = True
         if not self._is_cutting:
-            self._cut_frames()
+            self._deliver_frames()
         self._update_transport_pause()
 
     def _update_transport_pause(self) -> None:
@@ -289,7 +291,7 @@ class FrameProtocol(asyncio.BufferedProtocol):
                 self._end = end = self._end + nbytes
                 if end == len(self._small) < _RECEIVE_BYTES:
                     self._grow_small(4 * end)
-                self._cut_frames()
+                self._deliver_frames()
             else:
                 self._large_filled += nbytes
                 if self._large_filled == self._large_bytes:
@@ -353,7 +355,7 @@ class FrameProtocol(asyncio.BufferedProtocol):
             self._files.close()
             self._files = None
 
-    def _cut_frames(self) -> None:
+    def _deliver_frames(self) -> None:
         """Deliver the complete frames in the receive buffer until reading is paused, and move the remainder to the
         front."""
         self._is_cutting = True

@@ -60,7 +60,7 @@ _Skip = Callable[[Buffer, int, _Walk], int]
 
 
 class _Element(NamedTuple):
-    """A field or an element of an array: a value, or a structure."""
+    """Describes how to validate and skip one encoded field or array element of a Kafka message, without decoding it."""
 
     skip: _Skip
     size_bytes: int
@@ -203,8 +203,11 @@ def _compact_array(element: _Element) -> _Skip:
 
 
 def are_without_tags(frame: Buffer, position: int, end: int, element_bytes: int) -> bool:
-    """Return whether every element ends with a tagged field count of 0, in which case all are ``element_bytes``
-    long."""
+    """Return whether no element of an encoded array has tagged fields, so that the whole array can be skipped in one
+    step.
+
+    An element without tagged fields is exactly ``element_bytes`` long, and its last byte (the tag count) is 0.
+    """
     return not any(frame[position + element_bytes - 1 : end : element_bytes])
 
 
@@ -294,7 +297,8 @@ def _entity(schema: type[Entity]) -> _Element:
 
 
 def _merged(plain: list[_Element]) -> list[_Skip]:
-    """Return the steps that skip the fields, with adjacent fixed-size fields merged into one step."""
+    """Return the functions that advance past a structure's encoded fields, in order. For speed, adjacent fixed-size
+    fields share one function."""
     steps: list[_Skip] = []
     run_bytes = 0
     for field in plain:

@@ -65,7 +65,8 @@ stopped and started again."""
 
 
 class _Handshake(FrameProtocol):
-    """One side of the handshake. The next protocol takes over its connection."""
+    """The base class for both sides of the authentication handshake between nodes. On success, it hands the connection
+    to the asyncio protocol that ``enter`` creates."""
 
     def __init__(self, secret: ClusterSecret, enter: Enter) -> None:
         super().__init__(max_frame_bytes=2 * _BYTES)
@@ -79,8 +80,8 @@ class _Handshake(FrameProtocol):
         self.write((len(content).to_bytes(SIZE_BYTES, "big"), content))
 
     def _hand_over(self) -> None:
-        """Hand the authenticated connection to the next protocol. Neither side has sent any of that protocol's data
-        yet."""
+        """Switch the authenticated connection to the asyncio protocol that handles its normal traffic. No such traffic
+        has been sent yet, so no buffered data needs to be passed on."""
         self._send()
         assert self._transport is not None
         self.is_proven = True
@@ -158,7 +159,8 @@ class _CallerHandshake(_Handshake):
 
 
 async def connect(secret: ClusterSecret, host: str, port: int, enter: Enter, *, is_encrypted: bool) -> None:
-    """Connect to a leader and authenticate. Return once the next protocol has taken over. Raises OSError."""
+    """Connect to a leader process and authenticate with the cluster's secret. Then hand the connection to the asyncio
+    protocol that ``enter`` creates. Raises OSError."""
     loop = asyncio.get_running_loop()
     if not secret.is_needed:
         await loop.create_connection(enter, host, port)

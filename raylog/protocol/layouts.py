@@ -319,8 +319,8 @@ class Record(Generic[T]):
         others: Mapping[int, Layout[T]] | None = None,
         topic: str = "__consumer_offsets",
     ) -> None:
-        """Versions up to ``newest`` can be read. ``others`` holds the layouts of versions that have different
-        fields."""
+        """Define a record format that reads versions up to ``newest``, and writes version ``written`` by default. All
+        versions use ``layout``, except those that have their own layout in ``others``."""
         self._name, self._layout, self._newest, self._written = name, layout, newest, written
         self._flexible_from, self._others, self._topic = flexible_from, others or {}, topic
 

@@ -32,8 +32,8 @@ class EndMarker(NamedTuple):
     """Whether the marker's epoch was bumped above the transaction's (KIP-890). This is not stored in the batch."""
 
     def ends(self, producer_epoch: int) -> bool:
-        """Return whether the marker ends a transaction with this epoch. A retried marker must not end the next
-        transaction."""
+        """Return whether this marker applies to an open transaction with the given producer epoch. The check keeps a
+        late duplicate of a marker from ending the producer's next transaction."""
         return producer_epoch < self.producer_epoch or (producer_epoch == self.producer_epoch and not self.raises_epoch)
 
 

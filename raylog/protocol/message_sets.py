@@ -34,8 +34,11 @@ class _Message(NamedTuple):
 
 
 def as_batches(records: Buffer) -> Buffer:
-    """Return the records of a Fetch response as v2 batches. If they start with older messages, only those are converted
-    and returned, without any partial message at the end. Raises CorruptError."""
+    """Convert fetched records from the legacy message formats v0 and v1 to v2 batches.
+
+    Data that starts with a v2 batch is returned unchanged. Otherwise conversion stops at the first v2 batch or
+    truncated message, and the rest is dropped. Raises CorruptError.
+    """
     if len(records) <= MAGIC_POSITION or records[MAGIC_POSITION] >= MAGIC:
         return records
     made = bytearray()

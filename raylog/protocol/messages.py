@@ -48,7 +48,8 @@ def _structures(entity_type: Any) -> Mapping[str, Any]:
 
 
 def make(entity_type: Any, values: Mapping[str, object]) -> Any:
-    """Build an entity from ``values``, ignoring those for which its version has no field."""
+    """Build a Kafka message or nested structure from field values. Fields that do not exist in this API version are
+    ignored."""
     known = _field_names(entity_type)
     return entity_type(**{name: value for name, value in values.items() if name in known})
 

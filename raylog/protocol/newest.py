@@ -28,8 +28,12 @@ from raylog.protocol.schema import FieldShape, fields_of_kind, shapes
 
 
 def put_records(entity: Entity, records: Sequence[memoryview]) -> None:
-    """Put the record batches that were removed before decoding back into the message's non-null records fields, in
-    order. kio's messages are meant to be immutable, so use this only on a newly decoded one."""
+    """Put record batches back into a decoded message. They are cut out of large messages before decoding, to avoid
+    copying them.
+
+    ``records`` has one entry for each non-null records field, in order. This modifies a frozen object, so use it only
+    on a newly decoded message.
+    """
     left = iter(records)
     for owner, name in fields_of_kind(entity, "records"):
         if getattr(owner, name) is not None:
@@ -41,7 +45,8 @@ _READER_ATTRIBUTES = ("__dataclass_fields__", "__flexible__")
 
 
 def reader_as(message: type[Entity], schema: type[Entity]) -> Callable[[Buffer, int], tuple[Any, int]]:
-    """Return a reader that decodes the version ``schema`` into instances of the class ``message``."""
+    """Return a function that decodes one API version of a Kafka message. ``schema`` describes that version's wire
+    format. The results are instances of ``message``, the class that Raylog uses for all versions."""
     if schema is message:
         return entity_reader(schema)
     made: list[Any] = []
@@ -79,7 +84,8 @@ def _fields_and_shapes(schema: Any) -> list[tuple[Field[Any], FieldShape]]:
 
 
 def _wire_field(field: Field[Any], shape: FieldShape, newest: FieldShape | None, made: list[Any]) -> Field[Any]:
-    """Return a version's field, with any nested structure retyped to decode as the message class's structure."""
+    """Adapt a field definition from one API version's schema, so that its nested structures decode into the classes
+    that Raylog uses for all versions. A field without nested structures is returned unchanged."""
     if shape.entity is None or newest is None:
         return field
     kind: Any = _version_of(newest.entity, shape.entity, made)

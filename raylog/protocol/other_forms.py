@@ -1,8 +1,9 @@
-"""Conversions for messages whose older versions are structured differently from the newest.
+"""Converts Kafka messages whose structure changed between versions. For example, OffsetFetch names one group up to
+version 7, and a list of groups after that.
 
-``to_newest`` receives the decoded message, which has its own version's fields plus defaults for all fields of the
-newest version. ``to_old`` may return any object that has the old version's fields, because the writer needs nothing
-more.
+Each such message has two functions. ``to_newest`` runs after decoding, on a message that has the old version's fields
+plus defaults for the newest version's. ``to_old`` runs before encoding, and may return any object that has the old
+version's fields.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -62,11 +63,11 @@ def _with(message: Any, **values: object) -> SimpleNamespace:
     return SimpleNamespace(**{each.name: getattr(message, each.name) for each in shapes(type(message))} | values)
 
 
-def _one_leaves(request: Any) -> Any:
+def _leave_request_to_newest(request: Any) -> Any:
     return replace(request, members=(MemberIdentity(member_id=request.member_id),))
 
 
-def _one_has_left(response: Any) -> Any:
+def _leave_response_to_old(response: Any) -> Any:
     """Report the only member's error as the top-level error of an old LeaveGroup response."""
     own = response.members[0].error_code if response.members else ErrorCode.none
     return replace(response, error_code=response.error_code or own)
@@ -158,9 +159,9 @@ FORMS: Final[Mapping[str, OtherForm]] = {
         6, _same, lambda response: replace(response, protocol_name=response.protocol_name or "")
     ),
     "LeaveGroupRequest": OtherForm(
-        2, _one_leaves, lambda request: _with(request, member_id=request.members[0].member_id)
+        2, _leave_request_to_newest, lambda request: _with(request, member_id=request.members[0].member_id)
     ),
-    "LeaveGroupResponse": OtherForm(2, _same, _one_has_left),
+    "LeaveGroupResponse": OtherForm(2, _same, _leave_response_to_old),
     "DeleteTopicsRequest": OtherForm(
         5,
         lambda request: replace(

@@ -85,8 +85,8 @@ def refused(request: Any, code: ErrorCode, message: str | None = None, **others:
 
 
 def refusal(entity_type: type[R], asked: Any, code: ErrorCode, message: str | None = None) -> R:
-    """Build the response entity that rejects ``asked``, one item of a request. A ``message`` of None selects the
-    default."""
+    """Build the error entry in a response for one requested item (``asked``), such as a topic or partition. If
+    ``message`` is None, the error code's default message is used, if it has one."""
     values = _values(entity_type, code, message) | _refusals(entity_type, asked, code, message)
     for field in _fields(cast(Any, entity_type)):
         if field.items is None:
@@ -133,7 +133,8 @@ def item_type(response: Any, field_name: str) -> Any:
 
 
 def _values(entity_type: Any, code: ErrorCode, message: str | None = None) -> dict[str, Any]:
-    """Return the field values of an error response or entity, without its identifiers."""
+    """Return the field values for an error response or one of its entries: the error code and message, and placeholders
+    for all other fields. The caller fills in identifiers such as the topic name."""
     values = {field.name: code if field.is_code else field.nothing for field in _fields(entity_type)}
     if "error_message" in values:
         values["error_message"] = _MESSAGES.get(code) if message is None else message
@@ -149,7 +150,8 @@ def _named(field: _Field, asked: Any, otherwise: Any) -> Any:
 
 
 def _parts(asked: Any) -> tuple[Any, ...]:
-    """Return the entities, strings or numbers that a request entity lists. At most one of its fields has any."""
+    """Return the items nested in one part of a request, such as a topic's partitions, or an empty tuple if there are
+    none. The part is assumed to have at most one non-empty array."""
     if not is_dataclass(asked):
         return ()
     tuples = (getattr(asked, field.name) for field in fields(asked))

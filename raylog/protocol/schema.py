@@ -1,6 +1,7 @@
-"""Describes the fields of kio's generated message classes, for the guard and the writer.
+"""Extracts the wire format of Kafka messages from the classes of kio, a Kafka protocol library.
 
-kio's classes serve as the schema: a field's type and metadata determine its wire encoding.
+A field's type and metadata determine its encoding. The ``guard`` module uses this information to validate messages, and
+``writer`` to encode them.
 """
 
 from collections.abc import Mapping
@@ -73,29 +74,32 @@ def shapes(schema: type[Entity]) -> tuple[FieldShape, ...]:
     return tuple(_shape(field) for field in fields(schema))
 
 
-_Ways = tuple[tuple[str, "_Ways"], ...]
-"""A tree of field names. A leaf is a matching field, and an inner node is an array of structures that contains some."""
+_FieldPaths = tuple[tuple[str, "_FieldPaths"], ...]
+"""The paths to all fields of one Kafka type within a message, as a tree of field names. Leaves are the matching fields,
+and inner nodes are the arrays that lead to them."""
 
 
 def fields_of_kind(message: Any, kind: str) -> list[tuple[Any, str]]:
     """Return (containing structure, field name) for every field of Kafka type ``kind`` in a message, including those in
     nested arrays."""
-    return _along(_ways(message.__class__, kind), message, [])
+    return _collect_fields(_field_paths(message.__class__, kind), message, [])
 
 
-def _along(ways: _Ways, entity: Any, found: list[tuple[Any, str]]) -> list[tuple[Any, str]]:
+def _collect_fields(ways: _FieldPaths, entity: Any, found: list[tuple[Any, str]]) -> list[tuple[Any, str]]:
     for name, further in ways:
         if not further:
             found.append((entity, name))
             continue
         for inner in getattr(entity, name) or ():  # kio accepts null even for non-nullable arrays
-            _along(further, inner, found)
+            _collect_fields(further, inner, found)
     return found
 
 
 @cache
-def _ways(schema: type[Entity], kind: str) -> _Ways:
-    ways = [(shape, _ways(shape.entity, kind) if shape.is_array and shape.entity else ()) for shape in shapes(schema)]
+def _field_paths(schema: type[Entity], kind: str) -> _FieldPaths:
+    ways = [
+        (shape, _field_paths(shape.entity, kind) if shape.is_array and shape.entity else ()) for shape in shapes(schema)
+    ]
     return tuple((shape.name, further) for shape, further in ways if further or shape.kind == kind)
 
 

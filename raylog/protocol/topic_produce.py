@@ -46,7 +46,8 @@ _PARTS_MAX: Final = 1000
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
 class ProduceShape:
-    """The decoded prefix that a producer's requests share: everything before the partitions."""
+    """The decoded fields that precede the partition data in a single-topic Produce request. A producer repeats them in
+    every request, so they are decoded once and cached."""
 
     api_version: int
     client_id: str | None
@@ -59,7 +60,8 @@ class ProduceShape:
 
 
 class ProducePart:
-    """One partition of a request, with the same field names as in the general codec."""
+    """One partition's data in a Produce request that was decoded on the fast path. Its fields match those of Kafka's
+    ``PartitionProduceData``."""
 
     __slots__ = ("index", "records")
 
@@ -69,7 +71,8 @@ class ProducePart:
 
 
 class TopicProduce:
-    """A Produce request for one topic with acks=1 or all, used in place of the general codec's request object."""
+    """A single-topic Produce request with acks=1 or all, decoded on the fast path. It is a lightweight substitute for
+    ``ProduceRequest``."""
 
     __slots__ = ("head", "parts", "shape")
 
@@ -81,7 +84,7 @@ class TopicProduce:
 
     @property
     def topics(self) -> tuple[ProduceShape]:
-        """A tuple with one element: the request's decoded prefix, which has the name or id of its only topic."""
+        """The request's topics. There is always exactly one, whose ``topic`` attribute holds its name or id."""
         return (self.shape,)
 
 
@@ -102,7 +105,8 @@ class ProduceShapes:
 
 
 class ProduceRecogniser:
-    """Recognises the Produce requests of one connection, and tracks the prefix lengths that occur on it."""
+    """Decodes one connection's Produce requests quickly, by matching their leading bytes against those of earlier
+    requests. It remembers which prefix lengths to try for this connection."""
 
     __slots__ = ("_lengths", "_shapes")
 

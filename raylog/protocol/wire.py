@@ -69,7 +69,8 @@ class _Codec(NamedTuple):
 
 
 class _Form(NamedTuple):
-    """The conversion between a message class (``raylog.protocol.kafka``) and one wire version."""
+    """Decodes one API version of a Kafka message, and converts between that version and the class that Raylog uses for
+    all versions (``raylog.protocol.kafka``)."""
 
     codec: _Codec
     to_newest: Callable[[Any], Any] | None
@@ -98,8 +99,10 @@ def request_head(frame: Buffer) -> RequestHead:
 
 
 def decode_request(frame: Buffer, head: RequestHead | None = None) -> tuple[RequestHead, Payload]:
-    """Decode a request into its version's own class. ``frame`` must be read-only. Pass ``head`` to avoid parsing the
-    header again. Raises InvalidError."""
+    """Decode a request, and return its header and body. The body's class is specific to the request's API version.
+
+    ``frame`` must be read-only. Pass ``head`` to avoid parsing the header again. Raises InvalidError.
+    """
     if head is None:
         head = request_head(frame)
     codec = _request_codec(head.api_key, head.api_version)
@@ -107,8 +110,8 @@ def decode_request(frame: Buffer, head: RequestHead | None = None) -> tuple[Requ
 
 
 def decode_response(api_key: int, api_version: int, frame: Buffer) -> tuple[int, Payload]:
-    """Decode a response into its correlation id and its version's own class. ``frame`` must be read-only. Raises
-    InvalidError."""
+    """Decode a response, and return its correlation id and body. The body's class is specific to ``api_version``.
+    ``frame`` must be read-only. Raises InvalidError."""
     codec = _response_codec(api_key, api_version)
     position = _response_body_start(codec, frame)
     return response_correlation_id(frame), _decoded(codec, frame, position)
@@ -137,7 +140,8 @@ def response_correlation_id(frame: Buffer) -> int:
 def encode_request(
     request: Payload, *, correlation_id: int, client_id: str | None = None, version: int | None = None
 ) -> list[Buffer]:
-    """Encode a request as buffers to send, in ``version`` or else its class's version. Records are not copied."""
+    """Encode a request as buffers to send, without copying its records. ``version`` is the API version to write, and
+    defaults to that of the request's class."""
     api_key, own = request.__api_key__, request.__version__
     version = own if version is None else version
     name = b"" if client_id is None else client_id.encode()
@@ -150,8 +154,8 @@ def encode_request(
 
 
 def encode_response(correlation_id: int, response: Payload, version: int | None = None) -> list[Part]:
-    """Encode a response as buffers and file ranges to send, in ``version`` or else its class's version. Records are not
-    copied."""
+    """Encode a response as buffers and file ranges to send, without copying its records. ``version`` is the API version
+    to write, and defaults to that of the response's class."""
     api_key, own = response.__api_key__, response.__version__
     version = own if version is None else version
     codec = _response_codec(api_key, version)

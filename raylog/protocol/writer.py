@@ -22,7 +22,8 @@ from raylog.protocol.varints import append_uvarint
 
 
 class Written:
-    """A pre-encoded structure that has no error. It can take the place of an entity in an array."""
+    """An already encoded element of a response array, such as one partition's result. The encoder outputs its bytes as
+    they are. It is used only for successful results, so its ``error_code`` is always 0."""
 
     __slots__ = ("end", "records", "start")
     error_code: Final = 0
@@ -73,7 +74,8 @@ def entity_writer(schema: type[Entity]) -> Write:
 
 
 def _flush_run(run: list[FieldShape], steps: list[Write]) -> None:
-    """Turn a run of adjacent numeric fields into one write step, and clear the run."""
+    """Append a function to ``steps`` that encodes all the adjacent numeric fields in ``run`` with a single
+    ``struct.pack`` call. Then empty ``run``."""
     if not run:
         return
     pack = struct.Struct(">" + "".join(NUMBERS[shape.kind] for shape in run)).pack
@@ -270,8 +272,8 @@ def _tags(schema: type[Entity]) -> Write:
 
 
 def _is_default(shape: FieldShape) -> Callable[[Any], bool]:
-    """Return a test for whether a value equals the field's default. Structures are compared by field, across
-    versions."""
+    """Return a function that tests whether a tagged field has its default value, and so can be omitted. Structures are
+    compared field by field, because their classes may belong to different API versions."""
     default = shape.default
     if not is_dataclass(default):
         return lambda value: bool(value == default)

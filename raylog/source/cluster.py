@@ -271,8 +271,8 @@ class SourceCluster:
         return access
 
     def _track(self, connection: SourceConnection) -> SourceConnection:
-        """Track and return a new connection. If the client closed while connecting, abort the connection to avoid a
-        leak."""
+        """Register a new connection so that ``close`` will close it, and return it. If ``close`` has already been
+        called, abort the connection and raise RetryError."""
         if self._is_closed:
             connection.abort()
             raise RetryError(f"Link '{self.link.name}' is closed.")

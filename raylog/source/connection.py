@@ -103,9 +103,10 @@ class SourceConnection(FrameProtocol):
         return len(self._sent_requests) + len(self._held)
 
     def overdue_in_s(self, asked_at_s: float, timeout_s: float) -> float:
-        """Return the seconds left of the timeout ``timeout_s``, which starts once any throttling has ended.
+        """Return the seconds until a request times out, which are negative if it already has.
 
-        ``asked_at_s`` is the time at which the request was sent, on the event loop's clock.
+        The timeout counts from ``asked_at_s``, the event loop time at which the request was sent. If the broker is
+        throttling this connection, it counts from the end of the throttle time instead.
         """
         return max(asked_at_s, self._paused_until_s) + timeout_s - self._loop.time()
 

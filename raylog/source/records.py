@@ -139,7 +139,8 @@ class Fetches:
         """The epoch of the next request. 0 starts a new session."""
 
     def want(self, wanted: Wanted) -> None:
-        """Add a partition to later Fetch requests, or update its position. If new or changed, it is listed last."""
+        """Add a partition to future Fetch requests, or update its fetch offset. A new or changed partition moves to the
+        end of the fetch order, so that the broker serves the others first."""
         place = wanted.place
         if self._wanted.get(place) == wanted:
             return

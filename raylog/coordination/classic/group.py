@@ -131,15 +131,16 @@ class ClassicGroup(Group):
     member_added: bool = False
     """Whether a member joined during the initial rebalance delay, in which case the delay is extended."""
     initial_delay: tuple[int, int] | None = None
-    """The delay before a new group's first rebalance, in ms: the current interval, and the time remaining after it."""
+    """The progress of a new group's initial rebalance delay, which is extended while members keep joining. The pair
+    holds the length of the current wait and the time left for extensions, in ms. None outside that delay."""
     topics: frozenset[str] | None = None
     """The topics that the members of this generation subscribe to, or None if unknown."""
     persisted: bytes | None = None
     """The value of the group's most recently appended record, or None. It is appended again when the coordinator
     rewrites its log to shorten it."""
     has_to_rebalance: bool = False
-    """The group was converted from another protocol and has no assignment yet. Its record shows this by having no
-    leader."""
+    """Whether the group was just downgraded from the consumer protocol, and must rebalance to get an assignment. This
+    flag is persisted by writing the group's record without a group leader."""
 
     def become(self, state: GroupState, now_ms: int) -> None:
         assert state in TRANSITIONS[self.state], f"group {self.group_id} cannot go from {self.state} to {state}"
@@ -219,8 +220,8 @@ class ClassicGroup(Group):
         return member
 
     def elect_joined_leader(self) -> bool:
-        """Elect a member that has rejoined as group leader, unless the current leader has rejoined itself. Return
-        whether the next generation has a leader."""
+        """Ensure that the group leader is a member that has rejoined in this rebalance, electing a new leader if
+        necessary. Return False if no member has rejoined."""
         if self.leader is None:
             return False
         if not self.members[self.leader].awaits_join:

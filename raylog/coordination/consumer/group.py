@@ -32,7 +32,8 @@ class ConsumerGroup(ReconciledGroup[ConsumerMember]):
     classic_count: int = 0
     """The number of members that use the classic protocol."""
     unfit_epoch: int = -1
-    """The epoch in which the group was found too large to downgrade to a classic group. Not persisted."""
+    """The group epoch in which a downgrade to the classic protocol failed because the group's record would be too
+    large. The downgrade is not retried in that epoch. Not persisted."""
 
     # Members
 
@@ -73,8 +74,8 @@ class ConsumerGroup(ReconciledGroup[ConsumerMember]):
         return {regex for _, regex in self.subscriptions if regex is not None}
 
     def shared_names(self, names: tuple[str, ...]) -> tuple[str, ...]:
-        """Return an equal tuple of topic names that another member already uses, or else ``names``. Sharing saves
-        memory when many members subscribe to thousands of topics."""
+        """Intern a tuple of topic names: if a member already holds an equal tuple, return that one instead of
+        ``names``. This saves memory when many members subscribe to thousands of topics."""
         return next((known for known, _ in self.subscriptions if known == names), names)
 
     def topics_of(self, subscription: Subscription) -> Iterator[str]:

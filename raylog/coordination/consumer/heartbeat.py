@@ -73,7 +73,8 @@ def heartbeat_response(
 
 
 def assigned_topics(assigned: Assignment) -> Any:
-    """Convert an assignment for a heartbeat response. Share groups use it too, as their class has the same fields."""
+    """Convert an assignment to the form used in a ConsumerGroupHeartbeat response. The result also fits a
+    ShareGroupHeartbeat response, whose assignment has the same fields."""
     topics = [
         AssignedPartitions(topic_id=topic_id, partitions=tuple(map(i32, sorted(numbers))))
         for topic_id, numbers in assigned.items()

@@ -38,12 +38,16 @@ _RESOLVE_INTERVAL_MS_MIN = 10_000
 _SMALL_GROUP_SIZE_MAX = 100
 """Groups of up to this many members never wait for an assignment."""
 _INTERVAL_MS_PER_MEMBER = 1
-"""The minimum time between two assignments of a larger group, per member."""
+"""Limits how often a large group's target assignment is recomputed. The minimum interval is this value times the number
+of members."""
 
 
 def resolve_pattern(collector: EffectCollector, group: ConsumerGroup, regex: str, user: str | None, host: str) -> bool:
-    """Resolve a subscription pattern, if a refresh is due, to the matching topics that the user may describe. Return
-    whether the result changed."""
+    """Refresh the set of topics that match a subscription regex, and return whether the set changed.
+
+    Only topics that ``user`` may describe are included. Refreshes are rate-limited, so this does nothing if the last
+    one was recent.
+    """
     assert collector.cluster is not None
     topics, now_ms = collector.topics, collector.now_ms
     version, resolved_ms = group.last_resolved.get(regex, (-1, 0))
@@ -135,10 +139,10 @@ def check_capacity(members: Collection[str], member_id: str, size_max: int) -> N
 def replace_static(
     collector: EffectCollector, group: ConsumerGroup, old: ConsumerMember, member_id: str
 ) -> ConsumerMember:
-    """Let a static member that rejoined with a new member id take over its previous state.
+    """Transfer a restarted static member's state to its new member id, and return the new member.
 
-    The member has just started, so it holds neither the partitions pending revocation nor any recorded under the new
-    id.
+    A restarted consumer is not reading any partition, so its pending revocations count as complete. If the group
+    already has a member with the new id, that member is removed first.
     """
     if member_id in group.members:
         drop(collector, group, [group.members[member_id]])

@@ -31,7 +31,8 @@ _MEMBER_RECORDS: Final[Mapping[Part, Callable[[Any], Any]]] = {
     Part.TARGET: lambda member: member,
     Part.CURRENT: attrgetter("current"),
 }
-"""The record types that each member has, with a function that returns the object each is encoded from."""
+"""The three kinds of log record that are stored per member. Each maps to a function that takes the member and returns
+the data to store."""
 
 
 @dataclass(slots=True, eq=False, kw_only=True)
@@ -178,8 +179,11 @@ class ReconciledGroup(EpochGroup[M]):
             # TARGET and CURRENT tombstones need no handling, because the MEMBER tombstone removes the whole member.
 
     def _validate_members(self, has_one_owner: Callable[[Any], bool]) -> None:
-        """Assert the members' invariants. ``has_one_owner`` takes a topic id, or a task role and subtopology, and says
-        whether each of its partitions or tasks may belong to only one member."""
+        """Assert that the members' epochs and assignments are consistent.
+
+        ``has_one_owner`` tells which partitions or tasks must not be held by two members at once. It is called with a
+        topic id or, in a streams group, with a task role and subtopology.
+        """
         assert self.assignment_epoch <= self.epoch
         for member_id, member in self.members.items():
             assert member_id == member.member_id

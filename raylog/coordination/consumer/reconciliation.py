@@ -65,10 +65,10 @@ def sender_in_epoch(group: ReconciledGroup[M], request: MemberHeartbeat, owned: 
 
 
 def _is_part(owned: Owned, current: CurrentAssignment[Any]) -> bool:
-    """Return whether all partitions that the member reports still belong to it.
+    """Return whether every partition that a member claims in its heartbeat still belongs to it.
 
-    Partitions pending revocation count too, because the lost response may have been the one that revoked them. Kafka
-    would fence the member in that case.
+    If so, a member that missed a response may continue despite sending its previous epoch. Unlike in Kafka, partitions
+    pending revocation count as the member's own, because the lost response may have been the one that revoked them.
     """
     none: frozenset[int] = frozenset()
     return owned is not None and all(

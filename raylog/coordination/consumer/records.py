@@ -50,10 +50,10 @@ def _state(number: int) -> MemberState:
 
 
 def reconciled(group_type: str, parts: Layout[Any]) -> dict[Part, Record[Any]]:
-    """Return the record formats for a group type's target and current assignments.
+    """Return the formats of the log records that store target and current assignments.
 
-    ``parts`` is the layout of an assignment. Group-level fields are encoded directly from the group object, and
-    member-level fields from the member.
+    Consumer groups and streams groups share these formats. They differ only in ``parts``, the binary layout of a
+    member's partitions or tasks. Values are encoded directly from the attributes of the group or member.
     """
     current = structure(
         CurrentAssignment,

@@ -36,7 +36,7 @@ from raylog.coordination.share.wire import (
     ended_sessions,
     ends_session,
     is_retry,
-    known_of,
+    read_positions_of,
 )
 from raylog.model import group_config
 from raylog.model.ids import TopicId, TopicPartition
@@ -68,11 +68,12 @@ def fetch(
 def _partitions_to_deliver(
     group: ShareGroup, request: ShareFetchRequest, demands: Iterable[Demand], rules: Rules
 ) -> Collection[TopicPartition] | None:
-    """Choose the partitions from which this response may deliver records, or return None for all of them.
+    """Choose the partitions from which a ShareFetch may acquire records. Return None if there is no restriction.
 
-    The records of a lost response are redelivered on their own. Records that have failed repeatedly are delivered from
-    one partition at a time, because a poison record would otherwise make those of other partitions fail with it. Every
-    second response serves only the healthy partitions, so that they are not starved.
+    - A retry after a lost response is restricted to the partitions that were in that response.
+    - If some partitions have repeatedly failing records, only one of them is chosen, so that a poison record cannot
+      make other partitions' records fail with it. Every second such fetch gets the healthy partitions instead, so that
+      they are not starved.
     """
     read = [
         (demand.place, group.partitions[demand.place], demand.scan)
@@ -92,8 +93,11 @@ def _partitions_to_deliver(
 
 
 def _is_mass_failure(partitions: Iterable[SharePartition], rules: Rules) -> bool:
-    """Return whether too many records are failing for one poison record to be the cause. In that case all of them must
-    be delivered quickly once the members recover."""
+    """Return whether more records are failing than a consumer takes in one poll.
+
+    The cause is then a general outage rather than one poison record. Delivery should not be slowed down to isolate a
+    bad record, because the members must catch up quickly once they recover.
+    """
     count = 0
     for partition in partitions:
         count += partition.failing(rules)
@@ -165,9 +169,13 @@ def changing(collector: EffectCollector, group: ShareGroup, place: TopicPartitio
 def _wait(
     collector: EffectCollector, group: ShareGroup, event: ClientRequest[ShareFetchRequest]
 ) -> ShareFetchResponse | None:
-    """Tell the member the offsets at which records have become available. If there are none, return None and defer the
-    response until there are, or until the wait times out."""
-    member_id, known, rules = _holder(event.request), known_of(event.request), _rules(collector)
+    """Handle a long poll in which a share group member waits for records to become available, for example because
+    another member releases them.
+
+    If some are available already, return a response with their offsets. Otherwise return None, and respond when records
+    become available or the wait times out.
+    """
+    member_id, known, rules = _holder(event.request), read_positions_of(event.request), _rules(collector)
     if member_id in group.waiting:
         end_wait(collector, group, member_id)
     found = [one for place in known if (one := _freed(group, known, place, rules)) is not None]
@@ -193,10 +201,12 @@ def end_wait(collector: EffectCollector, group: ShareGroup, member_id: str, *fre
 def _freed(
     group: ShareGroup, known: Mapping[TopicPartition, int], place: TopicPartition, rules: Rules
 ) -> Delivered | None:
-    """Return the offset from which a waiting member should read the partition, or None if it must keep waiting.
+    """Check whether a waiting member can now acquire records in a partition. Return a result with the offset to read
+    from, or None if the member must keep waiting.
 
-    The wait ends when records become available below the member's position in ``known``. If the member was blocked by
-    the limit on in-flight records, any available offset ends it.
+    ``known`` holds the member's read positions. Normally only records before that position count, such as those
+    released by another member. If the member was blocked by the limit on in-flight records, any available record
+    counts.
     """
     partition, before = group.partitions.get(place), known[place]
     offset = None if partition is None else partition.next_offset(rules)
@@ -269,7 +279,8 @@ def copied(collector: EffectCollector, group: ShareGroup, done: DeadRecordsCopie
 
 
 def _lock_name(place: TopicPartition, lock: int) -> str:
-    """Return the name that identifies a lock in the ``member_id`` field of its timer key."""
+    """Return a string that identifies an acquisition lock. The lock's expiry timer stores it in
+    ``TimerKey.member_id``."""
     return f"{place.topic_id.hex}/{place.partition}/{lock}"
 
 

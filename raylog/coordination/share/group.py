@@ -22,8 +22,8 @@ from raylog.protocol.layouts import Record
 
 
 class Waiting(NamedTuple):
-    """A member's deferred ShareFetch. It waits for records to become available for redelivery below ``known``, the
-    member's read position in each partition."""
+    """A ShareFetch that the coordinator holds until there are records to redeliver. ``known`` is the member's read
+    position in each partition, and the request waits for records before that position."""
 
     token: Token
     known: Mapping[TopicPartition, int]

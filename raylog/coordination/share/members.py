@@ -24,6 +24,7 @@ class ShareMember:
     share: Assignment = field(default_factory=dict)
     """The partitions that the uniform assignor gave the member. The shares of different members do not overlap."""
     assigned: Assignment = field(default_factory=dict)
-    """The member's assignment: its share or, if that is empty, one partition from another member's share."""
+    """The partitions that the member consumes, normally those in ``share``. If the assignor gave the member none, it
+    consumes one partition together with another member."""
     last_sent: Assignment | None = None
     """The assignment as of the last heartbeat response."""

@@ -55,8 +55,9 @@ class Scan(NamedTuple):
     """The subranges that hold records for the group, in ascending order. All other offsets hold none."""
 
     @property
-    def is_possible(self) -> bool:
-        """Whether the runs are in ascending order, do not overlap, and lie within the scanned range."""
+    def is_well_formed(self) -> bool:
+        """Whether the gateway's report is well formed. The offset ranges in ``runs`` must ascend, must not overlap, and
+        must lie between ``first`` and ``last``."""
         at = self.first - 1
         for first, last in self.runs:
             if not at < first <= last:
@@ -92,7 +93,8 @@ class Acknowledgement(NamedTuple):
     """Either one acknowledge type for the whole range, or one for each offset."""
 
     def pieces(self) -> Iterator[tuple[int, int, int]]:
-        """Yield the first offset, last offset and acknowledge type of each subrange that has a single type."""
+        """Split the acknowledged offsets into ranges with the same acknowledge type, such as accept or release. Yield
+        (first offset, last offset, type) for each."""
         if len(self.verdicts) == 1:
             yield self.first, self.last, self.verdicts[0]
             return
@@ -174,18 +176,21 @@ class SharePartition:
         return _joined(acquired)
 
     def locked_last(self, member_id: str, scan: Scan) -> list[Span]:
-        """Return the offset ranges within ``scan`` that the member holds under its most recent lock, so that a lost
-        response can be repeated."""
+        """Return the offset ranges of the member's most recent acquisition, so that they can be sent again after a lost
+        response. Only offsets that the gateway has just read (``scan``) are included."""
         lock = max([lock for lock, holder in self.holders.items() if holder == member_id], default=FREE)
         return self._in_state(lock, scan) if lock != FREE else []
 
     def has_throttled(self, scan: Scan, rules: Rules) -> bool:
-        """Return whether the offsets that a gateway has read include available records that have failed so often that
-        they are delivered in smaller batches."""
+        """Return whether any available record in ``scan``, the range that a gateway has read, is throttled.
+
+        Records are throttled after several failed deliveries: they are then sent in smaller batches, to isolate a
+        poison record.
+        """
         return _any_throttled(self._in_state(FREE, scan), rules)
 
     def failing(self, rules: Rules) -> int:
-        """Return the number of available records whose delivery is throttled after repeated failures."""
+        """Count the records that await redelivery and have failed often enough to be suspected poison records."""
         threshold = _throttle_threshold(rules)
         return record_count([span for span in self.spans if span.deliveries >= threshold and span.state == FREE])
 
@@ -264,7 +269,8 @@ class SharePartition:
         return tuple([span for span in self.spans if span.is_dead])
 
     def finish_dead(self, spans: Iterable[Span]) -> None:
-        """Mark dead records as finished, normally because they have been copied to the dead-letter topic."""
+        """Stop tracking records that were waiting to be copied to the dead-letter topic, normally because the copy has
+        succeeded."""
         for first, last, _, _ in spans:
             self._change(first, last, lambda span: None if span.is_dead else span)
 
@@ -340,8 +346,10 @@ def _last(span: Span) -> int:
 
 
 def _throttle_threshold(rules: Rules) -> int:
-    """Return the delivery count from which records are delivered in smaller batches (KAFKA-17541). One of them may be a
-    poison record, and the others should not exhaust their deliveries along with it."""
+    """Return the delivery count at which failing records start to be sent in smaller batches (KAFKA-17541).
+
+    Smaller batches isolate a poison record, so that the healthy records around it do not reach the delivery limit too.
+    """
     return max(2, (rules.deliveries_max + 1) // 2)
 
 
@@ -350,10 +358,10 @@ def _any_throttled(free: Sequence[Span], rules: Rules) -> bool:
 
 
 def _delivered_together(free: Sequence[Span], rules: Rules) -> Iterator[Span]:
-    """Choose which of the available records go into one delivery.
+    """Yield the offset ranges to deliver in one response, chosen from the available records in ``free``.
 
-    Normally all of them do. Once they are throttled, the batch is halved with each further delivery, and the final
-    attempt delivers each record alone.
+    Normally all are delivered. Records that have failed repeatedly are sent in batches that halve with each attempt, to
+    isolate a poison record. On its last attempt, each record is delivered alone.
     """
     if not free:
         return

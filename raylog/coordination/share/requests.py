@@ -41,7 +41,11 @@ _NO_OFFSETS: Final = "The group has no offsets for this topic."
 
 
 def describe(_collector: EffectCollector, group: ShareGroup, _event: object) -> DescribeShareGroupOffsetsResponse:
-    """Describe all offsets of the group. The gateway must add each partition's log end offset to the reported lag."""
+    """Handle DescribeShareGroupOffsets for all partitions of the group.
+
+    The coordinator does not know log end offsets, so it computes each lag as if the log ended at offset 0. The gateway
+    adds the real log end offset before it responds to the client.
+    """
     known = sorted((own.topic, place.partition, place) for place, own in group.partitions.items())
     topics = []
     for name, own in groupby(known, itemgetter(0)):

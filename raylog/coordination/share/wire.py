@@ -50,13 +50,19 @@ _RANDOM_DIGITS: Final = 8
 
 
 def holder_name(member_id: str, broker_id: int, began_s: float, rng: Random) -> str:
-    """Return a name for a new share session. ``began_s`` orders the sessions of one broker. The name must be unique,
-    because the end of an earlier session may be detected late."""
+    """Return a unique name for a new share session, under which the session holds its record locks.
+
+    The name includes the start time ``began_s``, so that a member's sessions at one broker can be ordered. Names must
+    not be reused, or closing an old session late could release the new session's locks.
+    """
     return f"{member_id}/{broker_id}/{int(began_s * 1e6):0{_TIME_DIGITS}x}{rng.getrandbits(32):0{_RANDOM_DIGITS}x}"
 
 
 def ended_sessions(holders: Iterable[str], present: str) -> list[str]:
-    """Return the sessions in ``holders`` that ``present`` supersedes: earlier ones of the same member and broker."""
+    """Return the share sessions in ``holders`` that have been replaced by the session named ``present``.
+
+    A member has only one session per broker, so starting a new session ends its earlier ones at that broker.
+    """
     place = present[: present.rfind("/") + 1]
     if len(present) - len(place) != _TIME_DIGITS + _RANDOM_DIGITS:
         return []
@@ -115,7 +121,8 @@ class DeliveryResult:
 def delivery_request(
     group: str, member_id: str, demands: Iterable[Demand], *, is_final: bool, is_repeated: bool = False
 ) -> ShareFetchRequest:
-    """Build a request that acknowledges and acquires records. Demands for the same topic must be adjacent.
+    """Build the ShareFetch by which a gateway acknowledges and acquires records for a member. ``demands`` has one entry
+    per partition, and entries of the same topic must be adjacent.
 
     ``is_final`` closes the member's session and releases its unacknowledged records. ``is_repeated`` marks the retry of
     a request that got no response but may have been applied.
@@ -138,8 +145,11 @@ def delivery_request(
 
 
 def wait_request(group: str, member_id: str, known: Mapping[TopicPartition, int], wait_s: float) -> ShareFetchRequest:
-    """Build a long-poll ShareFetch. The coordinator responds after ``wait_s``, or as soon as records become available
-    below ``known``, the member's read position in each partition."""
+    """Build a ShareFetch that waits at the coordinator, for up to ``wait_s``, until there are records to redeliver.
+
+    ``known`` is the member's read position in each partition. The wait ends when a record before that position becomes
+    available.
+    """
     demands = [
         Demand(place=place, acknowledgements=(Acknowledgement(offset, offset, (_KNOWN,)),))
         for place, offset in sorted(known.items())
@@ -156,8 +166,9 @@ def is_retry(request: ShareFetchRequest) -> bool:
     return bool(request.batch_size)
 
 
-def known_of(request: ShareFetchRequest) -> dict[TopicPartition, int]:
-    """Return the partitions and offsets in a request built by ``wait_request``."""
+def read_positions_of(request: ShareFetchRequest) -> dict[TopicPartition, int]:
+    """Return the member's read position in each partition, from a ShareFetch that waits for records to redeliver
+    (``wait_request``)."""
     return {
         _place(topic, part): batch.first_offset
         for topic in request.topics
@@ -208,7 +219,7 @@ def _demand(place: TopicPartition, batches: Iterable[AcknowledgementBatch]) -> D
             case verdicts:
                 acknowledgements.append(Acknowledgement(*offsets, verdicts))
     scan = None if scanned is None else Scan(*scanned, tuple(runs))
-    if start < UNSET or not (scan is None or scan.is_possible):
+    if start < UNSET or not (scan is None or scan.is_well_formed):
         raise Refused(ErrorCode.invalid_request, f"The request has invalid offsets: {scan}, start offset {start}.")
     return Demand(place=place, acknowledgements=tuple(acknowledgements), scan=scan, start=start)
 

@@ -161,7 +161,8 @@ def _assign_standbys(
 
 
 def _level(copies: Mapping[_Task, list[str]], used: dict[_Task, set[str]], loads: Loads) -> None:
-    """Repeatedly move standbys from members above their quota to members with at least two fewer tasks."""
+    """Even out the members' task counts by moving standby tasks. A standby moves only from a member with more than its
+    fair share to one with at least two fewer tasks."""
     share = -(-loads.tasks.total() // len(loads.processes))
     has_moved = True
     while has_moved:

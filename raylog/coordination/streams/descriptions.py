@@ -53,7 +53,8 @@ def _node_types(description: TopologyDescription) -> Iterator[int]:
 
 
 def is_wanted(collector: EffectCollector, group: StreamsGroup, member: StreamsMember) -> bool:
-    """Return whether to request a description from this member now. If so, start the group's backoff."""
+    """Return whether this heartbeat response should ask the member for a topology description. A result of True starts
+    a backoff period, during which no member of the group is asked again."""
     assert group.topology is not None
     epoch, description_request = group.topology.epoch, group.description_request
     if group.description is not None or member.metadata.topology_epoch != epoch:

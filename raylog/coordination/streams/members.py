@@ -38,7 +38,8 @@ FIELDS: Final = {Role.ACTIVE: "active_tasks", Role.STANDBY: "standby_tasks", Rol
 
 
 def tasks_in(message: Any) -> Tasks | None:
-    """Return the tasks in a heartbeat request or response, or None if a role's list is null, which means unchanged."""
+    """Return the active, standby and warm-up tasks listed in a heartbeat request or response. Return None if any of the
+    three lists is null, which means that the tasks are unchanged."""
     found: dict[Duty, frozenset[int]] = {}
     for role, name in FIELDS.items():
         reported = getattr(message, name)

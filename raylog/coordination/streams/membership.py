@@ -46,8 +46,11 @@ from raylog.protocol.values import to_ms
 
 
 def create_missing(collector: EffectCollector, group: StreamsGroup, client: ClientContext) -> Status | None:
-    """Return the status that reports a problem with the group's topics, if any. Also start creating missing internal
-    topics, unless an attempt is in flight."""
+    """Start creating the streams group's missing internal topics, unless an attempt is already in flight.
+
+    Return a status for the heartbeat response that says what is wrong with the topology's topics, or None if they are
+    ready.
+    """
     assert collector.cluster is not None
     assert group.plan is not None
     status, missing = group.plan.status, group.plan.missing
@@ -182,8 +185,12 @@ def _join(
 def _learn_topology(
     collector: EffectCollector, group: StreamsGroup, request: StreamsGroupHeartbeatRequest, old: StreamsMember | None
 ) -> bool:
-    """Adopt the joining member's topology if it replaces the group's, and return whether it did. ``old`` is the static
-    member that the joining member replaces, if any. Raises Refused."""
+    """Store the topology sent by a joining member, and return whether the group's topology changed.
+
+    An outdated topology is ignored while the group has members. Raises Refused if other members use a different
+    topology with the same epoch. ``old`` is the joining member's previous incarnation, if it is a restarted static
+    member.
+    """
     assert request.topology is not None
     known, reported = group.topology, request.topology
     if known is not None and (reported == known or (reported.epoch < known.epoch and not group.is_empty)):

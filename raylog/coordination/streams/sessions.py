@@ -19,8 +19,11 @@ from raylog.model import group_config
 
 
 def have_plans_changed(collector: EffectCollector, group: StreamsGroup) -> bool:
-    """Recompute the group's task counts and internal topics if the topology or its topics have changed. Return whether
-    tasks must be reassigned, which a new number of standby replicas also requires."""
+    """Bring the group's task counts and required internal topics up to date, and return whether tasks must be
+    reassigned.
+
+    Reassignment is needed after a change to the topology, to its topics, or to the number of standby replicas.
+    """
     assert group.topology is not None
     topics = collector.topics
     has_changed = group.have_topics_changed(topics)

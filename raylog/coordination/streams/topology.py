@@ -141,10 +141,11 @@ def plan(topology: Topology, sizes: Sizes) -> Plan:
 
 
 def repartition_sizes(topology: Topology, sizes: Sizes) -> dict[str, int]:
-    """Derive the partition counts of repartition topics, before co-partitioning is applied.
+    """Derive the partition counts of repartition topics, before co-partitioning is applied. ``sizes`` holds the
+    partition counts of the source topics.
 
-    Raises InvalidError if a count cannot be derived, as when topics depend only on each other. The values in ``sizes``
-    do not affect that.
+    Raises InvalidError if a count cannot be derived, as when repartition topics form a cycle. That error depends only
+    on the topology, so dummy sizes are enough to check for it.
     """
     parts = topology.subtopologies
     decided: dict[str, int] = {

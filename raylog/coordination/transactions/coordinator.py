@@ -65,7 +65,8 @@ from raylog.protocol.values import to_ms
 
 @dataclass(frozen=True, slots=True)
 class MarkersAppended:
-    """The result of ``AppendMarkers``: these partitions received the marker, ahead of the coordinator's next append."""
+    """An event in reply to ``AppendMarkers``: the coordinator's own leader process has appended the transaction marker
+    to ``partitions``. Those markers become durable no later than the coordinator's next log record."""
 
     transactional_id: str
     partitions: frozenset[Place]
@@ -80,7 +81,8 @@ class MarkersWritten:
 
 @dataclass(frozen=True, slots=True)
 class SourceDecided:
-    """The result of ``EndInSource``: the outcome in the source cluster, which may differ from the requested one."""
+    """An event in reply to ``EndInSource``: a link's source cluster has committed or aborted a forwarded transaction.
+    The outcome may differ from the requested one, for example after a timeout there."""
 
     transactional_id: str
     is_commit: bool
@@ -99,8 +101,8 @@ class GetTransaction:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SetSourceProducer:
-    """An internal request that records a producer's counterpart in a link's source cluster. The reply is an error
-    code."""
+    """An internal request to store the producer id and epoch under which a local producer's transactions are forwarded
+    to a link's source cluster. The reply is an error code."""
 
     producer_id: int
     producer_epoch: int
@@ -325,10 +327,10 @@ class TransactionCoordinator:
         return None if ended_now is None else ended(ended_now.complete(self._now_ms))
 
     def _withdraw(self, event: ClientRequest[EndTxnRequest]) -> bool:
-        """Reject waiting AddPartitionsToTxn requests for the producer's next transaction, which the client has already
-        aborted. Return whether there were any.
+        """On an abort, reject the producer's queued AddPartitionsToTxn requests. Return whether there were any.
 
-        Clients that predate KIP-890 do not wait for the AddPartitionsToTxn response before they abort.
+        Such requests are queued while the previous transaction completes. A client that predates KIP-890 may abort
+        without waiting for their responses, and they must not then start the aborted transaction.
         """
         entry = self._entries[event.name]
         withdrawn = [
@@ -351,8 +353,11 @@ class TransactionCoordinator:
         self._conclude(transactional_id, Ending(is_commit=False, raises_epoch=True))
 
     def _conclude(self, transactional_id: str, ending: Ending) -> Transaction | None:
-        """Record the transaction's outcome and return its new state. If a source cluster must decide the outcome, ask
-        it and return None."""
+        """Record the decision to commit or abort a transaction, and return its new state.
+
+        If part of the transaction was forwarded to a link's source cluster, that cluster decides the outcome. In that
+        case, only ask it to end the transaction, and return None.
+        """
         entry = self._entries[transactional_id]
         source = entry.transaction.source
         if source is None or not source.takes_part:

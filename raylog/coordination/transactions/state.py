@@ -70,7 +70,8 @@ class Ending(NamedTuple):
 
 
 class InSource(NamedTuple):
-    """The state of a transactional id in a link's source cluster."""
+    """Maps a local transactional producer to the producer id and epoch under which its writes are forwarded to a link's
+    source cluster."""
 
     producer: SourceProducer
     own_id: int
@@ -120,8 +121,8 @@ class Transaction:
 
     @property
     def has_reserved_epoch(self) -> bool:
-        """Whether the epoch has been bumped to the reserved value that only fences clients and is never given to
-        one."""
+        """Whether the producer epoch has reached its maximum value. That value is never given to a client: it is
+        reserved for fencing the client that has the last usable epoch."""
         return self.producer_epoch > LAST_EPOCH
 
     def initialised(self, *, timeout_ms: int, is_same_producer: bool, fresh_id: int, now_ms: int) -> "Transaction":
@@ -158,11 +159,13 @@ class Transaction:
         )
 
     def with_source_producer(self, producer: SourceProducer, *, takes_part: bool) -> "Transaction":
-        """Return the state with ``producer`` recorded as the current producer's counterpart in a source cluster."""
+        """Return a copy that stores ``producer``, the id and epoch under which writes are forwarded to a link's source
+        cluster. ``takes_part`` says whether the current transaction has also started there."""
         return replace(self, source=InSource(producer, self.producer_id, self.producer_epoch, takes_part))
 
     def producer_in(self, link: str) -> SourceProducer | None:
-        """Return the current producer's counterpart in the link's source cluster, or None if one must be requested."""
+        """Return the producer id and epoch under which to forward writes to the link's source cluster. Return None if
+        none have been obtained for the current local producer epoch yet."""
         source = self.source
         if source is None or source.producer.link != link:
             return None
@@ -204,8 +207,8 @@ class Transaction:
         return now_ms - self.started_ms if self.status.is_open else -1
 
     def is_previous_producer(self, producer_id: int, producer_epoch: int) -> bool:
-        """Return whether these were the producer's id and epoch before the last change, as in a retry of its last
-        request."""
+        """Return whether the given id and epoch are those that the producer had before its last epoch bump. A client
+        still sends them when it retries a request whose response was lost."""
         if self.last_epoch == NO_EPOCH or producer_epoch != self.last_epoch:
             return False
         has_new_id = self.previous_id != NO_PRODUCER and self.producer_epoch == 0

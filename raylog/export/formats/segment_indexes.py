@@ -58,9 +58,10 @@ class SegmentIndexes:
     """Builds a segment's offset and time index entries, and buffers them until ``take`` is called."""
 
     def __init__(self, base_offset: int, newest: Newest | None = None) -> None:
-        """Start or resume indexing. ``newest`` is the last entry of the existing time index, if any.
+        """Start indexing a new segment, or resume indexing a partly written one.
 
-        The first batch added must be the one that the last offset index entry points to, or the segment's first batch.
+        To resume, pass the last entry of the existing time index as ``newest``. Then add batches starting with the last
+        one in the offset index, or with the segment's first batch if that index is empty.
         """
         self._base_offset = base_offset
         self._newest = newest or Newest(-1, base_offset)
@@ -102,9 +103,10 @@ def encode_aborted(transactions: Iterable[AbortedTransaction]) -> bytes:
 
 
 def bytes_below(index: bytes, end_offset: int) -> int:
-    """Return the total size of the transaction index entries whose markers are below ``end_offset``.
+    """Return the length to which a transaction index must be truncated after a crash, so that it covers only abort
+    markers below ``end_offset``.
 
-    Any later entries were written before their markers reached the log.
+    The index is written before the log, so it may list markers that never reached the log.
     """
     whole = len(index) - len(index) % ENTRY.size
     for position in range(0, whole, ENTRY.size):
