@@ -78,8 +78,11 @@ class DurabilityEvents:
         self._is_stopped = True
 
     def limit(self, lsn: Lsn | None) -> None:
-        """Delay acknowledging and exposing WAL entries after sequence number ``lsn``, for a snapshot. Pass None to
-        resume."""
+        """Pause acknowledgements while a cluster-wide snapshot is taken, or resume them if ``lsn`` is None.
+
+        During the pause, records after WAL sequence number ``lsn`` are neither acknowledged nor visible to consumers,
+        even if they are durable.
+        """
         self._lsn_max = lsn
         if lsn is None and self._wal_lsn > self._acks.durable_lsn:
             self.durable(self._wal_lsn)

@@ -123,7 +123,11 @@ class LeaderMetrics:
         self._copied.labels(self._leader, link).inc(size_bytes)
 
     def dead_letters(self, outcome: str, count: int) -> None:
-        """Count dead letters. ``outcome`` is ``written`` or ``bare``."""
+        """Count records written to dead-letter topics.
+
+        ``outcome`` is ``bare`` if the original record should have been included but could not be, and ``written``
+        otherwise.
+        """
         self._dead_letters.labels(self._leader, outcome).inc(count)
 
     def link(self, name: str, *, behind_records: int, behind_s: float, faults: int) -> None:

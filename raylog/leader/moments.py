@@ -1,10 +1,12 @@
-"""A leader's part in the cluster-wide snapshot that a branch or bucket copy requests
-(``raylog.storage.common_moment``).
+"""Lets a leader take part in a consistent, cluster-wide snapshot for a branch or a bucket copy.
 
-The snapshot time is defined on the controller's clock. Shortly before that time, the leader reads the controller's
-clock several times, which narrows the snapshot time down to a window on its own clock. The leader cuts a slot at the
-start of the window. Until the window ends, it does not acknowledge, expose or flush anything after that slot. The pause
-lasts for about one round trip to the controller, a few milliseconds.
+All leaders must use the same point in time, which is defined on the controller's clock
+(``raylog.storage.common_moment``). Shortly beforehand, each leader queries that clock several times, to find a short
+window on its own clock that must contain the snapshot time.
+
+When the window starts, the leader closes its current slot, which becomes its last one in the snapshot. Until the window
+ends, later records are not acknowledged, shown to consumers or flushed. This pause lasts for about one round trip to
+the controller, a few milliseconds.
 """
 
 import asyncio
@@ -35,8 +37,11 @@ PAUSE_S_MAX: Final = 0.05
 
 
 class _Span(NamedTuple):
-    """An interval on this leader's clock that contains the snapshot time, and the metadata log's last slot at
-    measurement."""
+    """The earliest and latest time, on this leader's clock, at which a cluster-wide snapshot may fall.
+
+    The exact time is known only on the controller's clock. ``metadata_slot`` is the metadata log's last slot when that
+    clock was read, and serves to detect metadata changes around the snapshot.
+    """
 
     earliest_s: float
     latest_s: float
@@ -111,12 +116,13 @@ class Moments:
         return _Span(sent_s + left_s - 2 * _RESOLUTION_S, self._clock.boottime() + left_s + _RESOLUTION_S, slot)
 
     async def _cut(self, span: _Span) -> tuple[int, Sequence[SlotDraft]]:
-        """End the snapshot's last slot when ``span`` begins, and pause acknowledgements and flushes until ``span``
-        ends.
+        """Determine which of this leader's records belong to a snapshot whose time lies within the interval ``span``.
 
-        Returns the number of the last slot that was durable when the pause began, and the then unflushed slots that
-        also belong to the snapshot. Raises RetryError if an event was logged during ``span`` before the slot could be
-        ended.
+        When the interval starts, the slot being filled is closed, and becomes the last one in the snapshot.
+        Acknowledgements and flushes then pause until the interval ends.
+
+        Returns the number of the last durable slot and the slots still to be written, both as of the start of the
+        pause. Raises RetryError if a metadata event arrived in the interval before the slot could be closed.
         """
         cut: tuple[int, Sequence[SlotDraft]] | None = None
         is_missed = False

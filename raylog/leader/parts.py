@@ -165,8 +165,11 @@ class LeaderParts:
         yield from self.links.background()
 
     def tasks_needing_settings(self) -> Iterator[Coroutine[Any, Any, None]]:
-        """Yield the tasks that must wait for the cluster's settings. With default settings they could delete records
-        that should be kept."""
+        """Yield the retention and compaction tasks, which must not start until the controller has sent the cluster's
+        settings.
+
+        With default settings, they could delete records that should be kept.
+        """
         yield self.maintenance.retention.run()
         yield self.maintenance.compaction.run()
 

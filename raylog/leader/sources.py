@@ -13,8 +13,11 @@ OpenSource = Callable[[Link], SourceCluster]
 
 
 class Sources:
-    """The links last received from the controller. A standby's link to its primary is kept apart, as it reads a bucket,
-    not a cluster."""
+    """The cluster's links, as last received from the controller, with a Kafka client for each link's source cluster.
+
+    On a standby cluster, the primary is kept separately in ``parent``, because it is read through its bucket and needs
+    no Kafka client.
+    """
 
     def __init__(self, open_source: OpenSource) -> None:
         self._open = open_source

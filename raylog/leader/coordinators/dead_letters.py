@@ -117,7 +117,8 @@ def records_in(data: Buffer, first: int, last: int) -> FoundRecords:
 
 _BATCH_BYTES: Final = 1024 * 1024
 _HEADERS_BYTES: Final = 4096
-"""Room for headers: how far an auto-created dead-letter topic's ``max.message.bytes`` exceeds the original topic's."""
+"""The allowance for the headers that are added to a dead letter. When an auto-created dead-letter topic inherits a
+raised ``max.message.bytes`` from the original topic, this much is added."""
 _FAILURES_BEFORE_LOGGING: Final = 8
 _FAILURES_BETWEEN_LOGS: Final = 120
 _SEQUENCES: Final = 2**31
@@ -213,8 +214,10 @@ class DeadLetters:
         return queue
 
     async def _letters(self, asked: CopyDeadRecords, bytes_max: int) -> list[DeadLetter]:
-        """Build dead letters for the records in ``asked``, in order: as many as fit in ``bytes_max``, but at least
-        one."""
+        """Build the dead-letter records for a share group's undeliverable offsets, which ``asked`` lists.
+
+        Returns them in offset order: as many as fit in ``bytes_max``, but at least one.
+        """
         letters: list[DeadLetter] = []
         size, last = HEADER_BYTES, asked.spans[-1].last
         found = FoundRecords(asked.spans[0].first if asked.is_whole else last + 1)

@@ -106,10 +106,11 @@ class GroupRuntime(CoordinatorRuntime[GroupSettings, GroupCoordinator]):
         return max(version, table.version)
 
     async def _drop_topics(self) -> None:
-        """Keep dropping deleted topics' committed offsets, including topics deleted before this coordinator loaded.
+        """Watch for deleted topics and remove their committed offsets, until cancelled.
 
-        A topic that is missing from the routing table may be deleted, or merely newer than the table. The controller is
-        therefore asked to confirm, once per deletion regardless of the number of groups.
+        This includes topics that were deleted before this coordinator loaded. A topic that is missing from this
+        leader's cached metadata may merely be new, so the controller must confirm the deletion first. It is asked once
+        per deletion, regardless of the number of groups.
         """
         version = 0
         while True:
@@ -147,10 +148,10 @@ class GroupCoordinators(TopicCoordinators[GroupSettings, GroupCoordinator]):
         return GroupRuntime(self._context, hosted.partition, self._settings, self._view)
 
     def _view(self, table: RoutingTable) -> KnownCluster:
-        """Return the coordinators' view of the cluster for a routing table.
+        """Convert the controller's routing table into the cluster metadata that group coordinators use.
 
-        All coordinators of a leader share one view, and successive views share their unchanged parts. This keeps a
-        cluster with ten thousand partitions cheap.
+        The result is cached and shared by all coordinators of this leader. A newer table reuses the unchanged parts,
+        which keeps the conversion cheap even with ten thousand partitions.
         """
         if self._cluster is None or table.version > self._version:
             self._version, self._cluster = table.version, KnownCluster.of(table, self._cluster)

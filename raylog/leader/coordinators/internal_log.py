@@ -13,7 +13,7 @@ from raylog.protocol.batch import list_headers
 
 
 class InternalLog:
-    """Direct access to hosted partitions.
+    """Lets coordinators read and write this leader's partitions of the internal topics without Kafka requests.
 
     Any method may raise StaleRouteError if this leader does not lead the partition, or FencedError if the leader has
     been fenced.

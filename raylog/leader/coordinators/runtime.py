@@ -138,9 +138,10 @@ class CoordinatorRuntime(ABC, Generic[S, C]):
 
     @abstractmethod
     async def _perform(self, effect: Effect) -> None:
-        """Do the I/O that the state machine requested, such as writing transaction markers, and report the result back.
+        """Perform an action that the coordinator's state machine requested, and pass the result back to it as an event.
 
-        This handles only the effects specific to one kind of coordinator, and has no time limit.
+        The base class handles common actions such as appends and timers. Subclasses implement this method for their
+        own, such as writing transaction markers. There is no time limit.
         """
 
     def configure(self, settings: S) -> None:
@@ -182,7 +183,8 @@ class CoordinatorRuntime(ABC, Generic[S, C]):
         return not self._closed.is_set()
 
     def retry(self) -> None:
-        """Handle queued requests for as long as there is capacity."""
+        """Pass requests that were queued during loading or backpressure to the coordinator, until backpressure applies
+        again or the queue is empty."""
         while self._queue and self._has_room:
             make_event, response = self._queue.popleft()
             if not response.done():
@@ -287,8 +289,11 @@ class CoordinatorRuntime(ABC, Generic[S, C]):
                 await self._clock.sleep(0)
 
     def _skip_record(self, offset: int, error: CorruptError) -> None:
-        """Log and skip an undecodable record. Re-raises NewerFormatError, since skipping such a record would silently
-        lose state."""
+        """Log an error for a record that the coordinator cannot decode while loading, so that loading can continue.
+
+        If a newer Raylog wrote the record, NewerFormatError is raised instead, since skipping it would silently lose
+        state.
+        """
         if isinstance(error, NewerFormatError):
             with reading(f"The record at offset {offset} of {self._name}"):
                 raise error

@@ -16,7 +16,11 @@ from raylog.model.errors import RetryError, StaleRouteError
 
 
 class TopicCoordinators(ABC, Generic[S, C]):
-    """A ``PartitionObserver`` that starts and stops coordinators. If ``run`` fails, the leader stops."""
+    """Runs one coordinator for each partition of an internal topic that this leader hosts.
+
+    It starts and stops them as partitions arrive and leave. If a coordinator fails, ``run`` raises and the leader
+    stops.
+    """
 
     topic: str
 
@@ -82,7 +86,11 @@ class TopicCoordinators(ABC, Generic[S, C]):
         self._runtimes.clear()
 
     def core(self, number: int) -> C | None:
-        """Return a partition's state machine for read-only use, or None if it is loading or not hosted here."""
+        """Return the state machine of the coordinator for partition ``number`` of the internal topic.
+
+        Returns None if that coordinator is still loading or is on another leader. The caller must not modify the
+        result.
+        """
         runtime = self._runtimes.get(number)
         return None if runtime is None else runtime.core
 
@@ -108,8 +116,10 @@ class TopicCoordinators(ABC, Generic[S, C]):
         return runtime.ask(make_event)
 
     def tell_at(self, number: int, event: object) -> bool:
-        """Pass an event to the coordinator of partition ``number``. Return False if it cannot be handled here and
-        now."""
+        """Pass an event to the coordinator of partition ``number``, and return whether it was handled.
+
+        The event is dropped if that coordinator is on another leader, is still loading, or is under backpressure.
+        """
         return number in self._runtimes and self._runtimes[number].tell(event)
 
     def ask_all(self, make_event: MakeEvent, expected: Iterable[int] = ()) -> list[asyncio.Future[Any]]:

@@ -133,8 +133,11 @@ class TransactionRuntime(CoordinatorRuntime[TransactionSettings, TransactionCoor
         self._append_here = append_here
 
     def _run_effects(self, effects: list[Effect]) -> None:
-        """Perform the state machine's requested actions, appending transaction markers after the coordinator's
-        records."""
+        """Perform the actions that the transaction coordinator's state machine has requested.
+
+        Markers for this leader's own partitions are appended last, so that they follow the coordinator's
+        ``__transaction_state`` records in the WAL.
+        """
         super()._run_effects([effect for effect in effects if not isinstance(effect, AppendMarkers)])
         for effect in effects:
             if isinstance(effect, AppendMarkers) and self.core is not None:
@@ -171,10 +174,12 @@ class TransactionCoordinators(TopicCoordinators[TransactionSettings, Transaction
         return sum(core.open_count for core in self.cores().values())
 
     async def ask_for_leader(self, name: str, request: object) -> Any:
-        """Send this leader's own request about a transactional id to a local coordinator, and return the response.
+        """Call the coordinator of transactional id ``name`` within this process, and return its response.
 
-        See ``ClientRequest.shares_log``. Raises StaleRouteError if the coordinator is on another leader, and
-        RetryError.
+        The leader uses this to verify transactional writes. The coordinator may respond before its state change is
+        durable, because the write will follow that change in the same WAL.
+
+        Raises StaleRouteError if the coordinator is on another leader, and RetryError if it is not ready.
         """
         if self._runtimes:
             topic = (await self._context.peers.routes_after(0, _ROUTES_S_MAX)).topics.get(self.topic)

@@ -45,7 +45,10 @@ class _Slot(NamedTuple):
 
 
 class Flusher:
-    """Decides when to write slots. It is driven by ``poke``, by timers and by completed slot writes."""
+    """Flushes the write buffer to the bucket, one slot per flush.
+
+    It checks whether a flush is due when the buffer grows, when its timer fires, and when an earlier flush completes.
+    """
 
     def __init__(
         self,
@@ -60,10 +63,11 @@ class Flusher:
         on_cut: Callable[[Lsn], None],
         on_fatal: Callable[[Exception], None],
     ) -> None:
-        """Create a flusher that keeps at most ``in_flight_max`` slots in flight. Beyond that, the write buffer fills.
+        """Create a flusher that runs at most ``in_flight_max`` slot writes at a time. Further batches wait in the write
+        buffer.
 
-        ``content`` returns a slot's batches, reading them back from the WAL if necessary. ``on_cut`` receives the last
-        LSN of each slot when its write starts.
+        ``content`` returns the batches to write to a slot, reading them from the WAL if they are not in memory.
+        ``on_cut`` is called when a slot's write starts, with the WAL sequence number of the slot's last entry.
         """
         self._log = log
         self._buffer = buffer
@@ -123,7 +127,11 @@ class Flusher:
             self._loop.call_soon(self._tick)
 
     def urge(self) -> None:
-        """Bring the next flush forward, because a producer is blocked until its batch in an upload is acknowledged."""
+        """Ask for the next flush to happen earlier than usual, because a producer is blocked until then.
+
+        This is for a batch that a gateway has uploaded to the bucket. Such a batch is acknowledged only after a flush
+        has recorded its location.
+        """
         self._pace.urge()
         if not self._tick_is_due:
             self._tick_is_due = True
@@ -147,8 +155,11 @@ class Flusher:
         self._loop.call_soon(self._tick)
 
     def write(self, event: SlotEvent) -> asyncio.Future[None]:
-        """Log an event after everything appended so far. The future resolves once the event is durable and has been
-        applied."""
+        """Write a metadata event, such as an adoption or a new log start offset, to the leader's fenced log.
+
+        The event is ordered after everything appended so far. The returned future resolves once the event is durable
+        and has been applied to the leader's state.
+        """
         written = self._buffer.add_event(event)
         self.poke()
         return written

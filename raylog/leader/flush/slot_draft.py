@@ -1,8 +1,11 @@
-"""Accumulates the content of one slot (a *draft*), from its first batch until the slot is durable.
+"""Collects the content of a slot that has not been written yet. This content is called a *draft*.
 
-Index rows and producer state are updated with each batch, so the cost of cutting the slot does not depend on the number
-of batches. Normally the batches are held in memory. A *spilled* draft leaves them in the WAL and remembers only their
-LSNs. Both produce the same slot: each partition's part of the body consists of its entries in LSN order.
+The slot's offset index and producer state are updated as each batch arrives, so the cost of finalising the slot does
+not depend on the number of batches.
+
+Normally a draft holds its batches in memory. When memory is short, it is *spilled*: it keeps only their WAL sequence
+numbers, and the batches are read from the WAL at flush time. Either way, the slot holds each partition's batches in
+append order.
 """
 
 import asyncio
@@ -66,10 +69,11 @@ class Content:
 
 
 class Run:
-    """An index row under construction: contiguous batches of one partition.
+    """Contiguous batches of one partition that are waiting to be flushed. They will share one entry in the offset
+    index.
 
-    ``position`` is relative to the partition's first byte in the slot or, for uploaded batches, to the start of the
-    upload.
+    ``position`` is the byte at which the run starts, counted from the partition's first byte in the slot. If the
+    batches are in a gateway's upload, it is counted from the start of that object.
     """
 
     __slots__ = (
@@ -103,8 +107,11 @@ class Run:
         """The append time, in seconds, of the last entry in ``marks``."""
 
     def continues_with(self, batch: PlacedBatch) -> bool:
-        """Return whether a batch from the same upload can extend this run. If the run needs a LogAppendTime, all of its
-        batches must share it."""
+        """Return whether ``batch``, which is in the same upload as this run, can be added to the run.
+
+        It must start at the byte where the run ends. With LogAppendTime it must also have the same timestamp, because a
+        run stores only one.
+        """
         if self.position + self.size_bytes != batch.position or self.needs_stamp != batch.needs_stamp:
             return False
         return not self.needs_stamp or self.max_timestamp_ms == batch.max_timestamp_ms
@@ -171,7 +178,7 @@ class PartitionRuns:
 
 
 class SlotDraft:
-    """The content of one slot."""
+    """The batches and metadata events collected for one flush, which will write them to the bucket as one slot."""
 
     __slots__ = (
         "events",
@@ -197,7 +204,8 @@ class SlotDraft:
         always stay in memory."""
         self.last_lsn = Lsn(0)
         self.write_by_s = math.inf
-        """The deadline (in boottime) for the slot to become durable, if it references uploads."""
+        """The time by which the slot must be durable, on the ``boottime`` clock. It is finite only if the slot
+        references uploads, which the garbage collector could otherwise delete first."""
         self.is_spilled = False
         self.slot = 0
         """The slot number, or 0 until the slot is durable. Once it is set, readers use the bucket."""

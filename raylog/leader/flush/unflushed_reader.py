@@ -35,7 +35,10 @@ class Found(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _ReadBack:
-    """The batches of an unwritten slot, read back from the WAL. Only those already durable there are included."""
+    """Unflushed batches that were read from the WAL because they are not in memory, grouped by partition.
+
+    They all belong to one future slot. Batches that are not yet durable in the WAL are left out.
+    """
 
     bodies: Mapping[TopicPartition, Sequence[Buffer]]
     size_bytes: int
@@ -51,8 +54,11 @@ class UnflushedReader:
         logger: RoleLogger,
         on_fatal: Callable[[Exception], None],
     ) -> None:
-        """``kept_bytes_max`` limits the cache of drafts read back for consumers, although one draft is kept whatever
-        its size. ``on_fatal`` receives every read error other than a disk error."""
+        """Create a reader for unflushed batches, which reads them from the WAL if they are not in memory.
+
+        WAL reads for consumers are cached up to ``kept_bytes_max`` bytes, but the latest read is kept whatever its
+        size. ``on_fatal`` is called if a read fails for any reason other than a disk error.
+        """
         self._buffer = buffer
         self._wal = wal
         self._kept_bytes_max = kept_bytes_max
@@ -70,14 +76,17 @@ class UnflushedReader:
     def find(
         self, partition: TopicPartition, offset: int, end_offset: int, max_bytes: int, *, is_first: bool = True
     ) -> Found | asyncio.Task[None]:
-        """Return up to ``max_bytes`` of batches from a single run, starting with the batch that contains ``offset``.
+        """Return up to ``max_bytes`` of a partition's unflushed batches, starting with the one that contains
+        ``offset``.
 
-        Only batches below ``end_offset``, which must be durable, are returned.
+        The result stops at the end of that batch's run, or before ``end_offset``. All offsets below ``end_offset`` must
+        be durable.
 
-        With ``is_first``, the first batch is returned regardless of its size. If it must be read back from the WAL, the
-        result is a task instead: await it and call again, since the state may have changed meanwhile. The task raises
-        CorruptError or OSError if the WAL is unreadable. Without ``is_first``, batches that are not in memory give an
-        empty result.
+        ``is_first`` means that the caller's response is still empty, so the first batch is returned whatever its size.
+        If that batch is not in memory, the result is a task that loads it from the WAL: await the task, then call this
+        method again. The task raises CorruptError or OSError if the WAL is unreadable.
+
+        Without ``is_first``, the WAL is never read, and the result is empty if the batches are not in memory.
         """
         for draft in self._buffer.drafts:
             held = draft.partitions.get(partition)

@@ -1,9 +1,11 @@
-"""The write buffer, which holds unflushed batches and events as drafts of future slots.
+"""The write buffer, which holds batches and metadata events until they are flushed to the bucket.
 
-- Entries are ordered by LSN across all partitions. A cut takes the oldest draft, together with its events.
-- If the WAL can be read back, producers need not wait when memory is full. Instead, a draft is *spilled*: its batches
-  stay only in the WAL, and are read back when the slot is written. A new draft is spilled if a full one would not fit
-  in memory, or if another spilled draft is still waiting. Index rows always stay in memory, and have their own limit.
+Entries of all partitions are kept in WAL order, and grouped into *drafts*. Each flush writes the oldest draft as one
+slot.
+
+With a file or zones WAL, producers need not wait when memory is full. Instead, a draft is *spilled*: its batches stay
+only in the WAL, and are read from there at flush time. A new draft is spilled if a full one would not fit in memory, or
+if another spilled draft is still waiting. Index rows always stay in memory, and have their own limit.
 """
 
 import asyncio
@@ -24,7 +26,8 @@ _NO_LIMIT: Final = 1 << 62
 
 
 class SlotRows(NamedTuple):
-    """One partition's rows in a slot's metadata."""
+    """The metadata that a slot stores for one partition: offset index entries, producer state and transaction
+    changes."""
 
     rows: list[IndexRow]
     producers: list[ProducerRow]
@@ -48,7 +51,7 @@ class Cut:
 
     @property
     def last_lsn(self) -> Lsn:
-        """The LSN of the last entry in this slot or a slot before it."""
+        """The WAL sequence number up to which all entries will have been flushed once this slot is durable."""
         return self.draft.last_lsn
 
     @property
@@ -69,9 +72,10 @@ class WriteBuffer:
         slot_bytes_max: int = _NO_LIMIT,
         spills: bool = False,
     ) -> None:
-        """Create an empty buffer. With ``spills``, batches that do not fit in memory are kept only in the WAL.
+        """Create an empty write buffer.
 
-        Each slot is then limited to ``slot_bytes_max``, unless it has only one entry.
+        ``spills`` lets the buffer leave batches in the WAL when memory is full, and read them from there at flush time.
+        In that mode a slot holds at most ``slot_bytes_max`` bytes, unless a single append is larger.
         """
         self._run_bytes_max = run_bytes_max
         self._held_bytes_max = held_bytes_max
@@ -91,12 +95,15 @@ class WriteBuffer:
         self.held_bytes = 0
         """The size of the batches held in memory, including those of slots in flight."""
         self.before_adding: Callable[..., None] | None = None
-        """A hook called before each addition, with ``is_event=True`` for log events. Before batches, it may end the
-        slot being filled, as a snapshot requires."""
+        """A hook with which a snapshot closes the current slot on time. It is called before anything is added to the
+        buffer, and may close the slot unless it is called with ``is_event=True``, for a metadata event."""
 
     @property
     def has_events(self) -> bool:
-        """Whether an immediate flush is needed, because a log event or a slot closed to further entries is waiting."""
+        """Whether the buffer must be flushed immediately.
+
+        This is true if it holds a metadata event, such as an adoption, or a completed slot whose write has not started.
+        """
         return bool(self._sealed or self._current.events)
 
     @property
@@ -108,8 +115,11 @@ class WriteBuffer:
         return not self._sealed and not self._current.partitions and not self._current.events
 
     def has_room(self, size_bytes: int, *, beyond_bytes: int = 0) -> bool:
-        """Return whether ``size_bytes`` more fit, allowing ``beyond_bytes`` over the limit. An empty buffer accepts any
-        size."""
+        """Return whether the buffer can accept another ``size_bytes`` of batches. An empty buffer accepts any size.
+
+        ``beyond_bytes`` raises the limit for this check, so that coordinators can still write while producers must
+        wait.
+        """
         if self._spills:
             return self._row_count < self._rows_max or beyond_bytes > 0
         return not self.held_bytes or self.held_bytes + size_bytes <= self._held_bytes_max + beyond_bytes
@@ -132,11 +142,13 @@ class WriteBuffer:
         *,
         write_by_s: float | None = None,
     ) -> None:
-        """Add batches whose offsets have been assigned. Each partition's batches must arrive in offset order.
+        """Buffer a partition's batches for the next flush. They must already have offsets, and be added in offset
+        order.
 
-        An ``lsn`` of 0 denotes batches recovered from a previous writer. ``second`` is the append time, and must be
-        given for all of a buffer's batches or for none. ``write_by_s`` is given if the batches are stored in uploads:
-        it is the deadline (in boottime) for their slot to become durable.
+        - ``lsn`` is their WAL sequence number, or 0 if they were recovered from a previous leader's WAL.
+        - ``second`` is the append time in seconds. Pass it either in every call or in none.
+        - ``write_by_s`` is only for batches stored in a gateway's upload. It is the time, on the ``boottime`` clock, by
+          which they must have been flushed.
         """
         if self.before_adding is not None:
             self.before_adding()
@@ -166,14 +178,16 @@ class WriteBuffer:
 
     @property
     def last_lsn(self) -> Lsn:
-        """The LSN of the newest entry, or 0 if this writer has added none."""
+        """The WAL sequence number of the last entry added, or 0 if nothing has been appended since this leader
+        started."""
         return self._last_lsn
 
     def add_event(self, event: SlotEvent, lsn: Lsn | None = None) -> asyncio.Future[None]:
-        """Add an event, ordered after everything added so far. The future resolves when the event is in a durable slot.
+        """Buffer a metadata event, such as an adoption, and return a future that resolves once it has been flushed.
 
-        A slot's events are applied before its batches, so any batches already buffered are sealed into an earlier slot.
-        ``lsn`` identifies the event's WAL entry, if it has one.
+        The event must take effect after the batches already buffered. Since a slot's events are applied before its
+        batches, those batches go into an earlier slot. ``lsn`` is the event's WAL sequence number, if it was also
+        written to the WAL.
         """
         if self.before_adding is not None:
             self.before_adding(is_event=True)
@@ -187,9 +201,10 @@ class WriteBuffer:
         return waiter
 
     def add_last(self, events: Sequence[SlotEvent]) -> asyncio.Future[None]:
-        """End the slot being filled with ``events``, which take effect after its batches.
+        """Add metadata events to the slot being filled, and close that slot to further entries.
 
-        Returns a future that resolves when that slot is durable.
+        A partition move uses this to write the partition's last batches and its release with one PUT. The release takes
+        effect after the batches. Returns a future that resolves when the slot is durable.
         """
         if self.before_adding is not None:
             self.before_adding(is_event=True)

@@ -33,7 +33,10 @@ _H = TypeVar("_H", bound=Handler)
 
 
 class _Lists(NamedTuple):
-    """The fields in which a request and its response have one entry for each group or transactional id."""
+    """The names of two list fields in an API that covers several groups or transactional ids at once.
+
+    ``asked`` names the list in the request, and ``answered`` the matching list in the response.
+    """
 
     asked: str
     answered: str
@@ -179,8 +182,11 @@ async def list_transactions(leader: LeaderContext, call: Call) -> ListTransactio
 
 
 def _ask(leader: LeaderContext, call: Call, name: str, request: Any) -> Awaitable[Any]:
-    """Submit a request to its coordinator, and return an awaitable response. StaleRouteError and RetryError are
-    deferred to the await."""
+    """Submit a request to the coordinator of group or transactional id ``name``, and return an awaitable response.
+
+    If the coordinator is elsewhere or loading, StaleRouteError or RetryError is raised when the result is awaited, not
+    by this call.
+    """
     key, client, groups = call.head.api_key, client_of(call), leader.coordinators.groups
     uuid = groups.new_uuid() if key in _WITH_NEW_MEMBERS and not request.member_id else ""
     ask: Callable[..., Awaitable[Any]] = leader.links.groups.ask

@@ -51,7 +51,10 @@ async def offset_fetch(leader: LeaderContext, call: Call) -> Payload:
 
 
 def _with_ids(asked: Any) -> Any:
-    """Unpack the topic names and ids in a request, or in one group's entry of it. Raises InvalidError."""
+    """Return a copy of an offset request, or of one group's entry in it, with topic names and ids in separate fields.
+
+    Gateways send both packed into the name field. Raises InvalidError if that field is malformed.
+    """
     topics = []
     for topic in asked.topics:
         name, topic_id = unqualified(topic.name)

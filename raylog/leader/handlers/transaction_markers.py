@@ -91,10 +91,10 @@ async def _end(leader: LeaderContext, marker: EndMarker, topic: str, index: int)
 
 
 def append_markers(leader: LeaderContext, marker: EndMarker, places: Collection[Place]) -> frozenset[Place]:
-    """Append a local coordinator's marker to each hosted partition that can accept it immediately, and return those
-    partitions.
+    """Append a transaction marker directly, for a coordinator that runs in this leader process.
 
-    This does not wait for the markers to become durable.
+    Partitions in ``places`` are skipped if they are on another leader or cannot accept the marker immediately. Returns
+    the partitions that now have the marker, without waiting for it to become durable.
     """
     leader.write.transaction_verifier.ended(marker.producer_id)
     return frozenset([place for place in sorted(places) if _append(leader, marker, place)])

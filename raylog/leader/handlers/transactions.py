@@ -1,5 +1,8 @@
-"""InitProducerId, including an internal variant with which other leaders extend a transaction into a link's source
-cluster."""
+"""Handles InitProducerId.
+
+One version of this API is reserved for requests between leaders. It asks the transaction coordinator to add a partition
+or group to the producer's transaction in a link's source cluster.
+"""
 
 from typing import Any
 

@@ -113,14 +113,16 @@ class Handovers:
         await gather(*map(self._flusher.write, events))
 
     async def write_empty_slot(self) -> None:
-        """Append a slot without records, in preparation for a checkpoint.
+        """Append a slot without records, so that the next checkpoint can be taken at that slot.
 
-        The slot at which a checkpoint is taken is not garbage-collected, so any records in it would stay in the bucket.
+        The garbage collector keeps the slot at which a checkpoint was taken. If that slot held records, their space
+        could not be freed.
         """
         await self._flusher.write(self._wal_position())
 
     def unconfirmed(self, partitions: Collection[TopicPartition]) -> list[Released]:
-        """Return the releases among ``partitions`` that the controller has not yet confirmed."""
+        """Return a release report for each of ``partitions`` that this leader has handed over, unless the controller
+        has already confirmed that release."""
         unconfirmed = self._releases.unconfirmed
         if not unconfirmed:  # the usual case, which avoids scanning tens of thousands of partitions
             return []
@@ -136,9 +138,10 @@ class Handovers:
         ]
 
     def forget_all_but(self, partitions: Collection[TopicPartition]) -> None:
-        """Forget this leader's partition releases, except those of ``partitions``, which are still assigned to it.
+        """Stop tracking the partition releases that the controller has recorded.
 
-        The controller has recorded all other releases, so they need not be reported again.
+        ``partitions`` are those that the controller still lists under this leader. Their releases are kept, to be
+        reported again. All other releases are forgotten.
         """
         if self._releases.unconfirmed:
             still = frozenset(partitions)

@@ -82,11 +82,13 @@ class Leadership:
         """Adopted partitions that have not yet been reported to the controller."""
 
     async def register(self, endpoint: LeaderEndpoint, version: int = -1) -> int:
-        """Register this leader's endpoint with the controller, apply the assignments, and return their version.
+        """Register this leader's endpoint with the controller, apply its partition assignments, and return their
+        version.
 
-        Retries while the controller is unavailable or is behind ``version``. Such a controller has been fenced without
-        noticing, and its assignments must not release any partition. Raises FencedError if a newer incarnation of this
-        leader has registered.
+        Retries while the controller is unavailable. Also retries if the assignments are older than ``version``, the
+        last one seen: they then come from a controller that has been replaced, and could wrongly release partitions.
+
+        Raises FencedError if a replacement for this leader has registered.
         """
 
         async def attempt() -> int:
@@ -191,15 +193,20 @@ class Leadership:
         self._unreported += [self._partitions[a.partition] for a in assigned]
 
     async def _report_released(self, partitions: Sequence[TopicPartition]) -> None:
-        """Report the releases among ``partitions`` to the controller. They are remembered until later assignments
-        confirm them."""
+        """Tell the controller which of ``partitions`` this leader has released, so that it can reassign them.
+
+        Each release is remembered until a later assignment update shows that the controller has recorded it.
+        """
         released = self.handovers.unconfirmed(partitions)
         if released:
             await self._controller.report_released(self._leader_id, self._log_epoch, released)
 
     async def _report(self) -> None:
-        """Report flushed adoptions to the controller. An adoption that recovery found only in the WAL is reported after
-        a later poll."""
+        """Tell the controller which partitions this leader has newly adopted.
+
+        An adoption is reported only once it is in the bucket. After a restart it may still be only in the WAL, and is
+        then left for a later call.
+        """
         report = [hosted for hosted in self._unreported if hosted.is_adopted]
         if report:
             adopted = [Adopted(partition=hosted.partition, epoch_base=hosted.epoch_base) for hosted in report]

@@ -54,8 +54,12 @@ class CopyRate:
 
     @staticmethod
     def response_bytes_max(most_bytes: int, bytes_per_s: int) -> int:
-        """Cap the fetch size at one second of the link's rate limit. This keeps throttling pauses short, which matters
-        because a forwarded write is acknowledged only once it has been copied back."""
+        """Return the fetch size for a link: ``most_bytes``, capped at one second's worth of its rate limit, if it has
+        one.
+
+        Smaller fetches mean shorter throttling pauses. These pauses delay producers, because a write that is forwarded
+        to the source cluster is acknowledged only after it has been replicated to this cluster.
+        """
         return min(most_bytes, bytes_per_s) if bytes_per_s > 0 else most_bytes
 
     def pause_s(self, now_s: float) -> float:
@@ -134,16 +138,17 @@ class BrokerCopier:
         return now_s, response
 
     def _schedule_next_fetches(self, response: Sequence[Fetched]) -> bool:
-        """Advance the fetch offsets past this response, so that the next fetch can overlap with appending it.
+        """Set each partition's next fetch offset to the end of its records in ``response``.
 
-        Returns False if the response is empty, or if the next offsets are known only after it has been appended.
+        Returns True if the next fetch can start now, while these records are still being appended locally. Returns
+        False if there are no records, or if some partition's next offset is known only after the append.
         """
         if not any(fetched.records for fetched in response):
             return False
         for fetched in response:
             copy = self._copies.get(fetched.place)
             if copy is not None:
-                wanted = copy.wanted_after(fetched, self._share_bytes)
+                wanted = copy.wanted_after(fetched, self._partition_fetch_bytes)
                 if wanted is None:
                     return False
                 self._fetches.want(wanted)
@@ -159,7 +164,7 @@ class BrokerCopier:
             self._forget(place)
 
     @property
-    def _share_bytes(self) -> int:
+    def _partition_fetch_bytes(self) -> int:
         """The fetch size for each partition."""
         return max(_PARTITION_BYTES_MIN, self._copier.response_bytes_max // len(self._copies))
 
@@ -168,7 +173,7 @@ class BrokerCopier:
         if self._copies.get(copy.place) is not copy:
             return
         if copy.has_start:
-            self._fetches.want(copy.wanted(self._share_bytes))
+            self._fetches.want(copy.wanted(self._partition_fetch_bytes))
         else:
             self._fetches.forget(copy.place)
             self._without_offset[copy.place] = copy
@@ -184,7 +189,7 @@ class BrokerCopier:
             elif not copy.is_next(fetched):
                 continue  # stale: requested before the partition was re-added, or before a batch was rejected
             elif fetched.error_code is ErrorCode.offset_out_of_range:
-                copy.lose_start()
+                copy.reset_fetch_offset()
                 self._schedule_fetch(copy)
             elif fetched.error_code is not ErrorCode.none:
                 self._refused(copy, fetched.error_code)
@@ -204,7 +209,11 @@ class BrokerCopier:
         return size_bytes
 
     async def _read_again(self, place: Place, offset: int) -> Buffer:
-        """Fetch batches at any offset, outside the main fetch session. Raises RetryError or InvalidError."""
+        """Fetch a partition's batches at ``offset`` from the source cluster, without disturbing the replication
+        position.
+
+        This is used to find out how a transaction ended. Raises RetryError or InvalidError.
+        """
         self._rereads.want(Wanted(place, offset, -1, _REREAD_BYTES))
         try:
             response = await self._rereads.next(max_bytes=_REREAD_BYTES, wait_s=0.0)
@@ -244,7 +253,7 @@ class BrokerCopier:
     def _remove(self, copy: PartitionCopy, reason: str) -> None:
         if self._copies.get(copy.place) is copy:
             self._forget(copy.place)
-            self._copier.take_back(copy, reason)
+            self._copier.retry_partition(copy, reason)
 
     def _forget(self, place: Place) -> None:
         self._fetches.forget(place)
@@ -288,7 +297,8 @@ class Copier:
         self._waiting.setdefault(link, {})[copy] = None
 
     async def _place(self, link: str) -> None:
-        """Assign the link's waiting partitions to fetch loops, retrying until none is left."""
+        """Look up the source broker that leads each of the link's unassigned partitions, and add the partition to that
+        broker's fetch loop. Retries until all are assigned."""
         while waiting := [copy for copy in self._waiting[link] if not copy.is_over]:
             now_s = self._clock.monotonic()
             due = [copy for copy in waiting if copy.retry_at_s <= now_s]
@@ -331,12 +341,15 @@ class Copier:
 
     @property
     def response_bytes_max(self) -> int:
-        """The fetch size for each source broker. A loop holds up to three responses: one arriving, one being appended
-        and one becoming durable."""
+        """The maximum size of one Fetch response from a source broker.
+
+        The memory budget for replication is divided among the source brokers, and then by three. Up to three responses
+        per broker are in memory: one arriving, one being appended and one becoming durable.
+        """
         running = sum(copier.is_running for copier in self._brokers.values())
         return max(_RESPONSE_BYTES_MIN, self._limits.copy_bytes_max // (3 * max(1, running)))
 
-    def take_back(self, copy: PartitionCopy, reason: str) -> None:
+    def retry_partition(self, copy: PartitionCopy, reason: str) -> None:
         """Record that a fetch loop failed to copy the partition, and schedule another attempt."""
         self._failed(copy, reason)
         self._place_soon(copy)

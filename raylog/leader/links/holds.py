@@ -30,7 +30,7 @@ from kio.schema.errors import ErrorCode
 from raylog.coordination.effects import Place
 from raylog.leader.environment import Environment
 from raylog.leader.links.following.following import FollowedPartition
-from raylog.leader.links.partition_writes import Hold, PartitionWrites, Undecided
+from raylog.leader.links.partition_writes import Hold, OwnershipPause, PartitionWrites
 from raylog.leader.peers import Peers
 from raylog.leader.sources import Sources
 from raylog.leader.tasks import Tasks
@@ -59,19 +59,24 @@ class Holds:
         self._peers = peers
         self._on_ready = on_ready
         self._promoted: defaultdict[tuple[str, str], list[tuple[PartitionWrites, Hold]]] = defaultdict(list)
-        self._returned: defaultdict[str, list[tuple[FollowedPartition, Undecided]]] = defaultdict(list)
+        self._returned: defaultdict[str, list[tuple[FollowedPartition, OwnershipPause]]] = defaultdict(list)
         """The partitions whose writes were paused in this event loop iteration, by topic."""
         self._tasks = Tasks(environment.fail)
 
     def promote(self, writes: PartitionWrites, hold: Hold) -> None:
-        """Start waiting in the background until a partition, whose writes are paused for promotion, has copied all of
-        the source's records."""
+        """Start preparing a linked partition for promotion. Its writes must already be paused.
+
+        A background task marks the partition as ready once all of the source cluster's records have been replicated
+        here.
+        """
         self._begin_soon()
         self._promoted[writes.linked.link, writes.linked.hosted.topic_name].append((writes, hold))
 
-    def fail_back(self, followed: FollowedPartition, hold: Undecided) -> None:
-        """Start waiting in the background until the source cluster has all records of a partition whose writes are
-        paused for failback."""
+    def fail_back(self, followed: FollowedPartition, hold: OwnershipPause) -> None:
+        """Start preparing a partition for failback. Its writes must already be paused.
+
+        A background task marks the partition as ready once the source cluster has all of its records.
+        """
         self._begin_soon()
         self._returned[followed.hosted.topic_name].append((followed, hold))
 
@@ -112,7 +117,7 @@ class Holds:
                     self._on_ready()
             await self._clock.sleep(_PAUSE_S)
 
-    async def _return(self, topic: str, held: Sequence[tuple[FollowedPartition, Undecided]]) -> None:
+    async def _return(self, topic: str, held: Sequence[tuple[FollowedPartition, OwnershipPause]]) -> None:
         begun: frozenset[tuple[int, int]] | None = None
         while begun is None or begun:
             await self._clock.sleep(_POLL_S)
@@ -125,7 +130,7 @@ class Holds:
                     hold.let_transactions_end(begun)
         await gather(*(self._complete(*each) for each in held))
 
-    async def _complete(self, followed: FollowedPartition, hold: Undecided) -> None:
+    async def _complete(self, followed: FollowedPartition, hold: OwnershipPause) -> None:
         core = followed.hosted.core
         while not hold.is_over:
             is_stable = core.last_stable_offset == core.log_end_offset

@@ -83,8 +83,11 @@ class DirectProducers:
                 del self._producers[next(iter(self._producers))]
 
     def _count_direct_writes(self) -> None:
-        """Count copied batches that have no producer id as written directly to the source, once their offsets are too
-        low to belong to any forwarded batch still in flight."""
+        """Decide which replicated batches without a producer id were written directly to the source cluster.
+
+        Such a batch could also be one that this leader forwarded, and whose response has not arrived yet. It counts as
+        a direct write once its offset is too low to belong to any forwarded request still in flight.
+        """
         claims_from = next(iter(self._in_flight.values()), None)
         while self._unclaimed:
             base_offset = next(iter(self._unclaimed))
@@ -129,7 +132,8 @@ class LinkedPartition:
         return self.hosted.core.high_watermark
 
     def compare(self, source_end_offset: int) -> None:
-        """Resolve ``caught_up`` if the copy has reached the end offset that the source reported."""
+        """Mark the partition as caught up with its source cluster, if the local log has reached
+        ``source_end_offset``."""
         if self.hosted.core.log_end_offset >= source_end_offset and not self.caught_up.done():
             self.caught_up.set_result(None)
 
@@ -153,9 +157,11 @@ class LinkedPartition:
         self._waits.clear()
 
     def behind_ms(self, now_ms: int) -> int:
-        """Estimate the age of the oldest uncopied record, or return 0 if there is none.
+        """Estimate the replication lag: the age of the oldest record not yet copied from the source, or 0 if there is
+        none.
 
-        That record is newer than both the last copied record and the last time the copy was found complete.
+        The age is measured from the last copied record's timestamp, or from when the partition was last caught up,
+        whichever is later.
         """
         if self.source_end_offset <= self.end_offset:
             self._complete_ms = now_ms

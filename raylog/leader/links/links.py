@@ -114,7 +114,8 @@ class Links:
         self._following.close(hosted)
 
     async def finish(self, leaving: Iterable[HostedPartition]) -> None:
-        """Wait briefly for the forwarded writes of partitions that are about to leave this leader."""
+        """Before partitions leave this leader, wait briefly for the writes that were forwarded to their source cluster
+        to complete."""
         await self.produce.finish(leaving)
 
     def stop(self) -> None:

@@ -110,8 +110,12 @@ class ParentCopier:
             self._tasks.begin(self._follow())
 
     def settled(self) -> list[Copied]:
-        """Return a report for each ``__consumer_offsets`` partition whose coordinator has stored the primary's group
-        offsets."""
+        """Return progress reports that tell the controller which group coordinators are ready for the standby's
+        promotion.
+
+        A coordinator is ready once it has stored the primary's committed offsets. Each report names its
+        ``__consumer_offsets`` partition.
+        """
         return [Copied(partition, 0, is_ready=True) for partition in self._offsets.settled]
 
     def stop(self) -> None:
@@ -186,7 +190,7 @@ class ParentCopier:
             return None
         start_offset, end_offset = there.log_start_offset, there.high_watermark
         if end_offset < own.log_end_offset:
-            copy.lose_start()  # compare the last batch again once the bucket has caught up
+            copy.reset_fetch_offset()  # compare the last batch again once the bucket has caught up
             copy.linked.fault = "The primary's bucket is behind this standby: wait for its replication to catch up."
             return None
         if not copy.has_start or copy.wanted(0).offset < start_offset:
@@ -282,9 +286,10 @@ async def _read_again(bucket: ParentBucket, there: Partition, offset: int) -> by
 
 
 def _restart_key(parent: Parent | None) -> tuple[str, str, bool, bool] | None:
-    """Return the primary's identity and the promotion flags, or None if there is no primary.
+    """Return the values whose change must restart the standby's copy task, or None if there is no primary.
 
-    The copy task restarts when this value changes, because it could otherwise hang forever on a lost bucket.
+    They are the primary's URL and cluster id, and two flags for the promotion's progress. Without a restart, a task
+    that hangs on an unreachable bucket would never notice the change.
     """
     if parent is None:
         return None

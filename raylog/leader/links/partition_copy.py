@@ -127,10 +127,14 @@ class PartitionCopy:
         return fetched.offset == self._from_offset
 
     def begin(self, start_ms: int, *, earliest: int, latest: int, at_time: int) -> None:
-        """Set the fetch offset, given the source's ``earliest`` and ``latest`` offsets.
+        """Choose the offset at which to start fetching from the source partition, whose log spans ``earliest`` to
+        ``latest``.
 
-        For a new copy, the link's ``start_ms`` selects one of those two or ``at_time``, the first offset at or after
-        that timestamp (-1 if there is none). Raises CorruptError if the source has lost records.
+        If the local partition is not empty, replication resumes where it ends. Otherwise the link's ``start_ms``
+        decides: the earliest offset, the latest, or a timestamp. ``at_time`` is the source's offset for that timestamp,
+        or -1 if it has none.
+
+        Raises CorruptError if the source has lost records that were already copied.
         """
         end_offset = self._core.log_end_offset
         if end_offset > latest:
@@ -144,18 +148,21 @@ class PartitionCopy:
         self._start_offset = max(earliest, self._start_offset)
         self._from_offset = max(earliest, end_offset - 1)
 
-    def lose_start(self) -> None:
+    def reset_fetch_offset(self) -> None:
         """Forget the fetch offset, because the source does not have that offset or does not recognise the leader
         epoch."""
         self._compares_epochs = self._compares_epochs and self._source_epoch == _UNKNOWN
         self._from_offset = self._source_epoch = _UNKNOWN
 
     async def take(self, fetched: Fetched, last_response_s: Callable[[], float], read_source: ReadSource) -> int:
-        """Append a response for which ``is_next`` is true, waiting under backpressure. Return the number of bytes
+        """Append batches fetched from the source cluster to the local partition, and return the number of bytes
         appended.
 
-        ``last_response_s`` returns the time of the source broker's latest response. Raises CorruptError at the
-        first invalid batch, and propagates errors from ``read_source``.
+        ``fetched`` must start at the current fetch offset. The call waits under backpressure. ``last_response_s``
+        returns when the source broker last responded. ``read_source`` reads other offsets when a missing transaction
+        marker must be reconstructed.
+
+        Raises CorruptError at the first invalid batch, and propagates errors from ``read_source``.
         """
         linked, core = self.linked, self._core
         linked.source_end_offset = fetched.high_watermark
@@ -208,7 +215,8 @@ class PartitionCopy:
         return self._markers.repaired(records, self._from_offset, markers)
 
     def _check_end(self, fetched: Fetched) -> None:
-        """Raise CorruptError if the source has lost the copy's last batch."""
+        """Raise CorruptError if a fetch shows that the source cluster's log has diverged, so that it lacks the last
+        batch replicated here."""
         end_offset = self._core.log_end_offset
         if fetched.diverging_offset >= 0:
             raise CorruptError(

@@ -103,14 +103,17 @@ class Hold:
     """Whether transactions that are already open in the source may still add this partition."""
 
 
-class Undecided:
+class OwnershipPause:
     """Holds back writes to a partition while it is uncertain whether this cluster or the source owns it.
 
     That is the case until the controller has sent the links, and during a failback.
     """
 
     def __init__(self, hosted: HostedPartition, retry_waiting: Callable[[], None]) -> None:
-        """``retry_waiting`` retries the waiting batches, and is called when ``takes`` may accept more of them."""
+        """Pause writes to a partition until it is known whether this cluster or the link's source owns it.
+
+        ``retry_waiting`` is called to retry the paused batches when open transactions are allowed to continue.
+        """
         self.hosted = hosted
         self.is_over = False
         self.was_linked = hosted.is_linked
@@ -120,16 +123,18 @@ class Undecided:
         """The producers whose open transactions may continue, or None if nothing may be appended at all."""
 
     def let_transactions_end(self, begun: frozenset[tuple[int, int]]) -> None:
-        """Let the topic's open transactions finish while this cluster still owns it. ``begun`` has their producer ids
-        and epochs."""
+        """Exempt open transactions from the write pause before a failback, so that they can finish in this cluster.
+
+        ``begun`` holds the producer id and epoch of each transaction that is open in the topic.
+        """
         self._begun = begun
         self._retry_waiting()
 
     def takes_marker(self, producer_id: int) -> bool:
-        """Return whether a transaction marker for the producer may be appended while writes are paused for a failback.
+        """Return whether a producer's transaction marker may be appended while writes are paused for a failback.
 
-        A marker that ends no open transaction must wait, because replication back to the source may already have
-        finished.
+        It may only if it ends a transaction that is open in this partition. Any other marker could arrive after the
+        last records were replicated to the source cluster, and leave the two logs different.
         """
         return self._begun is not None and self.hosted.core.gate.is_open(producer_id)
 
@@ -169,8 +174,10 @@ class PartitionWrites:
 
     @property
     def is_quiet(self) -> bool:
-        """Whether every forwarded batch has been copied back durably or has failed, and no more are about to be
-        sent."""
+        """Whether forwarding to the source cluster is idle for this partition.
+
+        Every batch sent has either failed or been replicated durably to this cluster, and no more are about to be sent.
+        """
         return not self._sent and (self.is_leaving or not (self._waiting or self.entering))
 
     def add(self, batch: Batch) -> None:
@@ -182,8 +189,10 @@ class PartitionWrites:
         return any(not batch.has_responded for batch in self._waiting)
 
     def next(self) -> Batch | None:
-        """Return the next batch that may be sent, or None. Duplicates and out-of-order batches are resolved along the
-        way."""
+        """Return the next queued batch to forward to the source cluster, or None if none can be sent now.
+
+        Duplicates and out-of-order batches at the front of the queue are removed, and answered without being forwarded.
+        """
         while self._waiting and not self.is_leaving and not self._could_overtake(self._waiting[0]):
             batch = self._waiting[0]
             if not batch.has_responded and self._lacks_earlier(batch):
@@ -203,7 +212,7 @@ class PartitionWrites:
         self._sent[batch] = None
         self.linked.direct.forwarding(batch, batch.producer_id, batch.copied_to)
 
-    def take_back(self) -> list[Batch]:
+    def remove_unsent(self) -> list[Batch]:
         """Remove and return the unsent batches when writes are paused for a promotion. Transactional batches stay
         queued, so that their transactions can end."""
         left = [batch for batch in self._waiting if batch.transactional_id is None and not batch.has_responded]
@@ -222,7 +231,9 @@ class PartitionWrites:
         """Handle the source's response for a batch."""
         code, offset = part.error_code, part.base_offset
         self.linked.direct.forwarded(batch, offset if code is ErrorCode.none else -1)
-        if code in NOT_LEADER_ERRORS or (code is ErrorCode.out_of_order_sequence_number and self._is_in_doubt(batch)):
+        if code in NOT_LEADER_ERRORS or (
+            code is ErrorCode.out_of_order_sequence_number and self._may_be_duplicate(batch)
+        ):
             self.lost(batch, was_sent=False)
         elif code is not ErrorCode.none:
             self._doubted.pop(batch.producer_id, None)
@@ -236,7 +247,10 @@ class PartitionWrites:
             self._record_accepted(batch, offset, to_timestamp_ms(part.log_append_time))
 
     def lost(self, batch: Batch, *, was_sent: bool) -> None:
-        """Fail a batch that the source did not accept or, with ``was_sent``, whose outcome is unknown."""
+        """Send the producer a retriable error for a batch that could not be forwarded to the source cluster.
+
+        ``was_sent`` means that the source may nevertheless have stored the batch.
+        """
         self.linked.direct.forwarded(batch, -1)
         self._record_missing(batch)
         self._end(batch, UNKNOWN if was_sent and not batch.is_idempotent else NOT_TAKEN)
@@ -286,9 +300,10 @@ class PartitionWrites:
         return False
 
     def _may_have_lost_earlier(self, batch: Batch) -> bool:
-        """Return whether the producer's earlier batches may have been lost with the previous leader.
+        """Return whether this producer's earlier batches may have been lost in a recent leader change.
 
-        The source would not detect that gap for a producer that it does not know.
+        If so, ``batch`` must not be forwarded yet. The source cluster accepts any sequence number from a producer that
+        it does not know, so it would not notice the gap.
         """
         return (
             batch.header.base_sequence > 0
@@ -307,11 +322,13 @@ class PartitionWrites:
             and any(sent.producer_id == producer_id and sent.offset < 0 for sent in self._sent)
         )
 
-    def _is_in_doubt(self, batch: Batch) -> bool:
-        """Return whether the source may already have a batch that it reports as out of sequence.
+    def _may_be_duplicate(self, batch: Batch) -> bool:
+        """Return whether the source cluster's OUT_OF_ORDER_SEQUENCE_NUMBER for this batch should be treated as
+        retriable.
 
-        After a crash, a Kafka broker remembers only each producer's last batch, and rejects retries of earlier ones.
-        Such batches soon appear in the copy.
+        The batch may really be a duplicate: after a crash, a Kafka broker remembers only each producer's last batch,
+        and rejects retries of earlier ones. In that case the batch will soon be replicated here, where a retry is
+        deduplicated.
         """
         now_s = self._clock.monotonic()
         return (

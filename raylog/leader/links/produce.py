@@ -35,7 +35,7 @@ from kio.schema.errors import ErrorCode
 from raylog.leader.environment import Environment
 from raylog.leader.links.holds import Holds
 from raylog.leader.links.linked import LinkedPartition
-from raylog.leader.links.partition_writes import UNKNOWN, Batch, Hold, OrderKey, PartitionWrites, Place, Undecided
+from raylog.leader.links.partition_writes import UNKNOWN, Batch, Hold, OrderKey, OwnershipPause, PartitionWrites, Place
 from raylog.leader.links.sender import Sender
 from raylog.leader.links.transactions import LinkedTransactions
 from raylog.leader.partitions.hosted import HostedPartition
@@ -113,8 +113,8 @@ class LinkedProduce:
         self._write = write
         self._transactions = transactions
         self._holds = holds
-        self._partitions: dict[TopicPartition, PartitionWrites | Undecided] = {}
-        self._found: dict[Place, PartitionWrites | Undecided] = {}
+        self._partitions: dict[TopicPartition, PartitionWrites | OwnershipPause] = {}
+        self._found: dict[Place, PartitionWrites | OwnershipPause] = {}
         """The entries of ``_partitions``, keyed by topic name or id and partition number."""
         self._batches: dict[Batch, None] = {}
         """All batches whose outcome has not been reported yet."""
@@ -133,8 +133,10 @@ class LinkedProduce:
 
     @property
     def has_partitions(self) -> bool:
-        """Whether any of this leader's partitions is linked, or has its writes paused until it is known which cluster
-        takes them."""
+        """Whether Produce requests need special handling for any of this leader's partitions.
+
+        That applies to linked partitions, and to those whose writes are paused for a possible failback.
+        """
         return bool(self._partitions)
 
     def follow(self, hosted: HostedPartition, linked: LinkedPartition | None, *, is_held: bool) -> None:
@@ -146,7 +148,7 @@ class LinkedProduce:
         found = self._partitions.get(hosted.partition)
         if linked is None:
             if found is None:
-                self._add(hosted, Undecided(hosted, self.retry_waiting))
+                self._add(hosted, OwnershipPause(hosted, self.retry_waiting))
             return
         if not isinstance(found, PartitionWrites) or found.linked is not linked:
             if found is not None:
@@ -156,28 +158,30 @@ class LinkedProduce:
             linked.caught_up.add_done_callback(lambda _: self.retry_waiting())
         if is_held and found.hold is None:
             found.hold = Hold()
-            for batch in found.take_back():
+            for batch in found.remove_unsent():
                 self._serve(batch)
             self._holds.promote(found, found.hold)
         elif found.hold is not None and not is_held:
             found.hold.is_over, found.hold, linked.is_ready = True, None, False
 
-    def keep(self, hosted: HostedPartition) -> Undecided:
+    def keep(self, hosted: HostedPartition) -> OwnershipPause:
         """Pause writes to a partition that may be failing back, until it is known whether they belong here or in the
         source cluster. Return the object that tracks the pause."""
         found = self._partitions.get(hosted.partition)
-        if not isinstance(found, Undecided) or found.was_linked:
+        if not isinstance(found, OwnershipPause) or found.was_linked:
             self.release(hosted)  # it was promoted meanwhile
-            found = Undecided(hosted, self.retry_waiting)
+            found = OwnershipPause(hosted, self.retry_waiting)
             self._add(hosted, found)
         return found
 
     def release(self, hosted: HostedPartition) -> None:
-        """Start appending a partition's writes locally, because this cluster now owns it.
+        """Stop forwarding or pausing a partition's writes and append them locally, because this cluster now owns it.
 
-        A promotion without the source can leave forwarded batches unresolved and the source's transactions open. This
-        resolves the batches and aborts the transactions. A restarted leader may learn of the promotion late, after
-        local transactions have begun, so the source's transactions are identified by their producer ids.
+        After a forced promotion, forwarded batches may still await a response, and transactions replicated from the
+        source cluster may still be open. This completes those batches and aborts those transactions.
+
+        Only transactions with a producer id from the source are aborted. A restarted leader may learn of the promotion
+        late, when local transactions have already begun.
         """
         found = self._remove(hosted)
         if found is None or not found.was_linked:
@@ -208,7 +212,7 @@ class LinkedProduce:
         """Return whether a transaction marker for the producer may be appended now. It may have to wait while the
         partition is failing back."""
         found = self._partitions.get(hosted.partition)
-        return not isinstance(found, Undecided) or found.takes_marker(producer_id)
+        return not isinstance(found, OwnershipPause) or found.takes_marker(producer_id)
 
     async def finish(self, leaving: Iterable[HostedPartition]) -> None:
         """Stop forwarding for partitions that are about to move, and wait briefly until their forwarded batches are
@@ -231,14 +235,14 @@ class LinkedProduce:
         for sender in self._senders.values():
             sender.stop()
 
-    def _add(self, hosted: HostedPartition, found: PartitionWrites | Undecided) -> None:
+    def _add(self, hosted: HostedPartition, found: PartitionWrites | OwnershipPause) -> None:
         self._partitions[hosted.partition] = found
         self._found.update(dict.fromkeys(_places(hosted), found))
         self._write.produce.divert = self.take
 
-    def _remove(self, hosted: HostedPartition) -> PartitionWrites | Undecided | None:
+    def _remove(self, hosted: HostedPartition) -> PartitionWrites | OwnershipPause | None:
         found = self._partitions.pop(hosted.partition, None)
-        if isinstance(found, Undecided):
+        if isinstance(found, OwnershipPause):
             found.is_over = True
         elif found is not None and found.hold is not None:
             found.hold.is_over = True
@@ -317,7 +321,8 @@ class LinkedProduce:
         return _NO_TRANSACTIONAL_ID if header.transactional and transactional_id is None else header
 
     def _serve(self, batch: Batch, *, has_entered: bool = False) -> None:
-        """Append, forward, hold or reject a batch."""
+        """Route a producer's batch according to its partition's link state: append it locally, forward it to the source
+        cluster, make it wait, or reject it."""
         action = self._choose_action(batch)
         if batch.key in self._entering and not has_entered:
             self._entering[batch.key].append(batch)
@@ -340,7 +345,7 @@ class LinkedProduce:
         found = self._found.get(batch.place)
         if found is None:
             return _Action.APPEND
-        if isinstance(found, Undecided):
+        if isinstance(found, OwnershipPause):
             if found.takes(batch.header):
                 return _Action.APPEND
             return _Action.WAIT_BRIEFLY if found.was_linked else _Action.WAIT
@@ -357,7 +362,11 @@ class LinkedProduce:
         return _Action.ENTER if hold is None or hold.takes_transactions else _Action.WAIT
 
     async def _enter(self, queue: deque[Batch]) -> None:
-        """Add the partition to each queued batch's transaction in the source, and dispatch the batches in order."""
+        """Process one producer's queued transactional batches for a linked partition, in order.
+
+        Before a batch is forwarded, the partition is added to the producer's transaction in the source cluster if
+        necessary.
+        """
         key = queue[0].key
         while queue:
             batch, found = queue[0], self._found.get(queue[0].place)

@@ -92,10 +92,11 @@ class LinkedTransactions:
         timeout_s: float,
         only_if_begun: bool = False,
     ) -> SourceProducer | Rejected | None:
-        """Add the partition to the producer's transaction in the source, and return the source's producer or an error
-        for the client.
+        """Add a linked partition to the producer's transaction in the source cluster, so that its batches can be
+        forwarded.
 
-        With ``only_if_begun``, returns None if the transaction has not yet started in the source.
+        Returns the producer id and epoch to use in the source, or an error for the client. With ``only_if_begun``, no
+        new transaction is started in the source: if none is open there, the result is None.
         """
         place = Place(linked.hosted.topic_name, linked.hosted.partition.partition)
         writer = header.producer_id, header.producer_epoch
@@ -153,7 +154,11 @@ class CoordinatedTransactions:
     def __init__(
         self, sources: Sources, coordinators: TransactionCoordinators, clock: Clock, *, decides: Callable[[str], bool]
     ) -> None:
-        """``decides`` returns whether a link still has unpromoted topics."""
+        """Create the component that extends locally coordinated transactions into links' source clusters.
+
+        ``decides`` takes a link's name, and returns whether the link still has unpromoted topics. Only then are new
+        producers initialised in its source.
+        """
         self._sources = sources
         self._decides = decides
         self._coordinators = coordinators
@@ -180,10 +185,10 @@ class CoordinatedTransactions:
     async def join(
         self, client: ClientContext, name: str, producer_id: int, producer_epoch: int, asked: JoinsInSource
     ) -> SourceProducer:
-        """Add a partition or group to the transaction in the source, and return the source's producer.
+        """Add a partition or group to a local producer's transaction in the source cluster.
 
-        Raises SourceRefusal if either cluster's coordinator rejects the request, and RetryError, StaleRouteError or
-        InvalidError.
+        Returns the id and epoch under which the source knows this producer. Raises SourceRefusal if either cluster's
+        coordinator rejects the request. May also raise RetryError, StaleRouteError or InvalidError.
         """
         if self._sources.link(asked.link) is None:
             raise RetryError(f"This leader does not know link '{asked.link}'.")

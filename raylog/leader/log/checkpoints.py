@@ -38,8 +38,11 @@ class Checkpoints:
     def __init__(
         self, environment: Environment, partitions: HostedPartitions, recovered: Recovered, flusher: Flusher
     ) -> None:
-        """Slots replayed during recovery count towards the next checkpoint, so a leader that restarts often still
-        writes one."""
+        """Create the component that writes checkpoints of the leader's fenced log.
+
+        A checkpoint is due after a certain number of slots. The count starts with the slots that recovery replayed, so
+        that a leader that restarts often still reaches it.
+        """
         self._clock = environment.clock
         self._limits = limits = environment.limits.leader
         self._logger = environment.logger
@@ -77,7 +80,8 @@ class Checkpoints:
 
     @property
     def replay_rows(self) -> int:
-        """The number of slot metadata rows that recovery would replay if this leader restarted now."""
+        """The work that recovery would have if this leader restarted now: the number of metadata entries, such as index
+        and producer rows, written since the last checkpoint."""
         return self._rows_covered + self._rows
 
     def settled(self, slot: int, size_bytes: int, rows: int) -> None:
@@ -126,10 +130,10 @@ class Checkpoints:
 
     @asynccontextmanager
     async def announced(self, segments: Collection[int]) -> AsyncIterator[None]:
-        """Announce segments in the log, so that the garbage collector keeps them, however old, while this context is
-        active.
+        """Protect a compaction job's output segments from garbage collection for the duration of this context.
 
-        The segments must not be written before the context is entered.
+        Entering the context records the segment numbers in the leader's log. The garbage collector then keeps these
+        objects, however old, although no index references them yet. Write them only after entering.
         """
         self._announced.update(segments)
         try:
@@ -176,7 +180,8 @@ class Checkpoints:
 
 
 def first_slot_of(leader_id: LeaderId, index: IndexSnapshot) -> int:
-    """Return the lowest slot of the leader's log that the index references, or 0 if it references none."""
+    """Return the oldest slot of this leader's log that holds any of a partition's records, according to the partition's
+    offset index. Return 0 if there is none."""
     sources, numbers, *_ = index.columns
     # The rows for one log are in slot order.
     return next((number for source, number in zip(sources, numbers, strict=True) if source == leader_id), 0)

@@ -38,8 +38,11 @@ def source_of(event: TakeOver) -> Source:
 
 
 def as_released(handed: PartitionSnapshot, source: Source) -> PartitionSnapshot:
-    """Return a partition's state at its release, by applying the later changes to its handover state. Raises
-    CorruptError."""
+    """Return a moved partition's state at the time when its previous leader released it.
+
+    That leader kept serving after it wrote the handover state, ``handed``. This applies the changes from that period,
+    which ``source`` carries. Raises CorruptError.
+    """
     if source.changes is None:
         return handed
     try:

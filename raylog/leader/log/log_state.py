@@ -67,7 +67,7 @@ class LogSnapshot:
 
 @dataclass(slots=True, kw_only=True)
 class Led:
-    """A partition that the log has adopted and not released, as of the slots applied so far."""
+    """The state of one partition that the leader owns, as rebuilt by replaying the leader's log."""
 
     core: Partition
     epoch_base: int
@@ -103,15 +103,19 @@ class LogState:
         ]
 
     def taken_over(self, meta: SlotMeta) -> list[TakeOver]:
-        """Return the slot's takeover events, whose handovers must be read before the slot is applied."""
+        """Return the events in a slot that record a partition's move to this leader.
+
+        The caller must read these partitions' handovers from the bucket before it replays the slot.
+        """
         return [e for e in meta.events if isinstance(e, TakeOver) and e.partition not in self.partitions]
 
     def apply(
         self, slot: int, meta: SlotMeta, handed: Mapping[TopicPartition, PartitionSnapshot] = MappingProxyType({})
     ) -> None:
-        """Apply the next slot. ``handed`` holds the handover states for the events that ``taken_over`` returned.
+        """Replay the next slot of the leader's log, updating the partitions from its metadata.
 
-        Raises CorruptError if the slot's rows are not contiguous with the earlier ones.
+        ``handed`` holds the initial state of each partition that moves to this leader in the slot. Raises CorruptError
+        if a partition's offsets in the slot do not continue from its earlier ones.
         """
         for event in meta.before_batches:
             self._apply_event(slot, event, handed)
@@ -124,8 +128,10 @@ class LogState:
             self._hand_over(slot, event)
 
     def _behind(self, partition: TopicPartition, slot: int) -> Led | None:
-        """Return the partition if ``slot`` must still be applied to it, or None if it is absent or already reflects
-        ``slot``."""
+        """Return a partition's state if replay must apply ``slot`` to it.
+
+        Returns None if the leader does not own the partition, or if its checkpointed state already includes that slot.
+        """
         led = self.partitions.get(partition)
         return led if led is not None and slot > led.as_of_slot else None
 

@@ -194,9 +194,10 @@ class _Tail:
         """The number of metadata rows written during recovery."""
 
     async def begin(self) -> None:
-        """Append an empty slot to record that the WAL is now in use, so that no successor starts without the WAL.
+        """Append an empty slot to the leader's log, as evidence that this cluster has started using its WAL.
 
-        This is needed when a log already has partitions on its first start, as in a branch or a backup.
+        Later leaders then refuse to start if the WAL is missing. Normally the first adoption provides this evidence,
+        but a branch or a backup already has partitions when it first starts.
         """
         self.last_slot = await self._log.append((), encode_meta(SlotMeta()))
         self.slots += 1

@@ -74,17 +74,26 @@ class Releases:
         return (epoch, lsn) <= (self._wal_position.epoch, self._wal_position.lsn)
 
     def record_referenced_slot(self, slot: int) -> None:
-        """Record that other logs reference this log's slots from ``slot`` on. A value of 0 is ignored."""
+        """Record that a partition which moved to another leader still has records in this leader's log, from ``slot``
+        on.
+
+        Only the lowest such slot is kept. A value of 0 means that there are no such records, and is ignored.
+        """
         if slot:
             self.first_slot = min(slot, self.first_slot or slot)
 
     def readopted(self, partition: TopicPartition) -> None:
-        """Forget a partition's release on adopting it again, which proves that the controller knew of the release."""
+        """Stop tracking a partition's earlier release, because the partition has come back to this leader.
+
+        The controller could only have reassigned it after recording the release, so no further report is needed.
+        """
         self.unconfirmed.pop(partition, None)
 
     def confirm(self, partitions: Collection[TopicPartition]) -> None:
-        """Forget releases that the controller has confirmed. Confirmations are not logged, so a replay restores these
-        releases."""
+        """Stop tracking the releases of these partitions, because the controller has recorded them.
+
+        This change is only in memory. After a restart, replaying the log may list them as unconfirmed again.
+        """
         for partition in partitions:
             self.unconfirmed.pop(partition, None)
 

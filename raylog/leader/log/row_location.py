@@ -17,8 +17,11 @@ def object_key(entry: IndexEntry) -> str:
 
 
 def placed(entry: IndexEntry, run: bytes) -> bytes:
-    """Return an index row's batches, filling in the offsets, leader epoch and LogAppendTime if they are from an upload.
-    Raises CorruptError."""
+    """Return batches read from the bucket in the form that consumers must see.
+
+    A gateway writes an upload before offsets are assigned, so its batches get their offsets, leader epoch and any
+    LogAppendTime from the index ``entry``. Other batches are returned unchanged. Raises CorruptError.
+    """
     return assigned(run, entry.first_offset, entry.leader_epoch, _append_time_ms(entry)) if entry.is_upload else run
 
 

@@ -211,8 +211,11 @@ class Compaction:
         return not lacks_room
 
     def _segments(self, job: CompactionJob) -> list[int]:
-        """Return the numbers of all segments that a job may write, allowing for cleaned records that compress less well
-        than before."""
+        """Return the numbers of all segments that a compaction job might write.
+
+        Object compaction writes exactly one. Log compaction reserves enough for twice its input size, because the
+        surviving records may compress less well than before.
+        """
         more = 0 if isinstance(job.plan, CompactionPlan) else 2 * job.plan.size_bytes // self._limits.segment_bytes
         return list(islice(_numbers_from(job.number), 1 + more))
 

@@ -35,8 +35,8 @@ class CompactionJob:
 
     @property
     def work_bytes(self) -> int:
-        """The job's cost, expressed in bytes to merge. Log compaction is weighted more heavily because it decodes every
-        record."""
+        """An estimate of the job's CPU cost: its input size in bytes, multiplied by a fixed factor for log compaction,
+        which must decode every record."""
         return self.plan.size_bytes * (_CLEANING_WORK if isinstance(self.plan, CleaningPlan) else 1)
 
 
@@ -56,8 +56,10 @@ class StoreCompactor:
     responsive."""
 
     def __init__(self, store: ObjectStore, limits: Limits, *, large: Compactor | None = None) -> None:
-        """Jobs larger than ``own_bytes_max`` are delegated to ``large``. If that is None, all jobs run in this
-        process."""
+        """Create a compactor that runs small jobs in this process, and passes the others to the compactor ``large``.
+
+        The threshold is ``limits.compaction.own_bytes_max``. If ``large`` is None, all jobs run in this process.
+        """
         self._store = store
         self._limits = limits
         self._large = large

@@ -38,8 +38,11 @@ class IdleStop:
         self._is_enabled = stops_idle_leaders(broker_configs)
 
     async def ask_for_restart(self, open_transactions: int) -> None:
-        """Ask the controller to restart this closing leader, if transactions were open when it stopped accepting
-        requests."""
+        """Ask the controller to start this leader again, if it is shutting down with open transactions.
+
+        This applies only if the cluster stops idle leaders. A stopped coordinator could not finish the transactions,
+        which would block read_committed consumers.
+        """
         if not self._is_enabled or not open_transactions:
             return
         warning = "cannot notify the controller of unfinished transactions"

@@ -69,8 +69,10 @@ def _scan(latest: LatestOffsets | None, unmarked: UnmarkedCommits, batches: byte
 
 
 def _cleaned(batch_filter: BatchFilter, batches: bytes) -> list[bytes]:
-    """Return copies of the surviving batches. Views would keep all of ``batches`` in memory until the segment is
-    written."""
+    """Apply log compaction to ``batches``, and return the batches that remain.
+
+    They are copied, because memoryviews would keep the whole input in memory until the output segment is written.
+    """
     found = (batch_filter.cleaned(batches, header) for header in headers(batches))
     return [bytes(batch) for batch in found if batch is not None]
 
@@ -123,7 +125,10 @@ class _Output:
 async def _read_in_order(
     store: ObjectStore, rows: Sequence[IndexEntry], reads_max: int
 ) -> AsyncGenerator[tuple[IndexEntry, bytes], None]:
-    """Yield each row with its validated batches, reading up to ``reads_max`` ranges ahead."""
+    """Read and validate the batches that each index entry in ``rows`` points to, and yield (entry, batches) in order.
+
+    Up to ``reads_max`` bucket reads run ahead of the caller.
+    """
     loop = asyncio.get_running_loop()
     reading: deque[asyncio.Task[dict[IndexEntry, bytes]]] = deque()
     ranges = iter(_ranges(rows))
@@ -142,7 +147,8 @@ async def _read_in_order(
 
 
 def _ranges(rows: Sequence[IndexEntry]) -> list[list[IndexEntry]]:
-    """Group consecutive rows that are adjacent in one object, so that each group takes one request."""
+    """Group consecutive index entries whose batches are adjacent in one object, so that one ranged GET can read each
+    group."""
     ranges: list[list[IndexEntry]] = []
     for row in rows:
         last = ranges[-1][-1] if ranges else None

@@ -30,8 +30,8 @@ from raylog.storage.stores.object_store import ObjectStore
 from raylog.storage.upload import uploaded_at_ms
 
 _EARLY_PART: Final = 8
-"""Retention trusts an index row's timestamp if an error could delete records early by at most ``retention.ms`` divided
-by this number. Compaction or a slow bucket can make an object that much newer than its records."""
+"""Limits how early a wrong timestamp in the index can make retention delete records: by ``retention.ms`` divided by
+this number. Some tolerance is needed, because compaction or a slow bucket makes objects newer than their records."""
 _READ_BYTES_MAX: Final = 256 * 1024 * 1024
 """The most bytes to read from a partition in one retention check. The rest waits for the next check."""
 _CONCURRENT_HEADS: Final = 32
@@ -39,14 +39,15 @@ _KEPT_MAX: Final = 100_000
 
 
 class RecordAges:
-    """Verifies the age of flushed records before retention deletes them, where their index row may be wrong.
+    """Prevents time-based retention from deleting records too early because of a wrong timestamp in the index.
 
-    Rows in older logs hold the producer's maximum timestamp, unvalidated. It may be missing (Sarama before 1.45.1) or
-    belong to an older record (kafkajs). However, no record is newer than the object that holds it:
+    Each index row has the maximum timestamp of its batches. In older logs, this came from the producer unchecked, and
+    may be missing (Sarama before 1.45.1) or too old (kafkajs). It is therefore compared with the time at which the
+    object that holds the batches was written:
 
-    - A row without a timestamp gets its object's modification time, as a Kafka segment without timestamps does.
-    - If a row has expired but its object has not, the records are read and the row gets the newest timestamp among
-      them. Old records that were loaded late are thus deleted, while records that only appear old are kept.
+    - A row without a timestamp gets the object's time, as a Kafka segment without timestamps does.
+    - If a row appears expired but its object is recent, the records are read to find their real maximum timestamp.
+      Backfilled old records are thus deleted, while records that only appeared old are kept.
 
     Only rows that existed when this leader opened the partition are checked. One HEAD request covers all earlier slots
     of a log, or all rows of a segment. With correct producer clocks, the only records read are short runs that
@@ -62,7 +63,10 @@ class RecordAges:
         """For each leader, the highest slot checked so far and its modification time."""
 
     async def fill_missing_timestamps(self, hosted: HostedPartition) -> None:
-        """Give each row without a timestamp the modification time of its object. Raises RetryError."""
+        """Fill in missing timestamps in the partition's index, so that time-based retention can apply.
+
+        Each such entry gets the modification time of the object that holds its batches. Raises RetryError.
+        """
         rows_by_object: defaultdict[tuple[int, int], list[IndexEntry]] = defaultdict(list)
         for row in hosted.core.index.undated():
             rows_by_object[row.source, row.number].append(row)

@@ -32,8 +32,11 @@ from raylog.storage.stores.object_store import ObjectStore, Priority
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SegmentWriter:
-    """Writes the segments of one job. An output row covers at most ``plan_run_bytes_max`` bytes, unless an input row is
-    larger."""
+    """Writes the output segments of one compaction job to the bucket.
+
+    Adjacent runs of a partition are merged into one index entry of up to ``plan_run_bytes_max`` bytes. A run that is
+    already larger is not split.
+    """
 
     store: ObjectStore
     limits: Limits
@@ -41,8 +44,11 @@ class SegmentWriter:
     writer_id: bytes
 
     async def merge(self, plan: CompactionPlan, number: int) -> Swap:
-        """Merge the plan's runs into a segment, and return the event for the leader log. Raises CorruptError,
-        NotFoundError or RetryError."""
+        """Run an object compaction job: copy the runs listed in ``plan`` into segment ``number``.
+
+        Returns the event that the leader must log to point its index at the new segment. Raises CorruptError,
+        NotFoundError or RetryError.
+        """
         found = await read_pieces(self.store, plan.pieces, self.limits.compaction.reads_max)
         body: list[Buffer] = [found[row] for piece in plan.pieces for row in piece.rows]
         row_bytes_max = self.limits.leader.plan_run_bytes_max

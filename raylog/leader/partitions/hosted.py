@@ -20,11 +20,11 @@ _OFFSETS_MAX: Final = 1000
 
 
 class ReadAhead:
-    """Decides whether a consumer may wait when it fetches beyond the end of a linked partition's copy.
+    """Decides whether a fetch beyond the end of a linked partition waits or gets OFFSET_OUT_OF_RANGE.
 
-    Normally the consumer's group has committed an offset from the source cluster, which the copy will soon reach. The
-    fetch then waits, as at the end of any log, because OFFSET_OUT_OF_RANGE would make the consumer reset its position.
-    An offset is rejected only after it has been beyond the source's own end for several seconds.
+    A consumer can be ahead of replication if its group committed the offset in the source cluster. Its fetch should
+    then wait, because the error would make it reset its position. An offset is rejected only after it has been beyond
+    the source's own log end for several seconds.
     """
 
     __slots__ = ("_end_offset", "_last_response_s", "_since_s")
@@ -81,9 +81,10 @@ class PartitionWork:
         """Whether the first interval is still running. It is incomplete, so it is not sampled."""
 
     def sample(self, seconds: float, share: float) -> tuple[float, float, float] | None:
-        """Update and return the rates of bytes in, bytes out and requests, or None if they are negligible.
+        """Fold the traffic of the last ``seconds`` into the partition's moving averages, and reset the counters.
 
-        ``share`` is the weight of the newest sample.
+        ``share`` is the weight of this sample. Returns bytes in, bytes out and requests per second, or None if the load
+        is negligible.
         """
         if self._is_new:
             self._is_new = False
@@ -152,13 +153,18 @@ class HostedPartition:
 
     @property
     def is_followed(self) -> bool:
-        """Whether the partition is replicated back to its source. Only the controller knows whether a failback has
-        started."""
+        """Whether this promoted partition is replicated back to its link's source cluster, to allow a failback.
+
+        This does not show whether a failback has started, which only the controller knows.
+        """
         return FOLLOWED in self.configs
 
     @property
     def ahead(self) -> ReadAhead | None:
-        """Decides whether a fetch beyond a linked partition's replicated offsets may wait. None if it is not linked."""
+        """The helper that decides whether a consumer that is ahead of replication waits or gets OFFSET_OUT_OF_RANGE.
+
+        None if the partition is not replicated through a link.
+        """
         if not self.is_linked:
             return None
         if self._ahead is None:
@@ -180,7 +186,7 @@ class PartitionObserver(Protocol):
 
 
 class HostedPartitions:
-    """All partitions that the leader log has adopted and not released. ``cache`` is their shared tail cache."""
+    """The partitions that this leader process currently owns. ``cache`` is their shared tail cache."""
 
     def __init__(self, clock: Clock, cache: TailCache) -> None:
         self._clock = clock

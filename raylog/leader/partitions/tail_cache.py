@@ -91,7 +91,10 @@ class PartitionTail:
 
 
 class TailCache:
-    """The tails of all hosted partitions. ``used_bytes`` exceeds the budget by at most an eighth plus one append."""
+    """An in-memory cache of the newest batches of all of a leader's partitions, with one shared size limit.
+
+    Eviction is gradual, so the cache may exceed ``budget_bytes`` by up to an eighth, plus one batch.
+    """
 
     def __init__(self, budget_bytes: int) -> None:
         self.budget_bytes = budget_bytes

@@ -109,8 +109,11 @@ async def first_record(reader: BatchReader, hosted: HostedPartition, offset: int
 
 
 async def _read_back(reading: "asyncio.Task[None]") -> None:
-    """Wait for a WAL read that other callers may share. Raises CorruptError if it fails, since the WAL then counts as
-    lost."""
+    """Wait for a task that reads unflushed batches from the WAL. Cancelling the caller leaves the task running for
+    others.
+
+    A disk error is raised as CorruptError, because an unreadable WAL is treated as lost.
+    """
     try:
         await asyncio.shield(reading)
     except OSError as error:

@@ -124,7 +124,7 @@ def is_caught_up(part: FetchPartition, hosted: HostedPartition | None) -> bool:
     )
 
 
-def _is_for_tail(fetch: Fetch, hosted: HostedPartition, bounds: FetchBounds) -> bool:
+def _can_use_tail_cache(fetch: Fetch, hosted: HostedPartition, bounds: FetchBounds) -> bool:
     """Return whether the tail cache can serve this partition's fetch.
 
     It must contain the fetch offset. A gateway in another zone always reads flushed batches from the bucket instead.
@@ -343,7 +343,9 @@ class Fetcher:
         max_bytes = min(part.partition_max_bytes, fetch.max_bytes - found.size_bytes)
         if max_bytes <= 0 and not is_first:
             return
-        if _is_for_tail(fetch, hosted, bounds) and (fetch.wants_batches or not self._is_in_file(hosted, bounds)):
+        if _can_use_tail_cache(fetch, hosted, bounds) and (
+            fetch.wants_batches or not self._should_send_from_file(hosted, bounds)
+        ):
             parts, size, end_offset = hosted.tail.read(bounds.offset, bounds.end_offset, max_bytes, is_first)
             if fetch.wants_bounds and size > INLINE_BYTES_MAX:
                 _put_plan([tail_range(self._leader_id, hosted, bounds.offset, end_offset, size)], found, result)
@@ -370,9 +372,11 @@ class Fetcher:
             )
 
     def _count(self, fetch: Fetch, hosted: HostedPartition, bounds: FetchBounds, limit: int, found: _Collected) -> None:
-        """Count a partition's available bytes towards ``min_bytes``, for a fetch that only waits for data
-        (``max_bytes`` 0)."""
-        if _is_for_tail(fetch, hosted, bounds):
+        """Add the size of a partition's available records to ``found``, without reading them.
+
+        This is for a gateway's fetch with ``max_bytes`` 0, which only waits until ``min_bytes`` are available.
+        """
+        if _can_use_tail_cache(fetch, hosted, bounds):
             found.available_bytes += min(limit, hosted.tail.available_bytes(bounds.offset, bounds.end_offset, limit))
         elif bounds.offset >= hosted.core.flushed_end_offset:
             found.must_respond = True
@@ -402,11 +406,11 @@ class Fetcher:
             return False
         return hosted.ahead.may_wait(offset, self._clock.monotonic())
 
-    def _is_in_file(self, hosted: HostedPartition, bounds: FetchBounds) -> bool:
-        """Return whether the gateway should send the batches straight from a local bucket's file, although they are
-        cached.
+    def _should_send_from_file(self, hosted: HostedPartition, bounds: FetchBounds) -> bool:
+        """Return whether to answer a fetch with a read plan although its batches are in the tail cache.
 
-        This is possible only if the fetch offset is the start of a sufficiently large, flushed run.
+        This pays off if the bucket is a local directory, because the gateway can send the batches straight from a file.
+        The fetch offset must be the start of a sufficiently large, flushed run.
         """
         core = hosted.core
         if not self._store.has_files or bounds.offset >= core.flushed_end_offset:

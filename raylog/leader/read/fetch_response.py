@@ -48,7 +48,11 @@ class PartitionResult:
 
 
 class PartitionEncoder:
-    """Encodes partitions for one version of Fetch. The codec accepts packed bytes in place of a ``PartitionData``."""
+    """Encodes the per-partition entries of a Fetch response, for one API version.
+
+    For speed, ordinary entries are returned as ready-made bytes, which the response encoder accepts in place of a
+    ``PartitionData`` object.
+    """
 
     __slots__ = ("_after_offsets", "_can_pack", "_is_flexible", "_no_records")
 
@@ -63,7 +67,10 @@ class PartitionEncoder:
         """The last bytes of a partition without records, including its tagged fields."""
 
     def pack_caught_up(self, index: int, log: PartitionView, *, read_committed: bool) -> PartitionData | None:
-        """Pack a partition that has no new records for the consumer. Return None if this version needs ``encode``."""
+        """Encode the Fetch response entry for a partition that has no new records for the consumer.
+
+        This is a fast path. It returns None for Fetch versions below 5, for which the caller must use ``encode``.
+        """
         if not self._can_pack:
             return None
         offsets = _OFFSETS.pack(index, 0, log.high_watermark, log.last_stable_offset, log.log_start_offset)

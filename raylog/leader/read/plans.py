@@ -35,9 +35,10 @@ def tail_range(
 def tail_after(
     leader_id: LeaderId, hosted: HostedPartition, bounds: FetchBounds, ranges: Sequence[ObjectRange], max_bytes: int
 ) -> list[ObjectRange]:
-    """Return a list with one read plan entry for the unflushed, cached batches that directly follow ``ranges``.
+    """Return the entry that continues a read plan from the bucket into the leader's tail cache, as a list of one.
 
-    The list is empty if there are no such batches, or if none fits in ``max_bytes`` together with ``ranges``.
+    ``ranges`` is the plan so far. The list is empty if no unflushed, cached batch directly follows it, or if adding one
+    would take the plan beyond ``max_bytes``.
     """
     offset = ranges[-1].last_offset + 1
     if not hosted.tail.start_offset <= offset == hosted.core.flushed_end_offset < bounds.end_offset:

@@ -26,7 +26,7 @@ _SWEEP_SECONDS: Final = 0.25
 
 
 class _PendingResponse:
-    """A response that is waiting for its LSN to become durable."""
+    """A Produce response that is held until the WAL is durable up to sequence number ``lsn``."""
 
     __slots__ = ("call", "deadline", "lsn", "response", "timed_out")
 
@@ -41,7 +41,8 @@ class _PendingResponse:
 
 
 class _Appended:
-    """An append that is waiting for its LSN to become durable."""
+    """An append that is not yet durable in the WAL. Once it is, the partition's high watermark advances to
+    ``end_offset``."""
 
     __slots__ = ("at", "end_offset", "hosted", "lsn", "size_bytes")
 
@@ -86,7 +87,11 @@ class Acks:
     def respond_when_durable(
         self, lsn: Lsn, call: Call, response: Payload | bytes, timeout_s: float, timed_out: Callable[[Call], Payload]
     ) -> None:
-        """Send ``response`` once ``lsn``, which must be the latest LSN appended, is durable."""
+        """Send a Produce response once the WAL is durable up to sequence number ``lsn``, which must be its newest
+        entry.
+
+        If that takes longer than ``timeout_s``, the response that ``timed_out`` builds is sent instead.
+        """
         if lsn <= self.durable_lsn:
             call.respond(response)
             return
@@ -95,8 +100,10 @@ class Acks:
             self._sweep = asyncio.get_running_loop().call_later(_SWEEP_SECONDS, self._expire)
 
     def wait(self, lsn: Lsn, result: int) -> asyncio.Future[int]:
-        """Return a future that resolves to ``result`` once ``lsn``, which must be the latest LSN appended, is
-        durable."""
+        """Return a future that resolves to ``result`` once the WAL is durable up to sequence number ``lsn``.
+
+        ``lsn`` must be the WAL's newest entry, which keeps the waiters in order.
+        """
         future = asyncio.get_running_loop().create_future()
         if lsn <= self.durable_lsn:
             future.set_result(result)

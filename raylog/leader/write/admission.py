@@ -71,7 +71,8 @@ class Admission:
         return len(self._returned) + len(self._held)
 
     def run(self, call: Call, serve: Callable[[Call], None]) -> None:
-        """Call ``serve`` now, or once the request can be appended."""
+        """Apply backpressure to a Produce request: call ``serve`` now if there is capacity, or else queue it until
+        there is."""
         needs_store_clock = self._appender.takes_references and not self._store_clock.is_fresh and _has_references(call)
         if not (self._held or self._returned) and self._can_append(call.size_bytes, needs_store_clock):
             serve(call)
@@ -79,9 +80,10 @@ class Admission:
         self._hold(self._held, call.size_bytes, _paused(call, serve), needs_store_clock=needs_store_clock)
 
     def run_again(self, call: Call, serve: Callable[[Call], None]) -> None:
-        """Call ``serve`` once there is buffer space for a Produce request that waited for its partition to move here.
+        """Apply backpressure a second time, to a Produce request that has been waiting for its partition to move here.
 
-        The request has passed backpressure once already, so it stays ahead of later requests.
+        ``serve`` is called as soon as there is buffer space. The request has priority over those that are queued for
+        the first time, since they arrived later.
         """
         if not self._returned and self._appender.has_room(call.size_bytes):
             serve(call)
@@ -109,7 +111,11 @@ class Admission:
             self._appender.make_room(queue[0].size_bytes)
 
     def retry(self) -> None:
-        """Admit as many waiting requests as possible, after capacity was freed or the store's clock was read."""
+        """Serve queued Produce requests in order, until one still has to wait.
+
+        This is called when buffer space is freed. It is also called once the object store's current time is known,
+        which is needed to check the age of the uploads that a request references.
+        """
         if self._is_retrying:
             return  # re-entrant call: a resumed connection can deliver its next request synchronously
         self._is_retrying = True

@@ -90,8 +90,11 @@ _REFERENCE_BYTES: Final = 512
 
 
 class Appender:
-    """Appends entries and assigns their LSNs. ``unflushed_bytes`` counts the appended bytes that are not yet in a
-    durable slot."""
+    """Appends batches to the WAL, the write buffer and the tail cache, and gives each WAL entry a sequence number
+    (LSN).
+
+    ``unflushed_bytes`` counts the appended bytes that have not yet reached the bucket.
+    """
 
     def __init__(
         self,
@@ -153,7 +156,11 @@ class Appender:
 
     @property
     def has_room_for_coordinators(self) -> bool:
-        """Whether coordinators may append. Each coordinator limits its own bytes in flight."""
+        """Whether the write buffer and the WAL can accept records from group and transaction coordinators.
+
+        Coordinators may exceed the limits for producers by a margin. No size is checked here, because each coordinator
+        limits its own bytes in flight.
+        """
         beyond = self._coordinator_bytes_max
         return self._buffer.has_room(0, beyond_bytes=beyond) and self._wal.has_room(0, beyond_bytes=beyond)
 
@@ -164,7 +171,7 @@ class Appender:
 
     @property
     def silences_s(self) -> Mapping[str, float]:
-        """How long each of the WAL's own buckets has been unresponsive, by URL."""
+        """For a zones WAL, the number of seconds for which each zonal bucket has been unresponsive, by URL."""
         return self._wal.silences_s
 
     def append(
@@ -205,8 +212,10 @@ class Appender:
             raise
 
     def end_transaction(self, hosted: HostedPartition, marker: EndMarker) -> AppendOutcome | None:
-        """Append a transaction marker, under the same rules as ``append``. Returns None if the partition already has
-        the marker."""
+        """Append a transaction marker, and return the outcome, or None if the partition already has the marker.
+
+        In either case, the caller must not respond until everything appended so far is durable in the WAL.
+        """
         end_offset = hosted.core.log_end_offset
         try:
             outcome = hosted.core.end_transaction(marker, now_ms=self._clock.wall_ms())
@@ -219,9 +228,11 @@ class Appender:
         return outcome
 
     def append_uploaded(self, hosted: HostedPartition, reference: Reference) -> AppendOutcome:
-        """Append a reference to a batch that a gateway has uploaded to the bucket, under the same rules as ``append``.
+        """Assign offsets to a batch that a gateway has uploaded to the bucket, and log its location instead of its
+        bytes.
 
-        The request must have passed ``Admission``, which ensures that the store's clock has been read.
+        The caller must not respond until everything appended so far is durable. An upload that is too old by the object
+        store's clock is rejected, so the request must first pass ``Admission``, which reads that clock.
         """
         if not self.takes_references or self._is_too_old(reference.upload):
             return _NOT_BY_REFERENCE
@@ -252,9 +263,10 @@ class Appender:
         return outcome
 
     def take_over(self, event: TakeOver, epoch: LogEpoch) -> asyncio.Future[None]:
-        """Log a partition's takeover ahead of its first batch. The future resolves when the event is in a durable slot.
+        """Record in the WAL and the leader's fenced log that a partition has moved to this leader.
 
-        No later entry becomes durable before this one, either in the WAL or in the leader log.
+        No batch appended afterwards can become durable before this event, so the partition can be served immediately.
+        The returned future resolves once the event has been flushed to the bucket.
         """
         body = encode_take_over(event, epoch)
         lsn = self.last_lsn = Lsn(self.last_lsn + 1)
@@ -272,10 +284,11 @@ class Appender:
         self.unflushed_bytes -= cut.body_bytes
 
     def _stamp_for(self, upload: int) -> int:
-        """Return the LogAppendTime for a batch in this upload.
+        """Return the LogAppendTime for a batch that a gateway stored in the given upload.
 
-        Consecutive references to one upload share a timestamp, so that a partition's batches form a single index row.
-        That timestamp is still later than each batch was sent, since the upload was already complete.
+        This is the current time, unless the previous append came from the same upload. Its timestamp is then reused, so
+        that a partition's batches can share one index entry. A reused timestamp is never before the producer sent the
+        batch, because the whole upload existed by then.
         """
         last_upload, last_lsn, last_ms = self._last_referenced
         return last_ms if (upload, self.last_lsn) == (last_upload, last_lsn) else self._clock.wall_ms()

@@ -38,8 +38,11 @@ class LogStarts:
         return hosted.core.log_start_offset
 
     def begin(self, hosted: HostedPartition, target: int) -> asyncio.Future[None]:
-        """Start logging ``target`` as a served partition's new, higher log start offset. The returned future must not
-        be cancelled."""
+        """Start advancing a partition's log start offset to ``target``, and return a future that resolves once that is
+        durable.
+
+        This leader must be serving the partition. Do not cancel the future, because other callers may share it.
+        """
         assert hosted.core.log_start_offset < target <= hosted.core.high_watermark, (target, hosted.core.high_watermark)
         highest, written = self._in_flight.get(hosted.partition, (-1, None))
         if written is None or target > highest:

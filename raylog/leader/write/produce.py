@@ -166,14 +166,14 @@ class ProduceRequests:
         return SEQUENCE_CHANGED_BY_FAILBACK if is_gap and hosted.was_returned and found[0].transactional else outcome
 
     def finalise_rejection(self, hosted: HostedPartition | None, rejected: Rejected) -> Rejected:
-        """Count a rejection in the metrics, and return the error that the producer should see.
+        """Count a rejected batch in the metrics, and return the error to send to the producer.
 
-        Shortly after a partition arrives, a sequence gap becomes a retriable error, because the missing batch may have
-        gone to the previous leader. A gateway keeps its client's connection open when a leader stops, so one request
-        can be lost with the old leader while the next reaches the new one.
+        Shortly after a leader change, OUT_OF_ORDER_SEQUENCE_NUMBER is replaced with a retriable error. The client stays
+        connected to its gateway during the change, so one request can be lost with the old leader while the next
+        reaches the new one.
 
-        On OUT_OF_ORDER_SEQUENCE_NUMBER, librdkafka would bump its epoch and rewrite every batch with an unknown
-        outcome, on all partitions. On a retriable error, it just resends both requests in order.
+        The retriable error makes librdkafka resend both requests in order. The original error would make it bump its
+        epoch and rewrite every batch with an unknown outcome, on all partitions.
         """
         is_gap = rejected.error_code is ErrorCode.out_of_order_sequence_number
         if is_gap and hosted is not None and self.is_new(hosted):

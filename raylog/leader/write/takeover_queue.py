@@ -67,10 +67,13 @@ class TakeoverQueue:
         self._deadlines.pop(partition, None)
 
     def hold(self, call: Call, serve: Serve, asked: Sequence[tuple[TopicKey, int]]) -> bool:
-        """Queue a Produce request if a partition in ``asked`` is still moving here or has an earlier request waiting.
+        """Queue a Produce request if it must wait for a partition move. Return False if the caller should serve it now.
 
-        Returns whether the queue took the request. If the queue is full, the request is refused, unless it could then
-        overtake an earlier one: in that case all requests stop waiting, and are served in order.
+        ``asked`` lists the request's partitions. The request waits if one of them is still moving to this leader, or
+        has an earlier request in the queue.
+
+        When the queue is full, the result is normally False. If that would reorder a partition's writes, all queued
+        requests are instead served immediately, followed by this one, and the result is True.
         """
         waits_for = [partition for topic, number in asked if (partition := self._find(topic, number)) is not None]
         is_full = self._held_bytes + call.size_bytes > self._bytes_max

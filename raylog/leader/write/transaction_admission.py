@@ -59,8 +59,12 @@ class TransactionAdmission:
         bytes_max: int,
         fail: Callable[[Exception], None],
     ) -> None:
-        """Once ``bytes_max`` bytes of requests are waiting, requests from further producers get a retriable error.
-        ``fail`` stops the leader."""
+        """Create the queue in which transactional Produce requests wait for their coordinator to verify their
+        partitions.
+
+        Once it holds ``bytes_max`` bytes, producers that have no request in it yet get a retriable error. ``fail`` is
+        called to stop the leader after an unexpected error.
+        """
         self._verifier = verifier
         self._partitions = partitions
         self._bytes_max = bytes_max
@@ -107,10 +111,11 @@ class TransactionAdmission:
         del self._queues[name]
 
     async def _verify(self, call: Call, writes: list[_Write], waiting: list[Call]) -> None:
-        """Ask the coordinator whether the partitions of ``call`` are in its transaction, and set ``call.refused``.
+        """Ask the transaction coordinator whether a Produce request's partitions are part of its transaction.
 
-        The same query covers the producer's later requests, ``waiting``. Any of those that fails is checked again in
-        its turn.
+        Rejected partitions are recorded in ``call.refused``. To save round trips, the query also includes the
+        partitions of the producer's later requests, ``waiting``. If one of those is rejected, it is checked again when
+        its own request is served.
         """
         writer = _writer(call, writes[0])
         asked = writes + [w for later in waiting for w in self._unverified(later) if _writer(later, w) == writer]

@@ -28,7 +28,7 @@ from raylog.leader.links.following.steps import (
     steps,
     with_synthetic_producer,
 )
-from raylog.leader.links.partition_writes import Undecided
+from raylog.leader.links.partition_writes import OwnershipPause
 from raylog.leader.partitions.hosted import HostedPartition
 from raylog.leader.read.batch_reader import BatchReader
 from raylog.leader.sources import Sources
@@ -51,14 +51,16 @@ _TRANSACTION_MS: Final = 60_000
 
 
 class SourceMarkers:
-    """Fills offsets in a source partition with transaction markers, by running empty transactions there.
+    """Keeps offsets aligned when a partition is replicated back to its source cluster, by padding the source's log.
 
-    Adding the partition to a transaction starts a marker, and re-initialising the producer completes it. After a crash
-    between the two steps, the source still writes that marker: when the producer is next initialised, or at the latest
-    when the transaction times out. Nothing else is sent to the partition until then, so the marker gets the intended
-    offset.
+    A producer cannot skip offsets. For each offset that has no record to send, this class runs an empty transaction in
+    the source, whose marker takes up that offset. It adds the partition to a transaction, and then aborts the
+    transaction by re-initialising the producer.
 
-    The methods raise RetryError and InvalidError. After an error, ``settle`` must be called first.
+    After a crash between these two steps, the source still writes the marker when the producer is next initialised or
+    the transaction times out. Nothing else is sent to the partition until then, so the marker gets the intended offset.
+
+    The methods raise RetryError and InvalidError. After an error, call ``settle`` before writing again.
     """
 
     def __init__(self, source: SourceCluster, place: Place, clock: Clock, *, timeout_s: float) -> None:
@@ -69,8 +71,11 @@ class SourceMarkers:
         self._producers: list[SourceProducer] = []
 
     async def settle(self) -> None:
-        """Re-initialise the producers that fill offset gaps in the source cluster. This aborts their open transactions,
-        which writes any outstanding markers, and fences earlier leaders."""
+        """Finish any interrupted padding of the source partition, by re-initialising the producers used for it.
+
+        Offset gaps are padded with the markers of empty transactions. Re-initialising aborts any that are still open,
+        so that their markers are written now. It also fences earlier leaders that used these producers.
+        """
         self._producers = await _all(self._next(name) for name in self._names)
 
     async def write(self, count: int) -> None:
@@ -133,7 +138,7 @@ class FollowedPartition:
         """Why replication is currently failing, or empty if it is healthy."""
         self.source_end_offset = -1
         """The partition's end offset in the source, or -1 if it is not known yet."""
-        self.hold: Undecided | None = None
+        self.hold: OwnershipPause | None = None
         """The hold that pauses producers during a failback."""
         self.is_ready = False
         """Whether the failback can proceed: both clusters have the same records, and appends here have stopped."""
@@ -156,7 +161,8 @@ class FollowedPartition:
         return is_behind and now_s >= self._retry_at_s and self.hosted.is_serving
 
     async def replicate(self) -> None:
-        """Replicate up to a few megabytes. After a failure, schedule a retry."""
+        """Send the partition's next records, up to a few megabytes, back to the source cluster. On failure, schedule a
+        retry."""
         began_ms, end_offset = self._clock.wall_ms(), self.hosted.core.last_stable_offset
         try:
             if not self._is_source_end_known:
@@ -213,7 +219,7 @@ class FollowedPartition:
         """Find the offset at which to resume. Raises InvalidError if another client has written to the source."""
         end_offset = await self._query_end_offset()
         core = self.hosted.core
-        if end_offset > core.high_watermark or not await self._has_same_end(end_offset):
+        if end_offset > core.high_watermark or not await self._last_batch_matches(end_offset):
             raise _diverged(end_offset)
         self.source_end_offset = end_offset
         self._is_source_end_known = True
@@ -227,9 +233,13 @@ class FollowedPartition:
             )
         return ends[self._place]
 
-    async def _has_same_end(self, end_offset: int) -> bool:
-        """Return whether the source's last batch matches the local one. True if either cluster has deleted that
-        batch."""
+    async def _last_batch_matches(self, end_offset: int) -> bool:
+        """Check for divergence: return whether the source cluster's last batch matches the local batch at the same
+        offset.
+
+        ``end_offset`` is the source's log end offset. Also returns True if either cluster has deleted that batch, since
+        there is nothing to compare.
+        """
         core, last_offset = self.hosted.core, end_offset - 1
         if last_offset < core.log_start_offset:
             return True
@@ -258,8 +268,8 @@ class FollowedPartition:
 
     @property
     def _may_continue(self) -> bool:
-        """Whether this round can continue: the source's end offset is still known, and the partition is still
-        served."""
+        """Whether more records may be sent back to the source cluster now. This requires that the source's end offset
+        is known, and that this leader still serves the partition."""
         return self._is_source_end_known and self.hosted.is_serving
 
     async def _send_all(self, run: Sequence[Visible]) -> None:
@@ -285,7 +295,11 @@ class FollowedPartition:
             self._record_accepted(step, response.base_offset)
 
     async def _send(self, step: Visible) -> bool:
-        """Send one batch, and return whether the source accepted it under its original producer id."""
+        """Produce one batch to the source cluster, and return whether it was accepted under its original producer id.
+
+        If the source rejects that producer's sequence number and lacks the batch, it is resent under a producer id
+        derived from its offset.
+        """
         is_known = step.has_own_producer
         (response,) = await write(self.source, self._place, (step.records,), self._limits)
         if response.error_code in _OUT_OF_SEQUENCE:
@@ -355,7 +369,11 @@ class Following:
         self._has_work = asyncio.Event()
 
     def follow(self, hosted: HostedPartition) -> bool:
-        """Start or stop replicating a partition to match the current links. Return whether replication was started."""
+        """Start or stop replicating a promoted partition back to its source cluster, as the link's configuration
+        requires.
+
+        Returns True only if this call started the replication.
+        """
         link = None if hosted.is_linked else self._sources.follower_of(hosted.partition.topic_id)
         followed = self.partitions.get(hosted.partition)
         if followed is not None and (

@@ -64,8 +64,11 @@ class GroupOffsetSync:
                 await self._commit_group(link.name, group_id, there)
 
     def _wanted(self, link: Link) -> frozenset[TopicId]:
-        """Return the topics whose offsets the source needs: those replicated back to it, and those already failed
-        back."""
+        """Return the topics whose committed group offsets must be copied to the link's source cluster.
+
+        These are the promoted topics that are replicated back to the source, and the topics that have already failed
+        back.
+        """
         return (link.kept & link.promoted) | link.returned
 
     def _changed(self, link: Link) -> dict[str, list[OffsetToCommit]]:

@@ -55,12 +55,19 @@ class Visible(NamedTuple):
 
     @property
     def has_own_producer(self) -> bool:
-        """Whether the batch keeps its original idempotent producer instead of a synthetic one."""
+        """Whether the batch is sent to the source cluster under the id of the idempotent producer that wrote it.
+
+        All other batches get a producer id derived from their offset, so that the source can deduplicate them too.
+        """
         return self.header.producer_id < _IDS
 
 
 class Hidden(NamedTuple):
-    """A range of offsets that holds no records for consumers, to be filled with markers in the source."""
+    """A range of offsets that consumers never see, such as aborted or deleted records.
+
+    When the partition is replicated back to its source cluster, transaction markers are written there in their place,
+    to keep the offsets aligned.
+    """
 
     offset: int
     end_offset: int
@@ -125,8 +132,11 @@ def with_synthetic_producer(batch: Visible) -> Visible:
 
 
 def is_same_end(own: BatchHeader, theirs: BatchHeader, aborted: Collection[AbortedTransaction]) -> bool:
-    """Return whether the source's last batch, ``theirs``, is consistent with the local batch at that offset,
-    ``own``."""
+    """Check for divergence: return whether the source cluster's last batch could be a replica of the local one.
+
+    ``theirs`` is the source's batch, and ``own`` is the local batch at the same offset. They need not be identical,
+    because replication merges small batches and replaces aborted records with markers.
+    """
     if _has_holes(own):
         return True  # log compaction has since changed the local batch
     if own.control or theirs.control:

@@ -37,8 +37,11 @@ _TOO_OLD: Final = "The source cluster does not support KIP-848: set group.protoc
 
 
 def _can_fail_back(core: GroupCoordinator, group_id: str, link: Link) -> bool:
-    """Return whether a group can fail back: it is a local classic or consumer group that did not come from another
-    link."""
+    """Return whether a group is eligible to move to the link's source cluster in a failback.
+
+    It must be a classic or KIP-848 consumer group that this cluster coordinates. It must also have been created here,
+    or have moved here through this same link.
+    """
     group = core.groups.get(group_id)
     is_from_here = core.homes.get(group_id) in (None, Home(link.name, has_moved=True))
     return isinstance(group, ClassicGroup | ConsumerGroup) and is_from_here
@@ -62,16 +65,15 @@ class SourceState:
 
 
 class GroupChecks:
-    """Checks one group against a link's source cluster: refreshes the local copy of its offsets, and moves the group to
-    this cluster once nothing blocks that.
+    """Synchronises consumer groups with a link's source cluster, and decides when each moves between the clusters.
 
-    A source may also hold offsets for a group that another cluster coordinates, either because a local group of that
-    name predates the link or because another link's source has the group too. Such a group keeps its one coordinator.
-    It inherits the source's offsets for this link's topics until it commits its own, so that its members resume at the
-    right position when they switch to this cluster.
-
-    A group moves back to the source once all of the link's topics that it uses have failed back. This includes groups
-    created here in the meantime, because their clients will also switch to the source.
+    - While the source coordinates a group, its committed offsets are copied here. The group moves to this cluster once
+      nothing blocks that.
+    - A group in the source may share its name with an older local group, or with one from another link. The existing
+      group then keeps its coordinator. It imports the source's offsets for this link's topics until it commits its own,
+      so that consumers who switch to this cluster resume at the right position.
+    - A group moves back once all of the link's topics that it uses have failed back. This includes groups created here
+      in the meantime, because their clients will also switch to the source.
     """
 
     def __init__(self, groups: LinkedGroups, mover: Mover) -> None:
@@ -83,10 +85,11 @@ class GroupChecks:
         differs from its entry was committed here, and must not be overwritten."""
 
     async def check_group(self, source: SourceState, group_id: str, last: LinkedGroup | None) -> LinkedGroup | None:
-        """Check a group, start its move if that is possible, and return its status. ``last`` is the previously reported
-        status.
+        """Synchronise one consumer group with a link's source cluster, and return its migration status for the
+        controller.
 
-        Returns None if the group is unrelated to the link or is coordinated by another leader.
+        If the group is ready to move between the clusters, this starts the move. ``last`` is the previously reported
+        status. Returns None if the group is unrelated to the link, or belongs to another leader.
         """
         number = group_partition(group_id, max(1, self._topics.partition_count(GroupsTopic)))
         here = LocalGroup(self._groups.own, number, group_id)
@@ -145,8 +148,11 @@ class GroupChecks:
                     yield group_id
 
     async def _check_failback(self, link: Link, here: LocalGroup, core: GroupCoordinator) -> LinkedGroup | None:
-        """Start moving the group back to the source if that is due and unblocked. Return its status, or None if it
-        stays here."""
+        """Start moving a consumer group back to the link's source cluster, if its topics have failed back.
+
+        Returns the group's migration status, which includes the reason if the move is blocked. Returns None if the
+        group does not need to move back.
+        """
         group_id = here.group_id
         if not link.returned or not _can_fail_back(core, group_id, link):
             return None
@@ -193,11 +199,11 @@ class GroupChecks:
     async def _check_without_source(
         self, source: SourceState, here: LocalGroup, core: GroupCoordinator, last: LinkedGroup | None, fault: str
     ) -> LinkedGroup:
-        """Check a group while the source is unavailable, and return its status.
+        """Return a consumer group's migration status while its source cluster is unavailable.
 
-        A group with no linked topics left moves here with the local copy of its offsets. That happens immediately after
-        a forced promotion, and otherwise once the source counts as lost, provided that no member was connected directly
-        to it.
+        If all of the group's topics have been promoted, this may also move the group here, using the offsets copied so
+        far. After a forced promotion, it moves immediately. Otherwise it moves only after a long outage, and only if
+        none of its members was connected directly to the source.
         """
         link, group_id = source.link, here.group_id
         if here.home == Home(link, has_moved=True):
@@ -234,10 +240,11 @@ class GroupChecks:
                 await here.settle(None, gone=gone)
 
     async def _inherit_offsets(self, link: str, here: LocalGroup, core: GroupCoordinator, seen: GroupState) -> None:
-        """Import the source's committed offsets for this link's topics into a group of the same name that another
-        cluster coordinates.
+        """Import committed offsets from a link's source cluster when two groups have the same name.
 
-        Offsets committed here are kept, and nothing is imported while the group has members connected to this cluster.
+        This applies when the source has such a group, but the name already belongs to a local group or to one from
+        another link. Only offsets for this link's topics are imported, and never over offsets committed here. Nothing
+        is imported while the group has members connected to this cluster.
         """
         there, own = self._groups.known(core, here.group_id), core.groups.get(here.group_id)
         if (own is not None and not own.is_empty) or (there is not None and there.connected):
@@ -274,8 +281,11 @@ class GroupSync:
         log_epoch: LogEpoch,
         offsets_version: Callable[[], int],
     ) -> None:
-        """``offsets_version`` returns the link configuration version for which offsets were last replicated back to the
-        sources."""
+        """Create the poller that checks consumer groups in source clusters and reports their status to the controller.
+
+        The reports also say how up to date the copying of committed offsets back to the sources is. ``offsets_version``
+        supplies this, as the version of the link configuration that the last copy used.
+        """
         self._offsets_version = offsets_version
         self._environment = groups.environment
         self._clock = groups.environment.clock
@@ -316,7 +326,10 @@ class GroupSync:
                 await self._clock.sleep(self._environment.limits.links.retry_s)
 
     async def _until_due(self, rest_s: float) -> None:
-        """Wait until the next full round is due, meanwhile polling the groups that are close to moving."""
+        """Wait until all groups are due to be checked against their source clusters again.
+
+        Meanwhile, groups that are nearly ready to move between clusters are checked more often.
+        """
         if not self._groups.sources.links():
             with suppress(TimeoutError):
                 async with asyncio.timeout(_IDLE_S):

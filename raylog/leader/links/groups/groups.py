@@ -96,8 +96,11 @@ class SourceConsumers:
     async def describe(
         self, group: SourceGroup, event: ClientRequest[ConsumerGroupDescribeRequest]
     ) -> ConsumerGroupDescribeResponse:
-        """Describe the group from the source, with local topic ids and the members' real addresses. Raises
-        RetryError."""
+        """Forward a ConsumerGroupDescribe request to the source cluster, and adapt the response for the client.
+
+        Topic ids become this cluster's. Members that connect through this cluster get their own host, which the source
+        does not see. Raises RetryError.
+        """
         response: ConsumerGroupDescribeResponse = await self._source.ask(group.link, event)
         (described,) = response.groups
         members = [
@@ -170,10 +173,12 @@ class LocalGroup(NamedTuple):
         *,
         is_failback: bool = False,
     ) -> Awaitable[Any]:
-        """Record in the local coordinator which cluster coordinates the group (``home``), store ``offsets``, and delete
-        the offsets of the partitions in ``gone``.
+        """Store a migrating group's state in the local coordinator, and return an awaitable that completes once it is
+        durable.
 
-        The change is submitted immediately, and the returned awaitable completes once it is durable.
+        ``home`` says which cluster coordinates the group. ``offsets`` are committed offsets to store, and ``gone``
+        lists partitions whose offsets to delete. The change is submitted immediately, even if the result is not
+        awaited.
         """
         settled = SettleGroup(home=home, offsets=tuple(offsets), gone=gone, is_failback=is_failback)
         return self.ask(own_request(self.group_id, settled))
@@ -245,8 +250,11 @@ class LinkedGroups:
         return self.homes.known(core, group_id) if known is None else known.link
 
     def known(self, core: GroupCoordinator, group_id: str) -> SourceGroup | None:
-        """Return the in-memory state used to forward a group's requests to a source cluster, or None if there is none.
-        State created under a coordinator instance other than ``core`` is stale and ignored."""
+        """Return the proxy state of a group whose requests are forwarded to a source cluster, or None if there is none.
+
+        ``core`` is the group's current local coordinator. State from before that coordinator was loaded is stale, and
+        also gives None.
+        """
         found = self._groups.get(group_id)
         if found is None or found[0] is not core or self.sources.link(found[1].link) is None:
             return None
@@ -266,7 +274,8 @@ class LinkedGroups:
         self._groups[group.group_id] = core, group
 
     def forget(self, group: SourceGroup) -> None:
-        """Drop a group's proxy state, because it has left the source or its move there was cancelled."""
+        """Drop the state used to forward a group's requests to a source cluster. This is called when the group has left
+        the source, or when its move back there has ended."""
         found = self._groups.get(group.group_id)
         if found is not None and found[1] is group:
             del self._groups[group.group_id]
@@ -361,8 +370,10 @@ class LinkedGroups:
         return response_from_codes(request, codes)
 
     async def listed(self, states: Collection[str], types: Collection[str]) -> list[ListedGroup]:
-        """List this leader's groups that a source cluster coordinates, filtered by state and type. An empty filter
-        matches all."""
+        """Return ListGroups entries for the groups whose requests this leader forwards to a source cluster.
+
+        ``states`` and ``types`` filter the result. An empty filter matches all groups.
+        """
         living = dict(self._groups_in_sources())
         found: dict[str, ListedGroup] = {}
         for link in sorted(set(living.values())):

@@ -194,12 +194,19 @@ class GroupHomes:
         return _Found(None, joining)
 
     def belongs(self, seen: GroupState, link: str) -> bool:
-        """Return whether a group in the link's source uses, or may use, any of the link's topics."""
+        """Return whether a group in a source cluster must migrate with this link, because it uses one of the link's
+        topics.
+
+        ``seen`` is the group's state in the source. A group whose topics cannot be determined is assumed to use them.
+        """
         return seen.exists and (seen.has_unknown_topics or self._topics.any_from(seen.topics, link))
 
     def _home_of_new_group(self, request: Any) -> str:
-        """Choose the cluster that will coordinate a new group. Return the link of the first linked topic in the
-        request, meaning its source cluster, or else ``HERE``."""
+        """Choose the cluster that will coordinate a new group, based on the topics named in its first request.
+
+        If any of them is linked, the group starts in the source cluster of the first such topic, and that link's name
+        is returned. Otherwise the result is ``HERE``, meaning this cluster.
+        """
         links = [self._topics.link_of(topic) for topic in sorted(self._named_topics(request))]
         if isinstance(request, ConsumerGroupHeartbeatRequest):
             links = [link for link in links if link not in self._coordinators.classic_only]

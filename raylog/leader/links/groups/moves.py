@@ -59,12 +59,16 @@ class Move(ABC):
         return await (self.here.ask(event) if self.is_failback else self.groups.source.ask(self.group.link, event))
 
     def check(self, seen: GroupState) -> None:  # noqa: B027 (only a move to this cluster needs a check)
-        """Raise RetryError if the move would leave a member behind."""
+        """Raise RetryError if the group cannot move between clusters now, for example because a member is connected
+        directly to the source cluster. ``seen`` is the group's current state."""
 
     @abstractmethod
     async def settle(self, seen: GroupState | None) -> None:
-        """Store the group's committed offsets in the destination cluster, and record the move. The offsets come from
-        ``seen``, the old coordinator's state, or from the local copy if that is None."""
+        """Store the group's committed offsets in the destination cluster, and record that the group has moved.
+
+        ``seen`` is the group's state in the cluster that it is leaving. It is None if that cluster is unavailable, in
+        which case the offsets copied earlier are used.
+        """
 
     @property
     def new_home(self) -> Home:
@@ -87,8 +91,11 @@ class Move(ABC):
                 await self._send(leaving)
 
     async def keep_alive(self) -> None:
-        """Send heartbeats on behalf of members whose joins are held, and stop waiting for members that have left the
-        group."""
+        """Keep members' sessions alive while their group prepares to move to the other cluster.
+
+        Members that are blocked in JoinGroup send no heartbeats, so this sends one for each. It also drops members that
+        have left the group, so that the move does not wait for them.
+        """
         group = self.group
         for member_id, member in list(group.connected.items()):
             if member_id in group.joining:
@@ -188,8 +195,11 @@ class MoveBack(Move):
         )
 
     async def wait_for_outcome(self) -> None:
-        """Wait until the write that records the group's move back has succeeded or failed. Otherwise the source cluster
-        could serve the members before the move is durable."""
+        """Wait until the local coordinator's write of the group's failback has succeeded or failed.
+
+        Members' requests must stay paused until then, or they could reach the source cluster before the move is
+        durable.
+        """
         if self._recorded is not None:
             with suppress(RaylogError):
                 await asyncio.shield(self._recorded)

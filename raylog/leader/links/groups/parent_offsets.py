@@ -45,11 +45,13 @@ class ParentOffsets:
     async def take(
         self, due: Coordinators, offsets: Iterable[GroupOffset], ends: Ends, *, are_ends_final: bool = False
     ) -> None:
-        """Store the primary's committed offsets in the coordinators in ``due``, wherever a group has no local offset.
+        """Import the primary's committed group offsets into the coordinators in ``due``, while a standby is promoted.
 
-        The offsets are capped at ``ends``, the partitions' end offsets. With ``are_ends_final``, existing offsets are
-        capped too: a graceful promotion may have stored them and then been forced before all records were copied.
-        Raises RetryError.
+        An offset is imported only if the group has none for that partition here. It is capped at the partition's end
+        offset in ``ends``.
+
+        ``are_ends_final`` means that no more records will be copied, so offsets already stored are capped too. They can
+        be too high if a graceful promotion imported them and was then forced. Raises RetryError.
         """
         cores = {partition.partition: core for partition, core in due.items()}
         count = self._topics.partition_count(GroupsTopic)

@@ -111,7 +111,10 @@ def _committed_offset(part: Any) -> Any:
 
 
 def code_of(response: Any) -> ErrorCode:
-    """Return a response's top-level error code, or else that of its first entry. Either reveals a wrong coordinator."""
+    """Return the error code that shows whether a group request reached the right coordinator.
+
+    This is the response's top-level error if it has one, and otherwise the code of its first group, topic or partition.
+    """
     if (code := getattr(response, "error_code", ErrorCode.none)) is not ErrorCode.none:
         return ErrorCode(code)
     for name in ("groups", "results", "topics", "partitions"):

@@ -111,8 +111,12 @@ class SourceGroup:
         return self._commit_locks.setdefault(member_id, asyncio.Lock())
 
     def refused(self, request: Any) -> Answer | None:
-        """Return an error response for a request that cannot wait for the group's move between clusters, so that the
-        member rejoins. Return None for any other request."""
+        """Return an error response if the request must be rejected because its group is moving between clusters, or
+        else None.
+
+        Heartbeat and SyncGroup are rejected during and after the move. Offset commits from the old members are rejected
+        after it. The errors make the member rejoin.
+        """
         is_moving = self.phase in (Phase.HELD, Phase.MOVED)
         if isinstance(request, HeartbeatRequest | SyncGroupRequest) and is_moving:
             return refusal(request, ErrorCode.rebalance_in_progress)
@@ -129,8 +133,11 @@ class SourceGroup:
         return self.phase is Phase.HELD or (self.phase is Phase.GATHERING and isinstance(request, JoinGroupRequest))
 
     def observe_response(self, request: Any, response: Answer, host: str) -> Answer | Payload:
-        """Update the membership from the coordinator's response to a client at ``host``, and return the response to
-        send on."""
+        """Inspect a proxied group request and its response, to track which members are connected to this cluster.
+
+        ``host`` is the client's address. Returns the response for the client, which may be altered, for example to
+        trigger a rebalance before the group moves between clusters.
+        """
         match request, response:
             case JoinGroupRequest(), JoinGroupResponse(error_code=ErrorCode.none):
                 timeout_ms = to_ms(request.rebalance_timeout)
@@ -232,7 +239,8 @@ class SourceGroup:
         await self._changed.wait()
 
     async def wait_to_join(self, request: JoinGroupRequest) -> None:
-        """Hold a member's JoinGroup request until the move has completed or been cancelled."""
+        """Delay a member's JoinGroup request until the group's move between clusters has completed or been
+        cancelled."""
         member_id = request.member_id
         self.joining[member_id] = self.joining.get(member_id, 0) + 1
         self._notify()
@@ -247,8 +255,10 @@ class SourceGroup:
 
     @property
     def late(self) -> list[str]:
-        """The ids of the members that the group's move still waits for: they have neither rejoined nor revoked their
-        partitions."""
+        """The ids of the members that are not yet ready for the group to move between clusters.
+
+        A classic member is ready once it has sent JoinGroup, and a KIP-848 member once it has revoked its partitions.
+        """
         return [
             member_id
             for member_id, member in self.connected.items()

@@ -35,7 +35,11 @@ from raylog.source.records import Place
 def committed(
     request: OffsetCommitRequest, response: OffsetCommitResponse, topics: LinkedTopics, link: str
 ) -> tuple[CommitResponse, tuple[OffsetToCommit, ...]]:
-    """From the source's OffsetCommit response, return the client's response and the offsets to store locally."""
+    """Process the source cluster's response to a forwarded OffsetCommit request.
+
+    Returns the response for the client, and the accepted offsets, which the local coordinator must store too. Commits
+    for topics that exist only in this cluster count as accepted, although the source rejects them.
+    """
     codes, kept = [], []
     for topic, told in zip(request.topics, response.topics, strict=True):
         is_linked = topics.link_of(topic.name or "") == link
