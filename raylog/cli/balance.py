@@ -29,9 +29,9 @@ _VERDICTS: Final = {
     "all_stay": "{wanted} would be enough, but no node can be removed: {staying}",
     "unmeasured": "fewer may be enough, but a leader or gateway has not reported its load yet",
 }
-"""The explanation for each of the controller's scaling verdicts."""
+"""A message template for each code by which the controller explains why it does or does not add or remove nodes."""
 _RESOURCE_NAMES: Final = {"load": "WAL class {wal} is", "gateways": "their gateways are", "cpu": "their CPUs are"}
-"""How to name the most heavily used resource, by its kind."""
+"""The phrase that names the cluster's most heavily used resource in the autoscaling explanation, by resource kind."""
 _STAY_REASONS: Final = {
     "head": "is Ray's head",
     "controller": "runs the controller",

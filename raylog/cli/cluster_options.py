@@ -165,11 +165,14 @@ def cluster_config(
     running: ClusterConfig | None = None,
     **chosen: str | int | None,
 ) -> ClusterConfig:
-    """Build the configuration from the defaults, the file and the options, in increasing order of precedence.
+    """Build the cluster configuration. Command-line options override the file, which overrides the defaults.
 
-    ``joins`` selects the defaults for an existing multi-node Ray cluster. ``running`` is the configuration of an
-    already running cluster, and is used in place of the defaults. In that case, a TOML table such as ``[wal]`` from the
-    file or options replaces the running cluster's table instead of being merged into it. Raises InvalidError.
+    ``joins`` means that Raylog is deployed on an existing Ray cluster, where it listens on all interfaces by default.
+
+    If Raylog is already running, pass its configuration as ``running``. It then takes the place of the defaults. A
+    table such as ``[wal]`` from the file or options replaces the running cluster's whole table.
+
+    Raises InvalidError if the resulting configuration is invalid.
     """
     in_file = {} if config_file is None else read_config_file(config_file)
     given: dict[str, object] = {name: value for name, value in chosen.items() if value is not None}
@@ -198,8 +201,11 @@ def _check_settings(config: ClusterConfig) -> None:
 
 
 def _with_checked_listeners(config: ClusterConfig, named: Collection[str]) -> ClusterConfig:
-    """Return the configuration with absolute paths for the listeners' TLS files. ``named`` lists the settings that the
-    user gave. Raises InvalidError if a listener cannot be used."""
+    """Validate the listeners, and return the configuration with absolute paths for their TLS files.
+
+    ``named`` lists the settings that the user gave explicitly. Raises InvalidError if a listener cannot be used, or if
+    the user combined ``listeners`` with ``--listen`` or ``--advertise``.
+    """
     listeners = listeners_of(config)
     if listener_keys.LISTENERS not in config.broker:
         return config
@@ -224,7 +230,10 @@ def _with_checked_listeners(config: ClusterConfig, named: Collection[str]) -> Cl
 
 
 def _absolute(path: str) -> str:
-    """Make a TLS file's path absolute, keeping symbolic links: Kubernetes and certbot renew a file by changing one."""
+    """Make a TLS file's path absolute without resolving symbolic links.
+
+    Kubernetes and certbot renew a certificate by repointing a link, so a resolved path would miss the renewal.
+    """
     return os.path.normpath(Path(path).absolute())
 
 
@@ -284,9 +293,13 @@ def with_checked_tls(config: ClusterConfig) -> ClusterConfig:
 def with_admin(
     config: ClusterConfig, environ: MutableMapping[str, str]
 ) -> tuple[ClusterConfig, list[CredentialAlteration]]:
-    """Return the configuration with the user of ``RAYLOG_ADMIN`` as a super user, and that user's credentials.
+    """Set up the first administrator from the environment variable ``RAYLOG_ADMIN=NAME:PASSWORD``.
 
-    The variable is removed from the environment, so that no other process gets the password. Raises InvalidError.
+    Returns the configuration with that user added to ``super.users``, and the credentials to create. If the variable is
+    unset, returns the unchanged configuration and no credentials.
+
+    The variable is removed from ``environ``, so that no child process inherits the password. Raises InvalidError if the
+    value is malformed or no listener uses SASL.
     """
     text = environ.pop(ADMIN_VARIABLE, "")
     if not text:

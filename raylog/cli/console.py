@@ -99,10 +99,14 @@ def reserve_address(config: ClusterConfig) -> "socket | None":
     return reserve(config.console)
 
 
-def open_door(
+def open_console(
     bound: "socket", config: ClusterConfig, bootstrap: str, clock: Clock, *, is_alone: bool
 ) -> "ConsoleLauncher":
-    """Open the built-in console once the cluster is serving. ``is_alone`` means that all roles run on this machine."""
+    """Make the web console available on the socket ``bound``. Call this once the cluster is serving.
+
+    The returned launcher starts the console's process when a browser first connects. ``is_alone`` means that the whole
+    cluster runs on this machine, so the console can use the local metrics.
+    """
     from raylog.actors.this_node import ray_address
     from raylog.console.door import ConsoleLauncher
     from raylog.console.registry import Bucket, ConsoleConfig
@@ -127,10 +131,10 @@ def open_door(
 
 
 def write_ca_bundle(config: ClusterConfig) -> Path:
-    """Write a CA bundle of the system's CAs and the server's certificate, which may be self-signed, and return its
-    path.
+    """Write the CA file with which the console verifies the broker's TLS certificate, and return its path.
 
-    If the bundle cannot be written, return the path of the server's certificate instead.
+    The file holds the system's CAs plus the broker's own certificate, which may be self-signed. If the file cannot be
+    written, return the path of the broker's certificate instead.
     """
     own = Path(listeners_of(config)[0].security.certificate)
     of_machine = ssl.get_default_verify_paths().cafile

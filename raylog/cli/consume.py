@@ -67,7 +67,10 @@ def _length(content: bytes | None) -> bytes:
 
 
 def json_line(message: "Message") -> bytes:
-    """Return the record as JSON. Bytes that are not valid UTF-8 go into ``…_base64`` instead."""
+    """Return the record as one line of JSON.
+
+    A key or value that is not valid UTF-8 is encoded in base64, under the name ``key_base64`` or ``value_base64``.
+    """
     record = {
         "topic": message.topic(),
         "partition": message.partition(),

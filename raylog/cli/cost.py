@@ -430,8 +430,10 @@ def _consumed_records(
 
 
 def _by_leader(cluster: Cluster, names: Iterable[str]) -> set[str]:
-    """Return the topics with ``raylog.produce.path=leader``, whose batches always go straight to their leader and never
-    through an upload."""
+    """Return those of the topics ``names`` that have ``raylog.produce.path=leader``.
+
+    Gateways send these topics' batches directly to the leader, even across zones, and never upload them to the bucket.
+    """
     found = settings_of(cluster, [name for name in names if not name.startswith("__")])
     return {
         name

@@ -102,7 +102,10 @@ def doctor(
 
 
 def _options(bootstrap: str) -> str:
-    """Return the options that a suggested command needs in order to reach the same cluster."""
+    """Return the ``-b`` option to add to the commands that the doctor suggests, so that they reach the same cluster.
+
+    The result is empty if ``bootstrap`` is already the default server.
+    """
 
     usual = os.environ.get("RAYLOG_BOOTSTRAP_SERVER", DEFAULT_BOOTSTRAP_SERVER)
     return "" if bootstrap == usual else command("-b", bootstrap)

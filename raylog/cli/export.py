@@ -30,7 +30,8 @@ if TYPE_CHECKING:
 
 
 _LIMITS: Final = frozenset({"max.connections"})
-"""Broker settings whose reported value is one of Raylog's own limits. They are not exported."""
+"""Broker settings to leave out of the exported Kafka configuration, because their values only reflect Raylog's own
+limits."""
 
 
 @on_cluster(10)

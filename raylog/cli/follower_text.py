@@ -10,8 +10,11 @@ from raylog.model.replicated import DetachReport
 
 
 def replication_lines(link: Mapping[str, Any]) -> Iterator[str]:
-    """Describe a standby's contact with its primary and the age of its replicated offsets, from the controller's
-    report."""
+    """Yield a standby cluster's status lines: any replication error, when it last saw its primary, and how old its copy
+    of the group offsets is.
+
+    ``link`` is the controller's status report on the replication from the primary.
+    """
     if link["fault"]:
         yield f"Cannot replicate from the primary: {link['fault']}"
     if "source_seen_s_ago" not in link:  # the controller runs an earlier version

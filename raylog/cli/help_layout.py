@@ -48,7 +48,11 @@ def placeholder(option: Any) -> str:
 
 
 def _tidy_help(command: Any, context: Any) -> None:
-    """Let descriptions wrap at the terminal's width, and replace Python type names such as <bool>, recursively."""
+    """Tidy the help of a command and all of its subcommands.
+
+    Line breaks within paragraphs are removed, so that the text wraps at the terminal's width. Options show placeholders
+    such as VALUE instead of Python type names.
+    """
     command.help = "\n\n".join(paragraphs(command.help))
     for parameter in command.get_params(context):
         if parameter.param_type_name == "option":

@@ -30,8 +30,10 @@ class Interrupts:
         return _SHELL_OFFSET + self._number
 
     def install(self) -> None:
-        """Handle both signals from now on. Call this again whenever other code may have replaced the handlers, as Ray
-        does."""
+        """Install this object's handlers for SIGINT and SIGTERM.
+
+        Ray installs its own handlers, so call this again after any code that may have replaced these.
+        """
         signal.signal(signal.SIGINT, self._handle_signal)
         signal.signal(signal.SIGTERM, self._handle_signal)
 

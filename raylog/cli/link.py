@@ -47,7 +47,8 @@ OwnProperties = Annotated[
         help="A librdkafka property for connecting to the Raylog cluster. Repeatable.",
     ),
 ]
-"""``--property`` without its short form, for commands in which -X configures the source cluster's client."""
+"""The ``--property`` option for connecting to Raylog, without the usual short form ``-X``. Commands that create or
+alter a link use ``-X`` for the source cluster's properties."""
 Topics = Annotated[
     list[str] | None,
     typer.Option("--topic", "-t", metavar="TOPIC", help="Apply only to this topic. Repeatable.", show_default="all"),
@@ -279,8 +280,10 @@ def _show(links: list[dict[str, Any]], *, json: bool) -> None:
 
 
 def _show_plan(what: str, topics: list[tuple[dict[str, Any], list[str]]], *, force: bool = False, json: bool) -> None:
-    """Print a dry run's result. ``what`` is "promoted" or "returned", and ``topics`` pairs each topic with its
-    blockers."""
+    """Print the dry run of a promotion or failback: whether each topic would switch clusters, and what blocks it.
+
+    ``what`` is "promoted" or "returned". ``topics`` pairs each topic's status with the reasons that block it.
+    """
     plan = [
         {
             "topic": topic["topic"],
@@ -350,8 +353,11 @@ def _until_promoted(cluster: Cluster, name: str, topics: Collection[str]) -> Non
 
 
 def _until_groups_left(cluster: Cluster, name: str, states: Collection[str], where: str) -> None:
-    """Wait briefly for the link's consumer groups in ``states`` to move to the other cluster, ignoring blocked groups.
-    ``where`` names the destination in progress messages."""
+    """After a promotion or failback, wait briefly for consumer groups to follow their topics to the other cluster.
+
+    A group counts as still moving while its state is one of ``states``. Groups whose move is blocked are ignored.
+    ``where`` names the destination in progress messages.
+    """
 
     def left() -> list[str]:
         return [

@@ -34,7 +34,8 @@ from raylog.cli.transactions import transactions
 from raylog.model.errors import RaylogError
 
 _USAGE_ERROR: type[Exception] = typer.BadParameter.__mro__[1]
-"""Click's UsageError. Newer versions of Typer include it, and older ones import it."""
+"""Click's UsageError class. It is looked up through Typer, because newer Typer versions bundle their own copy of
+Click."""
 
 EXIT_FAILED = 1
 EXIT_USAGE = 2

@@ -53,9 +53,12 @@ def note(text: str) -> None:
 
 
 def note_until_done(left: Callable[[], list[str]], timeout_s: float, *, sentences_max: int) -> list[str]:
-    """Poll ``left`` until it reports no remaining work or the timeout expires, and return its last result.
+    """Wait for a cluster operation to finish, printing its progress.
 
-    Each distinct message from ``left`` is printed once. ``left`` may raise RetryError while the controller restarts.
+    ``left`` is polled, and returns a message for each piece of unfinished work. Each distinct message is printed once,
+    up to ``sentences_max``. If ``left`` raises RetryError because the controller is restarting, polling continues.
+
+    Returns an empty list if the operation finished, or the last messages if the timeout expired.
     """
     clock, pause = SystemClock(), threading.Event()
     deadline_s = clock.monotonic() + timeout_s

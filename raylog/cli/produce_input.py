@@ -17,8 +17,11 @@ class Line(NamedTuple):
 
 
 class LineError(Exception):
-    """A line cannot become a record. The caller knows how many records it has written, and reports that with the
-    error."""
+    """A line of input cannot be produced as a record.
+
+    The caller uses ``after_writing`` to build the user's error message, which says how many records were already
+    written.
+    """
 
     def __init__(self, number: int, problem: str, remedy: str) -> None:
         self._number = number

@@ -10,7 +10,7 @@ from rich.console import Console
 from rich.markup import escape
 
 from raylog.cli.cluster_options import cluster_config, joined, with_admin, with_settings
-from raylog.cli.console import open_door, reserve_address
+from raylog.cli.console import open_console, reserve_address
 from raylog.cli.interrupts import InterruptedStartError, Interrupts
 from raylog.compiled import FINDER
 from raylog.model.clock import SystemClock
@@ -103,7 +103,7 @@ def _until_interrupted(
         interrupts.install()
         if bound is not None:
             bootstrap = ",".join(_addresses(listeners_of(config)[0], nodes))
-            door = open_door(bound, config, bootstrap, clock, is_alone=is_alone)
+            door = open_console(bound, config, bootstrap, clock, is_alone=is_alone)
         announce(console, config, nodes, "  (Ctrl-C stops it)", page="" if door is None else door.url)
         while not interrupts.wait(_POLL_INTERVAL_S):
             cluster.check()

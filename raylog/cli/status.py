@@ -89,8 +89,11 @@ def _fetch_status(cluster: Cluster, *, show_all: bool) -> dict[str, Any]:
 
 
 def _missing_nodes(cluster: Cluster) -> list[str]:
-    """Return the names of missing nodes. The list is empty if the cluster is not Raylog or the user is not
-    authorised."""
+    """Return the names of nodes that do not respond to the controller, or that left the Ray cluster and were not
+    restarted.
+
+    The list is empty if the cluster is not Raylog or the user is not authorised.
+    """
     with suppress(RaylogError):
         return list(balance_of(cluster).get("missing_nodes", ()))
     return []

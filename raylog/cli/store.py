@@ -101,7 +101,11 @@ def copy(
 
 
 def warn_unflushed(leaders: Collection[int]) -> None:
-    """Warn that a snapshot may be missing records from these leaders, which did not flush for it."""
+    """Warn that a backup, branch or restored topic may lack the latest records.
+
+    ``leaders`` holds the ids of leaders that did not flush their WAL for the snapshot. If there are none, print
+    nothing.
+    """
     if leaders:
         note(
             f"{count(len(leaders), 'leader')} with a file or zones WAL did not flush for this snapshot "

@@ -53,7 +53,10 @@ def reason(move: dict[str, Any], report: dict[str, Any]) -> str:
 
 
 def verdict(pool: dict[str, Any], report: dict[str, Any]) -> str:
-    """Explain why no further moves are planned among a pool's leaders."""
+    """Explain why the balancer plans no further partition moves within ``pool``.
+
+    A pool is an entry of the controller's balance report: a set of leaders among which partitions are balanced.
+    """
     text = _VERDICTS[pool["verdict"]].format(band_percent=percent(report["band"]), moves_max=report["moves_max"])
     full = " The load exceeds the leaders' combined capacity: add leaders." if pool["full"] else ""
     return f"WAL class {', '.join(pool['wal'])}: {text}.{full}"

@@ -1,4 +1,5 @@
-"""Lists a cluster's real brokers, which a load-balanced listener hides behind a single one."""
+"""Lists all brokers of a cluster, even through a load-balanced listener, which advertises only one broker to
+clients."""
 
 from contextlib import suppress
 from dataclasses import dataclass
@@ -23,7 +24,10 @@ class RealCluster:
 
 
 def describe_real_cluster(cluster: Cluster) -> RealCluster:
-    """Describe the cluster. A user without ALTER on the cluster gets only the advertised brokers."""
+    """Return the cluster's id, controller and brokers, including brokers that a load-balanced listener hides.
+
+    Listing hidden brokers needs the ALTER permission on the cluster. Other users get only the advertised brokers.
+    """
     described = cluster.describe()
     controller_id = None if described.controller is None else described.controller.id
     brokers = [
@@ -37,5 +41,8 @@ def describe_real_cluster(cluster: Cluster) -> RealCluster:
 
 
 def broker_count(cluster: Cluster, metadata: "ClusterMetadata") -> int:
-    """Return the number of real brokers. This needs further requests only behind a load balancer."""
+    """Return the number of brokers, including those hidden behind a load balancer.
+
+    ``metadata`` normally lists them all. If it lists the load balancer instead, the controller is queried.
+    """
     return len(describe_real_cluster(cluster).brokers if BALANCER_BROKER_ID in metadata.brokers else metadata.brokers)

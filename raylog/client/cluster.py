@@ -14,7 +14,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
 from raylog.client.connection import ClosedError, Servers, check_connection
-from raylog.client.tokens import has_own_source, token_and_expiry, uses_token
+from raylog.client.tokens import librdkafka_obtains_tokens, token_and_expiry, uses_token
 from raylog.model.config import HostPort
 from raylog.model.errors import InvalidError, RaylogError, RetryError
 from raylog.source.login import TOKEN_URL
@@ -90,8 +90,10 @@ class Cluster(Servers):
 
     @property
     def attempt_s(self) -> float:
-        """The timeout of a single attempt. It leaves time to retry, as librdkafka may not notice that a group
-        coordinator has recovered."""
+        """The timeout for one attempt at a request, normally a quarter of the command's timeout.
+
+        librdkafka may keep waiting after a group coordinator has recovered, so there must be time left for a retry.
+        """
         return max(1.0, self.timeout_s / 4)
 
     @cached_property
@@ -209,8 +211,11 @@ class Cluster(Servers):
         return RetryError(text) if is_passing else InvalidError(text)
 
     def _diagnose_no_response(self) -> RaylogError:
-        """Diagnose why librdkafka got no response. It reports an unavailable broker and failed authentication in the
-        same way."""
+        """Find out why a librdkafka request got no response, and return the error to raise.
+
+        librdkafka reports an unavailable broker and failed authentication in the same way, so this opens a direct
+        connection to tell them apart.
+        """
         try:
             check_connection(replace(self, timeout_s=min(self.timeout_s, _DIAGNOSIS_S_MAX)))
         except (InvalidError, ClosedError) as error:
@@ -225,7 +230,7 @@ class Cluster(Servers):
 
     def _settings(self, settings: Mapping[str, object]) -> dict[str, object]:
         properties: dict[str, object] = {**self.properties}
-        if uses_token(self.properties) and not has_own_source(self.properties):
+        if uses_token(self.properties) and not librdkafka_obtains_tokens(self.properties):
             token_and_expiry(self.properties)  # fail early if the token is missing
             properties.pop(TOKEN_URL, None)
             given = self.properties  # capturing self would create a reference cycle that keeps the client alive

@@ -24,8 +24,8 @@ _SIZE_BYTES = 4
 _FETCH, _HANDSHAKE, _API_VERSIONS, _DESCRIBE_CONFIGS, _AUTHENTICATE = 1, 17, 18, 32, 36
 
 _START_S_MAX = 3.0
-"""How long to retry a broker that refuses connections. Another process on its node takes over the port within this
-time."""
+"""How long to keep retrying a broker that refuses connections. This allows another process on the broker's node to take
+over the port."""
 _PAUSE_S = 0.2
 
 

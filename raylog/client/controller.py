@@ -123,8 +123,11 @@ def followed_source(cluster: Cluster) -> dict[str, Any] | None:
 
 
 def explain_refusal(cluster: Cluster, error: RaylogError) -> RaylogError:
-    """Return a clearer error for a rejected write if the cluster is a standby. librdkafka drops the broker's own
-    message."""
+    """Return the error to show for a rejected write: a "read-only" error if the cluster is a standby, otherwise
+    ``error``.
+
+    The broker's response already explains this, but librdkafka drops that message.
+    """
     is_read_only = isinstance(error, InvalidError) and followed_source(cluster) is not None
     return InvalidError(READ_ONLY) if is_read_only else error
 
@@ -151,17 +154,21 @@ def restore_topic(cluster: Cluster, name: str, at_ms: int = 0, new_name: str = "
 
 
 def branches_of(cluster: Cluster) -> tuple[str, list[Branch]]:
-    """Return the bucket of this cluster's parent, if any, and the cluster's own branches, oldest first.
+    """Return (URL of the parent's bucket, branches of this cluster). The URL is set only if this cluster is itself a
+    branch.
 
-    Costs are not included, as they require a scan of the whole bucket (``raylog.client.facts.bucket``).
+    The branches are listed oldest first. They lack storage costs, which need a scan of the whole bucket
+    (``raylog.client.facts.bucket``).
     """
     seen = _fetch_report(cluster, BRANCH_RESOURCE, "")
     return seen["parent"], [Branch(url=one["url"], age_s=one["age_s"]) for one in seen["branches"]]
 
 
 def parent_fault_of(cluster: Cluster) -> str:
-    """Return why this branch cannot use its parent. The result is empty if there is no problem, or if the cluster is
-    too old to report it."""
+    """If the cluster is a branch that cannot use its parent's bucket, return the reason.
+
+    Returns an empty string if there is no such problem, or if the cluster's version is too old to report it.
+    """
     return str(_fetch_report(cluster, BRANCH_RESOURCE, "parent").get("parent_fault", ""))
 
 
@@ -171,8 +178,10 @@ def tables_of(cluster: Cluster) -> list[dict[str, Any]]:
 
 
 def producers_of(cluster: Cluster) -> list[Producer]:
-    """Return the producers that gateways have seen recently. Producers limited by their own settings come first, then
-    those with the highest throughput."""
+    """Return statistics for the producers that gateways have seen recently.
+
+    Producers whose client settings limit their throughput come first. The rest follow by descending throughput.
+    """
     return by_client(map(Producer.of, _fetch_report(cluster, PRODUCER_RESOURCE, "")))
 
 
@@ -192,8 +201,11 @@ def finish_upgrade(cluster: Cluster) -> None:
 
 
 def _fetch_report(cluster: Cluster, kind: int, name: str) -> Any:
-    """Fetch a controller report, which is the JSON value of the resource's first setting. Raises InvalidError or
-    RetryError."""
+    """Fetch a status report from the controller, by sending DescribeConfigs for the Raylog-specific resource type
+    ``kind``.
+
+    The response carries the report as JSON in its first config value. Raises InvalidError or RetryError.
+    """
     result = describe_resource(cluster, kind, name)
     _check(result, kind)
     return json.loads(result.configs[0].value)

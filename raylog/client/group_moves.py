@@ -15,11 +15,13 @@ from raylog.model.group_config import duration_of
 def planned_moves(
     cluster: Cluster, group: Group, topics: Sequence[str], to: str | None, by: int | None
 ) -> list[dict[str, Any]]:
-    """Plan an offset reset. Return each partition's offset ``before`` and ``after``, the latter clamped to the
-    partition's range.
+    """Plan a reset of a group's offsets, either to the position ``to`` or shifted by ``by``. Nothing is committed.
 
-    ``topics`` is parsed by ``partitions_of``. If it is empty, the plan covers all partitions with committed offsets.
-    Raises InvalidError.
+    Returns a row per partition with the current offset (``before``) and the new one (``after``). The new offset is
+    clamped to the partition's start and end.
+
+    ``topics`` holds ``TOPIC`` or ``TOPIC:PARTITION`` strings. If it is empty, the plan covers all partitions with
+    committed offsets. Raises InvalidError.
     """
     positions = positions_of(cluster, group)
     places = sorted(partitions_of(cluster, topics) if topics else positions)

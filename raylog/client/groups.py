@@ -96,7 +96,10 @@ def _positions(cluster: Cluster, groups: Sequence[Group]) -> dict[str, Positions
     from confluent_kafka import ConsumerGroupTopicPartitions, KafkaException
 
     def request(name: str) -> Future[Any]:
-        """Request one group's offsets, as librdkafka takes one at a time. An invalid name fails only its own future."""
+        """Request one group's committed offsets, because librdkafka accepts only one group per call.
+
+        An invalid group name produces a failed future instead of an exception, so that other groups are unaffected.
+        """
         try:
             asked = [ConsumerGroupTopicPartitions(name)]
             return cluster.admin.list_consumer_group_offsets(asked, request_timeout=cluster.attempt_s)[name]

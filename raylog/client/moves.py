@@ -1,6 +1,6 @@
-"""Moves partitions between leaders.
+"""Moves partitions between leader processes, using Kafka's AlterPartitionReassignments (KIP-455).
 
-It uses Kafka's AlterPartitionReassignments (KIP-455), with leaders named in place of brokers (``LEADER_REPLICAS``).
+Where the request expects a broker id, Raylog takes a leader's id plus the constant ``LEADER_REPLICAS``.
 """
 
 import time
@@ -40,10 +40,10 @@ def _moves_in(response: Any) -> list[dict[str, Any]]:
 
 
 def unfinished_moves(cluster: Cluster, partitions: list[Partition]) -> list[Partition]:
-    """Return the partitions that their new leader has not adopted yet.
+    """Return those of ``partitions`` whose move to another leader has not finished.
 
-    If the gateway cannot confirm that its list of moves is current, return all of them, because a move unknown to the
-    gateway would appear finished.
+    If the gateway cannot confirm that its list of moves is current, return all of ``partitions``. Otherwise a move that
+    the gateway has not heard of would appear finished.
     """
     from kio.schema.errors import ErrorCode
 
@@ -59,10 +59,11 @@ def unfinished_moves(cluster: Cluster, partitions: list[Partition]) -> list[Part
 
 
 def order_moves(cluster: Cluster, partitions: list[Partition], to: int) -> None:
-    """Request that the partitions move to leader ``to``.
+    """Request that the partitions move to the leader with the id ``to``, without waiting for the moves to finish.
 
-    A partition cannot move while a leader is adopting it, as happens after its creation or an earlier move, so its
-    request is retried until the timeout. Raises InvalidError for the first rejection, or RetryError.
+    Just after a partition's creation or an earlier move, its leader is still adopting it, and the request is rejected.
+    Such requests are retried until the timeout, which raises RetryError. If a partition's move is rejected for any
+    other reason, raises InvalidError.
     """
     from kio.schema.errors import ErrorCode
 

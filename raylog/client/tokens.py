@@ -22,7 +22,7 @@ TOKEN_VARIABLE: Final = "RAYLOG_TOKEN"
 
 
 def mechanism_of(properties: Mapping[str, str]) -> str:
-    """Return the SASL mechanism, for which librdkafka has two names."""
+    """Return the configured SASL mechanism, from either ``sasl.mechanisms`` or ``sasl.mechanism``, or "" if unset."""
     return properties.get("sasl.mechanisms") or properties.get("sasl.mechanism", "")
 
 
@@ -30,7 +30,7 @@ def uses_token(properties: Mapping[str, str]) -> bool:
     return mechanism_of(properties).upper() == OAUTHBEARER
 
 
-def has_own_source(properties: Mapping[str, str]) -> bool:
+def librdkafka_obtains_tokens(properties: Mapping[str, str]) -> bool:
     """Return whether librdkafka obtains tokens itself."""
     return (
         properties.get("sasl.oauthbearer.method", "").lower() == "oidc"
@@ -72,4 +72,4 @@ def token_and_expiry(properties: Mapping[str, str]) -> tuple[str, float]:
 def new_token(properties: Mapping[str, str]) -> str:
     """Return an OAuth token: from the identity provider if one is configured, otherwise from the token file or the
     environment. Raises InvalidError or RetryError."""
-    return request_token(properties).text if has_own_source(properties) else given_token(properties)
+    return request_token(properties).text if librdkafka_obtains_tokens(properties) else given_token(properties)

@@ -92,8 +92,12 @@ class TransactionalProducer:
                 self._producer.poll(STEP_S)
 
     def _finish(self, step: Callable[[float], Any], seconds: float = TIMEOUT_MS_MAX / 1000) -> None:
-        """Retry a transactional call until it completes or ``seconds`` have passed. Each call resumes the same
-        operation."""
+        """Call a librdkafka transaction method, such as ``commit_transaction``, until it succeeds or ``seconds`` have
+        passed.
+
+        Each call has a short timeout, so that Python can handle signals in between. After a retriable error, the next
+        call resumes the same operation.
+        """
         from confluent_kafka import KafkaException
 
         end_s = self._clock.monotonic() + seconds

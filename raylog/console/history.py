@@ -16,9 +16,10 @@ _COARSE_MAX: Final = 1440
 """The number of readings kept at one-minute resolution: one day."""
 _COARSE_MS: Final = 55_000
 _GAP_STEPS: Final = 4
-"""Readings that are more than this many chart steps apart leave a gap."""
+"""A chart shows a gap where two metrics samples are further apart than this multiple of the time between its points."""
 _GAP_MS: Final = 150_000
-"""Readings at most this far apart leave no gap, which allows for the slower sampling of an idle console."""
+"""A chart never shows a gap between metrics samples at most this far apart, because an idle console samples only once a
+minute."""
 
 Latencies = Mapping[str, float]
 """A cumulative Prometheus histogram: the number of requests for each upper latency bound in seconds."""
@@ -57,7 +58,8 @@ class Rates:
 
 
 class History:
-    """Keeps all recent readings, and downsamples older readings to one per minute."""
+    """Stores samples of the cluster's counters for the charts: every recent sample, and one per minute of the older
+    ones."""
 
     def __init__(self, readings: Iterable[Reading] = ()) -> None:
         self._fine: deque[Reading] = deque(maxlen=_FINE_MAX)
@@ -79,7 +81,10 @@ class History:
         return [*(reading for reading in list(self._coarse) if reading.at_ms < begin_ms), *self._fine]
 
     def begin_ms(self, earliest_ms: int, latest_ms: int) -> int:
-        """Return a chart's start time: the first reading since ``earliest_ms``, but no later than ``latest_ms``."""
+        """Return the time at which a chart should start: that of the first metrics sample since ``earliest_ms``.
+
+        The result is at most ``latest_ms``, so that the chart has a minimum time span even with few samples or none.
+        """
         readings = self.since(earliest_ms)
         return min(latest_ms, max(earliest_ms, readings[0].at_ms)) if readings else latest_ms
 
@@ -87,7 +92,10 @@ class History:
         return [reading for reading in self.readings if reading.at_ms >= at_ms]
 
     def rates(self, begin_ms: int, end_ms: int, points: int) -> list[Rates]:
-        """Return the rates as at most ``points`` chart points. A gap is a point without rates."""
+        """Return the throughput and latency from ``begin_ms`` to ``end_ms``, as at most ``points`` chart points.
+
+        Where metrics samples are missing, a point's values are None, and the chart shows a gap.
+        """
         step_ms = max(1, (end_ms - begin_ms) // points)
         last_of_step = {(reading.at_ms - begin_ms) // step_ms: reading for reading in self.since(begin_ms)}
         chosen = list(last_of_step.values())

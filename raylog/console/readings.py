@@ -33,7 +33,8 @@ Source = Callable[[], Reading]
 
 class Sampler:
     def __init__(self, sources: Sequence[Source], history: History, clock: Clock) -> None:
-        """Each reading comes from the first of ``sources`` that succeeds."""
+        """``sources`` are alternative ways to read the cluster's counters. Each sample uses the first one that
+        succeeds."""
         self._sources = sources
         self._history = history
         self._clock = clock
@@ -51,7 +52,7 @@ class Sampler:
             await self._clock.sleep(left)
 
     async def run(self) -> None:
-        """Take readings until cancelled."""
+        """Sample the cluster's counters for the charts until cancelled, more often while the console is in use."""
         while True:
             await self._read()
             if self._clock.monotonic() - self._last_request_s < _IDLE_AFTER_S:

@@ -34,7 +34,8 @@ _HEADERS_MAX: Final = 50
 _CONTROL: Final = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f]")
 Row = dict[str, Any]
 _WINDOW_MAX: Final = 2000
-"""The maximum number of records in the first window, across all partitions. Windows grow until the page is full."""
+"""The maximum number of records that a search scans in its first pass, across all partitions. Further passes scan
+larger offset ranges, until the page of results is full."""
 _GROWTH: Final = 4
 _GROWTH_MAX: Final = 256
 
@@ -195,8 +196,11 @@ class Wanted:
         return lambda content: exact in content or small in content.lower()
 
     def select_matches(self, count: int, found: Iterable[Found]) -> Looked:
-        """Return display rows for the records in ``found`` that contain the search text, up to a page plus one row per
-        partition. ``count`` is the number of records scanned, for the progress display."""
+        """Return display rows for the records in ``found`` that contain the search text.
+
+        Each partition contributes at most a full page of rows, plus one that marks where the next page starts.
+        ``count`` is the number of records scanned, for the progress display.
+        """
         is_in = self.batch_filter
         own: defaultdict[int, list[Found]] = defaultdict(list)
         for each in found:

@@ -120,7 +120,7 @@ class ConsoleServer:
         self._streams = 0
 
     async def start(self, tls: ssl.SSLContext | None) -> web.AppRunner:
-        """Serve until the runner is cleaned up."""
+        """Start the HTTP server and return its aiohttp runner. Call the runner's ``cleanup`` to stop the server."""
         app = web.Application(client_max_size=_BODY_BYTES_MAX, middlewares=[self._guard])
         app.on_response_prepare.append(_add_headers)
         app.on_cleanup.append(self._end_threads)

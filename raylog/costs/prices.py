@@ -118,7 +118,11 @@ class PriceFile:
         return _region(table, f"{provider} {name}", self._machines, self.as_of)
 
     def region_of(self, store: str) -> Region:
-        """Return the first listed region of the bucket's provider, because a bucket URL may not identify its region."""
+        """Return the prices to assume for the bucket URL ``store``.
+
+        A URL identifies the cloud provider but not always the region, so this uses the provider's first region in the
+        price file.
+        """
         return self.region(_PROVIDERS.get(store.partition(":")[0], "aws"))
 
 

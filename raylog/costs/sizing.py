@@ -36,8 +36,8 @@ _COMPACTION_S: Final = 6.5
 """CPU seconds per GiB rewritten by object compaction, from the traffic benchmark."""
 _GATEWAY_CPUS: Final = 0.15
 _LEADER_CPUS: Final = 0.1
-"""The fixed CPU use of an active process in the traffic benchmark. Its bucket request rate depends on the flush
-interval, not on throughput."""
+"""The CPU cores that an active process uses regardless of throughput, as measured in the traffic benchmark. This part
+is fixed because the rate of bucket requests depends only on the flush interval."""
 _NODE_CPUS: Final = 0.1
 _NODE_GIB: Final = 2.0
 """Per-node overhead of the operating system, Ray, the controller and the spare workers."""
@@ -91,9 +91,10 @@ class Utilisation:
 
 
 def utilisation(peak: Workload, layout: Layout, machine: Machine, region: Region) -> Utilisation:
-    """Return the busiest node's utilisation after a lost zone's clients and leaders have moved to the other zones.
+    """Estimate the busiest node's resource utilisation at peak load if one availability zone fails.
 
-    The Ray head is assumed to survive, because that leaves the fewest nodes for leaders.
+    The failed zone's clients and leaders move to the other zones. The Ray head is assumed to survive. That is the worst
+    case, because the head usually runs no leaders.
     """
     zones = max(1, peak.zones - 1)
     nodes = layout.nodes // peak.zones * zones

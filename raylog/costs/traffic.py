@@ -37,11 +37,12 @@ _PUTS_PER_JOB: Final = 2.5
 and add it to the index."""
 _EARLY_BYTES_S: Final = 2 * MIB
 _EARLY_SPEEDUP: Final = 6
-"""The factor by which a writer flushes more often while it has unused PUT budget and its throughput is below
-``_EARLY_BYTES_S`` (``raylog.storage.flush_pace``)."""
+"""How many times more often than its flush interval a writer may flush, while it has PUTs saved up from idle periods.
+This applies only below the throughput ``_EARLY_BYTES_S`` (``raylog.storage.flush_pace``)."""
 _EARLY_PUTS_IN_FLIGHT: Final = 2
 _HEDGED_SHARE: Final = 0.05
-"""A PUT of an object WAL is sent again when it is slower than the 95th percentile (``raylog.storage.stores.race``)."""
+"""The fraction of an object WAL's PUTs that are sent twice. A PUT is repeated when it is slower than the 95th
+percentile (``raylog.storage.stores.race``)."""
 _ZONES_WAL_PUT_S: Final = 0.006
 """The modelled PUT latency of S3 Express. Until a record's first PUT completes, a zones WAL includes the record again
 in every further write."""
@@ -58,13 +59,13 @@ class Workload:
     batch_bytes: float
     """The mean size of a batch."""
     retention_s: float | None = None
-    """None models a cluster that is too new for retention or index size to matter."""
+    """How long records are retained. None models a cluster that is too new for retention or index size to matter."""
     zones_per_partition: float | None = None
     """The average number of zones with consumers of a partition. None if groups assign partitions independently."""
 
     @property
     def cross_zone_share(self) -> float:
-        """The share of the bytes whose leader is in another zone than a given client."""
+        """The fraction of a client's traffic that belongs to partitions whose leader is in a different zone."""
         return (self.zones - 1) / self.zones
 
     @property
@@ -88,12 +89,12 @@ class Layout:
     wal: WalClass
     path: ProducePath = "auto"
     has_saved_puts: bool = False
-    """Whether writers still have PUT budget that accumulated while idle, as in the first minutes of a benchmark."""
+    """Whether writers may flush early because they skipped PUTs while idle, as in the first minutes of a benchmark."""
     put_s: float = 0.0
     """The PUT latency, if it is known to be high. High latency limits early flushes and causes hedged requests."""
     rewritten_share: float | None = None
-    """The fraction of produced bytes that object compaction rewrote, for a period too short to average over its jobs.
-    None assumes a steady state."""
+    """The measured fraction of produced bytes that object compaction rewrote. Set it to model a short period, in which
+    too few compaction jobs ran to reach the average. None assumes a steady state."""
     limits: Limits = field(default_factory=Limits)
 
     @property
@@ -131,7 +132,11 @@ class Traffic:
 
 
 def traffic(load: Workload, layout: Layout, region: Region) -> Traffic:
-    """Predict the workload's traffic. The region's prices are used only to choose the automatic produce path."""
+    """Predict the network traffic and bucket requests that a workload causes on a cluster.
+
+    The region's prices decide only whether gateways send batches directly to leaders in other zones, or upload them to
+    the bucket because that is cheaper.
+    """
     uploads = _uploads(load, layout, region)
     slots = _slots(load, layout, uploads)
     compaction = _compaction(load, layout, uploads, slots)
@@ -209,7 +214,10 @@ def _leader_shares(load: Workload, layout: Layout) -> list[float]:
 
 
 def _slots(load: Workload, layout: Layout, uploads: _Objects) -> _Objects:
-    """Model the leaders' slots, which contain references to uploaded batches and the data of all other batches."""
+    """Estimate the bytes and objects per second that all leaders flush to the bucket.
+
+    Batches in ``uploads`` are already in the bucket, so a flush only refers to them, and their bytes are not counted.
+    """
     bytes_s = load.bytes_s - uploads.bytes_s
     leaders = min(layout.all_leaders, load.partitions)
     batches_hz = load.bytes_s / load.batch_bytes / leaders
@@ -227,10 +235,11 @@ def _objects_hz(bytes_s: float, batches_hz: float, layout: Layout, may_be_early:
 
 
 def _sends_per_object(layout: Layout) -> float:
-    """Return the average number of PUTs per object, including hedged requests.
+    """Return the average number of PUTs sent per object. It exceeds 1 for an object WAL, which sends a duplicate of any
+    slow PUT (hedging).
 
-    A bucket slower than the maximum hedge delay causes more hedging. Latency is assumed to be exponentially
-    distributed.
+    The wait before a duplicate has an upper limit, so a very slow bucket causes more duplicates. Latency is assumed to
+    be exponentially distributed.
     """
     if layout.wal.kind != "object":
         return 1.0
@@ -302,8 +311,9 @@ def _leaders_per_upload(load: Workload, layout: Layout, uploads: _Objects) -> fl
 def _consumer_reads(load: Workload, layout: Layout, uploads: _Objects, slots: _Objects) -> tuple[float, float]:
     """Return the bytes and GETs per second that gateways read from the bucket for consumers.
 
-    Each zone except the writer's fetches an object once, regardless of fan-out. The leader's own zone also fetches its
-    slots if they alternate with uploads, because one read plan then covers both.
+    Each zone fetches an object at most once, however many consumers read it. The zone that wrote the object normally
+    does not fetch it. The exception is a leader's slots when gateways also write uploads: one read plan then covers
+    both, so the leader's own zone fetches the slots too.
     """
     if layout.wal.kind != "object":
         return 0.0, 0.0

@@ -66,7 +66,10 @@ def _offsets(
     newest: Mapping[Partition, int],
     listed: Callable[[int], dict[Partition, int]],
 ) -> Mapping[Partition, int]:
-    """Convert a bound to offsets. Partitions that the bound does not mention are omitted."""
+    """Convert the ``start`` or ``end`` argument of a read, such as "earliest" or a time, to an offset per partition.
+
+    If the argument is a mapping of explicit offsets, the result has only the partitions that it lists.
+    """
     if bound == "earliest":
         return oldest
     if bound == "latest":

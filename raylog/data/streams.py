@@ -51,10 +51,11 @@ class Progress:
     def next_window(
         self, read: Callable[[Offsets, Offsets], Dataset], records_max: int, window_s: float
     ) -> tuple[Offsets, Dataset] | None:
-        """Wait for the next window, and return its end offsets and the dataset from ``read(starts, ends)``.
+        """Wait until the stream's next micro-batch (window) is due. Return its end offsets and the dataset from
+        ``read(starts, ends)``.
 
-        A window closes when ``records_max`` records are pending, or when any are pending and ``window_s`` seconds have
-        passed since the previous window. Returns None if no window closes within an hour.
+        A window is due once ``records_max`` records are pending. A smaller, non-empty one is due ``window_s`` seconds
+        after the previous window. Returns None if no window is due within an hour.
         """
         asked_s = self._clock.monotonic()
         while (now_s := self._clock.monotonic()) - asked_s < _IDLE_COMMIT_INTERVAL_S:
@@ -105,9 +106,11 @@ class Progress:
 
 
 def window_ends(starts: Offsets, ends: Offsets, records_max: int) -> Offsets:
-    """Return end offsets that limit a window to about ``records_max`` records.
+    """Return the offsets at which a stream's next micro-batch (window) should end, so that it has no more than about
+    ``records_max`` records.
 
-    Each partition contributes the same fraction of its backlog, so that all partitions catch up together.
+    Each partition's backlog runs from ``starts`` to ``ends``. All partitions contribute the same fraction of their
+    backlog, so that they catch up together.
     """
     count = sum(ends.values()) - sum(starts.values())
     if count <= records_max:
@@ -125,14 +128,15 @@ def stream(
     client_config: Mapping[str, str] | None = None,
     **read_args: Any,
 ) -> "Iterator[Window]":
-    """Yield a topic's records in windows, starting at the group's offsets. Commit each window before requesting the
-    next.
+    """Consume a topic as an endless series of micro-batches, called windows, starting at the group's committed offsets.
+
+    Each window holds a Ray dataset. Commit each window before requesting the next.
 
     A window holds about ``window_records`` records, or fewer once ``window_s`` seconds have passed since the previous
     window. ``read_args``, such as ``values`` and ``columns``, are passed to ``read_topic``.
 
-    If two drivers use the same group and topic, the older driver gets FencedError when it commits. Raises RetryError or
-    InvalidError.
+    If two programs stream the same topic with the same group, the older one gets FencedError when it commits. Raises
+    RetryError or InvalidError.
     """
     if window_records < 1:
         raise InvalidError(f"A window cannot have {window_records} records: set window_records to 1 or more.")
@@ -174,7 +178,8 @@ def stream(
 
 
 class Window:
-    """A bounded part of a stream. ``dataset`` holds its records, in the format of ``read_topic``."""
+    """One micro-batch of a topic's records, as yielded by ``stream``. ``dataset`` holds the records as a Ray dataset,
+    in the format of ``read_topic``."""
 
     def __init__(self, dataset: Dataset, cluster: Cluster, commit: Callable[[Callable[[], Records]], None]) -> None:
         self.dataset = dataset

@@ -48,10 +48,11 @@ def fields_of(fields: pa.StructType, values: pa.Array) -> pa.Array:
 
 
 def _read(fields: pa.StructType, values: pa.Array) -> pa.Array:
-    """Parse all values in one call to Arrow's JSON parser.
+    """Parse all JSON values in one call to Arrow's parser, and return one row per value.
 
-    Each value is wrapped in its own object, so it cannot swallow part of the next value and yields at least one row. If
-    the row count equals the value count, every value therefore held exactly one object.
+    The parser takes a single buffer, in which a malformed value could run into the next. To prevent that, each value is
+    wrapped as ``{"v": value}`` and so yields at least one row. Extra rows mean that a value held several objects, which
+    raises ValueError.
     """
     lines = pc.binary_join_element_wise(b'{"v":', pc.fill_null(values, b"null"), b"}\n", b"")
     data = lines.buffers()[2]

@@ -60,7 +60,10 @@ def check_topics(cluster: Cluster, topics: Iterable[str]) -> None:
 
 
 def staged(ds: Dataset, key: str | None) -> Dataset:
-    """Serialise the rows into records, in order, and keep them in Ray's object store. Dataset errors propagate."""
+    """Compute the dataset and serialise its rows into Kafka records, in order, ready to be produced.
+
+    Returns a materialised dataset of those records, held in Ray's object store. Errors from computing ``ds`` propagate.
+    """
     if not isinstance(ds, Dataset):
         raise InvalidError(
             f"Only a Ray Dataset can be written to a topic, not a {type(ds).__name__} object: await or call it first, "

@@ -87,9 +87,10 @@ def records_of(table: pa.Table, key: str | None = None) -> pa.Table:
 
 
 def _has_bytes(table: pa.Table) -> bool:
-    """Return whether the ``value`` column holds raw record values.
+    """Return whether the table has a binary ``value`` column, which is produced unchanged instead of as JSON.
 
-    Ray cannot infer the column's type for a block that contains only tombstones, so a null type may count too.
+    If all rows are tombstones, Ray gives that column the null type. This counts as binary, provided that the table has
+    only the standard record columns.
     """
     if "value" not in table.column_names:
         return False

@@ -44,7 +44,8 @@ class Node:
     """How far the node's clock is ahead of this machine's."""
 
     def now(self, name: str, by: str = "") -> dict[str, float]:
-        """Return a gauge's value in the last sample, grouped by the label ``by``."""
+        """Return the gauge ``name`` from the node's latest metrics scrape, summed for each value of the label
+        ``by``."""
         found: defaultdict[str, float] = defaultdict(float)
         for one, value in self.last.items():
             if one.name == name:
@@ -52,8 +53,10 @@ class Node:
         return dict(found)
 
     def increase(self, name: str, by: str = "", **labels: str) -> dict[str, float]:
-        """Return a counter's increase between the samples, for the series that match ``labels``, grouped by the label
-        ``by``."""
+        """Return how much the counter ``name`` grew between the doctor's two scrapes of this node.
+
+        Only series that match ``labels`` count. They are summed for each value of the label ``by``.
+        """
         found: defaultdict[str, float] = defaultdict(float)
         for one, value in self.last.items():
             own = dict(one.labels)
@@ -68,7 +71,10 @@ class Node:
         return sum(self.increase(name, **labels).values())
 
     def mean(self, name: str, **labels: str) -> tuple[float, float]:
-        """Return the mean and the count of a histogram's observations between the samples."""
+        """Return (mean, count) of the values that a histogram recorded between the doctor's two scrapes of this node.
+
+        Both are 0 if it recorded none.
+        """
         number = self.total(f"{name}_count", **labels)
         return (self.total(f"{name}_sum", **labels) / number if number else 0.0), number
 
@@ -95,9 +101,10 @@ class BucketFacts:
     lacks_metadata: bool = False
     """Whether the bucket has objects but no metadata log."""
     parent_fault: str = ""
-    """Why this branch has lost its parent, with the remedy."""
+    """If the bucket belongs to a branch that cannot use its parent, the reason and the remedy. Otherwise empty."""
     write_fault: str = ""
-    """What is wrong with conditional writes, as the end of a sentence about the bucket."""
+    """How the bucket failed the test of conditional writes, worded to follow "The store ...". Empty if no fault was
+    found."""
     clock_ahead_s: float | None = None
     """A conservative estimate of how far the bucket's clock is ahead of this machine's, or None if unknown."""
     settings: BucketSettings | None = None
@@ -166,7 +173,11 @@ class Topic:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Waiting:
-    """A group's backlog in a topic: records that existed at the first sample and were still uncommitted at the last."""
+    """A consumer group's backlog in one topic.
+
+    The doctor samples the cluster twice, a few seconds apart. A partition counts only if, at the second sample, the
+    group has still not committed all the records that existed at the first.
+    """
 
     topic: str
     records: int
@@ -260,7 +271,7 @@ class ClusterFacts:
     """The recent traffic between zones by client, topic and cause, the largest first."""
     branches: Sequence[Branch] = ()
     parent_fault: str = ""
-    """Why this branch has lost its parent, with the remedy."""
+    """If the cluster is a branch that cannot use its parent, the reason and the remedy. Otherwise empty."""
     nodes: Sequence[Node] = ()
     """The nodes whose metrics could be read."""
     access: Access | None = None
@@ -272,7 +283,7 @@ class ClusterFacts:
 
     @property
     def start(self) -> str:
-        """The command that starts this kind of cluster."""
+        """The start command to suggest in advice: ``raylog serve`` for a single node, otherwise ``raylog start``."""
         has_one_node = (self.balance or {}).get("has_one_node", len(self.brokers) <= 1)
         return "raylog serve" if has_one_node else "raylog start"
 

@@ -100,7 +100,11 @@ _checks: Final[defaultdict[type, dict[str, Callable[[Any], Iterable[Finding]]]]]
 
 
 def checks(facts: type[FactsT]) -> Callable[[Callable[[FactsT], Iterable[Finding]]], Any]:
-    """Register a function as a check for this type of facts. The function's name becomes the check's public id."""
+    """Return a decorator that registers a function as a ``raylog doctor`` check.
+
+    ``facts`` is the type of the check's input: ``ClusterFacts`` or ``BucketFacts``. The function's name becomes the
+    check's public id.
+    """
 
     def register(check: Callable[[FactsT], Iterable[Finding]]) -> Callable[[FactsT], Iterable[Finding]]:
         _checks[facts][check.__name__.replace("_", "-")] = check

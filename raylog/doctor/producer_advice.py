@@ -1,8 +1,8 @@
-"""Recommends changes for a producer that is limited by its own settings, and estimates the resulting throughput.
+"""Recommends changes for a producer whose settings limit its throughput, and estimates the throughput afterwards.
 
-Throughput is the number of requests in flight, times their size, divided by the response time. The number in flight is
-capped, at five for idempotent producers. So larger requests and faster responses help, and so do virtual broker ids,
-because the cap applies per broker id.
+Throughput is the number of requests in flight, times their size, divided by the response time. Clients cap the requests
+in flight per broker, at five for idempotent producers. Three things therefore help: larger requests, faster responses,
+and virtual broker ids, by which Raylog advertises one broker as several.
 """
 
 from collections.abc import Iterator, Mapping
@@ -44,7 +44,7 @@ class _Settings:
     partitions_per_broker_id: int = 0
     """The partitions that the library needs per virtual broker id, or 0 if virtual ids are not recommended for it."""
     brokers_condition: str = ""
-    """When virtual broker ids apply, if not always."""
+    """Text appended to the advice about ``brokers=N`` if it has a precondition, such as a minimum library version."""
 
 
 _LIBRDKAFKA: Final = _Settings(
@@ -82,8 +82,10 @@ class Advice:
 
 
 def advice(producer: Producer) -> list[Advice]:
-    """Return recommendations, client settings first. The list is empty if the producer is not limited or no change
-    would help much."""
+    """Return recommendations that would raise the producer's throughput, with changes to client settings first.
+
+    The list is empty if the producer's settings are not its bottleneck, or if no change would help much.
+    """
     if not producer.waiting_s or producer.latency_s > _LATENCY_S_MAX:
         return []
     words = next((own for name, own in _BY_SOFTWARE.items() if producer.software.startswith(name)), _OTHERS)
@@ -96,7 +98,11 @@ def advice(producer: Producer) -> list[Advice]:
 
 
 def _client_changes(producer: Producer, words: _Settings) -> Iterator[Advice]:
-    """Recommend larger requests and virtual broker ids together, because their effects multiply."""
+    """Yield at most one recommendation of client settings that would raise the producer's throughput.
+
+    It may advise larger requests, and ``brokers=N`` in the client id, which allows more requests in flight. The two are
+    combined because their gains multiply. ``words`` has the setting names of the producer's client library.
+    """
     steps, request_bytes = [], producer.request_bytes
     if request_bytes < _LARGE_BYTES:
         steps.append(f"set {words.batches}")
@@ -114,9 +120,10 @@ def _client_changes(producer: Producer, words: _Settings) -> Iterator[Advice]:
 
 
 def _virtual_ids(producer: Producer, words: _Settings) -> int:
-    """Return how many virtual broker ids the producer would write to if it added ``brokers=N`` to its client id.
+    """Return how many broker ids the producer would write to if it added ``brokers=N`` to its client id.
 
-    Each id allows more requests in flight. Returns 0 if the producer would gain nothing or already sets ``brokers``.
+    That option makes Raylog advertise each broker under several ids, so the client keeps more requests in flight.
+    Returns 0 if the producer would gain nothing or already uses the option.
     """
     if not producer.is_on_bucket or not words.partitions_per_broker_id or requested_brokers(producer.client_id):
         return 0

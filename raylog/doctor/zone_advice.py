@@ -83,7 +83,10 @@ class ZoneCost:
 
 
 def zone_costs(crossings: Iterable[Crossing], dollars_per_gib: float) -> list[ZoneCost]:
-    """Merge the gateways' reports, add prices and remedies, and return them with the largest first."""
+    """Sum the cross-zone traffic that gateways report, by client, topic and cause.
+
+    Returns the totals, largest first, each with its monthly cost and advice on how to avoid it.
+    """
     rates: defaultdict[tuple[str, str | None, str], float] = defaultdict(float)
     for one in crossings:
         rates[one.cause, one.client_id, one.topic] += one.bytes_per_s

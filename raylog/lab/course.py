@@ -36,7 +36,7 @@ _PROMOTED_S_MAX: Final = 150
 _KAFKA: Final = "kafka"
 
 
-class Course:
+class EventExecutor:
     """Executes an experiment's events, and tracks which cluster serves its topics and clients.
 
     In this base class the topics never migrate. Exiting the context stops any processes that it started.
@@ -59,19 +59,25 @@ class Course:
         self.started.close()
 
     def wait_for_turn(self, event: Event) -> None:
-        """Wait until the event's prerequisites have completed. Raises RaylogError."""
+        """Block until an experiment event may run. This base class returns immediately.
+
+        A migration overrides it to wait for its earlier steps, and raises RaylogError if one of them failed.
+        """
 
     def execute(self, event: Event, on_disruption: Disruption) -> None:
-        """Execute an event to completion, calling ``on_disruption`` when leaders stop without a handover. Raises
-        RaylogError."""
+        """Carry out one of the experiment's events, such as killing a node, and wait for it to finish.
+
+        Calls ``on_disruption`` whenever the event stops leaders abruptly, so that the report can attribute the outage
+        to the event. Raises RaylogError.
+        """
         self.cluster.execute(event, on_disruption)
 
     def cut_short(self) -> None:
-        """Cancel all long-running events because the run is ending."""
+        """End any injected faults that are still active, such as a pause, because the experiment is stopping."""
         self.cluster.cut_short()
 
 
-class Move(Course, ABC):
+class Move(EventExecutor, ABC):
     """A migration of topics and clients to another cluster. Each step waits for the previous one, and is skipped if
     that failed."""
 

@@ -361,7 +361,10 @@ def _check_event_supported(table: Table, event: Event, cluster: LocalCluster | R
 
 
 def _update_live_nodes(table: Table, event: Event, present: set[str]) -> None:
-    """Update the set of nodes that are up after the event. Raises InvalidError."""
+    """Update ``present``, the names of the nodes that are up, for an experiment event that may add or remove a node.
+
+    Raises InvalidError if the event adds a node that is already up, targets one that is down, or removes the head.
+    """
     if event.kind is Kind.ADD:
         if event.node in present:
             raise table.wrong("node", f"a name not in use at that time (in use: {', '.join(sorted(present))})")

@@ -48,8 +48,11 @@ def start_guardian(mark: str) -> subprocess.Popen[bytes]:
 
 @contextlib.contextmanager
 def guarded(name: str) -> Iterator[Mapping[str, str]]:
-    """Yield environment variables that mark processes to be killed when the context exits or this process dies.
-    ``name`` must be unique per context."""
+    """Ensure that child processes are killed when the context exits or this process dies.
+
+    Yields environment variables to pass to the children, by which a watchdog process finds them. ``name`` must be
+    unique per context.
+    """
     mark = f"{os.getpid()}-{name}"
     guardian = start_guardian(mark)
     try:

@@ -74,7 +74,7 @@ class LocalLab:
         self._ray.close()
 
     def cut_short(self) -> None:
-        """Cancel all long-running events because the run is ending."""
+        """End any injected faults that are still active, such as a pause, because the experiment is stopping."""
         self._ended.set()
 
     def counts(self) -> Counts:
@@ -135,7 +135,10 @@ class LocalLab:
         self._retry_step(partial(self._ray.raylog, "upgrade", "finish", "--yes", "--bootstrap-server", self.bootstrap))
 
     def _retry_step(self, step: Callable[[], object]) -> None:
-        """Retry an upgrade step, which the cluster rejects until the previous node's roles are running again."""
+        """Run one step of a rolling upgrade, retrying if the cluster rejects it.
+
+        Rejections are expected until Raylog's processes are running again on the node that was restarted last.
+        """
         for _ in range(_REFUSALS_MAX):
             with contextlib.suppress(RetryError):
                 step()
@@ -170,7 +173,11 @@ class LocalLab:
         raise RetryError(f"No target process was found for '{event.label}'.")
 
     def _running(self, event: Event) -> list[psutil.Process]:
-        """Return all processes of a node, or one process of the event's role."""
+        """Return the running processes that a fault event targets.
+
+        If the event names a role, such as leader, return at most one process of that role. Otherwise return all
+        processes of the event's node.
+        """
         nodes = [self._nodes[event.node]] if event.node else list(self._nodes.values())
         if not event.role:
             return nodes[0].family()
@@ -218,7 +225,8 @@ class RunningLab:
         return
 
     def cut_short(self) -> None:
-        """Do nothing: a drain in progress continues after the run."""
+        """Do nothing when the experiment is interrupted. The only event on an existing cluster is a drain, which is
+        left to finish."""
 
     def counts(self) -> Counts:
         """Return bucket request counts. Raises RetryError if a node's metrics endpoint is unavailable."""

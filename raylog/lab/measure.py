@@ -71,7 +71,10 @@ class _Lines:
 
 
 def measure(lines: Sequence[Event], experiment: Experiment, machine: Mapping[str, str]) -> Outcome:
-    """Compute the outcome. ``lines`` must be the whole journal of a run that has ended."""
+    """Compute an experiment's results: throughput, latency, leaderless periods, costs and anomalies.
+
+    ``lines`` must be the complete journal (event log) of a finished run.
+    """
     seen = _sort(lines)
     history = history_of(iter(lines))
     anomalies = check(history)
@@ -188,7 +191,11 @@ def _latencies(times: Iterable[Times], seconds: float) -> list[tuple[float, floa
 def _latencies_by_load(
     times: Mapping[str, Times], topics: Mapping[str, str], experiment: Experiment, seconds: float
 ) -> dict[str, list[tuple[float, float]]]:
-    """Return the latencies of each load by the name of its topics. Empty when there is only one load."""
+    """Split an experiment's produce latencies by workload, keyed by the name of the topics that each workload writes
+    to.
+
+    Each entry is (scheduled time, latency in ms). The result is empty if all workloads write to the same topics.
+    """
     loaded = dict.fromkeys(load.topics for load in experiment.loads)
     if len(loaded) < 2:
         return {}
@@ -307,7 +314,11 @@ def longest_waits(records: Iterable[tuple[Part, Times]], marks: Sequence[Mark]) 
 
 
 def _waits(times: Iterable[tuple[float, float]]) -> Iterator[tuple[float, float]]:
-    """Yield each stall's start and end, given each record's (acknowledged, scheduled) times."""
+    """Yield (start, end) of the wait that preceded each acknowledgement in one partition.
+
+    ``times`` holds each record's (acknowledgement time, scheduled send time). A wait starts at the previous
+    acknowledgement, or when the next record is due if none was outstanding.
+    """
     ordered = sorted(times)
     first_due = list(accumulate((due for _, due in reversed(ordered)), min))[::-1]
     last = 0.0

@@ -66,8 +66,10 @@ def counts_in_windows(times: Iterable[float], count: int, window_s: float) -> li
 
 
 def at_windows_end(samples: Sequence[tuple[float, float]], count: int, window_s: float) -> list[float | None]:
-    """Return the newest sample at the end of each window, or None if it is older than two windows. Samples are (time,
-    value), in the order of time."""
+    """Resample chronological (time, value) pairs into ``count`` consecutive windows of ``window_s`` seconds.
+
+    Each window gets the last value sampled before its end, or None if neither it nor the previous window has a sample.
+    """
     times = [at for at, _ in samples]
     found: list[float | None] = []
     for number in range(count):
@@ -109,8 +111,12 @@ class Absence:
 def absences(
     logs: Mapping[Part, Sequence[Found]], times: Mapping[str, Times], blows: Iterable[Disruption]
 ) -> list[Absence]:
-    """Return the leaderless periods, sorted by end time. ``logs`` must be complete. ``times`` is keyed by record
-    value."""
+    """Return the periods in which a partition's producers waited for a new leader, sorted by end time.
+
+    Leader changes are found from the leader epochs in ``logs``, which must be complete. ``times`` maps each record's
+    value to its scheduled and acknowledged times. ``blows`` lists the injected faults to which a period may be
+    attributed.
+    """
     known = sorted(blows)
     found = [
         Absence(partition=str(part), begin=begin, end=end, cause=_cause(begin, end, known))
@@ -131,7 +137,11 @@ def _spans(log: Sequence[Found], times: Mapping[str, Times]) -> Iterator[tuple[f
 
 
 def _cause(begin: float, end: float, blows: Sequence[Disruption]) -> str:
-    """Return the label of the latest event that could have caused a leaderless period, or ``MOVE``."""
+    """Return the label of the latest injected fault in ``blows`` that could have left a partition leaderless at
+    ``begin``.
+
+    If there is none, return ``MOVE``, which stands for an ordinary partition move.
+    """
     earliest, latest = begin - _BEGINS_LATE_S, min(begin + _BEGINS_EARLY_S, end)
     hits = [one.label for one in blows if earliest <= one.at <= latest]
     return hits[-1] if hits else MOVE

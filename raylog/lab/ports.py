@@ -5,8 +5,9 @@ import socket
 from contextlib import suppress
 
 _PORTS = range(20_000, 32_768)
-"""Above Ray's worker ports (10002 to 19999) and below the ephemeral ports (from 32768 on Linux, 49152 elsewhere). Ray
-binds dozens of ephemeral ports at startup, so one chosen in advance would often be taken."""
+"""The ports to choose from. They lie above Ray's worker ports (10002 to 19999) and below the ephemeral ports (from
+32768 on Linux, 49152 elsewhere). Ray binds dozens of ephemeral ports at startup, so one chosen in advance would often
+be taken."""
 
 
 def free_port() -> int:

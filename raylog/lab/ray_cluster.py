@@ -63,8 +63,11 @@ def folder_store(folder: Path) -> GcsStore:
 
 
 class RayCluster:
-    """A local Ray cluster. ``close`` kills all its processes, regardless of the programs using it, and keeps its stored
-    state."""
+    """A multi-node Ray cluster on this machine.
+
+    ``close`` kills all of the cluster's processes, even if programs are still using it, but keeps the GCS's stored
+    state.
+    """
 
     def __init__(self, folder: Path, store: GcsStore | None = None) -> None:
         """Keep the cluster's files in ``folder``, including the state of Ray's GCS unless ``store`` is given."""
@@ -150,8 +153,12 @@ class RayCluster:
             self._guardian = None
 
     def _forget_earlier_head(self) -> None:
-        """Remove Ray's record of this cluster's previous head. Ray will not start a head at the recorded address while
-        any local process refers to it, as the other nodes do."""
+        """Delete Ray's ``ray_current_cluster`` file if it holds this cluster's address, so that the head can be
+        restarted.
+
+        Ray refuses to start a head at the address in that file while any local process refers to the address, and this
+        cluster's other nodes do.
+        """
         folder = self._env.get("RAY_TMPDIR") or self._env.get("TMPDIR") or "/tmp"
         noted = Path(folder, "ray", "ray_current_cluster")
         with contextlib.suppress(FileNotFoundError):
@@ -259,9 +266,12 @@ class AutoscalingRay(RayCluster):
     def start(
         self, head: str, names: Sequence[str], *, version: int, idle_s: float, own_disks: bool = False
     ) -> RayNode:
-        """Start the head and return its node. The autoscaler may add one node for each of ``names``, and ends a node
-        that has been idle for ``idle_s``. ``version`` is the autoscaler's, 1 or 2. With ``own_disks`` each node has a
-        label ``raylog.io/disk`` with its name."""
+        """Start the head node with Ray's autoscaler, and return that node.
+
+        The autoscaler may add one node for each of ``names``, and removes nodes that are idle for ``idle_s``.
+        ``version`` selects autoscaler version 1 or 2. With ``own_disks``, each node's ``raylog.io/disk`` label is set
+        to the node's name.
+        """
         self.ports = {name: free_port() for name in (head, *names)}
         labels = {
             name: node_labels(name, port, **({"disk": name} if own_disks else {})) for name, port in self.ports.items()

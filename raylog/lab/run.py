@@ -16,7 +16,7 @@ from confluent_kafka import Consumer, KafkaError, KafkaException, TopicPartition
 from raylog.lab.clients.client import Place
 from raylog.lab.clients.consumers import Member, found_of, part_of
 from raylog.lab.clients.producers import NumberedProducer, TransactionalProducer
-from raylog.lab.course import Course, LabCluster, MoveIn, MoveOut, source_server
+from raylog.lab.course import EventExecutor, LabCluster, MoveIn, MoveOut, source_server
 from raylog.lab.experiment import Event, Experiment, LocalCluster, Writes
 from raylog.lab.history.history import Part
 from raylog.lab.history.journal import Journal
@@ -84,7 +84,11 @@ def producers_of(experiment: Experiment, place: Place, journal: Journal) -> list
 def read_all(
     place: Place, journal: Journal, partitions: Sequence[Part], seconds_max: float, *, event: str = "log"
 ) -> None:
-    """Read all partitions into journal lines of type ``event``. Read errors and timeouts are recorded as anomalies."""
+    """Consume the partitions from start to end, so that the history checker knows their final contents.
+
+    Each partition's records are written to the journal as one entry of type ``event``. Read errors and timeouts are
+    recorded as anomalies.
+    """
     found: dict[Part, list[tuple[int, str, int]]] = {partition: [] for partition in partitions}
     starts: dict[Part, int] = {}
     consumer = _consumer(place, {"enable.partition.eof": True})
@@ -210,14 +214,14 @@ def run(experiment: Experiment, folder: Path, journal: Journal, display: Display
                 read_all(course.source, journal, partitions, _READ_S_MAX, event="source-log")
 
 
-def _course(experiment: Experiment, cluster: LabCluster, folder: Path, journal: Journal) -> Course:
+def _course(experiment: Experiment, cluster: LabCluster, folder: Path, journal: Journal) -> EventExecutor:
     if experiment.moves_from:
         topics = [name for topics in experiment.topics for name in topics.names]
         return MoveIn(cluster, source_server(experiment.moves_from, folder), topics)
-    return MoveOut(cluster, folder, journal) if experiment.moves_out else Course(cluster)
+    return MoveOut(cluster, folder, journal) if experiment.moves_out else EventExecutor(cluster)
 
 
-def _load(experiment: Experiment, course: Course, journal: Journal, display: Display) -> None:
+def _load(experiment: Experiment, course: EventExecutor, journal: Journal, display: Display) -> None:
     members = members_of(experiment, course.place, journal)
     producers = producers_of(experiment, course.place, journal)
     course.clients = [*producers, *members]

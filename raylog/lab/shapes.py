@@ -55,7 +55,8 @@ class Spike:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Diurnal:
-    """A day on a smaller scale: the rate follows a cosine between two values, and starts at the lower one."""
+    """A load that imitates a day-night cycle. Its rate rises smoothly from ``per_second`` to ``peak`` and falls back,
+    once every ``period_s`` seconds."""
 
     per_second: float
     peak: float
@@ -71,7 +72,8 @@ class Diurnal:
 
 
 Shape = Steady | Spike | Diurnal
-"""A ``rate`` in records a second over time, which is never above ``most``."""
+"""How a load varies over time. ``rate(at_s)`` gives the records per second at a given time, and ``most`` is its
+maximum."""
 
 
 def zipf(count: int, exponent: float) -> tuple[float, ...]:
@@ -87,10 +89,13 @@ def zipf(count: int, exponent: float) -> tuple[float, ...]:
 def arrivals(
     shape: Shape, shares: Sequence[float], size_bytes: int, rng: Random, *, producers: int = 1, warm_up_s: float = 0.0
 ) -> Iterator[Arrival]:
-    """Yield an endless schedule of records for one of ``producers`` producers, or nothing if the rate is always 0. The
-    warm-up uses the shape's initial rate.
+    """Yield an endless random schedule for one producer: each record's send time, partition and size.
 
-    This uses thinning: candidates are generated at the peak rate, and kept with probability current rate / peak rate.
+    ``shape`` gives the total rate over time, which is divided equally among ``producers``. Its initial rate also
+    applies during the warm-up. ``shares`` gives each partition's fraction of the records. Yields nothing if the rate is
+    always 0.
+
+    Candidates are generated at the peak rate, and kept with probability current rate / peak rate (Poisson thinning).
     """
     most = shape.most / producers
     if most <= 0:

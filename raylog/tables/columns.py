@@ -1,9 +1,10 @@
-"""Converts records to table rows according to the topic setting ``raylog.table.schema``.
+"""Converts records to Iceberg table rows according to the topic setting ``raylog.table.schema``.
 
 Each row has the record's partition, offset, timestamp, key and headers. The value becomes either one column or one
-column per field. A field whose name collides with a record column or a query engine's reserved column gets the prefix
-``value_``. So does a field whose name already looks like such a prefixed name. Existing columns keep their types, and
-records that do not match them are rejected.
+column per field. Existing columns keep their types, and records that do not match them are rejected.
+
+If a field's name collides with one of the standard columns or a query engine's reserved column, it gets a prefix:
+``offset`` becomes ``value_offset``. To keep names unique, ``value_offset`` in turn becomes ``value_value_offset``.
 """
 
 import re
@@ -152,7 +153,11 @@ def _columns(fields: Iterable[pa.Field]) -> list[pa.Field]:
 
 
 def _fields_of(columns: pa.Schema) -> list[pa.Field]:
-    """Return the value fields behind a table's columns, removing any ``value_`` prefix that Raylog added."""
+    """Return the columns that hold fields of the record value, under the fields' original names.
+
+    Standard columns such as ``offset`` are omitted. Any ``value_`` prefix that Raylog added to avoid a name collision
+    is removed.
+    """
     return [
         column.with_name(column.name.removeprefix("value_")) if _RESERVED_NAME.fullmatch(column.name) else column
         for column in columns

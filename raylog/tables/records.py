@@ -20,9 +20,10 @@ NO_RECORDS: Final = pa.schema([SCHEMA.field(name) for name in _COLUMNS]).empty_t
 
 
 async def read(reader: SplitReader, split: Split) -> AsyncGenerator[tuple[pa.Table, str], None]:
-    """Yield tables of records, each with a rejection reason that is empty unless the table holds an unreadable batch.
+    """Read the offset ranges in ``split`` from the bucket, and yield (Arrow table of records, error message) pairs.
 
-    Raises the same errors as ``SplitReader.batches``.
+    The message is normally empty. If a batch cannot be parsed, its table has one row with the raw batch, and the
+    message says why. Raises the same errors as ``SplitReader.batches``.
     """
     ends: dict[int, int] = {}
     try:
@@ -41,7 +42,11 @@ async def read(reader: SplitReader, split: Split) -> AsyncGenerator[tuple[pa.Tab
 
 
 def _of_batch(at: LogRange, run: bytes, header: BatchHeader) -> Iterator[tuple[pa.Table, str]]:
-    """Yield a batch's records, or the raw batch if it is unreadable. Raises CorruptError if its checksum also fails."""
+    """Decode one batch, and yield (Arrow table of its records, "").
+
+    If the producer sent a malformed batch, yield a one-row table with the raw batch and an error message instead. If
+    that batch's CRC is also wrong, the stored data is damaged, so raise CorruptError.
+    """
     batch = run[header.position : header.end]
     try:
         yield from [(table, "") for table in record_tables([(at, [batch])], _COLUMNS)]

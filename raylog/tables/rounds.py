@@ -127,8 +127,10 @@ class TableRound:
         return TopicTables(self.catalog, self.namespace, topic.name, owner, effective(topic.configs), self.registry)
 
     def _ranges(self, topic: TopicState, tables: TopicTables) -> list[LogRange]:
-        """Return the ranges not yet in the table. A partition that is moving between leaders waits for the next
-        round."""
+        """Return each partition's range of records that are in the bucket but not yet in the topic's Iceberg table.
+
+        A partition that is moving between leaders is skipped until the next table update.
+        """
         return [
             log_range(topic.name, partition, tables.offsets.get(number, 0))
             for number, partition in self.source.partitions(topic)

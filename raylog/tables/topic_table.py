@@ -160,9 +160,10 @@ class TopicTable:
         self.offsets = after
 
     def check(self) -> None:
-        """Check that the table is writable: write a row of nulls without committing it, then make an empty commit.
+        """Check that the Iceberg table is writable: write a row of nulls without committing it, then make an empty
+        commit.
 
-        No record is involved, so no record can be the cause of an error here.
+        The test uses no Kafka records, so an exception shows that a failed write was not the fault of a bad record.
         """
         self.table.transaction().append(
             pa.table([pa.nulls(1, field.type) for field in self.schema], schema=self.schema)
@@ -183,7 +184,12 @@ class TopicTable:
         return [one.snapshot_id for one in wanted if one.snapshot_id not in named]
 
     def beyond(self, offsets: Mapping[int, int]) -> set[tuple[int, int]]:
-        """Return the partition and offset of each row at or above ``offsets``."""
+        """Return (Kafka partition, offset) for each row whose offset is at or above its partition's entry in
+        ``offsets``.
+
+        After a crash, this finds the rejected records that were committed ahead of the main table, so that they are not
+        written twice.
+        """
         ahead = {partition for partition, offset in self.offsets.items() if offset > offsets.get(partition, 0)}
         if not ahead:
             return set()
@@ -194,7 +200,11 @@ class TopicTable:
 
 
 class _NoRetryCatalog:
-    """A catalog wrapper that prevents commit retries, and labels file merges as ``replace`` snapshots."""
+    """Wraps a pyiceberg catalog to change how tables are committed.
+
+    A conflicting commit raises RetryError, because pyiceberg's automatic retry would duplicate records. Commits that
+    only merge files are labelled ``replace``, so that incremental readers can skip them.
+    """
 
     def __init__(self, catalog: "Catalog") -> None:
         self._catalog = catalog

@@ -183,7 +183,11 @@ class TopicTables:
         return self._table.size_bytes + (0 if self._rejected is None else self._rejected.size_bytes)
 
     def add(self, records: pa.Table, offsets: Mapping[int, int]) -> None:
-        """Append the records from ``self.offsets`` up to ``offsets``, and reject any record that makes the write fail.
+        """Append ``records`` to the topic's Iceberg table, and store ``offsets`` as each partition's next offset to
+        write.
+
+        The records must continue from ``self.offsets``. Any record that makes the write fail goes to the table of
+        rejected records instead.
 
         Raises RetryError if another writer has changed a table. The caller must then reopen the tables.
         """
@@ -196,7 +200,8 @@ class TopicTables:
             self._add_in_parts(records.sort_by([("partition", "ascending"), ("offset", "ascending")]), offsets)
 
     def reject(self, records: pa.Table, offsets: Mapping[int, int], reason: str) -> None:
-        """Write unreadable records to the rejected table, and advance the offsets as ``add`` does."""
+        """Write unreadable records to the topic's table of rejected records, and advance the main table past them to
+        ``offsets``."""
         self._add(records, offsets, reason)
 
     def _add(self, records: pa.Table, offsets: Mapping[int, int], reason: str | None = None) -> None:
@@ -221,8 +226,11 @@ class TopicTables:
         self._table.append(rows, offsets, self._settings.table_partitioning)
 
     def _add_in_parts(self, records: pa.Table, offsets: Mapping[int, int]) -> None:
-        """Bisect ``records`` to isolate and reject those that fail, and append the rest. They must be in offset
-        order."""
+        """After a failed append, retry ``records`` in ever smaller halves to find the ones that the Iceberg table
+        cannot take.
+
+        Those go to the table of rejected records, and the rest are appended. ``records`` must be in offset order.
+        """
         parts, faults = [(records, 0)], 0
         while parts:
             part, failures = parts.pop()
@@ -247,9 +255,11 @@ class TopicTables:
     def _recover(self, error: Exception, *, are_blamed: bool = False) -> None:
         """Reopen the topic's Iceberg tables after a write failed with ``error``.
 
-        ``are_blamed`` means that the caller may reject the records, so a test write without records first checks that
-        the table itself works. Re-raises ``error`` if reopening or the test write fails. Raises RetryError if the
-        commit succeeded despite the error.
+        Set ``are_blamed`` before rejecting records as the cause of the error. A test write then checks that the table
+        itself is not at fault.
+
+        Re-raises ``error`` if reopening or the test write fails. Raises RetryError if the commit succeeded despite the
+        error.
         """
         before = self.offsets
         try:

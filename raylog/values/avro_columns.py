@@ -97,8 +97,9 @@ class _Columns:
         return schema.read(value, start)
 
     def _converted(self, schema: AvroSchema, objects: Sequence[dict[str, Any]]) -> pa.Array:
-        """Convert decoded records to the column types. Raises ValueError, TypeError or OverflowError.
+        """Convert decoded Avro records to an Arrow array with the target column types.
 
-        The records first get their own schema's types, because Arrow would silently truncate Python floats to integers.
+        The array is first built with the Avro schema's own types and then cast, because a direct conversion would
+        silently truncate floats to integers. Raises ValueError, TypeError or OverflowError if a value does not fit.
         """
         return cast(pa.array(objects, as_found(self.known, schema.fields)), self.known)

@@ -62,8 +62,10 @@ class AvroSchema:
         self.fields: Final = fields
 
     def of_all(self, _: bytes) -> tuple["AvroSchema", int]:
-        """Return this schema and start position 0. Serves as the ``SchemaOf`` function when all values share a
-        schema."""
+        """Return (this schema, 0) for any record value, where 0 is the byte position at which the Avro data starts.
+
+        This replaces a schema registry lookup when all values use one schema and so have no schema id prefix.
+        """
         return self, 0
 
     def read(self, value: bytes, start: int) -> dict[str, Any]:
@@ -100,9 +102,9 @@ def parse(schema: str | Mapping[str, Any], named: Named | None = None) -> tuple[
 
 @cache
 def _fastavro() -> Any:
-    """Import fastavro and register ``_decimal`` as a reader.
+    """Return the fastavro module, after registering Raylog's exact decimal decoder with it.
 
-    Decoding calls this too, because a parsed schema may be sent to a process that has never parsed one.
+    Both schema parsing and record decoding call this, because they may run in different processes.
     """
     import fastavro
 

@@ -76,10 +76,11 @@ ValuesT = TypeVar("ValuesT", bound=Any)
 def converted(
     values: ValuesT, convert: Callable[[ValuesT], pa.Array], null: ValuesT, misfits: dict[int, str], first: int = 0
 ) -> Iterator[pa.Array]:
-    """Yield the converted values in chunks, with null for each failure. Add the reasons to ``misfits`` by row index.
+    """Apply ``convert`` to ``values``, and yield the results as Arrow arrays, with null for each value that fails.
 
-    Arrow converts a whole array and does not report which value failed, so failing input is bisected. ``null`` is an
-    input of a single null, which always converts.
+    Arrow does not report which value of an array failed, so failing input is bisected. Each error message is stored in
+    ``misfits`` under the value's row index, counted from ``first``. ``null`` is a one-element input holding a null,
+    which is converted in place of a failed value.
     """
     try:
         found = convert(values)

@@ -22,9 +22,10 @@ class MisfitError(Exception):
 
 
 def widened(present: pa.DataType, declared: pa.DataType, *, is_new: bool = False) -> pa.DataType:
-    """Return ``present`` with the new fields of ``declared``, and with its wider types where Iceberg allows them.
+    """Evolve the existing column type ``present`` to accommodate a schema's type ``declared``, and return the result.
 
-    ``is_new`` means that no table stores the type yet, so integers may also become floats.
+    New fields are added, and types are widened where Iceberg allows it, such as int32 to int64. ``is_new`` means that
+    no table stores the type yet, so integers may also become floats.
     """
     wider = partial(widened, is_new=is_new)
     if pa.types.is_struct(present) and pa.types.is_struct(declared):
@@ -112,7 +113,10 @@ def _is_fixed(field: pa.Field, is_closed: bool) -> bool:
 
 
 def _accepts(known: pa.DataType, found: pa.DataType) -> bool:
-    """Return whether a column of type ``known`` may accept type ``found``. ``casts`` then checks each value."""
+    """Return whether values of type ``found`` may be cast to a column of type ``known``.
+
+    This compares only the types. An individual value can still fail in the cast, for example by overflowing.
+    """
     known, found = _normalised(known), _normalised(found)
     if known == found or {known, found} == {pa.string(), pa.binary()}:
         return True
@@ -136,7 +140,12 @@ def _normalised(type_: pa.DataType) -> pa.DataType:
 
 
 def as_found(wanted: pa.DataType, found: pa.DataType) -> pa.DataType:
-    """Return the structure of ``wanted`` with the leaf types of ``found``, to hold values before they are cast."""
+    """Return an Arrow type with the fields of the column type ``wanted``, but the scalar types of the input type
+    ``found``.
+
+    Values are first loaded into this type unchanged, so that the later cast to ``wanted`` can detect any that do not
+    fit. Fields that are absent from the input keep their type from ``wanted``.
+    """
     if pa.types.is_struct(wanted) and pa.types.is_struct(found):
         there = {field.name: field.type for field in found}
         return pa.struct([field.with_type(as_found(field.type, there.get(field.name, pa.null()))) for field in wanted])
@@ -164,7 +173,11 @@ def is_empty(found: pa.DataType) -> bool:
 
 
 class _Name(NamedTuple):
-    """A field's path in Iceberg. Struct fields within lists and maps can also be addressed by a short path."""
+    """A nested field's dotted path in an Iceberg schema, used to detect name collisions.
+
+    A field inside a list or map has two paths: a full one such as ``items.element.id``, and a short one such as
+    ``items.id``.
+    """
 
     full: str = ""
     short: str = ""

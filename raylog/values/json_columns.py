@@ -112,7 +112,11 @@ class _Reader:
         ]
 
     def _convert(self, objects: Objects) -> pa.StructArray:
-        """Convert objects to one struct array and update ``known``. Raises one of ``_MISFITS``."""
+        """Convert parsed JSON objects to one Arrow struct array, and add any new fields to the inferred schema
+        ``known``.
+
+        Raises one of the exceptions in ``_MISFITS`` if any object does not fit the schema.
+        """
         found = pa.infer_type(objects)
         if pa.types.is_null(found):
             return pa.nulls(len(objects), self.known)

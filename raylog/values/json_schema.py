@@ -15,7 +15,8 @@ from raylog.values.column_types import MisfitError, is_empty
 _STEPS_MAX: Final = 100
 """The longest chain of references to follow. Longer chains are treated as cycles."""
 _FIXED: Final = {"raylog.fixed": "true"}
-"""Field metadata that marks a declared type as fixed. Fields of an existing table already have metadata."""
+"""Arrow field metadata for types that a JSON Schema declares. Type inference never changes a field that has any
+metadata, which also covers the fields of an existing table."""
 _TYPES: Final[Mapping[object, pa.DataType]] = {
     ("string", "date-time"): pa.timestamp("us", tz="UTC"),
     ("string", "date"): pa.date32(),

@@ -46,7 +46,11 @@ def schema_id(value: bytes) -> tuple[int | UUID, int]:
 
 
 def with_ids(values: pa.Array, headers: pa.Array) -> pa.Array:
-    """Prefix each value with the contents of its record's last schema id header, if there is one."""
+    """Return the record values with their schema ids in front, where the Avro decoder expects them.
+
+    Some serialisers put the id in a record header instead. The last such header is prepended to the record's value.
+    Values without that header are unchanged.
+    """
     names = headers.flatten().field("key")
     if not pc.any(pc.equal(names, _HEADER)).as_py():
         return values

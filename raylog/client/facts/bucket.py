@@ -134,8 +134,11 @@ async def _has_cluster(store: ObjectStore, timeout_s: float) -> bool:
 
 
 async def _clock_ahead_s(store: ObjectStore, clock: Clock, key: str) -> float:
-    """Return a conservative estimate of how far the bucket's clock is ahead of ours. S3 timestamps have one-second
-    resolution."""
+    """Return how many seconds the bucket's clock is ahead of this machine's, or a negative number if it is behind.
+
+    This writes a temporary object at ``key`` and reads its timestamp. The result is the smallest skew that fits the
+    measurement, allowing for the PUT's duration and S3's one-second resolution.
+    """
     before_ms = clock.wall_ms()
     await store.put(key, [b"clock"])
     after_ms = clock.wall_ms()

@@ -56,10 +56,11 @@ from raylog.model.errors import RaylogError, RetryError
 _PORT: Final = 9404
 _TIME: Final = series(TIME)
 SECONDS: Final = 6.0
-"""The default interval between the samples. Consumers commit every 5 s, so one that keeps up has by then committed all
-records from the first sample."""
+"""The default time between the doctor's two samples of the cluster. Consumers commit every 5 s, so by the second sample
+a healthy consumer has committed every record that existed at the first."""
 _REQUESTS: Final = 3
-"""The number of sequential requests that a query's timeout allows for."""
+"""One of the doctor's queries may send several requests in sequence, so it gets this multiple of the request
+timeout."""
 _LEADERLESS_S_MAX: Final = 15.0
 """How long a partition may be leaderless before it is reported. A hung leader is replaced after 10 s."""
 _CONNECT_S_MAX: Final = 3.5
@@ -102,7 +103,10 @@ def first_sample(urls: Sequence[str] | None, brokers: Sequence[Broker]) -> list[
 
 
 def second_sample(first: Sequence[NodeSample | str]) -> tuple[list[Node], list[str]]:
-    """Take the second metrics sample. Return the sampled nodes, and an error message for each node that failed."""
+    """Scrape the metrics of each node in ``first`` again, so that the doctor can see how its counters changed.
+
+    Returns the nodes with both of their samples, and an error message for each node where either scrape failed.
+    """
     nodes, unread = [], []
     for before in first:
         after = before if isinstance(before, str) else _sample_node(before.url)
@@ -141,8 +145,11 @@ class QueryResults:
 
 
 def run_queries(queries: Mapping[str, Callable[[], Any]], within_s: float) -> QueryResults:
-    """Run each query in its own thread. Queries that exceed ``within_s`` are abandoned, and end on their own
-    timeouts."""
+    """Run the named queries concurrently, and return their results and error messages.
+
+    A query that takes longer than ``within_s`` is reported as timed out. Its thread continues in the background until
+    its requests time out.
+    """
     responses: SimpleQueue[tuple[str, Any]] = SimpleQueue()
 
     def run(name: str, query: Callable[[], Any]) -> None:
@@ -305,7 +312,11 @@ def _leaderless(metadata: ClusterMetadata) -> set[Partition]:
 
 
 def _still_leaderless(cluster: Cluster, left: set[Partition], began: float) -> set[Partition]:
-    """Return the partitions that stay leaderless for ``_LEADERLESS_S_MAX``, regardless of the sampling interval."""
+    """Poll the metadata to see whether the leaderless partitions ``left`` get a leader.
+
+    Returns those that still have none ``_LEADERLESS_S_MAX`` seconds after ``began``. The wait does not depend on the
+    doctor's sampling interval.
+    """
     while left:
         left = left & _leaderless(cluster.metadata())
         if time.monotonic() > began + _LEADERLESS_S_MAX:

@@ -145,5 +145,5 @@ def _delete(cluster: Cluster, topic: str) -> str:
 
 
 def _code_of(error: RaylogError) -> int | None:
-    """The Kafka error code behind one of ``Cluster``'s errors."""
+    """Return the Kafka error code that caused ``error``, or None if it does not wrap a KafkaException."""
     return error.__cause__.args[0].code() if isinstance(error.__cause__, KafkaException) else None

@@ -1,11 +1,14 @@
-"""Reads a group's records from a dead-letter topic, and tracks which of them have been redriven.
+"""Reads a group's records from a dead-letter topic, and tracks which have been redriven (sent back for processing).
 
 Dead letters come from share groups (KIP-1191), Spring for Apache Kafka, or Kafka Connect (KIP-298). Spring and Connect
 copy the record and append headers with its origin and the reason for the failure. This module strips those headers.
 
-Progress is stored as the committed offsets of a separate group, ``GROUP.redrive``. All records below the offset are
-settled, and the offset's metadata lists any settled ranges above it. So that group's lag shows the pending dead
-letters, rewinding its offsets redrives them again, and a transaction can commit records and progress atomically.
+Progress is stored as the committed offsets of a separate group, ``GROUP.redrive``. All records below the committed
+offset have been handled, and the offset's metadata lists any handled ranges above it. As a result:
+
+- That group's lag shows the pending dead letters.
+- Rewinding its offsets makes the dead letters pending again.
+- One transaction can commit both the resent records and the progress.
 """
 
 import re
@@ -53,8 +56,11 @@ Origin = tuple[str, int, int]
 
 @dataclass(frozen=True, slots=True)
 class Settled:
-    """The offsets of a dead-letter partition that need no redrive: all below ``begin``, plus the sorted, non-adjacent
-    ``ranges`` above it."""
+    """The offsets in one partition of a dead-letter topic whose records no longer need to be sent back.
+
+    The set contains every offset below ``begin``, plus ``ranges``. The ranges lie above ``begin``, are sorted, and are
+    not adjacent.
+    """
 
     begin: int
     ranges: tuple[range, ...] = ()
@@ -78,14 +84,21 @@ class Settled:
 
     @classmethod
     def read(cls, offset: int, metadata: str) -> "Settled":
-        """Decode a committed offset and its metadata. Metadata in any other format is ignored."""
+        """Rebuild the set of handled dead-letter offsets from an offset commit.
+
+        Everything below ``offset`` is handled, and ``metadata`` lists further ranges, as in ``settled:7,9-12``.
+        Metadata in any other format is ignored.
+        """
         found = _METADATA.fullmatch(metadata)
         pairs = [part.split("-") for part in found[1].split(",")] if found else []
         return cls(offset, tuple(range(int(pair[0]), int(pair[-1]) + 1) for pair in pairs))
 
     @property
     def metadata(self) -> str:
-        """The ranges, encoded as offset metadata. Raises InvalidError if they exceed Kafka's size limit."""
+        """The handled offset ranges as a string such as ``settled:7,9-12``, to store in an offset commit's metadata.
+
+        Raises InvalidError if the string exceeds Kafka's size limit for that metadata.
+        """
         if not self.ranges:
             return ""
         parts = [str(each.start) if len(each) == 1 else f"{each.start}-{each.stop - 1}" for each in self.ranges]
@@ -99,7 +112,10 @@ class Settled:
 
 
 def letter_of(record: Record) -> DeadLetter | None:
-    """Parse a record as a dead letter. Return None if it is not one, or if its origin is missing."""
+    """Parse a record of a dead-letter topic, as written by a share group, Spring or Kafka Connect.
+
+    Returns None unless its headers identify the original record.
+    """
     found = [letter for read in (read_letter, _read_spring, _read_connect) if (letter := read(record)) is not None]
     # A record may have been dead-lettered more than once. The most recent writer's headers come last.
     return max(found, key=lambda letter: -1 if letter.record is None else len(letter.record.headers), default=None)
@@ -226,7 +242,10 @@ def _record(message: Message) -> Record:
 
 
 class LetterQueue:
-    """A group's view of a dead-letter topic. Use it as a context manager, which closes its consumers."""
+    """Reads the records that one group has dead-lettered to a topic, and which of them were already sent back.
+
+    Use it as a context manager, so that its consumers are closed.
+    """
 
     def __init__(self, cluster: Cluster, topic: str, group: str) -> None:
         """Raises InvalidError if there is no such topic."""
@@ -250,11 +269,17 @@ class LetterQueue:
 
     @property
     def members(self) -> Any:
-        """The group metadata that a transaction needs to commit the redrive group's offsets."""
+        """The consumer group metadata to pass to ``send_offsets_to_transaction``.
+
+        It belongs to the group ``GROUP.redrive``, whose offsets track which dead letters have been sent back.
+        """
         return self._letters.consumer.consumer_group_metadata()
 
     def settled(self) -> dict[int, Settled]:
-        """Return the settled offsets by partition: records that were redriven, or are not this group's dead letters."""
+        """Return, for each partition of the dead-letter topic, the offsets that earlier redrives have handled.
+
+        Those records were either sent back, or skipped because they are not this group's dead letters.
+        """
         places = [TopicPartition(self.topic, number) for number in range(self.partitions[self.topic])]
         with self._cluster.errors():
             committed = self._letters.consumer.committed(places, timeout=self._cluster.timeout_s)
@@ -272,8 +297,12 @@ class LetterQueue:
             return range(*self._letters.consumer.get_watermark_offsets(place, timeout=self._cluster.timeout_s))
 
     def check_names(self) -> None:
-        """Raise InvalidError if the group or topic name is evidently wrong. A group may expire while its dead letters
-        remain, so a missing group alone is not an error."""
+        """Raise InvalidError if the user appears to have named the wrong group or dead-letter topic.
+
+        The topic is wrong if it has records but no dead letters. The group is wrong if it does not exist and has no
+        dead letters there: a real group may expire while its dead letters remain. Names used in an earlier redrive are
+        accepted.
+        """
         if any(settled != Settled(0) for settled in self.settled().values()):
             return
         has_records = has_letters = False

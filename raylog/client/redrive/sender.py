@@ -121,8 +121,11 @@ class Sender:
         )
 
     def _commit(self, number: int, settled: Settled, resends: Sequence[_Resend]) -> Settled:
-        """Produce the records in a transaction. If a topic rejects one, bisect the list so that only rejected records
-        are skipped."""
+        """Resend dead letters from partition ``number``, and commit that partition's progress in the same transaction.
+
+        Returns ``settled``, the set of handled offsets, with the resent ones added. If a topic rejects a record, each
+        half of the list is retried separately, so that only the rejected records are skipped.
+        """
         after = settled.with_all(resend.letter.offset for resend in resends)
         if self._producer is not None:
             try:

@@ -19,9 +19,10 @@ _CACHE_TTL_S: Final = 300.0
 
 @handles("GET", "/branches")
 def branches(request: ApiRequest) -> Any:
-    """Return the branches. With the ``costs`` parameter, also list the bucket to compute their costs.
+    """Return the cluster's branches. With the ``costs`` query parameter, also list the bucket to compute their storage
+    costs.
 
-    The cluster is always queried first, because it checks that the user is authorised.
+    The branches are always requested from the cluster first, so that the user is authorised before the bucket is read.
     """
     parent, found = branches_of(request.cluster)
     if found and request.bucket is not None and request.query.get("costs"):

@@ -95,9 +95,11 @@ def region_of(bucket: Bucket | None) -> Region:
 def costs_between(
     readings: Sequence[Reading], sizes: Sizes, region: Region, *, brokers: int, machine: Machine | None = None
 ) -> Running | None:
-    """Extrapolate monthly costs from the first and last readings. Return None if there is too little data.
+    """Estimate the cluster's monthly cost from how its metrics counters grew between the first and last of
+    ``readings``.
 
-    Request and cross-zone costs are divided among topics in proportion to their current growth rates.
+    Returns None if the readings span too little time or lack bucket request counts. Request and cross-zone costs are
+    divided among topics in proportion to their current growth rates.
     """
     known = [reading for reading in readings if reading.store_requests]
     if not known or known[-1].at_ms - known[0].at_ms < _SHORTEST_MS:

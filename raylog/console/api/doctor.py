@@ -67,7 +67,10 @@ class HealthChecker:
 
 
 def needs_attention(request: ApiRequest) -> list[dict[str, Any]]:
-    """Return the known faults without blocking, except for faults that the overview page detects itself."""
+    """Return the faults from the latest health check, for display on the overview page. Does not wait for a new check.
+
+    Faults that the overview page detects itself are omitted, so that they do not appear twice.
+    """
     found = _checker_of(request).newest(request)["findings"]
     return [one for one in found if one["severity"] == Severity.FAULT and one["check"] not in _DETECTED_BY_OVERVIEW]
 

@@ -28,10 +28,12 @@ _ANY: Final = -1
 
 @handles("GET", "/records/{topic}")
 def records(request: ApiRequest) -> Iterator[Any]:
-    """Stream matching records as they are found.
+    """Stream one page of the topic's records that match the search, as they are found.
 
-    The ``at`` parameter is the cursor from the previous page. Without it, the first value contains ``end``, a cursor
-    that a later request can pass as ``after`` to get only newer records.
+    To get the next page, the browser passes the previous page's cursor in the ``at`` parameter.
+
+    The first page starts with an ``end`` cursor, which holds the current end offsets. To get only records produced
+    since then, the browser passes that cursor in the ``after`` parameter.
     """
     from raylog.console.record_reader import Wanted, decode_cursor, encode_cursor, pages, scan
 

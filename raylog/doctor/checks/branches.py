@@ -10,13 +10,13 @@ from raylog.doctor.facts import Branch, BucketFacts, ClusterFacts
 from raylog.doctor.findings import Finding, Severity, age, checks, command, percent, quoted, size
 
 _OLD_S: Final = 14 * 86_400
-"""The age at which a branch appears forgotten. Experiments are over by then, and with Kafka's default retention of a
-week, all of its inherited records are retained only for the branch."""
+"""The age at which a branch is reported as possibly forgotten. Experiments are usually over by then. With Kafka's
+default retention of a week, the parent also keeps the shared records only for the branch's sake."""
 _SHARE: Final = 0.25
 """The fraction of the bucket that a branch may pin before it is reported. A branch pins only objects that its parent
 would have deleted since, which is little in the first days."""
 _BYTES: Final = 1 << 30
-"""Pinning fewer bytes than this costs only cents a month, whatever fraction of the bucket it is."""
+"""A branch that pins fewer bytes than this is never reported for its size, because it costs only cents a month."""
 
 
 def is_forgotten(branch: Branch) -> bool:

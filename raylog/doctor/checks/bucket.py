@@ -13,8 +13,8 @@ _CLOCK_S: Final = 1.0
 second."""
 _FREE_SHARE: Final = 0.1
 _FREE_BYTES: Final = 10 << 30
-"""A disk with this much free space is not reported, as 10 % of a large disk may last for days. Raylog reserves up to 5
-%."""
+"""A disk with this much free space is never reported as almost full, because the last 10% of a large disk may last for
+days. Raylog itself reserves up to 5% of the disk."""
 
 _DAY_S: Final = 86_400
 _MONTH_DAYS: Final = 730 / 24
@@ -180,7 +180,7 @@ def _keeps_versions_forever(settings: BucketSettings) -> bool:
 
 
 def _price_of_keeping(bucket: BucketFacts, days: float) -> str:
-    """Describe the cost of retaining every written object for ``days`` extra days, as the end of a sentence."""
+    """Return a phrase such as "$5.00 a month ..." for the storage cost of keeping deleted objects for ``days`` days."""
     dollars = days * _DAY_S / (1 << 30) * bucket.storage_gib_month
     each = f"${dollars * (1 << 20):,.2f} a month for each MiB/s"
     if bucket.written_bytes_s is None:

@@ -27,7 +27,7 @@ _RENEW_S: Final = 21 * 86_400
 """Warn when a certificate expires within this time. Automatic renewal runs 30 days before expiry, so by then it has
 been failing for over a week."""
 _URGENT_S: Final = 3 * 86_400
-"""A certificate that could expire over a weekend is a fault rather than a warning."""
+"""A certificate that expires within this time, which covers a weekend, is reported as a fault rather than a warning."""
 _IN_THE_CLEAR: Final = frozenset(("PLAIN", "OAUTHBEARER"))
 """SASL mechanisms that expose reusable credentials to an eavesdropper. SCRAM does not send the password."""
 
@@ -58,7 +58,10 @@ def late_groups(cluster: ClusterFacts) -> Iterator[Finding]:
 
 
 def _worst(cluster: ClusterFacts, group: Group) -> Waiting | None:
-    """Return the group's oldest backlog among the topics that exceed their lag threshold."""
+    """Return the group's backlog in the topic where it is furthest behind in time.
+
+    Only topics whose lag is long enough to report are considered. Returns None if there are none.
+    """
     late = [each for each in group.waiting if each.records and (each.seconds or 0) > _bound_s(cluster, each.topic)]
     return max(late, key=lambda each: each.seconds or 0, default=None)
 

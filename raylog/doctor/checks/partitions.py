@@ -14,7 +14,10 @@ _HOT_PARTITION_SHARE: Final = 0.5
 
 @checks(ClusterFacts)
 def partitions_without_leader(cluster: ClusterFacts) -> Iterator[Finding]:
-    """Report partitions that stay leaderless across both samples. A brief gap is normal during a move."""
+    """Report partitions that had no leader for the whole time that the doctor watched the cluster.
+
+    A partition is briefly leaderless during a move, which is not reported.
+    """
     missing = [f"{name}:{number}" for name, topic in cluster.topics.items() for number in topic.leaderless]
     if not missing:
         return

@@ -13,10 +13,11 @@ _COMMIT_EVERY_S = 0.5
 
 
 class Member(Client):
-    """A consumer group member that commits its offsets twice a second.
+    """A consumer group member in an experiment. It commits twice a second, and records its activity for the history
+    checker.
 
-    After a partition is assigned, the member starts at the group's committed offset. It therefore reports the first
-    offset that it consumes to the history checker as the committed offset at the time of the assignment.
+    A consumer starts a newly assigned partition at the group's committed offset. The first offset that it receives is
+    therefore recorded as an observation of that committed offset.
     """
 
     def __init__(self, name: str, place: Place, journal: Journal, *, group: str, topics: Sequence[str]) -> None:

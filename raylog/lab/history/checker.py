@@ -246,11 +246,13 @@ def _consumed(history: History) -> Iterator[str]:
 
 
 def check_retention(history: History) -> Iterator[str]:
-    """Check that a deletion or retention explains every log start offset that a client saw, including the final ones.
+    """Yield an anomaly wherever records disappeared from the start of a log without a valid reason.
 
-    To avoid false alarms, a record's age counts from its first send, and size-based retention is checked against the
-    final log, since the data above an offset only grows. A topic may have time-based or size-based retention, but not
-    both.
+    Every log start offset that a client saw, including the final one, must be explained by DeleteRecords or retention.
+    A topic may have time-based or size-based retention, but not both.
+
+    Two rules avoid false alarms. A record's age counts from when it was first sent. Size-based retention is checked
+    against the final log, because the amount of data above an offset only grows.
     """
     seen = {(start.part, start.offset): start for start in reversed(history.seen_starts)}
     for start in reversed(seen.values()):
@@ -299,11 +301,11 @@ def _bytes_from(history: History, part: Part, offset: int) -> int:
 
 
 def differences(history: History) -> Iterator[str]:
-    """Compare migrated topics with their logs in the source cluster.
+    """After a migration, yield an anomaly for each partition that differs between the source and destination clusters.
 
-    From the destination's start offset to the source's end offset, both must have the same records at the same offsets.
-    Log compaction may be further along in either. Lower offsets are ignored, because a killed Kafka broker may forget a
-    DeleteRecords.
+    Both logs must have the same records at the same offsets, from the destination's start offset to the source's end
+    offset. In a compacted topic, a record may be missing from either log. Offsets below the destination's start are
+    ignored, because a killed Kafka broker may forget a DeleteRecords.
     """
     for part, source in history.source_logs.items():
         there = {found.offset: found.value for found in source if found.offset >= history.starts.get(part, 0)}
@@ -324,10 +326,12 @@ def differences(history: History) -> Iterator[str]:
 
 
 def with_cleaned(history: History) -> tuple[History, list[str]]:
-    """Return the history with the gaps in its logs filled, and the anomalies found in those gaps.
+    """Fill the offset gaps that log compaction and transactions leave, so that other checks can assume contiguous logs.
 
-    Gaps are filled with known records or placeholders, and ``cleaned`` lists their offsets. A known record that is
-    missing is an anomaly if it was the latest for its key, or if its topic is not compacted.
+    Each missing offset gets the record that a client saw there, or a placeholder, and is added to ``History.cleaned``.
+
+    Returns the new history and a list of lost writes. A missing record that a client saw counts as lost unless log
+    compaction could have removed it, that is, unless its topic is compacted and has a later record with the same key.
     """
     known = _known(history) if history.compacted or history.transactional else {}
     anomalies: list[str] = []

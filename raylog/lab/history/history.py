@@ -153,6 +153,10 @@ class History:
         return topic in self.compacted or topic in self.transactional
 
     def epoch_of(self, poll: Poll, found: Found) -> int:
-        """Return a polled record's leader epoch, or UNKNOWN_EPOCH if the poll and the final logs come from different
-        clusters."""
+        """Return the leader epoch of the consumed record ``found``, for comparison with the log read at the end of the
+        run.
+
+        Returns UNKNOWN_EPOCH if a different cluster served the poll, as before a migration, because epochs differ
+        between clusters.
+        """
         return found.leader_epoch if poll.cluster == self.cluster else UNKNOWN_EPOCH

@@ -16,7 +16,7 @@ from raylog.model.clock import Clock
 
 
 class Progress(NamedTuple):
-    """The progress of one partition."""
+    """How far an experiment's producers and consumers have got in one partition."""
 
     acknowledged: int = -1
     """The highest offset that was acknowledged to a producer."""
@@ -28,7 +28,10 @@ class Progress(NamedTuple):
 
 
 class Journal:
-    """A run's journal, shared by all client threads. ``progress`` lets callers wait for clients to catch up."""
+    """The log file in which an experiment records client requests, responses and injected faults. Thread-safe.
+
+    It also tracks each partition's acknowledged and consumed offsets, so that callers can wait for clients to catch up.
+    """
 
     def __init__(
         self, path: Path, clock: Clock, on_acknowledged: Callable[[float, float], None] = lambda _now, _latency: None

@@ -1,4 +1,4 @@
-"""Converts a journal into a history and runs the history checker on it."""
+"""Reads an experiment's journal, the log of its client requests and responses, and runs the history checker on it."""
 
 import json
 from collections.abc import Iterator

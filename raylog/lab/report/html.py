@@ -1,6 +1,7 @@
-"""HTML building blocks and the style sheet for reports, which follow the reader's light or dark theme and print light.
+"""HTML building blocks and the style sheet for experiment reports. All text is escaped here.
 
-All text is escaped here. A report embeds its complete outcome, which ``outcome_of`` reads back.
+Reports follow the browser's light or dark theme, and always use the light one when printed. Each report also embeds the
+experiment's results as JSON, which ``outcome_of`` reads back.
 """
 
 import json

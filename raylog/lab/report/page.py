@@ -115,8 +115,11 @@ def _chart(
     is_log: bool = False,
     is_whole: bool = False,
 ) -> Chart:
-    """Build a chart with the events of ``runs``, whose keys prefix the event labels. Events with a duration are drawn
-    as bands. A kill is instantaneous, so it is drawn as a line."""
+    """Build a chart of the time series ``lines``, annotated with the events of one or more experiment runs.
+
+    Each key of ``runs``, such as "A: ", is a prefix for that run's event labels. Events with a duration are drawn as
+    bands. A kill is instantaneous, so it is drawn as a line.
+    """
     events = [
         Event(at=mark.at, ended=mark.at if mark.kind == Kind.KILL.value else mark.ended, label=f"{prefix}{mark.label}")
         for prefix, outcome in runs.items()

@@ -65,8 +65,11 @@ def download() -> Path:
 
 
 def fetched(name: str, pom: Path) -> Path:
-    """Return the folder with a Maven project's dependencies for the broker's ``kafka.version``, downloading them on
-    first use. Raises ServerError."""
+    """Return the folder with the jars that the Maven project ``pom`` depends on, downloading them on first use.
+
+    The project's ``kafka.version`` is set to the version of the lab's Kafka broker. Raises ServerError if the download
+    fails.
+    """
     folder = _libraries(name)
     if folder.exists():
         return folder
