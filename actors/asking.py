@@ -52,7 +52,8 @@ def find_actor(name: str) -> Any:
 
 
 def results_within(asked: Collection[Any], within_s: float) -> dict[Any, Any]:
-    """Return the results of Ray calls or tasks by object reference, omitting any that fail or exceed ``within_s``."""
+    """Wait up to ``within_s`` for the Ray calls or tasks whose object references are in ``asked``. Return a map from
+    reference to result, without the calls that failed or did not finish."""
     answered, _ = ray.wait(list(asked), num_returns=len(asked), timeout=within_s) if asked else ([], [])
     answers = {}
     for ref in answered:
@@ -68,10 +69,10 @@ def submit_task(task: Callable[..., Any], *args: object, **options: object) -> A
 
 
 async def task_result(submit: Callable[[], Any], lost: str) -> Any:
-    """Start a Ray task with ``submit``, and return the value of the ``Outcome`` that the task returns.
+    """Start a Ray task by calling ``submit``, and wait for its result.
 
-    Ray does not retry the task; retries are up to the caller. Raises the task's own error, or LostTaskError with a
-    message that starts with ``lost``.
+    The task must return an ``Outcome``, whose value is returned or whose error is raised. If Ray fails to run the task,
+    raises LostTaskError with ``lost`` as the start of its message. Retries are up to the caller.
     """
     try:
         # Submitting can block: it sends the arguments, and on first use the function, to the GCS.

@@ -46,8 +46,8 @@ class BatchTasks:
         self._concurrency = 0
 
     def results(self, work: Work, orders: Iterable[Any]) -> Iterator[Any]:
-        """Run ``work`` on each item of ``orders`` and yield the results as they complete, or None periodically while
-        waiting.
+        """Run ``work`` as a Ray task for each item of ``orders``, and yield the results as they complete. While no
+        result is ready, None is yielded periodically so that the caller regains control.
 
         The tasks use up to half of the cluster's CPUs. Closing the iterator cancels the running tasks. Raises any
         RaylogError from ``work``, InvalidError if Ray is unreachable, and RetryError if a task was lost.
@@ -113,10 +113,11 @@ async def _copy(store_url: str, job: CopyJob) -> Ends:
 
 @contextmanager
 def ray_copier(address: str | None, store_url: str, folder: Path) -> Iterator[RayCopier]:
-    """Provide a copier that writes to ``folder``, which must exist.
+    """Connect to Ray for an export, and provide the object that copies records from the bucket to ``folder`` in Ray
+    tasks. The folder must exist.
 
-    ``address`` names a running Ray cluster. If it is None, an embedded cluster runs until the context exits. Raises
-    InvalidError or RetryError.
+    ``address`` names a running Ray cluster. If it is None, a private single-node Ray runs until the context exits.
+    Raises InvalidError or RetryError.
     """
     if address is None:
         prepare_environment(os.environ, store=store_url)

@@ -56,8 +56,8 @@ class RayCompactor:
             self._has_ended.set()
 
     def _has_memory_for(self, job: CompactionJob) -> bool:
-        """Return whether there is memory for this job and for the running ones, which may not have read their input
-        yet."""
+        """Return whether the machine has enough free memory to start another compaction job. Memory is also reserved
+        for the running jobs, because they may not have loaded their input yet."""
         task_bytes = _WORKER_BYTES + _COPIES * job.plan.size_bytes
         return system.available_memory_bytes() >= (self._running + 1) * task_bytes
 

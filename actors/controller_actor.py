@@ -141,8 +141,8 @@ class ControllerActor:
         await in_a_thread(close_roles, log.info)
 
     async def _first_nodes(self) -> tuple[RoleSetup, RayNodes]:
-        """Return the role's setup with the current settings, and the initial view of Ray's nodes. Retry until Ray
-        responds."""
+        """At controller startup, fetch the cluster's current settings and its list of nodes from Ray, retrying until
+        Ray responds. Returns the controller's setup, updated with those settings, and the nodes."""
         setup = self._setup
         while True:
             try:

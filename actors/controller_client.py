@@ -20,7 +20,7 @@ from raylog.actors.asking import ask_ray, find_actor, in_a_thread, results_withi
 from raylog.actors.calls import Outcome, no_method
 from raylog.actors.settings import CONTROLLER_NAME, GATEWAY_PREFIX, LEADER_PREFIX, NAMESPACE
 from raylog.actors.this_node import name_of
-from raylog.model.admin import CALLS, Patience
+from raylog.model.admin import CALLS, TimeoutPolicy
 from raylog.model.clock import Clock
 from raylog.model.errors import InvalidError, RetryError
 from raylog.model.features import METADATA_VERSION, METADATA_VERSION_MIN, RoleVersion
@@ -112,20 +112,21 @@ class RayControllerClient:
                 await self._clock.sleep(backoff_s)
                 backoff_s = min(backoff_s * 2, _BACKOFF_LAST_S)
 
-    def _timeouts(self, patience: Patience, timeout_ms: int | None) -> tuple[float, float | None]:
-        """Return the retry period and the timeout of each attempt (None for no timeout), in seconds.
+    def _timeouts(self, policy: TimeoutPolicy, timeout_ms: int | None) -> tuple[float, float | None]:
+        """Return two durations for a controller call, in seconds: how long to keep retrying it, and how long to wait
+        for each attempt (None for no limit).
 
-        The timeout includes the whole retry period, because the operation itself may take that long.
+        One attempt may last longer than the whole retry period, because the operation itself may need all that time.
         """
         patience_s = self._patience_s if timeout_ms is None else timeout_ms / 1000
-        match patience:
-            case Patience.USUAL:
+        match policy:
+            case TimeoutPolicy.USUAL:
                 return patience_s, patience_s + _RESPONSE_S_MAX
-            case Patience.ONCE:
+            case TimeoutPolicy.ONCE:
                 return 0.0, _RESPONSE_S_MAX
-            case Patience.LONG_POLL:
+            case TimeoutPolicy.LONG_POLL:
                 return patience_s, patience_s + _POLL_S_MAX
-            case Patience.UNTIL_DONE:
+            case TimeoutPolicy.UNTIL_DONE:
                 return patience_s, None
 
     async def _call_once(

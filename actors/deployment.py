@@ -38,11 +38,11 @@ Check = Callable[[], None]
 
 
 def clients_are_served(address: HostPort, config: ClusterConfig) -> bool:
-    """Return whether a Metadata response from ``address`` shows a leader for every partition. False if nothing listens
-    there.
+    """Return whether the node listening at ``address`` is ready for Kafka clients. False if nothing listens there.
 
-    ``address`` is a node's first listener. It cannot be queried if it needs TLS or a PROXY header, or if ACLs hide
-    the topics. An accepted connection is then sufficient, because a gateway listens only once it has the routing table.
+    ``address`` is the node's first listener. Normally its Metadata response must show a leader for every partition.
+    That check is impossible if the listener needs TLS or a PROXY header, or if ACLs hide the topics. It is then enough
+    that a connection is accepted, because a gateway listens only once it has the routing table.
     """
     from kio.schema.errors import ErrorCode
 
@@ -172,8 +172,8 @@ def controller_status(controller: Any) -> dict[str, Any]:
 
 
 def bucket_of(cluster_id: str) -> str | None:
-    """Return the URL of a cluster's bucket, or None unless the cluster runs on the Ray cluster this process is
-    connected to."""
+    """Ask the controller of the Raylog cluster ``cluster_id`` for the URL of its bucket. Returns None if this process
+    is not connected to the Ray cluster on which that controller runs."""
     import ray
 
     from raylog.actors.asking import find_actor
@@ -189,8 +189,11 @@ def bucket_of(cluster_id: str) -> str | None:
 
 
 def is_ready(status: dict[str, Any]) -> bool:
-    """Return whether each non-draining node has a broker, each needed leader is up or idle, and all partitions are
-    adopted."""
+    """Return whether the controller's ``status`` shows that the cluster has finished starting.
+
+    Every node that is not draining must have a broker, and all partitions must be adopted. Every leader with partitions
+    must be running, unless it was stopped for being idle.
+    """
     if not status or not status["leaders"] or not status["brokers"]:
         return False
     brokers = {broker["node"] for broker in status["brokers"]}

@@ -56,8 +56,8 @@ async def _collect(config: ClusterConfig, led: frozenset[TopicPartition]) -> int
 
 
 class RayPast:
-    """Finds topics at an earlier point in time, using Ray tasks. Implements the ``past`` port in
-    ``raylog.controller.ports``."""
+    """Reads a topic's earlier state from the bucket in a Ray task, so that the controller can restore the topic.
+    Implements ``raylog.controller.ports.Past``."""
 
     def __init__(self, config: ClusterConfig, nodes: RayNodes) -> None:
         self._config = config

@@ -129,7 +129,8 @@ class GatewayActor:
     async def reaches_bucket(self, **_tracing: object) -> bool:
         """Return whether this node can reach the bucket.
 
-        ``_tracing`` absorbs Ray's tracing argument, because ``launcher.remote_class`` removes this method's wrapper.
+        ``_tracing`` is ignored. Ray may pass a tracing argument, and ``launcher.remote_class`` removes the Ray wrapper
+        that would normally consume it.
         """
         return self._store is None or await self._thread.call(is_responsive(self._store))
 

@@ -49,8 +49,8 @@ class GoogleNodes(ray_internals.gcp_provider_class()):  # type: ignore[misc]
             return {name: place.wait_for_operation(operation) for operation, name in begun}
 
     def _disk(self, disk: dict[str, Any], zone: str, taken: set[str]) -> dict[str, Any]:
-        """Convert a disk's configuration for Google's API: resolve a filter to a free disk, or a disk type to its zonal
-        path."""
+        """Convert a disk entry of the cluster file to the form that Google's API expects. A label filter in ``source``
+        is replaced by a free disk that matches, and a short disk type is expanded to its full path in ``zone``."""
         if disk.get("source", "").startswith("labels."):
             return {**disk, **self._free_disk(disk["source"], zone, taken)}
         new = disk.get("initializeParams", {})

@@ -30,7 +30,8 @@ def forget_errors(run_dir: Path) -> None:
 
 
 def report_error(run_dir: Path, error: LastingError) -> None:
-    """Report a persistent error. Write failures are ignored, because the role has also logged the error."""
+    """Write a role's fatal error to the node's run directory, where the command that is waiting for startup finds it.
+    Write failures are ignored, because the role has also logged the error."""
     _write_report(run_dir, str(os.getpid()), error)
 
 
@@ -48,8 +49,11 @@ def _write_report(run_dir: Path, name: str, error: RaylogError) -> None:
 
 
 def raise_reported_error(run_dir: Path) -> None:
-    """Raise any error that a role has reported: RefusedDeploymentError, or CorruptError with a persistent error's
-    message."""
+    """Abort startup if a role on this node has written a fatal error to ``run_dir``.
+
+    Raises RefusedDeploymentError if the cluster must not use its bucket. Any other reported error is raised as
+    CorruptError, with the role's message.
+    """
     raise_reported_refusal(run_dir)
     reports = sorted(_folder(run_dir).glob("*[0-9]"))
     if reports:
@@ -63,8 +67,8 @@ def raise_reported_refusal(run_dir: Path) -> None:
 
 
 def last_reason(run_dir: Path) -> str:
-    """Return the error on the last line of a local leader's log file, which shows why it is waiting, or an empty
-    string."""
+    """Return an error message that may explain why startup timed out, or an empty string if there is none. It is taken
+    from the last line of a leader's log file on this node."""
     for path in sorted((run_dir / "logs").glob("leader-*.log")):
         lines = path.read_text(errors="replace").splitlines()
         if lines and (found := re.search(r' error="((?:[^"\\]|\\.)*)"', lines[-1])):

@@ -154,11 +154,11 @@ class RayLauncher:
 def leader_placement(
     labels: Mapping[str, str], resource: str, home: str | None, without_leaders: Sequence[str] = ()
 ) -> Placement:
-    """Return Ray's scheduling options for a leader.
+    """Return the Ray scheduling options that determine on which node a leader starts and restarts.
 
-    The leader requires a node with ``labels`` and ``resource`` (empty for any node), and Ray waits for such a node, on
-    restarts too. Ray prefers the node ``home``, and uses the nodes in ``without_leaders`` as a last resort. Both are
-    given as Ray node ids.
+    The node must have the given ``labels`` and Ray ``resource``, if any, and Ray waits until such a node exists. Ray
+    tries the node ``home`` first. The nodes in ``without_leaders`` are not meant to run leaders, and are a last resort.
+    Nodes are given by Ray node id.
     """
     placement: Placement = {"resources": {resource or _EVERYWHERE: SOME_RESOURCE}}
     if home is not None:
@@ -172,11 +172,12 @@ def leader_placement(
 
 
 def remote_class(actor_class: type) -> Any:
-    """Return a Ray actor class for a role that nodes of every Raylog version can load.
+    """Turn a role's class into a Ray actor class that also starts on nodes with another Raylog version, as during a
+    rolling upgrade.
 
-    Ray sends the node a subclass that wraps each method for tracing. A wrapper refers by name to its method and to the
-    types in the signature, so a node that lacks one of them cannot start the actor. With the wrapper removed, the
-    subclass inherits the node's own version of the method.
+    Ray sends the node a subclass that wraps each method for tracing. Loading it fails if the node's version lacks a
+    wrapped method or a type in its signature. The wrappers of methods that not every version has are therefore removed,
+    and the node uses its own definitions.
     """
     remote: Any = ray.remote(actor_class)
     sent = ray_internals.pickled_class(remote)
@@ -238,7 +239,8 @@ def close_roles(step: Callable[[str], None]) -> None:
 
 
 def settings_of(deployment_id: str, first: ClusterConfig) -> ClusterConfig:
-    """Return the deployment's stored settings. If it has none, store and return the initial settings, ``first``."""
+    """Return the running cluster's current settings from Ray's GCS, where they survive controller restarts. On the
+    cluster's first start under this ``deployment_id``, store and return the initial settings, ``first``."""
     kept = _stored_settings()
     if kept is not None and kept[0] == deployment_id:
         return kept[1]

@@ -123,8 +123,8 @@ class LeaderActor:
             silence.cancel()
 
     def _other_nodes(self) -> "OtherNodes | None":
-        """Return the settings of the internal listener. Controllers of earlier versions refer to this method by
-        name."""
+        """Return the settings of the listener on which this leader accepts connections from other nodes, or None in a
+        single-node cluster. Do not rename this method: controllers of earlier versions refer to it by name."""
         return other_nodes(node_security(self._setup.config), self._node.address, self._secret)
 
     def _is_superseded(self) -> bool:

@@ -43,7 +43,11 @@ class _Server(ThreadingMixIn, WSGIServer):
 
 
 def start_server(address: HostPort, metrics: WSGIApplication, state: Callable[[], ReadyState]) -> None:
-    """Serve until the process exits, calling ``state`` on the running event loop. Raises OSError if binding fails."""
+    """Start the HTTP server for ``/ready`` and the metrics in a background thread, which runs until the process exits.
+
+    ``state`` returns the gateway's readiness, and is called on the caller's event loop. Raises OSError if the address
+    cannot be bound.
+    """
     loop = asyncio.get_running_loop()
 
     async def check() -> tuple[bool, str]:

@@ -76,9 +76,9 @@ class NodeStart:
 
 
 def missing_nodes(lives: Iterable[NodeStart], now_ms: int) -> tuple[str, ...]:
-    """Return the names of the nodes that were lost in the past week and have neither returned nor been replaced.
+    """Return the names of the nodes that died in the past week and have neither returned nor been replaced.
 
-    Each live node with a new name counts as the replacement of one node that was lost before it joined.
+    When a node with a new name joins after a death and is still alive, it counts as the replacement for one dead node.
     """
     last: dict[str, NodeStart] = {}
     first_ms: dict[str, int] = {}
@@ -188,8 +188,8 @@ def read_nodes(
 ) -> tuple[RayNode, ...]:
     """Return the live nodes in Ray's node table, sorted by name.
 
-    A name appears twice if a node restarts before Ray detects its exit. The row whose Ray id is in ``known`` then takes
-    precedence until it disappears.
+    If a node restarts before Ray detects its exit, the table lists it twice. The entry that the caller already knows
+    (its Ray node id is in ``known``) is then used until Ray drops it.
     """
     found: dict[str, RayNode] = {}
     for row in table:
@@ -201,11 +201,11 @@ def read_nodes(
 
 
 def _as_coordinator(node: RayNode, present: Collection[RayNode], config: ClusterConfig) -> RayNode:
-    """Return ``node``, with its leader count set to 0 if it is the head and enough other nodes can run the leaders
-    instead (docs/design/nodes.md).
+    """Keep leaders off Ray's head node when enough other nodes can run them (docs/design/nodes.md). Returns ``node``
+    with a leader count of 0 in that case, and unchanged otherwise.
 
-    If the head has no CPUs in Ray, one other node is enough. Otherwise there must be two, and the number of leaders per
-    node must not have been configured.
+    If the head offers no CPUs to Ray, one other node is enough. A head with CPUs needs two other nodes, and always
+    keeps its leaders if the ``leaders`` setting is given explicitly.
     """
     if not node.node.is_head or (node.node.cpus and config.leaders):
         return node
@@ -364,7 +364,7 @@ class _RayletMonitor:
 
 
 class RayAutoscaler:
-    """Implements the controller's ``Autoscaler`` port with ``ray.autoscaler.sdk.request_resources``."""
+    """Tells Ray's autoscaler which nodes the controller wants, through ``ray.autoscaler.sdk.request_resources``."""
 
     def __init__(self, config: ClusterConfig, nodes: RayNodes) -> None:
         self._config = config
@@ -376,10 +376,11 @@ class RayAutoscaler:
 
 
 def bundles(request: SizeRequest, config: ClusterConfig, ids: Mapping[str, str]) -> Bundles:
-    """Convert a size request to Ray resource bundles. ``ids`` maps node names to Ray node ids.
+    """Convert the controller's list of desired nodes to the form that Ray's autoscaler takes: a pair of resources and
+    label selectors per node. ``ids`` maps node names to Ray node ids.
 
-    Only version 2 of Ray's autoscaler uses the labels. Version 1 ignores them, and picks the nodes that have been idle
-    the longest.
+    The selectors also exclude drained nodes, so that Ray removes those. Only version 2 of the autoscaler uses
+    selectors; version 1 removes the nodes that have been idle the longest.
     """
     avoid = {RAY_ID_LABEL: f"!in({','.join(ids[name] for name in request.without if name in ids)})"} if ids else {}
     return [_bundle(node, config, avoid) for node in request.nodes]

@@ -27,7 +27,7 @@ from raylog.model.clock import SystemClock, block
 
 _HEAD: Final = "--head"
 _OPTION: Final = "--autoscaling-config"
-_COMES_BACK_S_MAX: Final = 60.0
+_HEAD_RESTART_S_MAX: Final = 60.0
 _POLL_INTERVAL_S: Final = 1.0
 _STOP_S_MAX: Final = 60
 _RAY_PROCESS_NAME: Final = b"ray::workers"
@@ -37,8 +37,11 @@ _LOG: Final = "raylog-ray-down.log"
 
 
 def end_workers_after_head(arguments: Sequence[str]) -> None:
-    """Start the helper process if these ``ray start`` arguments describe a head with workers from the ``local``
-    provider."""
+    """Start a background process that stops Ray on the worker nodes after ``ray down`` has stopped this head node.
+
+    Ray does not do that itself for a fixed list of machines (the ``local`` provider of ``ray up``). If the ``ray
+    start`` arguments describe any other kind of cluster, nothing is started.
+    """
     if not workers_of(arguments):
         return
     with (Path(tempfile.gettempdir()) / _LOG).open("ab") as log:
@@ -78,7 +81,7 @@ def main(arguments: Sequence[str]) -> None:
     system.set_process_name(_OWN_PROCESS_NAME)
     signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGTERM})  # the machine may be shut down
     former, clock = _heads(), SystemClock()
-    until_s = clock.monotonic() + _COMES_BACK_S_MAX
+    until_s = clock.monotonic() + _HEAD_RESTART_S_MAX
     while clock.monotonic() < until_s:
         if _heads() - former:
             return

@@ -31,7 +31,8 @@ _NO_AGENT: Final = 'sh -c "exec cat"'
 
 
 def _private(name: str) -> Any:
-    """Import ``module:attribute``. The test finds every such name in this file, and checks that Ray has it."""
+    """Import a private Ray object, given as ``module:attribute``. A unit test finds every such name in this file, and
+    checks that the installed Ray has it."""
     return resolve_name(name)
 
 
@@ -217,8 +218,11 @@ def wait_for_slow_starts(timeout_s: float, poll_s: float) -> None:
 
 
 def _without_waiting_for_agents(start_raylet: Callable[..., None]) -> Callable[..., None]:
-    """Wrap ``start_raylet`` to write the agents' port files in advance, so that the raylet does not wait for the
-    agents."""
+    """Wrap Ray's ``start_raylet`` so that the raylet does not wait for Ray's agent processes, which may start slowly.
+
+    A raylet waits until each agent has written its port to a file. The wrapper chooses the ports and writes those files
+    in advance.
+    """
     persist_port = _private("ray._raylet:persist_port")
 
     @functools.wraps(start_raylet)
@@ -249,11 +253,11 @@ def _with_retries(ask: Callable[[str, str], Any], timeout_s: float, poll_s: floa
 
 
 def _reserved_port() -> int:
-    """Return a free port that the kernel will not assign as an ephemeral port for a minute.
+    """Reserve a free port for one of Ray's agent processes, and return it.
 
-    An agent may take that long to start, and the raylet exits if an agent finds its port taken. Closing a connection
-    from this side leaves the port in TIME_WAIT, even after this process exits. A server can still bind it explicitly
-    with SO_REUSEADDR.
+    An agent may take a minute to start, and the raylet exits if the agent finds its port taken. The port is therefore
+    left in TIME_WAIT, which stops the kernel from assigning it as an ephemeral port for a minute, even after this
+    process exits. The agent can still bind it with SO_REUSEADDR.
     """
     with socket.create_server(("", 0)) as server:
         port: int = server.getsockname()[1]

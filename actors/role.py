@@ -63,7 +63,8 @@ class RoleSetup:
         return self.run_dir / SOCKETS_FOLDER
 
     async def open_store(self, *, is_proven: bool = False) -> "BranchStore":
-        """Open the cluster's bucket. See ``RetryingStore`` for ``is_proven``."""
+        """Open the cluster's bucket. ``is_proven`` means that the cluster has already used the bucket successfully, so
+        a rejected first request is not treated as a configuration error."""
         from raylog.storage.stores.store_url import open_store
 
         return await open_store(
@@ -117,8 +118,8 @@ def set_up_role(config: ClusterConfig, role: str, node_id: str, **context: objec
 
 
 def other_nodes(security: "ListenerSecurity", host: str, secret: "ClusterSecret | None") -> "OtherNodes | None":
-    """Return the settings of the internal listener for roles on other nodes, or None in a single-node cluster (no
-    ``secret``)."""
+    """Return the settings of the listener on which a gateway or leader accepts connections from other nodes. Returns
+    None if ``secret`` is None, which means that the cluster has only one node."""
     from raylog.gateway.authentication.tls import Tls
     from raylog.protocol.node_listener import OtherNodes
 

@@ -126,11 +126,11 @@ def prepare_environment(environ: MutableMapping[str, str], *, store: str = "s3:/
 
 
 def restrict_access(environ: MutableMapping[str, str]) -> None:
-    """Restrict an embedded Ray to the loopback interface, and require a token so that other local users cannot control
-    it.
+    """Set environment variables that keep other machines and users out of the private Ray that Raylog starts. Ray then
+    listens only on the loopback interface, and requires a token.
 
-    Ray replaces a loopback address with the machine's network address unless multi-node clusters are disabled. The
-    variable that disables them is named after the systems on which they are off by default.
+    Ray stays on the loopback interface only if multi-node clusters are disabled. Despite its name,
+    ``RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER=0`` disables them on Linux too.
     """
     environ["RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER"] = "0"
     require_token(environ)

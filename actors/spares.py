@@ -66,8 +66,11 @@ class SparePool:
         self._patience_s = _PATIENCE_S
 
     def should_start_spare(self, now_s: float, titles: Mapping[int, str]) -> bool:
-        """Record the titles of the raylet's child processes (by process id), and return whether to start a spare
-        now."""
+        """Return whether to start another spare worker now.
+
+        ``titles`` maps the process id of each of the raylet's children to its process title, by which spares are
+        recognised. The processes are remembered, so that a start can be delayed while others are starting or exiting.
+        """
         spares = _spares(titles)
         others = frozenset(titles) - spares
         if spares - self._spares:

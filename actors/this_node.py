@@ -90,7 +90,8 @@ def listen_address(config: ClusterConfig, labels: Mapping[str, str]) -> HostPort
 
 
 def advertised_address(config: ClusterConfig, labels: Mapping[str, str], node_address: str) -> HostPort:
-    """Return the address that a node registers, from which each listener derives the one that it advertises.
+    """Return the client-facing address that a node registers with the controller. Each listener's advertised address is
+    derived from it.
 
     The node's labels take precedence, then the ``advertise`` setting, then the listen address. A wildcard listen
     address is replaced by the node's address, or by the machine's address if Ray uses only the loopback interface.

@@ -48,7 +48,7 @@ class _Node:
 
 
 class ClientZoneRegistry:
-    """Implements the client zone calls of ``ControllerClient``."""
+    """Decides and remembers which availability zone each Kafka client is in, so that all gateways agree on it."""
 
     def __init__(self, clock: Clock, broker_zones: Callable[[], Set[str | None]], *, clients_max: int) -> None:
         """``broker_zones`` returns the zones that have brokers."""
@@ -93,8 +93,11 @@ class ClientZoneRegistry:
         return client.first_zone, Evidence.FIRST_BROKER.value
 
     def _node_networks(self) -> ZoneMap | None:
-        """Return the zones of the nodes' networks, or None until every zone has reported. Before that, a subnet that
-        spans zones could appear to belong to just one."""
+        """Return a map from the nodes' subnets to their zones, used to infer a client's zone from its address.
+
+        Returns None until nodes in every zone have reported their subnets. Before that, a subnet that spans zones could
+        appear to belong to just one.
+        """
         if self._networks is None:
             nodes = [node for _, node in self._nodes.values()]
             if self._broker_zones() - {None} <= {node.zone for node in nodes}:

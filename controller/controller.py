@@ -100,7 +100,8 @@ class Parts:
         self.calls: dict[str, Callable[..., Coroutine[Any, Any, Any]]] = {
             name: getattr(part, name) for part in serving for name in CALLS if hasattr(part, name)
         }
-        """The ``ControllerClient`` calls that a single component implements."""
+        """Maps the name of a ``ControllerClient`` call to the component method that handles it. Calls that involve
+        several components are methods of ``Controller`` instead."""
 
     def _broker_zones(self) -> set[str | None]:
         return {broker.endpoint.rack for broker in self.metadata.durable.brokers.values() if not broker.retired}
@@ -198,8 +199,12 @@ class Controller:
             self._start_task(loop)
 
     def _refusal(self, state: MetadataState, complaints: Sequence[str]) -> str | None:
-        """Return why this deployment must not use the bucket (another cluster owns it, or the settings are unsuitable),
-        or None. The ``complaints`` about token validation are fatal only for a new cluster."""
+        """Return why this cluster must shut down instead of using the bucket, or None if it may start. Either another
+        cluster owns the bucket, or the settings are unsuitable.
+
+        ``complaints`` lists the OAuth token claims that the settings leave unverified. They prevent only a new cluster
+        from starting.
+        """
         if reason := reason_to_end(self._deployment_id, state.deployments, self._context.clock.wall_ms()):
             return reason
         if complaints and not state.cluster_id:
@@ -208,8 +213,11 @@ class Controller:
         return missing_wal_class_error(state, self._context.rules.wal_classes) if is_new else None
 
     def _submit_first_records(self) -> None:
-        """Submit any missing initial records: the primary of a standby, the cluster id, this deployment, its nodes,
-        ``__consumer_offsets`` and the audit log's topic."""
+        """At controller startup, add to the metadata log whatever basic state it still lacks.
+
+        That is the link to the primary (for a standby cluster), the cluster id, the id of this deployment, the live
+        nodes, ``__consumer_offsets`` and the audit log's topic.
+        """
         metadata, rng = self._context.metadata, self._context.rng
         metadata.submit(first_records(metadata.planned, self._context.follow))
         if not metadata.planned.cluster_id:
@@ -249,8 +257,8 @@ class Controller:
             watch.doubt(node_id)
 
     async def see_nodes(self, nodes: Sequence[Node], missing: Sequence[str] = ()) -> None:
-        """Report the live nodes, so that clients are sent only to them. ``missing`` names nodes that are expected but
-        absent."""
+        """Tell the controller which nodes are alive, so that clients are sent only to them. ``missing`` names nodes
+        that were lost and have not been replaced."""
         await self._serving().nodes.set_live_nodes(nodes, missing)
 
     async def balance(self, explain: tuple[str, int] | None = None) -> dict[str, object]:
@@ -319,8 +327,11 @@ class Controller:
         }
 
     def led_partitions(self) -> frozenset[TopicPartition]:
-        """Return the partitions that may hold records, including moving partitions that are briefly in no leader's log.
-        Raises RetryError if the controller is not serving."""
+        """Return every existing partition that has ever had a leader, so that the garbage collector keeps its data.
+
+        The leaders' logs alone would not show them all, because a moving partition is briefly in no leader's log.
+        Raises RetryError if the controller is not serving.
+        """
         return frozenset(
             TopicPartition(topic.topic_id, number)
             for topic in self._serving().metadata.durable.topics.values()

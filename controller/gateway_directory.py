@@ -26,7 +26,8 @@ class _Zone:
 
 
 class GatewayDirectory:
-    """Implements ``raylog.model.admin.ControllerClient.watch_gateways``."""
+    """Tracks the gateways of each zone, and serves the long poll through which they discover each other
+    (``ControllerClient.watch_gateways``)."""
 
     def __init__(self, context: Context) -> None:
         self._metadata = context.metadata

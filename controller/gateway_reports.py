@@ -40,7 +40,8 @@ class _Latest(Generic[T]):
 
 
 class GatewayReports:
-    """Implements the gateway report calls of ``ControllerClient``."""
+    """Receives the gateways' periodic reports on CPU usage, producers and cross-zone traffic, and serves the latest
+    ones."""
 
     def __init__(self, clock: Clock, report_s: float) -> None:
         """``report_s`` is the gateways' reporting interval, which lengthens when there are thousands of them."""

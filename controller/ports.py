@@ -40,8 +40,8 @@ class LeaderLauncher(Protocol):
         ...
 
     async def is_starting(self, leader_id: LeaderId, away: frozenset[str]) -> bool:
-        """Return whether a process for the leader is still starting, on a node whose ``Node.start_id`` is not in
-        ``away``."""
+        """Return whether a process for the leader is still starting. A start on an unreachable node does not count;
+        ``away`` holds the ``Node.start_id`` of those nodes."""
         ...
 
 
@@ -97,7 +97,8 @@ class Autoscaler(Protocol):
 
 
 class PastPartition(NamedTuple):
-    """A partition at an earlier point in time. It resumes as if its leader at that time had just handed it over."""
+    """A partition's state at an earlier point in time, for a topic restore. The state is stored as a handover, so a
+    leader can adopt the restored partition as in an ordinary move."""
 
     leader_id: LeaderId
     handover: int
@@ -119,8 +120,11 @@ class PastTopic:
 
 class Past(Protocol):
     async def find_topic(self, name: str, at_ms: int, topic_id: TopicId) -> PastTopic:
-        """Read a topic's state at ``at_ms``, or at its deletion if that is 0, and write the handovers that restore it
-        under ``topic_id``. Raises InvalidError if that point in time is not retained."""
+        """Prepare a topic restore: read the topic's state as of ``at_ms``, or as of its deletion if ``at_ms`` is 0.
+
+        The partitions' state is written to the bucket as handovers under the new ``topic_id``, for leaders to adopt.
+        Raises InvalidError if the bucket has not retained that point in time.
+        """
         ...
 
 

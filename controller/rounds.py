@@ -47,7 +47,7 @@ new garbage. Raises RetryError."""
 
 @dataclass(slots=True, eq=False)
 class TableBatch:
-    """The tables assigned to one task."""
+    """The topics whose Iceberg tables one Ray task writes."""
 
     topics: tuple[TopicId, ...]
     is_isolated: bool = False
@@ -72,11 +72,11 @@ class _Table:
 
 
 class TableSchedule:
-    """A pure scheduler that decides when to write each table, and tracks the tables' status.
+    """Decides when to write each topic's Iceberg table, and tracks the tables' status. It does no I/O.
 
-    Each task writes several tables, because it must first read the leaders' logs. If a task dies or hangs, any table
-    that it was writing may be the cause, so each of them gets its own task until it succeeds. These isolated tasks
-    never use all of ``TASKS_MAX``, so a table that kills its tasks cannot block the others.
+    One Ray task writes several tables, to share the cost of reading the leaders' logs. If a task dies or hangs, any
+    table that it was writing may be the cause, so each is retried in a task of its own until it succeeds. These retries
+    get only part of the allowed concurrency, so a table that kills its tasks cannot block the others.
     """
 
     def __init__(self) -> None:
@@ -84,8 +84,8 @@ class TableSchedule:
         self._batches: set[TableBatch] = set()
 
     def due(self, delays_s: Mapping[TopicId, float], now_s: float) -> list[TableBatch]:
-        """Return the tasks to start now. ``delays_s`` maps each topic with a table to the maximum delay of its new
-        records."""
+        """Return the Iceberg tables that are due to be written, in one batch per task to start, and mark them as
+        running. ``delays_s`` gives the write interval of every topic that has a table."""
         self._tables = {topic: table for topic, table in self._tables.items() if topic in delays_s}
         for topic, delay_s in delays_s.items():
             table = self._tables.setdefault(topic, _Table(delay_s, now_s, now_s))
@@ -223,10 +223,12 @@ async def collect_in_rounds(
     floors: Floors,
     look_s: float | None,
 ) -> None:
-    """Collect garbage periodically until cancelled.
+    """Run the garbage collector (``collect``) every ``interval_s``, until cancelled.
 
-    ``led`` returns the partitions that may hold records; if it raises RetryError, the round is skipped. ``look_s`` is
-    the interval at which ``floors`` is polled to trigger an early round, or None to disable early rounds.
+    ``led`` returns the partitions whose data must be kept; if it raises RetryError, that collection is skipped.
+
+    ``floors`` returns the slot up to which each fenced log may be deleted. It is polled every ``look_s`` seconds, and a
+    change triggers an early collection. If ``look_s`` is None, there are no early collections.
     """
     watch = _GarbageWatch(floors, clock, look_s)
     await watch.wait(interval_s * _FIRST_AFTER)

@@ -76,7 +76,8 @@ class RouteService:
         """The routing table version. It starts above any that an earlier controller can have sent."""
 
     def committed(self, slot: int, records: Sequence[Record]) -> None:
-        """Advance the version for a durable slot, unless the slot only allocates producer ids."""
+        """Make a newly durable metadata log slot the routing table's version, so that gateways fetch the change. A slot
+        that only allocates producer ids is skipped, because it does not affect routing."""
         if any(not isinstance(record, ProducerIdsAllocated) for record in records):
             self.version = slot
 
@@ -140,10 +141,10 @@ class RouteMaker:
         )
 
     def since(self, table: RoutingTable, version: int) -> RoutingTable:
-        """Return the delta from ``version`` to the newest table.
+        """Return the changes between the caller's routing table ``version`` and the newest ``table``.
 
-        Versions increase across controller restarts, so a caller with an earlier controller's table receives the full
-        table.
+        The full table is returned if those changes are unknown, for example because ``version`` predates this
+        controller's start.
         """
         assert self._first_version is not None, "table() must be called first"
         known = (self._brokers, self._leaders, self._topics)

@@ -32,7 +32,8 @@ _FIXED: Final = {
 
 
 def audit_topic_records(state: MetadataState, rules: ClusterRules, rng: Random) -> tuple[Record, ...]:
-    """Return the records that create the topic or update its retention, if the audit log is enabled."""
+    """Return the metadata records that create the audit log's topic or update its retention. The result is empty if the
+    audit log is disabled or the topic is up to date."""
     settings = rules.broker_config(state)
     if not settings.raylog_audit_enable:
         return ()

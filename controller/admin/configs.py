@@ -160,8 +160,12 @@ def add_own_partitions(
 
 
 def own_changes(state: MetadataState, rules: ClusterRules, alteration: ConfigAlteration) -> ConfigAlteration:
-    """Drop no-op changes to a topic's link and to settings replicated from its source cluster, so that tools can write
-    back the settings they have read. Raises Refused for actual changes to those settings."""
+    """Return a client's config request without the entries that clients may not change.
+
+    Clients may not change a topic's ``raylog.link`` setting, nor the settings that a linked topic copies from its
+    source cluster. An entry that only repeats the current value is dropped, so that tools can write back the settings
+    they have read. An entry that would change the value raises Refused.
+    """
     topic = state.topic(alteration.name) if alteration.resource_type == ResourceType.TOPIC else None
     if topic is None:
         return alteration

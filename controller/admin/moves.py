@@ -55,7 +55,11 @@ def move_partitions(state: MetadataState, moves: Sequence[Move]) -> tuple[tuple[
 def releases(
     state: MetadataState, leader_id: LeaderId, log_epoch: LogEpoch, reports: Iterable[Released]
 ) -> tuple[Record, ...]:
-    """Return the record for a leader's release reports, ignoring duplicates and reports about earlier adoptions."""
+    """Return the metadata record which states that a leader has released partitions during a move.
+
+    A report is ignored if it is a duplicate, or if it dates from an earlier period in which this leader owned the
+    partition. The result is empty if all reports are ignored.
+    """
     endpoint = state.leaders[leader_id].endpoint
     # Routes advertise the leader's newest log epoch, even if the partition was released in an earlier one.
     epoch = log_epoch if endpoint is None else max(log_epoch, endpoint.log_epoch)

@@ -33,8 +33,11 @@ from raylog.storage.keys import number_of
 from raylog.storage.marker_store import announce_deletion, history_windows
 
 _EARLIER_BASE: Final = -(1 << 31)
-"""A restore is recorded as an adoption followed by a release. This is that adoption's epoch base (the offset from log
-epoch to Kafka leader epoch), lower than any real one."""
+"""The epoch base of the artificial adoption with which a topic restore begins.
+
+A restore is recorded as if a leader had adopted each partition and then released it. The epoch base (Kafka leader epoch
+minus log epoch) orders adoptions, so this value is lower than any real one.
+"""
 _ADOPTED_S_MAX: Final = 30.0
 
 
@@ -42,8 +45,8 @@ class PastTopics:
     """Implements the topic restore calls of ``raylog.model.admin.ControllerClient``."""
 
     def __init__(self, context: Context, wait_for_releases: Callable[[], Awaitable[frozenset[LeaderId]]]) -> None:
-        """``wait_for_releases`` waits for leaders to release deleted topics, and returns the leaders that may not have
-        done so."""
+        """``wait_for_releases`` is called before a deleted topic is restored. It waits until leaders have flushed and
+        released the partitions of deleted topics, and returns the leaders that have not confirmed this in time."""
         self._context = context
         self._wait_for_releases = wait_for_releases
         self._metadata = context.metadata
@@ -86,8 +89,8 @@ class PastTopics:
 
 
 async def before_deletion(context: Context) -> None:
-    """Write the marker object that keeps topics deleted from now on restorable for the grace period. Raises
-    RetryError."""
+    """Prepare for a topic deletion by writing a marker object to the bucket. The marker keeps topics that are deleted
+    afterwards restorable for the grace period. Raises RetryError if the bucket is unavailable."""
     if context.metadata.version >= BRANCHES_SINCE:
         await announce_deletion(context.store, context.rng)
 

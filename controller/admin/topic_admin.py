@@ -184,10 +184,12 @@ class Admin:
         duplicate_error: Refused,
         validate_only: bool = False,
     ) -> list[R]:
-        """Evaluate and commit each item of a request, and return the results.
+        """Process each item of an admin request, such as each topic of CreateTopics, and return one result per item
+        once the changes are durable.
 
-        As in Kafka, all items that share a ``key`` are rejected, with the error ``duplicate_error``. ``refused`` builds
-        the result to which an error is added.
+        ``decide`` returns an item's metadata records and its result. If an item is rejected, ``refused`` builds a blank
+        result for it, and the error is filled in. As in Kafka, items with the same ``key`` are all rejected, with
+        ``duplicate_error``.
         """
         counts = Counter(map(key, parts))
         results = []
@@ -208,7 +210,8 @@ class Admin:
         return results
 
     async def _when_adopted(self, results: list[TopicResult], timeout_ms: int) -> list[TopicResult]:
-        """Return the results once all partitions are adopted, or on timeout: the topics exist either way."""
+        """Wait until leaders have adopted all partitions of the topics that were just created or extended, then return
+        ``results`` unchanged. A timeout is not an error, because the topics already exist."""
 
         def are_adopted() -> bool:
             topics = self._metadata.durable.topics

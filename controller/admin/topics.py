@@ -93,10 +93,10 @@ def check_replicas(state: MetadataState, replicas: Sequence[BrokerId]) -> None:
 def newly_assigned(
     topic_id: TopicId, number: int, replicas: Replicas, replication_factor: int, present: Replicas = ()
 ) -> list[ReplicaList]:
-    """Return a one-element list with the manual replica assignment to store for a partition, or an empty list if
-    ``present`` already matches.
+    """Return the change to store when a client assigns a partition's replicas manually.
 
-    With replication factor 1, a single replica counts as no manual assignment.
+    The list has one entry, or is empty if the stored assignment (``present``) needs no change. Naming one replica for a
+    topic with replication factor 1 is stored as having no manual assignment.
     """
     named = () if len(replicas) == replication_factor == 1 else replicas
     return [] if named == present else [ReplicaList(topic_id, number, named)]
@@ -111,7 +111,8 @@ def _refused(what: str) -> Refused:
 
 
 def collision_key(name: str) -> str:
-    """Return a key that must be unique among topics, because Kafka's metric names do not distinguish '.' from '_'."""
+    """Return the topic name with '.' replaced by '_'. Two topics may not have the same result, because Kafka's metric
+    names do not distinguish those characters."""
     return name.replace(".", "_")
 
 
@@ -123,8 +124,12 @@ class Decision(NamedTuple, Generic[R]):
 def create_topic(
     state: MetadataState, rules: ClusterRules, topic: NewTopic, topic_id: TopicId, *, link: str = ""
 ) -> Decision[TopicResult]:
-    """Create a topic and place its partitions. Internal topics get fixed settings regardless of the request. ``link``
-    is the topic's link, if any."""
+    """Return the metadata records that create a topic and assign its partitions to leaders, and the result for the
+    client.
+
+    Internal topics get fixed settings regardless of the request. ``link`` names the link that replicates the topic from
+    another cluster, and is empty for an ordinary topic.
+    """
     check_new_name(state, topic.name)
     internal = topic.name in COORDINATED_TOPICS
     if not internal and not link:

@@ -57,9 +57,10 @@ def observe(
     *,
     capacity: float,
 ) -> Observed:
-    """Take a snapshot of leaders, topics and loads. ``capacity`` is the capacity of a leader on a typical node.
+    """Capture the current leaders, topics and loads as input for planning partition moves.
 
-    An unused or idle leader can receive partitions even if it is not running, because it is started on demand.
+    ``capacity`` is the load that a leader on a typical node can handle. A leader that is stopped because it is unused
+    or idle still counts as a possible target, since it is started on demand.
     """
     too_many = surplus(state, rules.nodes)
     leaders = []
@@ -87,8 +88,11 @@ def view_of(seen: Observed) -> ClusterView:
 
 
 def _can_start(leader: LeaderState, rules: ClusterRules) -> bool:
-    """Return whether a stopped leader could start: its WAL is configured and accessible, and its assigned node is
-    alive. A dedicated (single-partition) leader may start on another node."""
+    """Return whether a stopped leader could be started to receive partitions.
+
+    Its WAL class must be configured, and a live node must have access to its WAL. Its assigned node must also be alive,
+    unless the leader is dedicated to a single partition and may therefore start elsewhere.
+    """
     if leader.wal_class not in rules.wal_classes:
         return False
     has_place = leader.dedicated or not rules.nodes or any(node.name == leader.node for node in rules.nodes)
@@ -126,7 +130,7 @@ class BalanceRound(NamedTuple):
 
 
 class Balancer:
-    """Moves partitions to balance load. ``run`` must be running."""
+    """Moves partitions between leaders to balance their load. The controller runs ``run`` as a background task."""
 
     def __init__(self, context: Context, leaders: LeaderKeeper) -> None:
         self._context = context
@@ -139,7 +143,8 @@ class Balancer:
         self._log = context.log
         self._round = asyncio.Lock()
         self._quiet_at: tuple[object, ...] | None = None
-        """The result of ``_fingerprint`` when the last round found nothing to do."""
+        """The metadata log slot and the leaders' availability when balancing last found nothing to do, or None if the
+        last round found work. Planning is skipped while these and the loads stay the same."""
         self._ordered: dict[PartitionName, tuple[LeaderId, float]] = {}
         """The moves that the balancer has requested, each with its target and request time."""
 
@@ -177,8 +182,8 @@ class Balancer:
         return computed
 
     def committed(self, records: Sequence[Record]) -> None:
-        """For newly durable move and release records, start the cooldown during which the balancer leaves those
-        partitions alone. Manual moves count too."""
+        """Note which partitions are moving, given metadata records that have just become durable. The balancer does not
+        move these partitions again for a cooldown period, even if an operator requested the move."""
         durable = self._metadata.durable
         for record in records:
             if isinstance(record, PartitionsReleased):
@@ -213,7 +218,8 @@ class Balancer:
         return not load_changed and self._quiet_at == self._fingerprint()
 
     def _is_quiet(self, computed: BalanceRound) -> bool:
-        """Return whether planning can be skipped until something changes."""
+        """Return whether this balancing round found nothing to do and no moves are in flight. If so, further rounds are
+        skipped until the metadata, the leaders or their loads change."""
         if computed.plan.moves or computed.view.moving:
             return False
         quiet = _QUIET if self._leader_loads.has_cooldowns else _QUIET | {Verdict.NO_MOVE_PAYS}
@@ -239,7 +245,8 @@ class Balancer:
             )
 
     def _add_leaders(self, computed: BalanceRound) -> bool:
-        """Add leaders for partitions that have no eligible leader. Returns whether any were added."""
+        """Create leaders for partitions that must move but that no existing leader can take. Returns whether any
+        leaders were created, in which case the plan must be recomputed."""
         rules = self._context.rules
         is_any = False
         for shortage in computed.plan.shortages:

@@ -58,8 +58,12 @@ class Stay(Enum):
 
 
 def explain(view: ClusterView, goals: Goals, made: Plan, name: PartitionName) -> dict[str, object] | None:
-    """Explain a partition's placement under the plan ``made``, or return None if the partition does not exist. In the
-    result, ``pool`` is null if the partition's WAL class has no available shared leader."""
+    """Explain, for ``raylog balance``, why the balancing plan ``made`` moves a partition or leaves it in place. Returns
+    None if the partition does not exist.
+
+    The result's ``pool`` summarises the available non-dedicated leaders of the partition's WAL class, and is None if
+    there are none.
+    """
     partition = next((partition for partition in view.partitions if partition.name == name), None)
     if partition is None:
         return None
@@ -119,8 +123,11 @@ def describe(
     is_enabled: bool,
     asked: PartitionName | None,
 ) -> dict[str, object]:
-    """Build the balance report. Its ``explanation`` covers the partition ``asked``, and is null if that is None or does
-    not exist."""
+    """Build the report that ``raylog balance`` shows: each leader's load and the planned partition moves.
+
+    If ``asked`` names an existing partition, the report's ``explanation`` says why it moves or stays. Otherwise
+    ``explanation`` is None.
+    """
     made = result.plan
     hottest: dict[LeaderId, PartitionView] = {}
     for partition in sorted(result.view.partitions, key=lambda partition: partition.load):

@@ -147,7 +147,8 @@ class LeaderSummary:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PoolSummary:
-    """A pool: the shared leaders of one WAL class, among which partitions are balanced."""
+    """The load and balancing outcome of one pool. A pool is the set of leaders among which partitions are balanced:
+    those of one WAL class that are not dedicated to a single partition."""
 
     wal_class: str
     leaders: tuple[LeaderId, ...]
@@ -155,7 +156,7 @@ class PoolSummary:
     use: float
     """The mean utilisation: total load divided by total capacity."""
     partitions: float
-    """The mean number of partitions of a leader with the pool's mean capacity."""
+    """The mean number of partitions per leader in the pool."""
     verdict: Verdict
     is_full: bool = False
     """Whether the pool's total load exceeds its total capacity."""

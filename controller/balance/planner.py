@@ -37,7 +37,8 @@ from raylog.controller.balance.plan import (
 
 
 class _LeaderHeap:
-    """A min-heap of leaders by a changing key. Stale entries are dropped when they reach the top."""
+    """Finds the leader with the lowest value of a key, such as utilisation, that changes as moves are planned. Each
+    change pushes a new heap entry, and outdated entries are dropped when they reach the top."""
 
     def __init__(self, key: Callable[[int], Any], leaders: Iterable[int]) -> None:
         self._key = key
@@ -53,8 +54,11 @@ class _LeaderHeap:
 
 
 class PlanningState:
-    """Tracks each leader's load and partition count as moves are planned. Leaders and partitions are identified by
-    their index in the view, which is fast and breaks ties deterministically."""
+    """Tracks each leader's load and partition count as moves are planned.
+
+    Leaders and partitions are identified by their index in the ``ClusterView`` tuples, which is fast and breaks ties
+    deterministically.
+    """
 
     def __init__(self, view: ClusterView, goals: Goals) -> None:
         self.goals = goals
@@ -88,8 +92,11 @@ class PlanningState:
         return self.loads[leader] / self.leaders[leader].capacity
 
     def movable(self, leader: int, *, is_heavy: bool) -> list[int]:
-        """Return the leader's partitions that are eligible for a balancing move, lightest first. ``is_heavy`` selects
-        those with a load of at least ``load_min``, or those below it."""
+        """Return the indexes of a leader's partitions that the balancer may move, lowest load first.
+
+        With ``is_heavy``, return only those with a load of at least ``Goals.load_min``, which are moved to balance
+        load. Otherwise return only the rest, which are moved to balance partition counts.
+        """
         found = [
             (partition.load, place)
             for place in self.own[leader]
@@ -134,8 +141,11 @@ def _is_shared(leader: LeaderView) -> bool:
 
 
 def keep_constraints(state: PlanningState) -> tuple[Shortage, ...]:
-    """Plan moves for partitions that may not stay on their leader, for example during a drain, highest load first.
-    Returns the counts of partitions that no leader can take."""
+    """Plan the mandatory moves: those of partitions that may not stay on their leader, for example because its node is
+    draining. The busiest partitions move first.
+
+    Returns, by WAL class, how many of these partitions have no leader to move to.
+    """
     leaving = [
         (place, leader, reason)
         for leader, view in enumerate(state.leaders)
@@ -161,7 +171,8 @@ def keep_constraints(state: PlanningState) -> tuple[Shortage, ...]:
 
 
 def must_leave(partition: PartitionView, leader: LeaderView) -> Reason | None:
-    """Return why a partition cannot stay on its leader, ignoring other partitions, or None if it can."""
+    """Return why a partition must move off its leader, such as a drain or the wrong WAL class, or None if it may stay.
+    Load and the leader's other partitions are not considered."""
     if leader.standing is Standing.DRAINING:
         return Reason.DRAINED
     if leader.standing is Standing.SURPLUS:
@@ -217,12 +228,14 @@ class _Pool:
     # Loads
 
     def level_loads(self) -> Verdict:
-        """Move partitions from the most utilised leader to the least utilised one for as long as that helps.
+        """Plan moves from the most utilised leader to the least utilised one, and return why planning stopped.
 
-        Levelling starts when a leader is outside the band by enough to justify a move, or is over capacity and above
-        the mean. Leaders are then brought within half of the band, so that noise does not soon push them out again. A
-        partition moves only if its load justifies it and both leaders end up less utilised than the source was, which
-        guarantees termination.
+        Balancing starts when a leader's utilisation differs from the mean by more than the tolerance (``Goals.band``),
+        or when a leader is both over capacity and above the mean. The difference must also be large enough to justify a
+        move. Balancing then aims for half the tolerance, so that noise does not soon trigger it again.
+
+        A partition moves only if its own load justifies a move, and if both leaders end up less utilised than the
+        busier one was. This guarantees termination.
         """
         if not any(map(self._is_load_out_of_band, self.members)):
             return Verdict.BALANCED
@@ -234,7 +247,7 @@ class _Pool:
             if -use != state.use(source):
                 continue
             target = state.least_used(self.wal_class)
-            if not self._has_too_much(source) and not self._has_too_little(target):
+            if not self._is_overloaded(source) and not self._is_underloaded(target):
                 break
             if not state.moves_left:
                 return Verdict.BOUND
@@ -250,8 +263,8 @@ class _Pool:
         return Verdict.NO_MOVE_PAYS if any(map(self._is_load_out_of_band, self.members)) else Verdict.BALANCED
 
     def _is_in_pool_class(self, place: int) -> bool:
-        """Return whether the partition has this pool's WAL class. Other partitions are waiting for a leader of their
-        class."""
+        """Return whether the partition at index ``place`` uses the WAL class whose leaders are being balanced. If not,
+        it is waiting to move to a leader of its own class, and balancing skips it."""
         return self.state.partitions[place].wal_class == self.wal_class
 
     def _excess_load(self, leader: int) -> float:
@@ -263,17 +276,21 @@ class _Pool:
         is_out = abs(use - self.mean) > self.goals.band * self.mean or (use > 1 and excess > 0)
         return is_out and abs(excess) > self.goals.load_min
 
-    def _has_too_much(self, leader: int) -> bool:
+    def _is_overloaded(self, leader: int) -> bool:
         is_above = self.state.use(leader) > min(1, self.mean * (1 + self.goals.band / 2))
         return is_above and self._excess_load(leader) > self.goals.load_min
 
-    def _has_too_little(self, leader: int) -> bool:
+    def _is_underloaded(self, leader: int) -> bool:
         is_below = self.state.use(leader) < self.mean * (1 - self.goals.band / 2)
         return is_below and -self._excess_load(leader) > self.goals.load_min
 
     def _choose_partition(self, source: int, target: int, places: list[int]) -> int | None:
-        """Choose the heaviest partition whose move leaves both leaders near the mean. Failing that, choose the lightest
-        one if the source has excess load and the move improves the balance."""
+        """Choose which partition to move from the leader ``source`` to the less utilised ``target``, or return None if
+        no move helps. ``places`` holds the candidates' indexes, lowest load first.
+
+        Prefer the busiest partition that takes neither leader far past the mean utilisation. If all are too busy for
+        that, choose the least busy one, provided that ``source`` is overloaded and the move improves the balance.
+        """
         state, mean = self.state, self.mean
         own, other = state.leaders[source].capacity, state.leaders[target].capacity
         equal = (state.use(source) - state.use(target)) * own * other / (own + other)
@@ -281,7 +298,7 @@ class _Pool:
         limit = min(equal, state.loads[source] - (mean - slack) * own, (mean + slack) * other - state.loads[target])
         if at := bisect_right(places, limit, key=lambda place: state.partitions[place].load):
             return places[at - 1]
-        if not places or not self._has_too_much(source):
+        if not places or not self._is_overloaded(source):
             return None
         target_use = (state.loads[target] + state.partitions[places[0]].load) / other
         return places[0] if target_use <= state.use(source) - mean * self.goals.band / 2 else None
@@ -289,15 +306,18 @@ class _Pool:
     # Counts
 
     def level_counts(self) -> Verdict:
-        """Even out partition counts, because idle partitions still cost memory and failover time.
+        """Plan moves that even out the leaders' partition counts, because idle partitions still cost memory and
+        failover time.
 
-        Only partitions with a load below ``load_min`` move for this goal. None moves to a leader that has its full
-        share of load or leaves one with less than its share, so this never undoes ``level_loads``. Returns BOUND or
-        BALANCED; counts that cannot be evened out without unbalancing the load are considered balanced.
+        These moves must not unbalance the load. Only nearly idle partitions (below ``Goals.load_min``) move, and only
+        if both leaders stay near their fair share of load.
+
+        Returns BOUND if the limit on concurrent moves was reached. Otherwise returns BALANCED, even if some counts had
+        to stay uneven.
         """
         state, excess = self.state, self._excess_count
         givers = [leader for leader in self.members if excess(leader) > 0]
-        takers = [leader for leader in self.members if excess(leader) < 0 and self._has_room_for(leader, 0.0)]
+        takers = [leader for leader in self.members if excess(leader) < 0 and self._can_take_load(leader, 0.0)]
         if not takers or not any(map(self._is_count_out_of_band, (*givers, *takers))):
             return Verdict.BALANCED
         targets = _LeaderHeap(excess, takers)
@@ -310,7 +330,7 @@ class _Pool:
                     break
                 if not state.moves_left:
                     return Verdict.BOUND
-                if not self._can_spare(source, load) or not self._has_room_for(target, load):
+                if not self._can_spare(source, load) or not self._can_take_load(target, load):
                     break  # the remaining partitions are heavier
                 state.move(place, source, target, Reason.COUNT)
                 targets.changed(target)
@@ -325,7 +345,7 @@ class _Pool:
         mean = self.share * self.state.leaders[leader].capacity
         return abs(self._excess_count(leader)) > part * max(self.goals.counts_min, self.goals.band * mean)
 
-    def _has_room_for(self, leader: int, load: float) -> bool:
+    def _can_take_load(self, leader: int, load: float) -> bool:
         most = self.mean * (1 + self.goals.band / 2) * self.state.leaders[leader].capacity + self.goals.load_min
         return self.state.loads[leader] + load <= most
 

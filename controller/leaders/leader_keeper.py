@@ -62,8 +62,8 @@ class LeaderKeeper:
         self._releasing: set[LeaderId] = set()
         """The leaders whose logs may still hold partitions of deleted topics."""
         self._woken_to_release: set[LeaderId] = set()
-        """Leaders that were suspended when a topic was deleted. They may be suspended again, even without
-        partitions."""
+        """Idle leaders that were restarted only to release a deleted topic's partitions. They may be stopped for being
+        idle again, even if they have no partitions left."""
         self._wake = asyncio.Event()
 
     def is_suspended(self, leader_id: LeaderId) -> bool:
@@ -87,7 +87,8 @@ class LeaderKeeper:
         }
 
     def _must_release(self, leader: LeaderState) -> bool:
-        """Return whether the leader may still hold a partition of a deleted topic, and can be started to release it."""
+        """Return whether a leader must run in order to clean up after a topic deletion. That is so if it has not
+        confirmed releasing the topic's partitions, and its WAL is available so that it can start."""
         rules = self._context.rules
         return (
             leader.leader_id in self._releasing
@@ -102,10 +103,11 @@ class LeaderKeeper:
         self._wake.set()
 
     async def _resume_releases(self) -> None:
-        """Make leaders release topics that were deleted under an earlier controller.
+        """After a controller restart, make sure that leaders release the partitions of recently deleted topics.
 
-        The metadata log does not record which leaders have done so, but the bucket has a marker object for each recent
-        deletion. Leaders without a node are skipped, because they were stopped after their release.
+        The metadata log does not record which leaders have already done so. If a marker object in the bucket shows a
+        recent deletion, all leaders are therefore kept running until they confirm. Leaders that are assigned to no node
+        are skipped, because they released their partitions before they were stopped.
         """
         while True:
             try:
@@ -116,7 +118,8 @@ class LeaderKeeper:
                 await self._context.clock.sleep(self._context.limits.controller.launch_retry_s)
 
     def mark_caught_up(self, leader_id: LeaderId) -> None:
-        """Record that the leader has applied its newest assignments, so all its releases are durable."""
+        """Record that a leader has applied its latest partition assignments. It has therefore durably released any
+        partitions of deleted topics, and need not be kept running for that."""
         if leader_id in self._releasing:
             self._releasing.remove(leader_id)
             self._metadata.notify_waiters()
@@ -131,8 +134,8 @@ class LeaderKeeper:
         return frozenset(self._releasing)
 
     def committed(self, affected: Iterable[LeaderId]) -> None:
-        """After a metadata commit, restart leaders that were stopped for being idle if their assignments changed
-        (``affected``) or partitions are moving to them."""
+        """After a metadata change, restart any idle, stopped leaders that now have work. A leader has work if its
+        partition assignments changed (it is in ``affected``), or if partitions are moving to it."""
         state = self._metadata.durable
         self._wake_up([*affected, *(leader_id for leader_id in self._suspended if state.expected(leader_id))])
         if affected:
@@ -150,8 +153,8 @@ class LeaderKeeper:
             self._log.info("restarting idle leaders", extra=fields(leaders=sorted(woken)))
 
     def mark_stopped(self, leader_id: LeaderId) -> None:
-        """Record that the leader was, or may have been, stopped deliberately, so that it is started again when
-        needed."""
+        """Record that the controller has stopped a leader, or has tried to with an unknown outcome. The leader's
+        heartbeats are not monitored any more, and it is started again when it is needed."""
         self._ensured.discard(leader_id)
         self.watch.forget(leader_id)
         self._wake.set()
@@ -180,7 +183,8 @@ class LeaderKeeper:
             self._ensured.add(leader_id)
 
     async def run_shutdowns(self) -> None:
-        """Stop idle and surplus leaders until cancelled. Errors other than RetryError are fatal."""
+        """Periodically stop leaders that are idle, and empty leaders that the cluster does not need, until cancelled.
+        Errors other than RetryError stop the controller."""
         await self._resume_releases()
         while self._ender is not None:
             await self._context.clock.sleep(self._context.limits.balance.report_s)
@@ -220,8 +224,11 @@ class LeaderKeeper:
         self.mark_stopped(leader_id)
 
     async def end_surplus(self) -> None:
-        """Stop leaders that have no partitions and need not wait for new ones: those beyond their node's configured
-        leader count, dedicated ones, and those of removed WAL classes."""
+        """Stop leaders that have no partitions and that the cluster does not need.
+
+        An empty leader normally keeps running, ready for new partitions. It is stopped if its node has more leaders
+        than configured, if it was dedicated to a single partition, or if its WAL class was removed.
+        """
         state = self._metadata.durable
         idle = unneeded_leaders(state, self._context.rules.wal_classes)
         for leader_id in sorted(surplus(state, self._context.nodes).union(idle)):

@@ -23,19 +23,22 @@ _LEVEL_HYSTERESIS = 0.75
 """How far log2 of a leader's relative CPU cost must differ from the current estimate before the estimate changes."""
 _LEVEL_MAX = 3
 _CARRIED_REPORTS = 4
-"""A moved partition keeps its load for this many reports. The next leader's first report covers only part of its
-interval."""
+"""For this many reporting intervals after a move, a partition's load may be taken from its old leader. The new leader's
+first report covers only part of an interval."""
 _SIGNIFICANT_CHANGE = 0.05
 """The relative change in a leader's load that triggers a new plan."""
 
 
 def levels(before: Mapping[LeaderId, int], measured: Mapping[LeaderId, tuple[float, float]]) -> dict[LeaderId, int]:
-    """Return each leader's slowness level: the base-2 logarithm of its CPU time per weighted byte relative to the
-    median. Most leaders are at 0. ``measured`` maps each leader to its CPU usage in cores and its load.
+    """Estimate how slow each leader's node is, so that the balancer can give slow leaders less load.
 
-    Workloads vary, so small differences are noise, and a level changes only when the measurement is clearly closer to
-    another level. A leader with no measurement or very low CPU usage keeps its level, because its load may be low
-    precisely because it is slow.
+    The result is a level per leader. Most are at 0, and each further level means twice the CPU time per unit of load,
+    relative to the median leader. ``before`` holds the previous levels, and ``measured`` each leader's (CPU cores used,
+    load).
+
+    Small differences are noise, so a level changes only when the measurement is clearly closer to another level. A
+    leader with no measurement or very low CPU usage keeps its level, because its load may be low precisely because it
+    is slow.
     """
     costs = {leader_id: cpu / load for leader_id, (cpu, load) in measured.items() if cpu >= _CPU_MIN and load > 0}
     after = dict(before)
@@ -68,7 +71,7 @@ class _Carried(NamedTuple):
 
 
 class LoadSnapshot(NamedTuple):
-    """A snapshot of all partition loads and cooldowns."""
+    """A copy of each partition's load, and of the time until which each recently moved partition may not move again."""
 
     loads: dict[LeaderId, dict[TopicPartition, float]]
     carried: dict[TopicPartition, _Carried]

@@ -27,11 +27,11 @@ from raylog.model.routing import LeaderEndpoint
 
 
 class HandoverOffers:
-    """Lets the targets of partition moves prefetch handovers while the old leader is still serving.
+    """Speeds up partition moves by letting the new leader read a handover while the old leader is still serving.
 
-    This is only an optimisation. Offers are kept in memory, and dropped when they have been read, when the reader times
-    out, or when the controller exits. A leader that missed an offer reads the handover once the partition is assigned
-    to it.
+    An *offer* tells the new leader which handover to read. Offers are kept only in memory, and are dropped once read or
+    after a timeout. Losing one is harmless: the new leader then reads the handover when the partition is assigned to
+    it.
     """
 
     def __init__(self, context: Context, watch: LeaderWatch) -> None:
@@ -43,8 +43,8 @@ class HandoverOffers:
         """Pending offers by target leader."""
 
     async def offer(self, leader_id: LeaderId, handover: int, partitions: Sequence[TopicPartition]) -> None:
-        """Offer a handover to the next leaders of these partitions, and wait until the live ones have read it or timed
-        out."""
+        """Tell the leaders to which ``partitions`` are moving that they can prefetch this handover from the bucket.
+        Wait until they have read it, or until a timeout. Leaders that are not running are skipped."""
         offers = {
             reader: HandoverOffer(leader_id=leader_id, handover=handover, partitions=tuple(own))
             for reader, own in self._readers(partitions).items()
@@ -102,7 +102,8 @@ class LeaderService:
         self._versions: dict[LeaderId, int] = {}
 
     def committed(self, slot: int, affected: Iterable[LeaderId]) -> None:
-        """Advance the assignment version of the affected leaders."""
+        """Record that this metadata log slot changed the partition assignments of the ``affected`` leaders, so that
+        their long polls return the new assignments."""
         self._versions.update(dict.fromkeys(affected, slot))
 
     async def register_leader(self, endpoint: LeaderEndpoint) -> LeaderAssignments:
@@ -173,8 +174,11 @@ class LeaderService:
         return [partition for partition in partitions if partition.topic_id not in topics]
 
     def _record_heartbeat(self, leader_id: LeaderId) -> None:
-        """Record a leader's heartbeat. If it has just come up, resubmit its incoming moves to notify their source
-        leaders."""
+        """Record a leader's heartbeat.
+
+        Moves to a leader wait until it is running. If this leader has just come up, the moves to it are written to the
+        metadata log again, which prompts the partitions' current leaders to hand them over.
+        """
         is_new = not self._watch.is_live(leader_id)
         self._watch.record_heartbeat(leader_id)
         if is_new and (expected := self._metadata.planned.expected(leader_id)):

@@ -53,7 +53,8 @@ class _Leader:
         self.starting_since_s, self.heard_at_s = None, now_s
 
     def is_due(self, now_s: float) -> bool:
-        """Return whether the leader's process needs to be checked."""
+        """Return whether the controller should check this leader's process: it is still starting, or its heartbeat has
+        timed out."""
         return self.starting_since_s is not None or now_s - self.heard_at_s > self.patience_s
 
 
@@ -68,7 +69,8 @@ class LeaderWatch:
         silence_s_max: float,
         log: RoleLogger,
     ) -> None:
-        """``needed`` returns the leaders that must run and are able to, each with its node and WAL."""
+        """``needed`` returns the leaders to monitor: those that should be running and whose WAL is accessible. Each
+        comes with the node and WAL for starting a replacement."""
         self._launcher = launcher
         self._needed = needed
         self._clock = clock
@@ -76,8 +78,9 @@ class LeaderWatch:
         self._log = log
         self._leaders: dict[LeaderId, _Leader] = {}
         self._pending_failovers: dict[LeaderId, frozenset[str]] = {}
-        """Leaders whose replacement failed to start, each with the value of ``away`` at that time. A leader whose node
-        has lost only the bucket keeps polling, so no timeout would ever trigger a retry."""
+        """Leaders whose failover must be retried because the replacement failed to start, each with the nodes that were
+        unreachable at the time. A heartbeat timeout would not always trigger the retry: a leader that has only lost
+        access to the bucket keeps sending heartbeats."""
         self.away: frozenset[str] = frozenset()
         """The start ids of unreachable nodes, on which no process can come up. Set by ``NodeKeeper``."""
         self.is_cut_off = False
@@ -146,7 +149,8 @@ class LeaderWatch:
         await gather(*(self._check_leader(id_, needed[id_], leader, now_s) for id_, leader in due))
 
     async def _check_leader(self, leader_id: LeaderId, site: LeaderSite, leader: _Leader, now_s: float) -> bool:
-        """Replace a silent leader unless it is still starting. Returns False if a launcher call failed."""
+        """Start a replacement for a leader that sends no heartbeats, unless its process is still starting. Returns
+        False if a call to Ray failed, so that the check must be repeated."""
         try:
             is_starting = await self._launcher.is_starting(leader_id, self.away)
         except RetryError as error:

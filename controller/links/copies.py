@@ -17,7 +17,11 @@ class Copies:
         """The assignment version at which each partition was reported ready."""
 
     def report(self, version: int, copied: Iterable[Copied]) -> None:
-        """Store a leader's reports. ``version`` is the latest assignment version that the leader has applied."""
+        """Store a leader's reports on the replication progress of its linked partitions.
+
+        ``version`` is the metadata log slot of the leader's latest assignments. It shows whether the leader already
+        knew of a pending promotion when it reported.
+        """
         for each in copied:
             before = self._reports.get(each.partition)
             if before is not None and before.outside_ms > each.outside_ms:
@@ -29,7 +33,8 @@ class Copies:
                 self._ready_since[each.partition] = version
 
     def of(self, partition: TopicPartition) -> Copied | None:
-        """Return the partition's latest report, or None if there was none since this controller started."""
+        """Return the latest report on a linked partition's replication progress, or None if its leader has sent none
+        since this controller started."""
         return self._reports.get(partition)
 
     def is_ready(self, partition: TopicPartition, held_at: int) -> bool:
@@ -42,8 +47,11 @@ class Copies:
         return self._ready_since.get(partition, -1) >= held_at
 
     def unready(self, topic: TopicState, held_at: int) -> Iterator[TopicPartition]:
-        """Yield the topic's partitions that have not been reported ready for promotion or failback since the metadata
-        log slot ``held_at``."""
+        """Yield the partitions that a topic's promotion or failback is still waiting for.
+
+        A partition is ready once its leader reports that both clusters are in sync. The leader must by then have seen
+        the metadata log slot ``held_at``, which paused the topic's producers.
+        """
         partitions = (TopicPartition(topic.topic_id, number) for number in range(len(topic.partitions)))
         return (partition for partition in partitions if not self.is_ready(partition, held_at))
 
@@ -69,7 +77,12 @@ class LinkedGroups:
     def report(
         self, leader_id: LeaderId, groups: Sequence[LinkedGroup], version: int = -1, offsets_version: int = -1
     ) -> None:
-        """Replace a leader's list of linked groups: see ``ControllerClient.report_linked_groups``."""
+        """Store a leader's report on its consumer groups that are hosted in a link's source cluster or have migrated
+        from it, replacing its previous report.
+
+        ``version`` is the metadata log slot that the leader had seen when it checked the groups. ``offsets_version`` is
+        the one it had seen when it last copied their offsets back to the source.
+        """
         self._by_topic = None
         self._versions[leader_id] = version, offsets_version
         self._reports.pop(leader_id, None)
@@ -93,7 +106,8 @@ class LinkedGroups:
         return [found[group_id] for group_id in sorted(found)]
 
     def using(self, link: str, topic: str) -> list[LinkedGroup]:
-        """Return the groups that are known to use a linked topic and have members in the source cluster."""
+        """Return the consumer groups that block a linked topic's promotion: they are known to use the topic, and have
+        members that are connected directly to the source cluster."""
         if self._by_topic is None:
             self._by_topic = {}
             for each in {group.link for groups in self._reports.values() for group in groups}:

@@ -72,15 +72,17 @@ class Follower:
         return view
 
     async def follow(self, view: SourceView) -> None:
-        """Submit the records that bring this cluster in line with the source, without waiting for durability. Raises
-        RetryError."""
+        """Update this cluster's linked topics, ACLs and quotas to match the source cluster, whose topics are in
+        ``view``. Does not wait for the metadata changes to become durable. Raises RetryError if the source is
+        unavailable."""
         self._names = frozenset((*(topic.name for topic in view.topics), *view.others))
         self._forget_ignored(self._names)
         notes, self.not_linked = await self._follow_topics(view.topics)
         self.notes = (*notes, *self._follow_rights(await fetch_rights(self._source)))
 
     async def catch_up(self, names: Collection[str]) -> None:
-        """Link any of these topics that now exist in the source cluster. Does nothing if the source is unavailable."""
+        """Look up these topics in the source cluster now, without waiting for the next poll, and start replicating any
+        that exist there. Does nothing if the source is unavailable."""
         with suppress(RetryError, InvalidError, TimeoutError):
             async with asyncio.timeout(_CATCH_UP_S_MAX):
                 view = await fetch_source_view(self._source, self.wants, names)
@@ -112,8 +114,10 @@ class Follower:
         return topic is not None and topic.link == self.link.name
 
     async def _follow_topics(self, topics: Iterable[SourceTopic]) -> tuple[list[str], dict[str, str]]:
-        """Replicate the topics' metadata. Returns notes for the user, and the topics that cannot be linked with their
-        reasons."""
+        """Create or update local topics to match these topics of the source cluster.
+
+        Returns warnings for ``raylog link status``, and a map from each topic that cannot be replicated to the reason.
+        """
         defaults = topic_defaults(self._metadata.planned, self._context.rules)
         not_linked: dict[str, str] = {}
         left_out: dict[str, str] = {}
@@ -165,8 +169,11 @@ class Follower:
         return decided.notes
 
     def _forget_ignored(self, names: Collection[str]) -> None:
-        """Remove topics from the link's list of locally deleted topics once the source cluster has deleted them too, so
-        that they are linked if recreated. ``names`` are the source's topics."""
+        """Stop ignoring topics that have disappeared from the source cluster, whose current topics are ``names``.
+
+        When a user deletes a linked topic in this cluster, the link ignores that name so as not to recreate the topic.
+        Once the source has deleted it too, a new topic of that name should be replicated again.
+        """
         link = self._metadata.planned.links.get(self.link.name)
         if link is not None and not set(link.ignored) <= set(names):
             still = tuple(name for name in link.ignored if name in names)

@@ -52,7 +52,8 @@ _NAMES_SHOWN: Final = 5
 
 
 class Links:
-    """Implements the link calls of ``raylog.model.admin.ControllerClient``."""
+    """Handles the controller calls that create, change, describe and delete links, and that promote or fail back their
+    topics."""
 
     def __init__(self, context: Context) -> None:
         self._context = context
@@ -162,8 +163,11 @@ class Links:
         return tuple(sorted(link.name for link in self._metadata.durable.links.values() if link.is_given_up))
 
     async def _wait_for_source_sync(self, link: Link) -> None:
-        """Wait until this cluster's current records and group offsets are replicated back to the source, for topics
-        promoted with ``--keep-source``. Raises InvalidError if that is blocked or times out."""
+        """Before a link is deleted, wait until its source cluster has caught up with this cluster.
+
+        This concerns topics promoted with ``--keep-source``, whose records and group offsets are replicated back to the
+        source. Raises InvalidError if that replication is blocked or the wait times out.
+        """
         followed = self._metadata.planned.followed_by(link.name)
         if not followed:
             return
@@ -197,7 +201,8 @@ class Links:
         return frozenset() if groups is None else groups.leaders
 
     async def catch_up(self, names: Sequence[str]) -> None:
-        """Before a client creates these topics, link any that already exist in a source cluster."""
+        """Check whether topics that a client is about to create already exist in a link's source cluster. Any that do,
+        and that match the link's patterns, become linked topics instead of independent local ones."""
         new = [name for name in names if name not in self._metadata.planned.topic_ids]
         for follower in list(self._followers.values()):
             wanted = [name for name in new if follower.wants(name)]
@@ -349,7 +354,8 @@ class Links:
         return all(copied is not None and copied.source_end_offset >= 0 for copied in reports)
 
     def _obstacles_of(self, topic: TopicState) -> list[str]:
-        """Return the blockers of a linked topic's promotion, or of a promoted topic's failback."""
+        """Return one message for each problem that prevents promoting a linked topic now. For a topic that is already
+        promoted, return the problems that prevent its failback. Empty if there are none."""
         if not topic.link:
             return failback_obstacles(reports_of(topic, self.copies))
         if topic.link == PARENT:

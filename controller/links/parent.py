@@ -49,8 +49,11 @@ T = TypeVar("T")
 
 
 def first_records(state: MetadataState, url: str) -> list[records.Record]:
-    """Return the records that set ``url`` as the primary's bucket. Only a new cluster can become a standby; an existing
-    standby switches to the new URL."""
+    """Return the metadata records that make a starting cluster a standby of the primary whose bucket is at ``url``.
+
+    A new cluster becomes a standby, and an existing standby switches to this URL. The result is empty if ``url`` is
+    empty or unchanged, or if the cluster already exists and is not a standby.
+    """
     link = state.links.get(PARENT)
     if not url or (state.cluster_id and (link is None or link.bootstrap == url)):
         return []
@@ -82,7 +85,8 @@ class ParentFollower:
         return ("The standby cluster is being promoted.",) if self._is_ordered else ()
 
     def describe(self) -> dict[str, object]:
-        """Return the standby-specific fields of ``raylog link status``. An age is None if the data was never read."""
+        """Return the fields that ``raylog link status`` adds for a standby cluster: the seconds since it last read the
+        primary's metadata and offsets (None if never), and any replication error."""
         state = self._replicator.state
         return {
             "source_seen_s_ago": None if state.settings_ms is None else self._age_s(state.settings_ms),
@@ -96,7 +100,8 @@ class ParentFollower:
         return None if link is None else {"source": link.bootstrap, "fault": self.fault, **self.describe()}
 
     async def run(self) -> None:
-        """Replicate from the primary, and return once this cluster is not a standby."""
+        """Replicate from the primary until this standby cluster has been promoted. Returns immediately if the cluster
+        is not a standby."""
         if PARENT not in self._metadata.planned.links:
             return
         parent, open_parent = self._parent, self._context.ports.open_parent
@@ -128,8 +133,11 @@ class ParentFollower:
         return max(0, self._context.clock.wall_ms() - (self._started_ms if read_ms is None else read_ms)) / 1000
 
     async def _until_forced(self) -> None:
-        """Poll for promotion requests until a forced one appears. Also updates the age metrics, which must keep rising
-        while a read from the primary hangs."""
+        """Poll the standby's own bucket for promotion requests, and return when a forced promotion is requested.
+
+        This loop also updates the metrics for the time since the primary was last read, because the replication loop
+        may be stuck in a read.
+        """
         while True:
             state = self._replicator.state
             self._context.metrics.show_source(
@@ -186,7 +194,8 @@ class ParentFollower:
             raise RetryError(f"{self._parent.url} has not responded for {self._limits.answer_s_max:g} s.") from None
 
     async def _replicate_positions(self, bucket: ParentBucket) -> None:
-        """Replicate the primary's offsets. A failure keeps the previous offsets and does not block topics or users."""
+        """Copy the primary's end offsets, group offsets and transaction states to the standby's bucket. On failure, the
+        previous copy is kept, and the replication of topics and users continues."""
         clock = self._context.clock
         started_s, started_ms = clock.monotonic(), clock.wall_ms()
         try:
@@ -205,7 +214,11 @@ class ParentFollower:
             self._saving_fault = str(error)
 
     async def _detach(self, bucket: ParentBucket) -> None:
-        """Take the next step of an unforced promotion, if it is due."""
+        """Advance a standby's graceful (not forced) promotion by one step, if the previous step has finished.
+
+        The steps are to copy the group offsets, to read the primary's end offsets, and to stop replicating once all
+        partitions have reached them.
+        """
         if self._parent.stage is Stage.FOLLOWING:
             self._submit((), replace(self._parent, stage=Stage.GROUPS))
         elif self._last is None:
@@ -215,8 +228,11 @@ class ParentFollower:
             self._begin_ending(self._last.committed)
 
     def _begin_ending(self, committed: frozenset[OpenTransaction]) -> None:
-        """Start the promotion's final stage, in which leaders stop replicating and end open transactions. The primary's
-        ACLs and settings take effect in the same slot, before topics accept writes."""
+        """Start the final stage of a standby's promotion, in which leaders stop replicating and end open transactions.
+
+        The ACLs and settings copied from the primary are applied in the same metadata change, so they are in effect
+        before topics accept writes.
+        """
         settings = self._replicator.activation(self._metadata.planned)
         self._submit(settings, replace(self._parent, stage=Stage.ENDING, committed=committed))
 
@@ -236,8 +252,12 @@ class ParentFollower:
         await self._retried(lambda: delete_all_but_report(self._context.store))
 
     async def _activate_offsets(self) -> bool:
-        """Tell the coordinators to activate the replicated offsets, and return whether all did. Leaders of an earlier
-        version never do, so the wait has a timeout during an unfinished upgrade."""
+        """During a standby's promotion, tell the group coordinators to start using the group offsets copied from the
+        primary. Returns whether all of them confirmed.
+
+        Coordinators that run an earlier Raylog version never confirm, so the wait has a timeout while an upgrade is
+        unfinished.
+        """
         self._metadata.submit([records.LinkConfigured.of(replace(self._parent, activates_offsets=True).link)])
         await self._metadata.settled()
         slot = self._metadata.slot
@@ -294,8 +314,8 @@ class ParentFollower:
         self.not_linked = not_linked
 
     def _submit(self, changes: Iterable[records.Record], parent: Parent) -> None:
-        """Submit metadata records, and store the standby's replication and promotion progress (``parent``) in the same
-        slot if it has changed."""
+        """Queue ``changes`` for the standby's metadata log. ``parent`` describes how far replication and promotion have
+        progressed; if it has changed, it is written atomically with them."""
         self._metadata.submit(list(changes))
         if self._metadata.planned.links[PARENT] != parent.link:
             self._metadata.submit([records.LinkConfigured.of(parent.link)])

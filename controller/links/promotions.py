@@ -103,14 +103,15 @@ class Promotions:
         await self._carry_out(topics)
 
     async def _carry_out(self, topics: Sequence[TopicState]) -> None:
-        """Promote each of ``topics`` that is linked, fail back each that is already promoted, and wait for the outcome.
-        Raises InvalidError if any attempt is cancelled."""
+        """Switch the ownership of ``topics``, and wait for the outcome: linked topics are promoted, and promoted topics
+        fail back to their source cluster. Raises InvalidError if any switch is cancelled, for example after a timeout.
+        """
         ids = [topic.topic_id for topic in topics]
         self._asked.update(dict.fromkeys(ids))
         self._metadata.notify_waiters()
         await self._metadata.wait_until(lambda: self._asked.keys().isdisjoint(ids), _IDLE_S)
         await self._metadata.settled()
-        left = {topic.name: self.cancelled.get(topic.topic_id, "") for topic in topics if self._is_as_before(topic)}
+        left = {topic.name: self.cancelled.get(topic.topic_id, "") for topic in topics if self._has_same_owner(topic)}
         if left:
             raise InvalidError(f"{_format_blocked(left)} Producers continue as before.")
 
@@ -168,8 +169,11 @@ class Promotions:
             self._metadata.submit([TopicsHeld(topic_ids=following, is_held=True)])
 
     def _next(self, now_s: float) -> Iterator[TopicId]:
-        """Yield the topics to promote or fail back next: those that callers are waiting for, then unblocked
-        ``--when-ready`` topics."""
+        """Yield the topics whose promotion or failback should start now, within the limit on paused partitions.
+
+        Topics that a command is waiting for come first. Topics scheduled with ``--when-ready`` follow, if nothing
+        blocks their promotion.
+        """
         topics, held = self._metadata.planned.topics, self._held()
         room = _HELD_PARTITIONS_MAX - sum(len(topics[topic_id].partitions) for topic_id in held)
         for topic_id in (*self._asked, *self._waiting(now_s)):
@@ -229,8 +233,11 @@ class Promotions:
             self._backoff_until_s.pop(topic_id, None)
 
     def _followed(self, back: Return) -> list[TopicState]:
-        """Return the requested topics to fail back, skipping those that are currently replicated from the source
-        cluster. Raises InvalidError if a topic cannot fail back."""
+        """Return the topics that a failback request applies to. Topics that the source cluster already owns are
+        skipped.
+
+        Raises InvalidError if a topic cannot fail back, for example because it was promoted without ``--keep-source``.
+        """
         link = self._metadata.planned.links[back.link]
         for topic in [self._topic_of(link, name) for name in back.topics]:
             if not topic.link and not topic.followed_by:
@@ -262,9 +269,9 @@ class Promotions:
         if blocked:
             raise InvalidError(f"{_format_blocked(blocked)} {remedies}")
 
-    def _is_as_before(self, topic: TopicState) -> bool:
-        """Return whether a promotion or failback left the topic's link unchanged. ``topic`` is its state before the
-        attempt."""
+    def _has_same_owner(self, topic: TopicState) -> bool:
+        """Return whether an attempted promotion or failback had no effect, so that the same cluster still owns the
+        topic. ``topic`` is the topic's state before the attempt."""
         present = self._metadata.durable.topics.get(topic.topic_id)
         return present is not None and present.link == topic.link
 

@@ -37,7 +37,8 @@ class Replicator:
         """The highest slot read from the primary's metadata log."""
 
     async def load(self) -> None:
-        """Load the stored state. Raises RetryError or NotFoundError."""
+        """Load the copy of the primary's offsets, users and settings that was last saved in the standby's bucket.
+        Raises RetryError or NotFoundError."""
         self._keys = await replicated_state_keys(self._context.store)
         try:
             self.state = self._saved = await read_replicated_state(self._context.store)
@@ -84,7 +85,9 @@ class Replicator:
         self._keys = [key]
 
     def activation(self, own: MetadataState) -> Iterator[records.Record]:
-        """Yield the records that put the replicated settings into effect, except where this cluster has its own."""
+        """Yield the metadata records that apply the primary's users, ACLs, quotas and settings when the standby is
+        promoted. Where the standby's metadata (``own``) already defines the same user, quota or setting, that
+        definition is kept."""
         users = {user for user, _ in own.scram_credentials}
         for record in records.decode_records(self.state.settings.encode()) if self.state.settings else ():
             match record:

@@ -30,10 +30,11 @@ def obstacles(
     is_in_source: bool,
     groups: Sequence[LinkedGroup] = (),
 ) -> list[str]:
-    """Return the blockers of a linked topic's promotion.
+    """Return one message for each problem that prevents promoting a linked topic now, such as replication lag or
+    clients that still use the source cluster. Empty if there are none.
 
-    ``reports`` holds each partition's latest report, and ``transactional_ids`` is keyed by producer id. ``groups``
-    lists the groups that use the topic and have members in the source cluster.
+    ``reports`` holds each partition's latest replication report, and ``transactional_ids`` is keyed by producer id.
+    ``groups`` lists the groups that use the topic and have members in the source cluster.
     """
     if not is_in_source:
         return [
@@ -66,7 +67,8 @@ def failback_obstacles(reports: Sequence[Copied | None]) -> list[str]:
 
 
 def _lacking(known: Sequence[Copied], sentence: str) -> list[str]:
-    """Return ``sentence`` filled in with the number of missing records if the lag is large, otherwise an empty list."""
+    """Return a one-message list if a topic's replication lag is too large for a promotion or failback, otherwise an
+    empty list. The message is ``sentence``, formatted with the number of unreplicated records."""
     is_far = max(each.behind_ms for each in known) > _CLOSE_MS
     return [sentence.format(sum(each.records_behind for each in known))] if is_far else []
 
@@ -113,7 +115,8 @@ def keep_source_obstacles(
 
 
 def reports_of(topic: TopicState, copies: Copies) -> list[Copied | None]:
-    """Return each partition's latest report, or None if it has none since the topic's last promotion or failback."""
+    """Return the latest replication progress report for each of a topic's partitions. An entry is None if the
+    partition's leader has not reported since the topic was linked, promoted or failed back."""
     reports = [copies.of(TopicPartition(topic.topic_id, number)) for number in range(len(topic.partitions))]
     is_followed = bool(topic.followed_by)
     return [each if each is not None and each.is_followed == is_followed else None for each in reports]
@@ -128,8 +131,11 @@ def describe(
     obstacles_of: Callable[[TopicState], Sequence[str]],
     keep_source_obstacles_of: Callable[[TopicState], Sequence[str]],
 ) -> dict[str, object]:
-    """Return the JSON-serialisable status of one link. ``obstacles_of`` returns the blockers of a topic's promotion or
-    failback, and ``keep_source_obstacles_of`` those of ``--keep-source``."""
+    """Return one link's JSON-serialisable status for ``raylog link status``.
+
+    ``obstacles_of`` returns the problems that prevent a topic's promotion or failback. ``keep_source_obstacles_of``
+    returns those that would prevent replicating it back to the source cluster after a promotion.
+    """
 
     def shown(topic: TopicState) -> dict[str, object]:
         if topic.link:
@@ -212,7 +218,8 @@ def _followed(
 
 
 def _behind(reports: Sequence[Copied | None]) -> dict[str, object]:
-    """Return the replication lag in either direction. The values are None unless all leaders know their lag."""
+    """Return a topic's replication lag in records and seconds, whichever of the two clusters is the receiver. Both
+    values are None unless the lag of every partition is known."""
     known = _known(reports)
     is_known = len(known) == len(reports)
     return {
@@ -231,7 +238,8 @@ def _source_end(copied: Copied | None) -> int | None:
 
 
 def _group(group: LinkedGroup, linked: Collection[str]) -> dict[str, object]:
-    """Describe a linked group. ``linked`` holds the names of all linked topics."""
+    """Return a consumer group's migration status for ``raylog link status``. ``linked`` names all topics that are not
+    promoted yet, which the group may have to wait for."""
     return {
         "group": group.group_id,
         "state": "returning" if group.is_returning else "moved" if group.has_moved else "in the source",

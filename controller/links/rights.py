@@ -148,8 +148,12 @@ def follow_rights(state: MetadataState, link: Link, seen: SourceRights) -> Decid
 def acls_here(
     there: Iterable[Acl], brought: Collection[Acl], ours: Collection[str], others: Collection[str], notes: list[str]
 ) -> tuple[Acl, ...]:
-    """Translate the source's ACLs for this cluster. ``brought`` are the ACLs replicated earlier, ``ours`` the link's
-    topics, and ``others`` the remaining local topics."""
+    """Return the ACLs that a link should replicate to this cluster, given the source cluster's ACLs (``there``).
+
+    Topic ACLs are narrowed so that they cover the link's topics (``ours``) but no other local topics (``others``). ACLs
+    that were replicated earlier (``brought``) are kept as they are. A warning about skipped cluster ACLs is appended to
+    ``notes``.
+    """
     result: dict[Acl, None] = {}
     left_out: dict[str, None] = {}
     for acl in sorted(there):

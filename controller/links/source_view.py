@@ -179,10 +179,11 @@ def _fault_of(name: str, value: str) -> str:
 def follow_topic(
     state: MetadataState, rules: ClusterRules, link: str, there: SourceTopic, own: Mapping[str, str], topic_id: TopicId
 ) -> tuple[Record, ...]:
-    """Return the records that create or update a topic to match the source, with the overrides ``own``.
+    """Return the metadata records that create or update the local copy of a source cluster's topic (``there``). ``own``
+    holds the config overrides that the copy should have.
 
-    An existing topic that does not belong to the link is left unchanged. Raises Refused if the topic is invalid in this
-    cluster.
+    A local topic of the same name that does not belong to the link is left unchanged. Raises Refused if the topic is
+    invalid in this cluster.
     """
     present = state.topic(there.name)
     if present is None:

@@ -31,8 +31,12 @@ def new_deployment_id(now_ms: int, rng: Random) -> str:
 
 
 def reason_to_end(own: str, deployments: Sequence[str], now_ms: int) -> str | None:
-    """Return why this run of the cluster (deployment ``own``) must leave the bucket to a competing cluster, or None if
-    it may use it. ``deployments`` lists the runs that have used the bucket, most recent last."""
+    """Decide whether this cluster must shut down because another cluster was started on the same bucket. Returns the
+    error message if so, otherwise None.
+
+    Each start of a whole cluster has a deployment id, and ``own`` is this cluster's. ``deployments`` lists the ids that
+    have taken over the bucket, most recent last.
+    """
     if own not in deployments or own == (other := deployments[-1]):
         return None
     began_ms, other_began_ms = _began_ms(own), _began_ms(other)

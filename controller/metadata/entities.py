@@ -23,7 +23,7 @@ class PartitionState:
 
     @property
     def was_led(self) -> bool:
-        """Whether the partition may hold records."""
+        """Whether any leader has ever adopted the partition, so that it may hold records."""
         return self.epoch_base is not None or self.taken_from is not None
 
 
@@ -49,7 +49,8 @@ class TopicState:
 
     @property
     def led_configs(self) -> dict[str, str]:
-        """The settings that leaders receive in their assignments and store in their logs."""
+        """The topic settings that leaders receive and store in their logs: the topic's overrides, plus the name of any
+        link that replicates the topic from or back to a source cluster."""
         return {**self.configs, FOLLOWED: self.followed_by} if self.followed_by else self.published_configs
 
     def is_of(self, link: Link) -> bool:

@@ -45,7 +45,10 @@ OnCommit = Callable[[int, Sequence[Record], frozenset[LeaderId]], None]
 
 
 class MetadataLog:
-    """The open metadata log, created by ``open_metadata_log``. ``run`` and ``run_checkpoints`` must be running."""
+    """The controller's writer for the metadata log, which also holds the resulting cluster metadata in memory.
+
+    Create it with ``open_metadata_log``, and run ``run`` and ``run_checkpoints`` as background tasks.
+    """
 
     def __init__(
         self,
@@ -82,7 +85,8 @@ class MetadataLog:
 
     @property
     def planned(self) -> MetadataState:
-        """The state including all submitted records. Raises RetryError once the log has stopped."""
+        """The cluster metadata including queued changes that are not durable yet. New changes are validated against it.
+        Raises RetryError once the log has stopped."""
         self._check_serving()
         return self._planned
 
@@ -102,8 +106,11 @@ class MetadataLog:
         return self._log.epoch
 
     def submit(self, records: Sequence[Record]) -> None:
-        """Queue the records to be written in order in one slot, and apply them to ``planned`` immediately. Raises
-        InvalidError if a record requires a finished upgrade."""
+        """Queue metadata records to be written atomically and in order, without waiting for the write. The in-memory
+        state ``planned`` reflects them immediately.
+
+        Raises InvalidError if a record needs a newer metadata version than the cluster uses.
+        """
         records = as_of(records, self.version)
         for record in records:
             self._planned.apply(record)
@@ -131,8 +138,11 @@ class MetadataLog:
             await done
 
     async def wait_until(self, reached: Callable[[], bool], timeout_s: float) -> bool:
-        """Wait until ``reached`` returns True or raises, and return False on timeout. ``reached`` is evaluated after
-        each commit and each ``notify_waiters``, so it must be cheap."""
+        """Wait until the condition ``reached`` holds and return True, or return False on timeout. Errors from
+        ``reached`` propagate.
+
+        The condition is checked after every metadata write and every call of ``notify_waiters``, so it must be cheap.
+        """
         try:
             async with asyncio.timeout(timeout_s):
                 while True:

@@ -63,8 +63,8 @@ def _name(class_name: str) -> str:
 
 
 def like(cls: type[T], value: Any, **others: object) -> T:
-    """Build the dataclass ``cls`` from ``others`` and from the attributes of ``value`` that match its remaining
-    fields."""
+    """Build an instance of the dataclass ``cls`` by copying the attributes of the same names from ``value``. Keyword
+    arguments supply further fields or override copied ones."""
     names = {each.name for each in fields(cls)} - others.keys()  # type: ignore[arg-type]
     return cls(**{name: getattr(value, name) for name in names if hasattr(value, name)}, **others)
 
@@ -76,10 +76,10 @@ class ClusterCreated(Record):
 
 
 class DeploymentStarted(Record):
-    """All roles were restarted as a new deployment.
+    """Records that the whole cluster was started, as opposed to a restart of just the controller.
 
-    Existing registrations belong to an earlier deployment, which may still be running on the bucket that this one was
-    copied from. Brokers are therefore retired, and leaders have no address until they register again.
+    All registered broker and leader addresses become invalid until the processes register again. If this bucket is a
+    copy, the old addresses could belong to the original cluster, which may still be running.
     """
 
     deployment_id: str
@@ -359,7 +359,8 @@ class TopicsReturned(Record):
 
 
 class SourceGivenUp(Record):
-    """Records a forced promotion. The link's groups migrate without further requests to the source."""
+    """Records that a link's topics were promoted by force. Their consumer groups then move to this cluster without
+    contacting the source cluster, which may be down."""
 
     name: str
 
@@ -370,8 +371,8 @@ class EntityQuotas(NamedTuple):
 
 
 class SourceFollowed(Record):
-    """All ACLs and client quotas that a link has replicated. Later polls are compared with them, so that only the
-    source's changes are applied."""
+    """Stores the ACLs and client quotas that a link last copied from its source cluster. The next poll of the source is
+    compared with them, so that only the source's changes are applied and local edits survive."""
 
     name: str
     acls: tuple[Acl, ...] = ()

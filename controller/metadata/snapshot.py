@@ -54,8 +54,11 @@ def _links(state: MetadataState) -> Iterator[Record]:
 
 
 def _topics(state: MetadataState) -> Iterator[Record]:
-    """Yield the records for topics and their leaders. A released partition that is not adopted yet is written with its
-    previous leader, and ``_moves`` then replays the move."""
+    """Yield the checkpoint records that recreate all topics and their partitions' assignments to leaders.
+
+    A partition in the middle of a move (released but not adopted yet) is assigned to its old leader here. ``_moves``
+    adds the records that replay the move.
+    """
     promoted = {topic_id: link.name for link in state.links.values() for topic_id in link.promoted | link.returned}
     for topic in state.topics.values():
         leaders = tuple(
@@ -84,7 +87,8 @@ def _topics(state: MetadataState) -> Iterator[Record]:
 
 
 def _topics_of_links(state: MetadataState, promoted: Collection[TopicId]) -> Iterator[Record]:
-    """Yield the records for the state of links' topics. ``promoted`` holds every topic that was ever promoted."""
+    """Yield the checkpoint records that recreate the promotion and failback state of linked topics. ``promoted`` holds
+    every topic that was ever promoted, even if it has failed back since."""
 
     def all_of(chosen: Callable[[Link], frozenset[TopicId]]) -> tuple[TopicId, ...]:
         return tuple(topic_id for link in state.links.values() for topic_id in sorted(chosen(link)))

@@ -119,8 +119,10 @@ class MetadataState:
     def assignments(
         self, leader_id: LeaderId, has_successor: Callable[[LeaderId], bool]
     ) -> tuple[tuple[Assignment, ...], tuple[TopicPartition, ...]]:
-        """Return the partitions that the leader must lead, and those that it must hand over. A partition is handed over
-        only when ``has_successor`` reports that its next leader is up."""
+        """Split a leader's partitions into those that it must keep serving and those that it must hand over now.
+
+        A moving partition stays in the first group until ``has_successor`` reports that its target leader is running.
+        """
         kept: list[Assignment] = []
         handing_over: list[TopicPartition] = []
         for partition in self._led.get(leader_id, ()):
@@ -161,8 +163,8 @@ class MetadataState:
                     yield TopicPartition(topic.topic_id, number), state.taken_from
 
     def is_newer(self, partition: TopicPartition, epoch_base: int) -> bool:
-        """Return whether a reported adoption is newer than all known adoptions of the partition. ``epoch_base``, from
-        which the Kafka leader epoch is derived, increases with each adoption."""
+        """Return whether a leader's report that it adopted a partition is new, rather than a duplicate or stale.
+        Adoptions are ordered by ``epoch_base``, a number that increases each time the partition is adopted."""
         state = self._state(partition)
         known = state.taken_from.epoch_base if state.taken_from is not None else state.epoch_base
         return known is None or epoch_base > known
@@ -337,7 +339,8 @@ class MetadataState:
             )
 
     def _finish_wal_change(self, topic: TopicState) -> TopicState:
-        """Return the topic with ``next_wal`` cleared if all its current and target leaders have that WAL class."""
+        """Return the topic with its WAL class change marked as finished (``next_wal`` cleared), if all its partitions
+        are on leaders of the new class and none is moving out of it. Otherwise return it unchanged."""
         is_there = topic.next_wal and self._led_classes(topic) == {topic.next_wal}
         return replace(topic, next_wal="") if is_there else topic
 
@@ -470,8 +473,11 @@ def _forget_topic(links: dict[str, Link], topic: TopicState) -> None:
 def _by_link(
     links: Mapping[str, Link], topics: Mapping[TopicId, TopicState], record: records.TopicsRecord
 ) -> dict[str, frozenset[TopicId]]:
-    """Group the topics to which the record applies by link. Depending on its type, these are linked topics, promoted
-    topics or both."""
+    """Group the topic ids in a promotion or failback record by the name of their link.
+
+    Topics that the record cannot affect are omitted: deleted topics, and those in the wrong state, such as an
+    unpromoted topic in a failback record.
+    """
     found: dict[str, frozenset[TopicId]] = {}
     for topic_id in record.topic_ids:
         topic = topics.get(topic_id)

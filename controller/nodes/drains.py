@@ -34,11 +34,13 @@ def with_drains(state: MetadataState, nodes: Sequence[Node]) -> tuple[Node, ...]
 
 
 def keep_drains(state: MetadataState, nodes: Sequence[Node], away: Collection[str] = frozenset()) -> tuple[Record, ...]:
-    """Return the records that reconcile the drains in the metadata with the live nodes.
+    """Return the metadata records that start or end drains after the live nodes have changed.
 
-    Drains started by Ray, which are marked in ``nodes``, are recorded. A drain ends when its node is gone, but not
-    while the node is merely unreachable (its start id is in ``away``). Operators' drains also end if the other nodes
-    have gone and none would be left for clients.
+    - A drain starts for each node that Ray is removing (``Node.is_draining``).
+    - A drain ends when its node has left the cluster. It continues if the node is only unreachable, that is, if its
+      ``Node.start_id`` is in ``away``.
+    - If every remaining node is draining, the drains that Ray did not start are cancelled, so that clients still have a
+      broker.
     """
     present = {(node.name, node.start_id) for node in nodes}
     gone = [
@@ -55,8 +57,11 @@ def keep_drains(state: MetadataState, nodes: Sequence[Node], away: Collection[st
 
 
 def order_drain(state: MetadataState, nodes: Sequence[Node], name: str, *, drain: bool) -> tuple[Record, ...]:
-    """Return the records for an operator's request to start or cancel a drain. A scale-down drain becomes the
-    operator's drain. Raises InvalidError if the request cannot be carried out."""
+    """Return the metadata records for an operator's request to start or cancel a node's drain.
+
+    If autoscaling is already draining the node, the operator takes that drain over, so that autoscaling cannot cancel
+    it. Raises InvalidError if the request cannot be carried out.
+    """
     node = next((node for node in nodes if node.name == name), None)
     if node is None:
         names = ", ".join(node.name for node in nodes)
@@ -163,8 +168,11 @@ def _drain(name: str, start_id: str, is_draining: bool, *, for_scaling: bool = F
 def _class_elsewhere(
     state: MetadataState, nodes: Sequence[Node], leaver: LeaderState, partition: TopicPartition
 ) -> str:
-    """Return the WAL class to move a partition to: its topic's class, or its leader's if no node accepts the
-    topic's."""
+    """Return the WAL class in which to find a new leader for a partition that leaves a draining node.
+
+    This is normally the topic's class. If no node accepts that class, the class of the leader on the draining node
+    (``leaver``) is used. The two differ while the topic is changing class.
+    """
     wal_class = state.wal_class(state.topics[partition.topic_id])
     return wal_class if can_be_placed(wal_class, nodes) else leaver.wal_class
 
@@ -172,7 +180,8 @@ def _class_elsewhere(
 def _next_leader(
     state: MetadataState, leaver: LeaderState, partition: TopicPartition, leaving: set[str], targets: "_Targets"
 ) -> LeaderId | None:
-    """Return a new target leader for the partition, or None to leave it unchanged."""
+    """Choose the leader to which a partition on a draining node should move. Returns None if the partition already has
+    a suitable target or cannot move now."""
     found = state.partition(partition)
     assert found is not None, partition
     if found.epoch_base is None:
@@ -185,10 +194,10 @@ def _next_leader(
 
 
 class _Targets:
-    """Chooses the target leaders of a drain.
+    """Chooses new leaders for the partitions that leave draining nodes.
 
-    A shared leader's partitions go to shared leaders of their WAL class, preferring running leaders and then those with
-    the fewest partitions. A dedicated leader's partition goes to another dedicated leader.
+    A partition goes to a leader of its WAL class, preferring running leaders and then those with the fewest partitions.
+    A partition that has a leader process to itself (a dedicated leader) gets another dedicated leader.
     """
 
     def __init__(self, state: MetadataState, nodes: Sequence[Node], is_live: Callable[[LeaderId], bool]) -> None:
@@ -241,7 +250,8 @@ class _Targets:
 
 
 def _take(heap: list[tuple[bool, int, LeaderId]]) -> LeaderId:
-    """Return the best candidate and increment its partition count."""
+    """Return the leader at the top of the heap as the target for one partition of a draining node. Its partition count
+    in the heap is incremented, so that further partitions are spread evenly."""
     is_down, load, leader_id = heap[0]
     heapq.heapreplace(heap, (is_down, load + 1, leader_id))
     return leader_id

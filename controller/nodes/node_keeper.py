@@ -27,7 +27,8 @@ from raylog.model.routing import BrokerEndpoint
 
 
 class NodeKeeper:
-    """Tracks nodes and carries out drains. ``run`` and ``run_evacuation`` must be running."""
+    """Tracks the cluster's nodes and carries out drains. The controller runs ``run`` and ``run_evacuation`` as
+    background tasks."""
 
     def __init__(self, context: Context, nodes: Sequence[Node], leaders: LeaderKeeper) -> None:
         """``nodes`` are the nodes that are alive at startup."""
@@ -48,7 +49,8 @@ class NodeKeeper:
         self._wake_evacuation, self._wake = asyncio.Event(), asyncio.Event()
 
     def begin(self) -> None:
-        """Reconcile the metadata with the initial nodes. Does nothing if nodes are not tracked."""
+        """At controller startup, update the brokers, leaders and drains in the metadata to match the live nodes. Does
+        nothing if the controller was given no list of nodes."""
         if self.reported:
             self._settle()
 
@@ -100,7 +102,8 @@ class NodeKeeper:
         await self._metadata.settled()
 
     def drains_changed(self) -> None:
-        """Reconcile the nodes after a drain was started or cancelled in the metadata."""
+        """React to a drain that was just started or cancelled: update which nodes may receive partitions, and wake the
+        background tasks that carry out drains."""
         self._settle()
         self._wake_loops()
 
@@ -117,8 +120,8 @@ class NodeKeeper:
         return node.start_id in self._cleared
 
     def _settle(self) -> None:
-        """Update the drains, brokers and leaders in the metadata, and the node list used for placement, to match the
-        live nodes."""
+        """Bring the metadata's drains, brokers and leaders in line with the live nodes. Also refresh the list of nodes
+        on which new leaders and partitions are placed."""
         self._metadata.submit(keep_drains(self._metadata.planned, self._present, self.away))
         nodes = with_drains(self._metadata.planned, self._present)
         self._context.rules = replace(self._context.rules, nodes=nodes)
@@ -151,8 +154,8 @@ class NodeKeeper:
                     await self._wake_evacuation.wait()
 
     async def run(self) -> None:
-        """Start and stop the nodes' processes until cancelled, once for each node start and each drain. Errors other
-        than RetryError are fatal."""
+        """Until cancelled, start the gateways of each node that joins, and stop the processes of each draining node
+        once it has no partitions. Errors other than RetryError stop the controller."""
         launcher = self._context.ports.node_launcher
         while launcher is not None:
             self._wake.clear()

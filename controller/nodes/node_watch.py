@@ -48,8 +48,11 @@ class FailureDetector:
         """Whether most nodes failed to respond in the last round."""
 
     def away(self, answers: Mapping[str, bool], now_s: float) -> frozenset[str]:
-        """Return the start ids of unreachable nodes. ``answers`` holds the probe result of every node that the launcher
-        considers alive."""
+        """Process one round of connection probes, and return the nodes that now count as unreachable.
+
+        ``answers`` says, for each node that Ray lists as alive, whether it responded. Nodes are identified by
+        ``Node.start_id``.
+        """
         silent = {start_id for start_id, answered in answers.items() if not answered}
         self._new = {
             start_id: self._new.get(start_id, now_s)

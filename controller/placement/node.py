@@ -39,12 +39,14 @@ class Node:
 
 
 def can_be_placed(wal_class: str, nodes: Sequence[Node]) -> bool:
-    """Return whether any node accepts new leaders of the WAL class. Always True if nodes are not tracked."""
+    """Return whether any node accepts new leaders of the WAL class. Also True if ``nodes`` is empty, which means that
+    leaders may run anywhere."""
     return not nodes or any(nodes_taking(nodes, wal_class))
 
 
 def waits_for_a_node(leader: LeaderState, nodes: Iterable[Node]) -> bool:
-    """Return whether no live node can access the leader's WAL. Always False if nodes are not tracked."""
+    """Return whether a leader cannot start because no live node can access its WAL. False if ``nodes`` is empty, which
+    means that leaders may run anywhere."""
     known = list(nodes)
     return bool(known) and not any(node.can_run(leader) for node in known)
 

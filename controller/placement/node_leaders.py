@@ -48,8 +48,11 @@ def shown_brokers(state: MetadataState) -> list[BrokerEndpoint]:
 
 
 def settle(state: MetadataState, nodes: Sequence[Node]) -> tuple[Record, ...]:
-    """Return the records that reconcile the metadata with the live nodes. Other nodes' brokers are retired, and each
-    WAL class in use gets leaders on every node that accepts it."""
+    """Return the metadata records needed after nodes have joined or left. ``nodes`` are the live nodes.
+
+    The brokers of departed nodes stop being advertised to clients. Each live node gets leaders for every WAL class that
+    is in use and that the node supports.
+    """
     used = dict.fromkeys(leader.wal_class for leader in state.leaders.values() if not leader.dedicated)
     live = {node.name for node in nodes}
     records: list[Record] = [
@@ -91,10 +94,11 @@ def home(leader: LeaderState, nodes: Sequence[Node], counts: Counter[str]) -> st
 def missing_leaders(
     state: MetadataState, nodes: Sequence[Node], wal_class: str, first: LeaderId
 ) -> list[LeaderAdded | LeaderPlaced]:
-    """Return the records that give each node its full number of shared leaders of a WAL class.
+    """Return the metadata records that bring each node up to its configured number of leaders for a WAL class. Leaders
+    dedicated to a single partition do not count.
 
-    Empty leaders whose node is gone are reused first, so that node churn does not accumulate leaders. New leaders get
-    ids starting at ``first``.
+    Leaders that have no partitions and whose node is gone are reused first, so that node churn does not accumulate
+    leaders. New leaders get ids starting at ``first``.
     """
     present = {node.name for node in nodes}
     shared = shared_leaders(state, wal_class)
@@ -115,19 +119,19 @@ def missing_leaders(
 
 
 def surplus(state: MetadataState, nodes: Sequence[Node]) -> frozenset[LeaderId]:
-    """Return the shared leaders that exceed their node's leader count, as happens after a node failure.
+    """Return the leaders to empty and stop because their node runs more leaders than configured.
 
-    Within each node and WAL class, the leaders with the fewest partitions are surplus, with ties going against the
-    newest. They must be emptied; otherwise a surviving node would accumulate leaders, each with a full share of the
-    load.
+    This happens when a node takes over a failed node's leaders. Each leader gets a full share of the load, so keeping
+    them all would overload the node. For each node and WAL class, the leaders with the fewest partitions are chosen,
+    newest first in a tie. Leaders dedicated to a single partition do not count.
     """
     classes = {leader.wal_class for leader in state.leaders.values()}
     return frozenset().union(*(_surplus_of(state, nodes, shared_leaders(state, name)) for name in classes))
 
 
 def _surplus_of(state: MetadataState, nodes: Sequence[Node], shared: Sequence[LeaderState]) -> set[LeaderId]:
-    """Return the leaders in ``shared``, all of one WAL class, that exceed their node's configured leader count. Those
-    with the most partitions are kept."""
+    """Return the leaders to stop because their node runs more than its configured number. ``shared`` holds the
+    candidates, all of one WAL class. Each node keeps its leaders with the most partitions."""
     kept = {node.name: node.leaders for node in nodes}
     by_node: dict[str, list[LeaderId]] = {}
     for leader in shared:
@@ -181,11 +185,13 @@ def place(
     dedicated: bool,
     own: Iterable[LeaderId] = (),
 ) -> Placement:
-    """Choose leaders for ``count`` new partitions of a topic. ``own`` lists the leader of each existing partition.
+    """Choose leaders for ``count`` new partitions of a topic, creating leaders if necessary.
 
-    Shared leaders are added until each node that accepts the WAL class has its full number. If no node accepts it, the
-    class gets ``leaders_per_class`` in total. Each partition of a dedicated topic gets an unused or new dedicated
-    leader.
+    ``own`` lists the leader of each existing partition, so that the topic can be spread evenly. Each node that accepts
+    the WAL class first gets its configured number of leaders. If no node accepts it, the class gets
+    ``rules.leaders_per_class`` in total.
+
+    With ``dedicated``, each partition instead gets a leader to itself, either an unused or a new one.
     """
     if dedicated:
         idle = free_dedicated(state, rules.nodes, wal_class)[:count]
@@ -218,8 +224,8 @@ def _pool(
 
 
 def free_dedicated(state: MetadataState, nodes: Sequence[Node], wal_class: str) -> list[LeaderId]:
-    """Return the unused dedicated leaders of a WAL class that are not on a draining node and whose WAL is
-    accessible."""
+    """Return the dedicated (single-partition) leaders of a WAL class that have no partition and can be reused. Leaders
+    on draining nodes, and those whose WAL no live node can access, are excluded."""
     leaving = {node.name for node in nodes if node.is_draining}
     return [
         leader.leader_id

@@ -60,8 +60,11 @@ def missing_wal_class_error(state: MetadataState, wal_classes: Collection[str]) 
 
 
 def unneeded_leaders(state: MetadataState, wal_classes: Collection[str]) -> Iterator[LeaderId]:
-    """Yield the empty leaders that still have a node but need not stay ready for new partitions: leaders of
-    unconfigured WAL classes, and dedicated leaders, which start on demand."""
+    """Yield leaders that have no partitions and can be stopped, but are still assigned to a node.
+
+    These are leaders whose WAL class is not in ``wal_classes``, and dedicated (single-partition) leaders, which start
+    on demand. Other empty leaders keep running, ready for new partitions.
+    """
     for leader in state.leaders.values():
         waits = leader.wal_class in wal_classes and not leader.dedicated
         if not waits and leader.node and not state.is_needed(leader.leader_id):

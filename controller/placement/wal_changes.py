@@ -25,11 +25,13 @@ def changing_topics(state: MetadataState) -> list[TopicState]:
 def follow_wal(
     state: MetadataState, rules: ClusterRules, topic: TopicState, *, dedicated_max: int
 ) -> tuple[Record, ...]:
-    """Return the records that move a topic's remaining partitions to its target WAL class, and cancel moves out of that
-    class. A partition that is still being adopted is left for a later call.
+    """Return the metadata records that continue a topic's change of WAL class.
 
-    Moves to shared leaders all start together. At most ``dedicated_max`` partitions move to dedicated leaders at a
-    time, because each needs its own process.
+    They move the remaining partitions to leaders of the new class, and cancel any moves out of that class. A partition
+    that is still being adopted is left for a later call.
+
+    Normally all moves start together. If each partition needs a leader process to itself, at most ``dedicated_max``
+    move at a time.
     """
     targets = _valid_targets(state, rules, topic.next_wal)
     taken: list[LeaderId] = []

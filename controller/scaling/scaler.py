@@ -45,8 +45,11 @@ _NEWER = (Stays.ONLY_IN_ZONE, Stays.KEPT)
 
 @dataclass(eq=False)
 class Observer:
-    """Builds the input for ``sizer`` from the metadata, the nodes and the load reports, in O(leaders). Its only state
-    is the time at which each node incarnation was first seen."""
+    """Summarises the cluster's nodes and their utilisation as input for autoscaling decisions.
+
+    It reads the metadata and the load reports, in time proportional to the number of leaders. Between calls it
+    remembers only when it first saw each node since that node started.
+    """
 
     leader_loads: LeaderLoads
     gateways: GatewayReports
@@ -118,8 +121,12 @@ class Observer:
         return Standing.LEFT if self.is_cleared(node) else Standing.LEAVING
 
     def _load_demands(self, state: MetadataState, serving: list[Node], loads: Mapping[str, float]) -> list[Demand]:
-        """Return each WAL class's utilisation: its total load (``loads``) divided by the capacity of its non-dedicated
-        leaders on the serving nodes. Leaders not created yet count with typical capacity."""
+        """Return the utilisation of each WAL class: its total load (``loads``) divided by the capacity of its leaders
+        on the ``serving`` nodes.
+
+        Leaders dedicated to a single partition are excluded. A node whose leaders do not exist yet is assumed to have
+        typical capacity.
+        """
         speeds: dict[tuple[str, str], list[float]] = defaultdict(list)
         for leader in state.leaders.values():
             if not leader.dedicated:
@@ -144,7 +151,7 @@ class ScalingRound(NamedTuple):
 
 
 class Scaler:
-    """Scales the cluster with its load. ``run`` must be running."""
+    """Adds and removes nodes as the load changes. The controller runs ``run`` as a background task."""
 
     def __init__(
         self,
@@ -210,8 +217,8 @@ class Scaler:
             )
 
     async def _stop(self) -> None:
-        """Disable autoscaling: cancel scale-down drains and withdraw the node request. If this controller has made no
-        request, other requests are left untouched."""
+        """Disable autoscaling: cancel scale-down drains, and withdraw this controller's request to Ray's autoscaler. If
+        the controller has made no request, Ray is not called, because that would erase another program's request."""
         self._sizer = self.latest = None
         self._metrics.nodes_wanted.set(0)
         for name in sorted(self._metadata.planned.given_back):

@@ -73,7 +73,8 @@ class Kind(Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Demand:
-    """One kind of work that the nodes share."""
+    """The utilisation of one resource that drives autoscaling: the leaders of a WAL class, the gateways, or the nodes'
+    CPUs."""
 
     kind: Kind
     wal_class: str = ""
@@ -143,8 +144,11 @@ def _nodes_for(use: float, nodes: int, goals: SizeGoals) -> int:
 
 
 class Window:
-    """Applies hysteresis to the node count, as in Kubernetes' HorizontalPodAutoscaler. The count rises only to the
-    minimum required over a short window, and falls only to the maximum required over a long window."""
+    """Smooths the desired node count, like the stabilisation window of Kubernetes' HorizontalPodAutoscaler.
+
+    The cluster grows only if more nodes were needed throughout a short period. It shrinks only if fewer were needed
+    throughout a long period.
+    """
 
     def __init__(self, first: int) -> None:
         """``first`` is the initial node count, which is also the minimum until the scale-down delay has passed."""
@@ -152,7 +156,9 @@ class Window:
         self._needs: deque[tuple[float, int]] = deque()
 
     def settle(self, now_s: float, present: int, need: int, *, up_s: float, down_s: float) -> int:
-        """Return the next node count, given the ``present`` count and the current ``need``."""
+        """Record that the load now requires ``need`` nodes, and return the new target node count. The target rises
+        above ``present`` only after ``up_s`` seconds of higher need, and falls only after ``down_s`` seconds of lower
+        need."""
         if not self._needs:
             self._needs.append((now_s, self._first))
         self._needs.append((now_s, need))
@@ -164,8 +170,8 @@ class Window:
 
 
 class GroupMinimums:
-    """Infers the minimum size of each of Ray's node groups from the drained nodes that Ray does not remove. Raylog
-    cannot read the autoscaler's configuration."""
+    """Learns the minimum size of each node group in Ray's autoscaler, whose configuration Raylog cannot read. If Ray
+    does not remove a drained node, that node's group is assumed to be at its minimum."""
 
     def __init__(self) -> None:
         self._left_since_s: dict[str, float] = {}
@@ -194,7 +200,7 @@ class GroupMinimums:
 
 
 class Stays(Enum):
-    """Why a node must stay."""
+    """Why autoscaling may not remove a node."""
 
     HEAD = "head"
     """The node is Ray's head node."""
@@ -238,8 +244,8 @@ def why_it_stays(view: ClusterView, need: Need, minimums: GroupMinimums, node: N
 def request_for(view: ClusterView, need: Need, wanted: int) -> SizeRequest:
     """Build the request for Ray's autoscaler, with one entry for each node that the cluster needs.
 
-    Existing nodes are requested with their actual sizes, so that each satisfies its own entry. A draining node stays in
-    the request until its processes have stopped, so that Ray cannot remove it earlier.
+    Each existing node gets an entry with its own CPU count, so that Ray keeps it and starts no extra node for that
+    entry. A draining node stays in the request until its processes have stopped, so that Ray cannot remove it earlier.
     """
     serving = view.serving
     some = _some_classes(serving)
@@ -253,7 +259,8 @@ def request_for(view: ClusterView, need: Need, wanted: int) -> SizeRequest:
 
 
 def _some_classes(serving: list[NodeView]) -> set[str]:
-    """Return the WAL classes that some nodes lack or mount differently."""
+    """Return the WAL classes that are not the same on all nodes: some nodes lack them, or use another volume for them.
+    Only these classes need to appear in a request to Ray's autoscaler."""
     every = {name for node in serving for name in node.mounts}
     return {name for name in every if len({node.mounts.get(name) for node in serving}) > 1}
 
@@ -270,10 +277,11 @@ def _usual_cpus(serving: list[NodeView]) -> float:
 
 
 def _kinds_wanted(serving: list[NodeView], need: Need) -> Iterator[dict[str, str]]:
-    """Yield the WAL requirement, as ``{WAL class: volume}``, of each node to add for a class that only some nodes
-    support.
+    """For a scale-up, yield the WAL that each new node must have, as ``{WAL class: volume}``. This covers only
+    overloaded WAL classes that not every node supports.
 
-    The dict is empty if just one node has the volume, because a local volume cannot be requested for another node.
+    A volume that just one node has is assumed to be a local disk, which a new node cannot mount. An empty dict (no
+    requirement) is yielded instead.
     """
     for wal_class, needed in sorted(need.by_class.items()):
         mounts = Counter(node.mounts[wal_class] for node in serving if wal_class in node.mounts)
@@ -332,7 +340,8 @@ class Sizer:
         self._minimums = GroupMinimums()
 
     def next_plan(self, now_s: float, view: ClusterView, goals: SizeGoals) -> SizePlan:
-        """Add a sample and return the resulting plan. ``now_s`` must be monotonic."""
+        """Record the cluster's current load, and return the desired node count and the next scaling step. ``now_s``
+        comes from the monotonic clock."""
         serving = view.serving
         need = need_of(view, goals)
         if self._window is None:
@@ -383,6 +392,7 @@ class Sizer:
 
 
 def _to_take_back(view: ClusterView) -> NodeView | None:
-    """Choose the node to return to service, preferring one that is still draining to one that Ray may be removing."""
+    """When more nodes are needed, choose a node whose scale-down to cancel, or return None if there is none. A node
+    that is still draining is preferred, because Ray may already be removing a fully drained one."""
     went = view.standing(Standing.LEAVING, Standing.LEFT)
     return min(went, key=lambda node: (node.standing is Standing.LEFT, -node.partitions, node.name), default=None)

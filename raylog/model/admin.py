@@ -110,10 +110,10 @@ class AdminResult:
 
 
 class TakenFrom(NamedTuple):
-    """Identifies the handover from which a leader adopts a released partition. The previous leader may be the same one.
+    """Tells a moving partition's new leader which handover to read, and which leader (possibly itself) wrote it.
 
-    This type and the leaders' reports are tuples because tuples serialise quickly. A thousand partitions may move
-    together, and they are unavailable meanwhile.
+    This type and the leaders' reports are tuples, which serialise quickly. That matters because a thousand partitions
+    may move together, and they are unavailable meanwhile.
     """
 
     leader_id: LeaderId
@@ -260,7 +260,7 @@ class MoveResult:
     error_message: str | None = None
 
 
-class Patience(Enum):
+class TimeoutPolicy(Enum):
     """The timeout of a call, and whether the call is retried while the controller is unavailable."""
 
     USUAL = auto()
@@ -274,12 +274,12 @@ class Patience(Enum):
 
 
 _Call = TypeVar("_Call", bound=Callable[..., Any])
-_patience: dict[str, Patience] = {}
+_policies: dict[str, TimeoutPolicy] = {}
 
 
-def _waits(patience: Patience) -> Callable[[_Call], _Call]:
+def _waits(policy: TimeoutPolicy) -> Callable[[_Call], _Call]:
     def mark(call: _Call) -> _Call:
-        _patience[call.__name__] = patience
+        _policies[call.__name__] = policy
         return call
 
     return mark
@@ -291,7 +291,7 @@ class ControllerClient(Protocol):
     Calls wait while the controller restarts, and raise ``RetryError`` when they time out.
     """
 
-    @_waits(Patience.LONG_POLL)
+    @_waits(TimeoutPolicy.LONG_POLL)
     async def watch_routes(self, version: int) -> RoutingTable:
         """Long-poll for a routing table newer than the caller's ``version``. On timeout, the same version is returned.
 
@@ -299,15 +299,15 @@ class ControllerClient(Protocol):
         """
         ...
 
-    @_waits(Patience.ONCE)
+    @_waits(TimeoutPolicy.ONCE)
     async def route_version(self) -> int:
         """Return the latest routing table version, which includes every change that the controller has acknowledged."""
         ...
 
-    @_waits(Patience.LONG_POLL)
+    @_waits(TimeoutPolicy.LONG_POLL)
     async def watch_gateways(self, own: GatewayEndpoint, version: int) -> ZoneGateways | None:
-        """Register the calling gateway and long-poll until the gateway list of its zone differs from ``version``.
-        Returns None on timeout. Used from metadata version ``ZONE_PATHS_SINCE``."""
+        """Register the calling gateway, and long-poll for the list of gateways in its zone. Returns the list once its
+        version differs from ``version``, or None on timeout. Requires metadata version ``ZONE_PATHS_SINCE``."""
         ...
 
     async def register_leader(self, endpoint: LeaderEndpoint) -> LeaderAssignments:
@@ -315,7 +315,7 @@ class ControllerClient(Protocol):
         already registered."""
         ...
 
-    @_waits(Patience.LONG_POLL)
+    @_waits(TimeoutPolicy.LONG_POLL)
     async def watch_assignments(
         self, leader_id: LeaderId, log_epoch: LogEpoch, version: int, load: LoadReport | None = None
     ) -> LeaderAssignments | None:
@@ -323,13 +323,13 @@ class ControllerClient(Protocol):
         that the leader has taken since its last poll."""
         ...
 
-    @_waits(Patience.ONCE)
+    @_waits(TimeoutPolicy.ONCE)
     async def time_and_slot(self, leader_id: LeaderId, log_epoch: LogEpoch) -> tuple[int, int]:
         """Return the controller's wall-clock time and the last durable slot of the metadata log. Leaders use them to
         agree on a point in time."""
         ...
 
-    @_waits(Patience.ONCE)
+    @_waits(TimeoutPolicy.ONCE)
     async def wake_leader(self, leader_id: LeaderId) -> None:
         """Restart a leader that was stopped for being idle, possibly after this call returns. Other leaders are
         unaffected.
@@ -339,18 +339,18 @@ class ControllerClient(Protocol):
         """
         ...
 
-    @_waits(Patience.ONCE)
+    @_waits(TimeoutPolicy.ONCE)
     async def report_gateway(self, node_id: str, index: int, cpu: float) -> None:
         """Report a gateway's smoothed CPU usage in CPU seconds per second. ``index`` identifies the gateway on its
         node."""
         ...
 
-    @_waits(Patience.ONCE)
+    @_waits(TimeoutPolicy.ONCE)
     async def report_silent_bucket(self, node_id: str) -> None:
         """Report that a process on this node gets no response from the bucket."""
         ...
 
-    @_waits(Patience.ONCE)
+    @_waits(TimeoutPolicy.ONCE)
     async def report_producers(self, node_id: str, index: int, producers: Sequence[Mapping[str, object]]) -> None:
         """Report a gateway's busiest producers (``raylog.model.load.Producer`` as dicts), replacing its previous
         report."""
@@ -360,23 +360,23 @@ class ControllerClient(Protocol):
         """Return the recent producer reports of all gateways. Several gateways may list the same producer."""
         ...
 
-    @_waits(Patience.ONCE)
+    @_waits(TimeoutPolicy.ONCE)
     async def report_crossings(self, node_id: str, index: int, crossings: Sequence[Mapping[str, object]]) -> None:
         """Report a gateway's cross-zone traffic (``raylog.model.crossings.Crossing`` as dicts), replacing its previous
         report."""
         ...
 
-    @_waits(Patience.ONCE)
+    @_waits(TimeoutPolicy.ONCE)
     async def crossings(self) -> list[dict[str, object]]:
         """Return the recent cross-zone traffic reports of all gateways. Several gateways may list the same client."""
         ...
 
-    @_waits(Patience.ONCE)
+    @_waits(TimeoutPolicy.ONCE)
     async def report_networks(self, node_id: str, zone: str, interfaces: Sequence[str]) -> None:
         """Report a node's interface addresses with their prefix lengths, such as ``10.0.1.7/20``."""
         ...
 
-    @_waits(Patience.ONCE)
+    @_waits(TimeoutPolicy.ONCE)
     async def locate_clients(self, queries: Sequence[ZoneQuery]) -> list[ZoneResponse]:
         """Return the zone of each client. All gateways get the same result."""
         ...
@@ -387,18 +387,18 @@ class ControllerClient(Protocol):
         """Report released partitions, and wait until they are durably assigned to their next leaders for adoption."""
         ...
 
-    @_waits(Patience.ONCE)
+    @_waits(TimeoutPolicy.ONCE)
     async def report_copied(
         self, leader_id: LeaderId, log_epoch: LogEpoch, version: int, copied: Sequence[Copied]
     ) -> None:
         """Report the replication progress of a leader's linked partitions, replacing earlier reports for them.
 
-        ``version`` is the latest assignment version that the leader has applied. It identifies the promotion to which
-        ``Copied.is_ready`` refers.
+        ``version`` is the version of the leader's latest assignments. It tells the controller whether a partition that
+        is reported as in sync (``Copied.is_ready``) is so for the current promotion attempt or an earlier one.
         """
         ...
 
-    @_waits(Patience.ONCE)
+    @_waits(TimeoutPolicy.ONCE)
     async def report_linked_groups(
         self,
         leader_id: LeaderId,
@@ -407,26 +407,26 @@ class ControllerClient(Protocol):
         offsets_version: int,
         groups: Sequence[LinkedGroup],
     ) -> tuple[str, ...]:
-        """Report all of a leader's groups that are hosted in a link's source cluster or have migrated from it,
-        replacing the leader's previous report.
+        """Report the migration status of a leader's consumer groups that are hosted in a link's source cluster or have
+        moved from it. This replaces the leader's previous report.
 
-        ``version`` is the version of the assignments and routes against which the groups were checked.
-        ``offsets_version`` is the version at which offsets were last replicated back to source clusters.
+        ``version`` is the metadata log slot that the leader had seen when it checked the groups. ``offsets_version`` is
+        the one it had seen when it last copied group offsets back to source clusters.
 
-        Returns the links whose topics were force-promoted. Their groups migrate even if the source cluster is
-        unavailable or still has members of them.
+        Returns the names of the links whose topics were promoted by force. Their groups move to this cluster even if
+        the source is unavailable or members are still connected to it.
         """
         ...
 
-    @_waits(Patience.ONCE)
+    @_waits(TimeoutPolicy.ONCE)
     async def offer_handover(
         self, leader_id: LeaderId, log_epoch: LogEpoch, handover: int, partitions: Sequence[TopicPartition]
     ) -> None:
-        """Announce a handover of partitions that the leader still serves, and wait until their next leaders have
-        prefetched it or timed out. Prefetching shortens the rest of the move."""
+        """Ask the target leaders of moving partitions to prefetch a handover, and wait until they have or time out. The
+        calling leader keeps serving the partitions meanwhile, so prefetching shortens their downtime."""
         ...
 
-    @_waits(Patience.LONG_POLL)
+    @_waits(TimeoutPolicy.LONG_POLL)
     async def watch_offers(
         self, leader_id: LeaderId, log_epoch: LogEpoch, read: Sequence[HandoverOffer]
     ) -> tuple[HandoverOffer, ...]:
@@ -470,13 +470,14 @@ class ControllerClient(Protocol):
         self, topics: Sequence[TopicSelector], *, timeout_ms: int = 30_000
     ) -> list[TopicResult]: ...
 
-    @_waits(Patience.UNTIL_DONE)
+    @_waits(TimeoutPolicy.UNTIL_DONE)
     async def restore_topic(self, name: str, at_ms: int, new_name: str = "") -> frozenset[LeaderId]:
-        """Restore a topic to its state at the start of the second ``at_ms``, or at its deletion if ``at_ms`` is 0. The
-        topic is named ``new_name`` if that is set.
+        """Restore a topic as of ``at_ms`` (rounded down to the second), or as of its deletion if ``at_ms`` is 0. The
+        restored topic is named ``new_name`` if that is set.
 
-        Waits until the topic is served, and returns the leaders whose WALs may have held additional records of it.
-        Raises InvalidError if the bucket has not retained that point in time, or if the name is taken.
+        Waits until the topic is served. Returns the leaders that may have had unflushed records, which the restored
+        topic would lack. Raises InvalidError if the bucket has not retained that point in time, or if the name is
+        taken.
         """
         ...
 
@@ -530,7 +531,7 @@ class ControllerClient(Protocol):
         InvalidError if the link does not exist."""
         ...
 
-    @_waits(Patience.UNTIL_DONE)
+    @_waits(TimeoutPolicy.UNTIL_DONE)
     async def promote_topics(self, promotion: Promotion) -> None:
         """Promote linked topics, and wait until this cluster owns them or a deferred promotion is durably scheduled.
 
@@ -538,7 +539,7 @@ class ControllerClient(Protocol):
         """
         ...
 
-    @_waits(Patience.UNTIL_DONE)
+    @_waits(TimeoutPolicy.UNTIL_DONE)
     async def return_topics(self, back: Return) -> None:
         """Fail topics promoted with ``--keep-source`` back to their source cluster, and wait until that cluster assigns
         their offsets again.
@@ -584,7 +585,7 @@ class ControllerClient(Protocol):
         ...
 
 
-CALLS: Final[Mapping[str, Patience]] = {
-    name: _patience.get(name, Patience.USUAL) for name in vars(ControllerClient) if not name.startswith("_")
+CALLS: Final[Mapping[str, TimeoutPolicy]] = {
+    name: _policies.get(name, TimeoutPolicy.USUAL) for name in vars(ControllerClient) if not name.startswith("_")
 }
 """The timeout policy of every ``ControllerClient`` call, by name."""

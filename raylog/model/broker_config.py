@@ -81,7 +81,8 @@ def effective(overrides: Mapping[str, str]) -> BrokerConfig:
 
 
 def of_broker(own: OwnConfigs, broker: str) -> dict[str, str]:
-    """Return one broker's overrides. ``broker`` is any of its ids, in the text form that clients send."""
+    """Return the dynamic settings that were set for one specific broker. ``broker`` is the broker id as a string, as in
+    a config request; an alias (virtual id) of the broker works too."""
     named = broker_named(broker)
     return {name: value for (broker_id, name), value in own.items() if broker_id == named}
 

@@ -23,8 +23,11 @@ _BROKERS: Final = re.compile(_START + r"brokers=([1-9][0-9]{0,8})(?![A-Za-z0-9.]
 
 
 def named_zone(client_id: str, zones: Container[str | None] = ()) -> str | None:
-    """Return the value of ``zone=``, or None. If the value is one of ``zones`` followed by a suffix, such as the
-    ``-StreamThread-1-producer`` that Kafka Streams appends, the suffix is removed. Spring appends suffixes too."""
+    """Return the zone that a client names with ``zone=`` in its client id, or None if it names none.
+
+    Kafka Streams and Spring append suffixes such as ``-StreamThread-1-producer`` to the id. A suffix is removed if what
+    remains is one of the known ``zones``.
+    """
     found = _ZONE.search(client_id)
     if found is None:
         return None
@@ -35,7 +38,8 @@ def named_zone(client_id: str, zones: Container[str | None] = ()) -> str | None:
 
 
 def requested_brokers(client_id: str) -> int | None:
-    """Return the value of ``brokers=``, capped at ``BROKERS_MAX``, or None if it is missing or not a positive
+    """Return how many broker ids a producer asks to see, with ``brokers=N`` in its client id. More ids give it more
+    connections. The number is capped at ``BROKERS_MAX``, and is None if the option is missing or not a positive
     integer."""
     found = _BROKERS.search(client_id)
     return min(int(found[1]), BROKERS_MAX) if found else None

@@ -136,8 +136,11 @@ class ClusterConfig:
         return self.gateways or max(1, cpus // _CPUS_PER_GATEWAY)
 
     def spares_on(self, cpus: int, *, is_alone: bool) -> int:
-        """Return the number of spare workers on a node. Unless the node ``is_alone``, it may have to take over a failed
-        node's leaders of all WAL classes simultaneously."""
+        """Return the number of spare workers to keep on a node with this many CPUs.
+
+        The default is higher in a multi-node cluster (``is_alone`` is false), where a node may have to take over a
+        failed node's leaders of all WAL classes simultaneously.
+        """
         if self.spares >= 0:
             return self.spares
         return min(self.leaders_on(cpus) * (1 if is_alone else max(1, len(self.wal))), _SPARES_MAX)
@@ -163,7 +166,8 @@ class ClusterConfig:
 
 
 def _expected_instead(name: str, value: Any, kind: type) -> str | None:
-    """Describe the values that a setting takes, or return None if ``value`` is one of them."""
+    """Validate a setting's value. Returns None if it is valid, or else a phrase for the error message that says what
+    was expected, such as "at least 0"."""
     if type(value) is not kind and not (kind is bool and value in (0, 1)):
         return _KINDS[kind]
     if name in _MINIMUMS and value < _MINIMUMS[name]:
@@ -225,14 +229,15 @@ class Change(NamedTuple):
 
 
 def without_named_tables(running: ClusterConfig, named: Collection[str]) -> ClusterConfig:
-    """Return the running configuration with the named tables emptied, so that new settings replace those tables instead
-    of merging into them."""
+    """Return the running configuration with the dict-valued settings in ``named``, such as ``wal`` or ``broker``,
+    emptied. New values for these settings then replace the old ones instead of being merged with them."""
     tables: dict[str, Any] = {name: {} for name in named if isinstance(getattr(running, name, None), dict)}
     return replace(running, **tables)
 
 
 def change(running: ClusterConfig, wanted: ClusterConfig) -> Change:
-    """Apply the ``wanted`` settings that need no restart to ``running``, and list the rest."""
+    """Work out how far a running cluster can adopt the ``wanted`` configuration. Returns the configuration that it can
+    use without a restart, the names of the settings applied, and the names of those that need a restart."""
     different = {each.name for each in fields(running) if getattr(running, each.name) != getattr(wanted, each.name)}
     taken: dict[str, Any] = {name: getattr(wanted, name) for name in _RELOADABLE if name in different}
     if not _keeps_urls(running.wal, wanted.wal):

@@ -159,10 +159,11 @@ def entry(
     value: str | None = None,
     read_only: bool = False,
 ) -> ConfigEntry:
-    """Build a setting's DescribeConfigs entry.
+    """Build a setting's DescribeConfigs entry, including its synonyms.
 
-    ``places`` lists the possible sources, highest precedence first, each with the name to look up in its values. Pass
-    ``value`` if the effective value differs from the text in the first matching source.
+    ``places`` lists where the value may be set, highest precedence first, as (setting name, configured values, config
+    source). The first value found is reported, or else the default. Pass ``value`` to report another one, for example
+    after converting hours to milliseconds.
     """
     found = [
         ConfigSynonym(name=name, value=values[name], source=source) for name, values, source in places if name in values

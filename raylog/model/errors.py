@@ -64,7 +64,8 @@ class AlreadyExistsError(RaylogError):
 
 @contextmanager
 def reading(what: str) -> Iterator[None]:
-    """Prefix any CorruptError raised in this block with ``what``, such as an object key, which decoders do not know."""
+    """Add the name of the data being read (``what``, such as an object key) to the message of any CorruptError raised
+    in this block. Decoders see only bytes, so their own messages cannot name it."""
     try:
         yield
     except CorruptError as error:

@@ -69,7 +69,8 @@ def _number(name: str, doc: str, least: int = 1) -> ConfigKey:
 
 
 def _without_effect(name: str) -> ConfigKey:
-    """Define an ignored group setting from the ignored broker setting that supplies its default."""
+    """Define a group setting that Raylog accepts but ignores, by copying the definition of the broker setting
+    ``group.<name>``."""
     broker_key = BROKER_CONFIGS[f"group.{name}"]
     return replace(broker_key, name=name, synonyms=(broker_key.name,))
 

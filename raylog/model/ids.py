@@ -40,7 +40,8 @@ Changes = Mapping[str, Any]
 
 
 def are_in_same_range(producer_id: int, other: int) -> bool:
-    """Return whether both producer ids come from the same cluster's range. False for ids that predate these ranges."""
+    """Return whether two producer ids were allocated by the same Raylog cluster. Each cluster allocates from its own
+    range of ids. The result is False for ids below all ranges, such as those of earlier Raylog versions."""
     return producer_id >= PRODUCER_ID_MIN and producer_id // PRODUCER_ID_MIN == other // PRODUCER_ID_MIN
 
 
@@ -65,12 +66,14 @@ BALANCER_BROKER_ID: Final = BrokerId(VIRTUAL_ID_STEP - 1)
 
 
 def own_broker_id(broker_id: int) -> BrokerId:
-    """Return the real broker id for a real or virtual id."""
+    """Return the real id of a broker. ``broker_id`` may be a virtual id: an alias shown to producers so that they open
+    more connections to the same broker."""
     return BrokerId(broker_id % VIRTUAL_ID_STEP if 0 < broker_id < LEADER_REPLICAS else broker_id)
 
 
 def broker_named(text: str) -> BrokerId:
-    """Parse a real or virtual broker id and return the real id, or ``BROKER_ID_NONE`` if the text is invalid."""
+    """Parse a broker id sent by a client, resolving an alias (virtual id) to the broker's real id. Returns
+    ``BROKER_ID_NONE`` if the text is invalid."""
     return own_broker_id(int(text)) if text.isascii() and text.isdigit() and text[0] != "0" else BROKER_ID_NONE
 
 

@@ -43,12 +43,14 @@ class Listener:
 
     @classmethod
     def sole(cls, bind: HostPort, security: ListenerSecurity = OPEN) -> "Listener":
-        """Return the listener of a cluster without the ``listeners`` setting. It advertises registered addresses."""
+        """Return the only listener of a cluster that does not use the ``listeners`` setting. Each broker is advertised
+        at the address that its node registered with the controller."""
         advertised = HostPort(host="", port=bind.port)
         return cls(name=security.protocol, bind=bind, advertised=advertised, first_port=bind.port, security=security)
 
     def bind_on(self, node_port: int) -> HostPort:
-        """Return the address to bind on a node whose first listener is on ``node_port``."""
+        """Return the address to which this listener binds on one node. If the node has shifted its first listener to
+        ``node_port``, as when nodes share a machine, this listener's port shifts by the same amount."""
         return HostPort(host=self.bind.host, port=self.bind.port + node_port - self.first_port)
 
     def advertised_on(self, node: str, registered: HostPort) -> HostPort:

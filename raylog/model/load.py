@@ -33,7 +33,8 @@ class PartitionLoad(NamedTuple):
 
     @property
     def weight(self) -> float:
-        """The partition's total load on its leader, in weighted bytes per second."""
+        """The partition's load on its leader as one number: bytes in and out per second, with each request counted as
+        ``REQUEST_BYTES`` extra bytes."""
         return weight(self.bytes_in, self.bytes_out, self.requests)
 
 
@@ -153,8 +154,8 @@ class Producer:
 
 
 def by_client(producers: Iterable[Producer]) -> list[Producer]:
-    """Merge the gateways' reports by client. Producers limited by their settings sort first, then by descending
-    throughput."""
+    """Merge the gateways' producer statistics into one entry per client. Producers whose own settings limit their
+    throughput come first, and each of the two groups is sorted by descending throughput."""
     joined: dict[tuple[str, str, str], Producer] = {}
     for one in sorted(producers, key=lambda one: one.bytes_per_s, reverse=True):
         key = one.client_id, one.host, one.software

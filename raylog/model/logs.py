@@ -104,9 +104,11 @@ def is_log_level(level: str) -> bool:
 
 
 def configure_logs(level: str, handler: logging.Handler) -> None:
-    """Send Raylog's log lines of ``level`` and above to ``handler``, and the warnings of libraries such as asyncio.
-    Errors are logged at any level. The handler replaces that of an earlier call, because a Ray worker runs one task
-    after another."""
+    """Send this process's logging to ``handler``: Raylog's lines of ``level`` and above, and warnings from libraries
+    such as asyncio. Errors are always logged.
+
+    A later call replaces the handler, because a Ray worker process is reused for one task after another.
+    """
     handler.setFormatter(LogfmtFormatter())
     logger = logging.getLogger("raylog")
     logging.root.handlers = [*(other for other in logging.root.handlers if other not in logger.handlers), handler]
@@ -117,7 +119,7 @@ def configure_logs(level: str, handler: logging.Handler) -> None:
 
 
 def open_log(path: Path, level: str) -> RotatingFileHandler:
-    """Make this file the process's log, as ``configure_logs`` describes."""
+    """Send this process's log lines of ``level`` and above to a rotating file at ``path``, and return its handler."""
     path.parent.mkdir(parents=True, exist_ok=True)
     handler = RotatingFileHandler(path, maxBytes=_LOG_BYTES_MAX, backupCount=_LOGS_KEPT, encoding="utf-8")
     configure_logs(level, handler)

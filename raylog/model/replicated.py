@@ -63,7 +63,8 @@ class ReplicatedState:
 
 
 class EndedTransaction(NamedTuple):
-    """A transaction that was open in one partition of the standby, and that the promotion ended there."""
+    """A transaction that was still open in a partition when the standby cluster was promoted, and that the promotion
+    therefore committed or aborted in that partition."""
 
     partition: TopicPartition
     first_offset: int
@@ -72,7 +73,8 @@ class EndedTransaction(NamedTuple):
 
 
 class CutTransaction(NamedTuple):
-    """An ``EndedTransaction`` with names instead of ids."""
+    """An open transaction that a standby's promotion committed or aborted in one partition, as listed in the promotion
+    report. Unlike ``EndedTransaction``, it has the topic name and the transactional id."""
 
     transactional_id: str
     """Empty if unknown."""

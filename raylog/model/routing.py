@@ -44,8 +44,8 @@ class BrokerEndpoint:
 @sent()
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GatewayEndpoint:
-    """The address of a gateway's internal listener, for the other gateways of its zone. Sent from ``ZONE_PATHS_SINCE``
-    on."""
+    """The internal address at which other gateways in the same zone reach a gateway. It is exchanged only once the
+    cluster's metadata version is at least ``ZONE_PATHS_SINCE``."""
 
     node_id: str
     index: int
@@ -92,7 +92,8 @@ class LeaderEndpoint:
     """The newest metadata version that the leader supports (``raylog.model.features``)."""
 
     def later_sockets(self) -> list[str]:
-        """Return the socket paths for the leader's next log epochs, which may not have been announced yet."""
+        """Return the Unix socket paths that this leader would use after its next few restarts, one per log epoch. A
+        gateway tries them to find a restarted leader while the controller cannot announce the new path."""
         path = Path(self.unix_path)
         epochs = range(self.log_epoch + 1, self.log_epoch + 1 + _LATER_OPENS)
         return [str(leader_socket(path.parent, self.leader_id, LogEpoch(epoch))) for epoch in epochs]
@@ -128,7 +129,8 @@ class PartitionRoute:
 
     @property
     def is_served(self) -> bool:
-        """Whether requests can be sent to the leader. A leader that is still taking over reports if it is not ready."""
+        """Whether gateways may send this partition's requests to its leader. During a move this is true before the new
+        leader has confirmed its adoption; if it is not ready yet, it responds with an error."""
         return self.adopted or self.moving_from is not None
 
 

@@ -73,8 +73,11 @@ def keys_url_error(value: object) -> str | None:
 
 
 def unverified_claims(configs: Mapping[str, str]) -> list[str]:
-    """Return a message, with its remedy, for each token claim that the broker settings leave unverified without
-    explicitly allowing that. Apache Kafka refuses to start with such settings."""
+    """Return an error message for each OAuth token claim (audience, issuer) that has no expected value configured. A
+    claim is exempt if its ``sasl.oauthbearer.allow.unverified.*`` setting is true.
+
+    Each message includes its remedy. Apache Kafka refuses to start with such settings.
+    """
     if not configs.get(KEYS_URL):
         return []
     return [
@@ -279,8 +282,11 @@ def _parts(replacement: str, fits: Any) -> list[str | int]:
 
 
 def _group(digits: str, count: int) -> list[str | int]:
-    """Split the digits into the longest valid group number and trailing text. Without a valid number, all of it is
-    literal text."""
+    """Interpret the digits after ``$`` in a regex replacement, for a pattern with ``count`` capture groups.
+
+    Returns the longest prefix that is a valid group number, and the remaining digits as literal text. If no prefix is
+    valid, the whole reference is literal text.
+    """
     for end in range(len(digits), 0, -1):
         if int(digits[:end]) <= count:
             return [int(digits[:end]), digits[end:]]

@@ -18,8 +18,11 @@ _set: Final = object.__setattr__
 
 
 def sent(**earlier: object) -> Callable[[type[C]], type[C]]:
-    """Make a frozen, slotted dataclass picklable between versions. ``earlier`` gives the values to use instead of the
-    defaults for fields that an earlier version omits."""
+    """Return a decorator that lets different Raylog versions exchange pickled instances of a frozen, slotted dataclass.
+
+    An instance from an older version lacks the newer fields. Each missing field gets its value from ``earlier`` if it
+    is named there, and otherwise its default.
+    """
 
     def mark(cls: type[C]) -> type[C]:
         # The default implementation looks up the fields for each instance, which dominates the cost of large messages.

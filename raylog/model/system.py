@@ -50,7 +50,8 @@ _LIBRARY: Final = ctypes.CDLL(None, use_errno=True) if _IS_LINUX else None
 
 
 def _linux_function(name: str, *argument_types: Any, result_type: Any = ctypes.c_int) -> Callable[..., int]:
-    """Return a function of the C library that raises OSError when it fails, with ENOSYS if this system lacks it."""
+    """Return a Python wrapper for a function of Linux's C library. The wrapper raises OSError if the call fails, with
+    ENOSYS if this system lacks the function."""
     function = getattr(_LIBRARY, name, None)
     if function is not None:
         function.argtypes, function.restype = argument_types, result_type
@@ -86,8 +87,9 @@ BOOT_CLOCK: Final[int] = _CLOCK_BOOTTIME if _IS_LINUX else time.CLOCK_MONOTONIC_
 def sync_file(fd: int) -> None:
     """Make a file or a folder durable, with all its metadata.
 
-    macOS's ``fsync`` leaves the data in the drive's cache, and F_FULLFSYNC flushes that too. ``fsync`` replaces it only
-    on file systems that do not support it: after an I/O error, a second sync could succeed although the data is lost.
+    On macOS this uses F_FULLFSYNC, because ``fsync`` leaves the data in the drive's cache. It falls back to ``fsync``
+    only if the file system lacks F_FULLFSYNC. Other errors are raised, since a second sync after an I/O error could
+    succeed although the data is lost.
     """
     if (full_sync := getattr(fcntl, "F_FULLFSYNC", None)) is not None:
         try:
@@ -108,7 +110,8 @@ def sync_data(fd: int) -> None:
 
 
 def sync_tree(folder: Path) -> None:
-    """Make a folder and everything in it durable. Only Linux's ``sync`` waits until the data is written."""
+    """Make a folder and everything in it durable. On Linux, one ``sync`` call does this. Elsewhere ``sync`` does not
+    wait for the writes, so each file is synced separately."""
     if _IS_LINUX:
         os.sync()
         return
@@ -217,10 +220,11 @@ def keep_alive(connection: socket.socket, idle_s: int) -> None:
 
 
 class WritableWatch:
-    """Calls ``on_writable`` on the running event loop while the watch is on and the socket can take more data.
+    """Calls ``on_writable`` on the running event loop whenever a socket can take more data. ``switch`` turns these
+    notifications on and off.
 
-    On Linux the loop always watches an epoll object, to which the socket is added. Switching on and off then takes two
-    system calls instead of eight.
+    On Linux, the socket is added to a private epoll object that the event loop watches permanently. Switching on and
+    off then takes two system calls, instead of eight through the event loop.
     """
 
     def __init__(self, fd: int, on_writable: Callable[[], None]) -> None:

@@ -19,8 +19,8 @@ _CANCEL_AGAIN_S = 5.0
 
 
 def start_background(work: Coroutine[Any, Any, T], name: str | None = None) -> asyncio.Task[T]:
-    """Start a task that is not awaited while it runs. Any exception is reported immediately. The caller must keep the
-    task."""
+    """Start a background task whose failure is logged immediately, even though no code awaits it. The caller must keep
+    a reference to the task, so that Python does not garbage-collect it."""
     task = asyncio.get_running_loop().create_task(work, name=name)
     task.add_done_callback(_report_failure)
     return task
@@ -32,8 +32,8 @@ def _report_failure(task: asyncio.Task[Any]) -> None:
 
 
 def discard_result(done: asyncio.Future[Any]) -> None:
-    """Ignore a finished future's result or expected error, and report any other exception. It can be a
-    done-callback."""
+    """Discard a finished future's result, but log its exception if that indicates a bug. This function can be passed to
+    ``add_done_callback``."""
     if not done.cancelled():
         discard_error(done.exception())
 
@@ -52,9 +52,10 @@ async def wait_and_discard(tasks: Iterable[asyncio.Future[Any]]) -> None:
 
 
 async def wait_for_cancelled(tasks: Iterable[asyncio.Future[Any]]) -> None:
-    """Wait for cancelled tasks as ``wait_and_discard`` does, and cancel again any that keep running.
+    """Wait until tasks that were already cancelled have finished, and log any unexpected exceptions.
 
-    An error raised during cleanup, as by a ``TaskGroup``, replaces the cancellation, and a retry loop then continues.
+    Tasks that keep running are cancelled again periodically. A task can miss a cancellation if its cleanup (in a
+    ``TaskGroup``, for example) raises another error, which a retry loop then catches.
     """
     loop, cancelled = asyncio.get_running_loop(), list(tasks)
     timer: asyncio.TimerHandle

@@ -52,8 +52,8 @@ def report(message: str, error: BaseException | None) -> None:
 
 @contextmanager
 def reporting(message: str) -> Iterator[None]:
-    """Report any exception but a RaylogError, and raise it again. Use it where exceptions leave the process through
-    Ray."""
+    """Log and count any exception from this block, other than a RaylogError, as unexpected, and re-raise it. Use this
+    around code that Ray calls, whose exceptions would otherwise reach only the remote caller."""
     try:
         yield
     except Exception as error:
