@@ -126,8 +126,8 @@ async def create_branch(
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HeldSnapshot:
     number: int
-    """The random number in the keys of the branch's pin and of the marker object that pauses garbage collection during
-    its creation."""
+    """A random number that identifies the branch in its parent's bucket. It is part of the keys of the branch's marker
+    objects there, such as its pin."""
     moment_ms: int
     source: Source
     """The parent's replayed logs as of ``moment_ms``."""
@@ -149,11 +149,12 @@ async def hold_snapshot(
     step: Step = lambda _: None,
     flushed: Source | None = None,
 ) -> AsyncIterator[HeldSnapshot]:
-    """Hold off garbage collection and read the bucket as of ``at_ms`` or now, for a branch at ``url``.
+    """Provide a snapshot of ``parent`` from which to create a branch at ``url``. The snapshot is as of ``at_ms``, or of
+    now if that is None. Garbage collection is paused during the ``with`` block, so that the caller can pin the objects
+    that it needs. If the block fails, that pin is removed.
 
-    If ``flushed`` is given, the leaders in its metadata are asked to flush first. If the ``with`` block fails, its pin
-    is removed. Raises InvalidError if the logs of that time have not been retained. Also raises CorruptError and
-    RetryError.
+    To have the leaders flush first, pass a reader of the parent's metadata as ``flushed``. Raises InvalidError if the
+    logs of that time have not been retained. Also raises CorruptError and RetryError.
     """
     number = rng.getrandbits(NUMBER_BITS)
     begun, needed = begun_branch_key(number), needed_by_branch_key(number)
@@ -221,7 +222,8 @@ async def _check_empty(target: ObjectStore) -> None:
 
 
 async def _check_parent(parent: ObjectStore, clock: Clock, rng: Random, limits: LogLimits) -> Source:
-    """Read the parent's metadata and return the reader. Raises InvalidError if the parent cannot be branched."""
+    """Check that a branch can be created from ``parent``, and return a reader that has replayed its metadata log.
+    Raises InvalidError if the bucket holds no cluster, or its upgrade to a version with branches is unfinished."""
     source = Source(parent, clock=clock, rng=rng, limits=limits)
     await source.refresh_metadata()
     if source.metadata_version < BRANCHES_SINCE:
@@ -241,8 +243,11 @@ async def _read_logs(parent: ObjectStore, moment: Moment, source: Source, *, is_
 
 
 async def _check_no_gaps(moment: Moment, prefix: str, next_slot: int) -> None:
-    """Raise InvalidError if slot ``next_slot`` is missing although much later slots exist. A gap near the log's end is
-    normal, because several slots are written concurrently."""
+    """Check that the replay of a fenced log stopped at the log's real end, and not at a lost slot.
+
+    ``next_slot`` is the first slot that the replay did not find. Raises InvalidError if much later slots exist. A gap
+    near the log's end is normal, because several slots are written concurrently.
+    """
     beyond = slot_key(prefix, next_slot + MAX_IN_FLIGHT - 1)
     if (found := await first_object(moment, log_prefix(prefix), start_after=beyond)) is not None:
         raise InvalidError(

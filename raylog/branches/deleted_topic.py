@@ -73,8 +73,12 @@ async def find_deleted_topic(
 
 
 class _WithoutLaterCheckpoints(Moment):
-    """A view of the bucket at a point in time. Advancing the time reveals later slots but no later checkpoints, because
-    a reader that skipped to such a checkpoint would miss the releases of the deleted topic's partitions."""
+    """A view of the bucket that hides the checkpoints written after a fixed time, while later slots can be revealed
+    step by step.
+
+    Restoring a deleted topic needs the events by which leaders released its partitions. A reader that skipped ahead to
+    a later checkpoint would miss them.
+    """
 
     def __init__(self, store: ObjectStore, cut_ms: int) -> None:
         super().__init__(store, cut_ms)
@@ -107,7 +111,8 @@ class _Search:
         return [self._ended[partition] for partition in self._assigned]
 
     async def begin(self) -> None:
-        """Read the logs up to just before the deletion."""
+        """Replay the leaders' logs up to just before the topic was deleted. From there on, capture each partition's
+        state when the replay deletes it."""
         for log in self._logs.values():
             await log.catch_up()
             log.state.on_deleted = lambda core: self._ended.update({core.partition: core})

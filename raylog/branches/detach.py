@@ -1,8 +1,11 @@
 """Detaches a branch: copies the objects that it still needs from its parent, and then removes its pin there.
 
-The branch loses every inherited object that is not copied, so the last step follows the garbage collector's protocol
-(docs/design/deletion.md). It first writes a deletion intent, a marker object that lists the objects about to be lost.
-Only then does it check for topic restores and branch creations in progress, and recompute which objects are needed.
+Once the pin is gone, the branch loses every object that was not copied, and a concurrent topic restore might need one
+of them. So the last step follows the garbage collector's protocol (docs/design/deletion.md):
+
+- It first writes a deletion intent, a marker object that lists the objects about to be lost.
+- It then checks for topic restores and branch creations in progress, and recomputes which objects are needed.
+
 Either the detach sees a restore, or the restore sees the intent and waits for the outcome.
 """
 

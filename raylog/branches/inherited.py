@@ -26,10 +26,12 @@ async def record_inherited_slots(store: ObjectStore, link: ParentLink, rng: Rand
 
 
 async def inherited_slots(store: ObjectStore) -> dict[str, int]:
-    """Map the key of each slot that a detached branch inherited to the largest possible timestamp, so that
-    ``are_retained`` accepts the slot however late it was copied.
+    """Return the slots that a detached branch inherited from its parent, as a mapping from key to the latest acceptable
+    modification time.
 
-    The result is empty if no detach has started. Raises CorruptError and RetryError.
+    A point-in-time read normally rejects slots written after that point. The copies made by a detach are valid however
+    recent they are, so every key maps to the largest possible time. The result is empty if no detach has started.
+    Raises CorruptError and RetryError.
     """
     try:
         data = await store.get(INHERITED_SLOTS_KEY)

@@ -28,7 +28,7 @@ from raylog.storage.stores.store_url import is_same_place
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Listed:
-    """A branch, as its parent knows it."""
+    """One entry in the list of a bucket's branches: where the branch is, and how much it pins in that bucket."""
 
     url: str
     created_ms: int
@@ -117,7 +117,11 @@ class Release:
 
 
 async def plan_release(store: BranchStore, link: ParentLink) -> Release:
-    """Find the pin to remove from the parent, or explain why it must stay. Raises CorruptError and RetryError."""
+    """Plan the removal of a branch's pin from its parent, for deleting or detaching the branch.
+
+    If the parent cannot be opened, or the pin belongs to a branch at another URL, the plan removes nothing and has a
+    note for the operator. Raises CorruptError and RetryError.
+    """
     try:
         parent = await store.parent(link)
         pin = await find_pin(parent, link)

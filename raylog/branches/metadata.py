@@ -29,7 +29,8 @@ _SCALING: Final = "raylog.scaling."
 
 
 class Work(StrEnum):
-    """Background work that a branch continues only on request."""
+    """A kind of background work that is switched off in a new branch, so that it does not duplicate its parent's work.
+    The user can keep it on with ``--continue``."""
 
     LINKS = "links"
     TABLES = "tables"

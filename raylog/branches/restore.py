@@ -53,11 +53,12 @@ _Found = tuple[TopicState, list[Partition]]
 async def find_topic(
     store: ObjectStore, name: str, at_ms: int, topic_id: TopicId, *, clock: Clock, rng: Random, limits: Limits
 ) -> PastTopic:
-    """Prepare the topic's state at the start of the second ``at_ms`` for a restore under ``topic_id``. If ``at_ms`` is
-    0, use its state when it was deleted.
+    """Prepare to restore the topic ``name`` under the new id ``topic_id``. Write its partitions' earlier state as
+    handovers for leaders to adopt, and return a description of the topic.
 
-    The topic's objects stay pinned for the grace period. Raises InvalidError if that state was not retained or the
-    topic did not exist. Also raises CorruptError and RetryError.
+    The state is from the start of the second ``at_ms``, or from the topic's deletion if ``at_ms`` is 0. The topic's
+    objects stay pinned for the grace period. Raises InvalidError if that state was not retained or the topic did not
+    exist. Also raises CorruptError and RetryError.
     """
     async with hold_snapshot(store, "", at_ms=at_ms or None, clock=clock, rng=rng, limits=limits) as begun:
         unflushed = Unflushed(store, begun.source, begun.moment_ms, clock)

@@ -57,11 +57,11 @@ class Unflushed:
         return frozenset(one for one, tail in self._tails.items() if not tail.is_whole)
 
     async def later_slots(self) -> Mapping[str, int]:
-        """Return the slots that the snapshot may use although they were written after it, as a mapping from key to the
-        latest acceptable modification time.
+        """Return the slots that are exempt from the rule that a snapshot uses only slots written before its time. The
+        result maps each slot's key to its latest acceptable modification time.
 
-        They are the slots read for unflushed records and the slots copied by a detach. Raises CorruptError and
-        RetryError.
+        A slot is exempt if it was read to find records that were unflushed at the snapshot's time, or if it was copied
+        when a branch was detached. Raises CorruptError and RetryError.
         """
         read = {found.key: found.modified_ms + CLOCK_SKEW_MS for tail in self._tails.values() for found in tail.slots}
         return read | await inherited_slots(self._store)
@@ -69,7 +69,8 @@ class Unflushed:
     async def add(
         self, leaders: Collection[LeaderId], step: Callable[[str], None] = lambda _: None, *, waits: bool = True
     ) -> None:
-        """Add these leaders' unflushed records to the source. With ``waits``, ask the leaders to flush if necessary.
+        """Add to the snapshot the records that these leaders had not yet flushed at the snapshot's time. With
+        ``waits``, leaders that may still not have flushed them are asked to do so.
 
         Raises InvalidError if a slot that may have held such records is gone. Also raises CorruptError and RetryError.
         """
@@ -123,7 +124,7 @@ class _Tail:
         earlier, self.has_ended = _earlier(meta, self._at_ms // 1000)
         for partition in [partition for partition in earlier if partition in self._adoptions]:
             self._adopt(slot, self._adoptions.pop(partition))
-        fitting = {partition: rows for partition, rows in earlier.items() if self._ends_before(partition, rows[0])}
+        fitting = {partition: rows for partition, rows in earlier.items() if self._continues_log(partition, rows[0])}
         self._lacks_batches |= len(fitting) < len(earlier)
         if not self.has_ended:
             index, events = list(chain(*fitting.values())), list(meta.transactions.values())
@@ -138,15 +139,22 @@ class _Tail:
         if (core := self._source.partition(event.partition)) is not None:
             self._log.state.apply(slot, SlotMeta(events=[event]), {event.partition: core.snapshot()})
 
-    def _ends_before(self, partition: TopicPartition, row: IndexRow) -> bool:
-        """Return whether the index row starts at the partition's log end offset in the snapshot. If not, the store's
-        and the leader's clocks disagree about which leader had the partition at the snapshot's time."""
+    def _continues_log(self, partition: TopicPartition, row: IndexRow) -> bool:
+        """Return whether the run ``row`` can be appended to the snapshot's copy of the partition, because it starts
+        exactly at the log end offset.
+
+        A mismatch means that the store's and the leader's clocks disagree about which leader had the partition at the
+        snapshot's time.
+        """
         led = self._log.state.partitions.get(partition)
         return led is not None and led.core.log_end_offset == row.first_offset
 
     async def _add_batches(self, slot: int, earlier: Mapping[TopicPartition, Sequence[IndexRow]]) -> None:
-        """Add to the snapshot only the batches in ``earlier``, from a slot that also has batches appended after the
-        snapshot. The batches must be read, because the slot's metadata summarises the whole slot."""
+        """Add part of a slot to the snapshot, when the slot has batches from both before and after the snapshot's time.
+
+        ``earlier`` locates the batches from before. They are read and replayed one by one, because the slot's metadata
+        only summarises the slot as a whole.
+        """
         length = max(rows[-1].position + rows[-1].size_bytes for rows in earlier.values())
         content = memoryview(await self._store.get(self.slots[-1].key, length=length))
         for partition, rows in earlier.items():
@@ -160,8 +168,12 @@ class _Tail:
 
 
 def _earlier(meta: SlotMeta, second: int) -> tuple[dict[TopicPartition, list[IndexRow]], bool]:
-    """Return the slot's index rows for batches appended before ``second``, by partition, and whether the slot also has
-    later batches. A row with both kinds is shortened in ``size_bytes`` only."""
+    """Find the part of a slot that was appended before the Unix time ``second``. Return that part's runs by partition,
+    and whether the slot also has later batches.
+
+    If a run spans that time, its ``size_bytes`` is reduced to exclude the later batches. Its other fields, such as the
+    last offset, are not adjusted.
+    """
     earlier: defaultdict[TopicPartition, list[IndexRow]] = defaultdict(list)
     ended: set[TopicPartition] = set()
     for row, marks in zip(meta.index, meta.marks, strict=True):

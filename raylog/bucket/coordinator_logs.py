@@ -44,7 +44,7 @@ class CoordinatorLogs(Generic[S]):
         self._store = store
         self._state_type = state_type
         self._replayed: dict[TopicPartition, tuple[range, S]] = {}
-        """The offsets that were replayed, and the result."""
+        """For each internal partition, the offsets replayed so far and the resulting coordinator state."""
 
     async def update(self, cores: Sequence[Partition]) -> list[S]:
         """Replay the new records of each internal partition in ``cores``, and return one coordinator state per

@@ -24,9 +24,12 @@ _STEPS: Final = {
 
 
 async def check_follower(store: ObjectStore, url: str, *, clock: Clock, rng: Random, limits: Limits) -> None:
-    """Raise InvalidError unless the cluster in ``store`` can be a standby of the primary at ``url``, or has already
-    been promoted. If it already follows ``url``, that bucket is not contacted, so a standby can start after its primary
-    is lost."""
+    """Check, before it starts, that the cluster in ``store`` can be a standby of the primary at ``url``. Raises
+    InvalidError if not. A standby that has already been promoted passes the check.
+
+    If the cluster already follows ``url``, that bucket is not contacted, so a standby can start after its primary is
+    lost.
+    """
     own = Source(store, clock=clock, rng=rng, limits=limits.log)
     parent = await _parent(own)
     if parent is None and own.metadata.cluster_id:

@@ -29,7 +29,7 @@ class LogRange:
 
     @property
     def size_bytes(self) -> int:
-        """The size of the rows' batches, as they are in the bucket."""
+        """The number of bytes to read from the bucket for this offset range."""
         return self.piece.size_bytes
 
     @property
@@ -51,8 +51,8 @@ class LogRange:
         )
 
     def part(self, rows: tuple[IndexEntry, ...]) -> "LogRange":
-        """Return the subrange covered by ``rows``, a consecutive slice of this range's index rows. A slice with the
-        first or last row keeps the range's own start or end offset."""
+        """Return the part of this offset range that is stored in ``rows``, a consecutive slice of its runs. The result
+        never extends beyond this range, even if the first or last run does."""
         is_first, is_last = rows[0] == self.piece.rows[0], rows[-1] == self.piece.rows[-1]
         start_offset = self.start_offset if is_first else rows[0].first_offset
         end_offset = self.end_offset if is_last else rows[-1].last_offset + 1
@@ -78,8 +78,11 @@ def log_range(
     *,
     read_committed: bool = True,
 ) -> LogRange:
-    """Return the range of these offsets that the bucket holds, up to the log end if ``end_offset`` is None. With
-    ``read_committed``, the range stops at the last stable offset and excludes aborted transactions."""
+    """Locate a partition's records from ``start_offset`` to ``end_offset`` (exclusive) in the bucket. The returned
+    range is clamped to the offsets that exist, and extends to the log end if ``end_offset`` is None.
+
+    With ``read_committed``, the range stops at the last stable offset and excludes aborted transactions.
+    """
     limit = partition.last_stable_offset if read_committed else partition.high_watermark
     start_offset = max(start_offset, partition.log_start_offset)
     end_offset = max(start_offset, limit if end_offset is None else min(end_offset, limit))

@@ -1,5 +1,5 @@
-"""Ends the transactions that no coordinator will end in a snapshot of a bucket: for a branch, a backup or a restored
-topic."""
+"""Ends the transactions that were open when a snapshot was taken for a branch, a backup or a topic restore. They would
+otherwise hang, because no coordinator of the copy would end them."""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
@@ -61,13 +61,19 @@ async def make_consistent(
     }
     for core in cores:
         if core.topic_name == TransactionsTopic:
-            changes[core.partition] = list(_fences(await coordinator_records(source.store, core), clock.wall_ms()))
+            changes[core.partition] = list(
+                _producer_fences(await coordinator_records(source.store, core), clock.wall_ms())
+            )
     await end_transactions(target, cores, clock, rng, Limits(), spared=spared, changes=changes)
 
 
-def _fences(log: Iterable[KeyValue], now_ms: int) -> Iterator[KeyValue]:
-    """Yield the records that abort a coordinator's ongoing transactions as a timeout would. Otherwise a producer that
-    reconnects could commit a transaction whose first records are aborted."""
+def _producer_fences(log: Iterable[KeyValue], now_ms: int) -> Iterator[KeyValue]:
+    """Yield ``__transaction_state`` records that abort the ongoing transactions in ``log`` and fence their producers,
+    as a transaction timeout would.
+
+    Repairing a snapshot aborts these transactions' records in the data partitions. Without fencing, a producer could
+    reconnect and commit the remainder of its transaction.
+    """
     for key, transaction in _transactions(log):
         if transaction.status is Status.ONGOING and not transaction.is_decided_by_source:
             aborted = transaction.ending(Ending(is_commit=False, raises_epoch=True), now_ms)
@@ -83,9 +89,11 @@ def _transactions(log: Iterable[KeyValue]) -> Iterator[tuple[bytes, Transaction]
 def _repaired_offsets(
     log: Iterable[KeyValue], spared: Mapping[int, Transaction], ends: Mapping[tuple[str, int], int]
 ) -> Iterator[KeyValue]:
-    """Yield ``__consumer_offsets`` records that make a snapshot's group offsets consistent. They delete pending
-    transactional offsets unless the producer is in ``spared``, and lower any offset beyond its partition's log end in
-    ``ends``."""
+    """Yield ``__consumer_offsets`` records that repair the group offsets in a snapshot that may lack unflushed records.
+
+    An offset beyond its partition's log end offset, given in ``ends``, is lowered to that end. Pending transactional
+    offsets are deleted, except those of the producers in ``spared``, whose commits are in progress.
+    """
     groups = LiveGroups()
     for record in log:
         groups.replay(*record)

@@ -1,4 +1,5 @@
-"""Explains why a branch cannot use its parent, for the commands that check a bucket before they rely on it."""
+"""Checks that a branch can still read the objects that it shares with its parent, and explains the problem if not.
+Commands run this check before they rely on a bucket."""
 
 from raylog.bucket.source import Source
 from raylog.model.clock import Clock, Random

@@ -27,7 +27,8 @@ class Present:
     moment_ms: int | None = None
     """The snapshot time, or None if no leader needed to flush or none was asked to."""
     ends: LogEnds | None = None
-    """The log ends that the leaders agreed on, or None if modification times determine them."""
+    """The last slot of each fenced log in the snapshot, as reported by the leaders. If None, the snapshot consists of
+    the slots whose modification times are early enough."""
     confirmed: frozenset[LeaderId] = frozenset()
     """The leaders that confirmed that ``ends`` covers everything that they had acknowledged."""
 
@@ -39,10 +40,11 @@ class Present:
 
 
 async def flushed_present(source: Source, clock: Clock, step: Callable[[str], None]) -> Present:
-    """Ask the leaders to flush at a common point in time, if any has a file or zones WAL. If they cannot agree, fall
-    back to a time after their flushes.
+    """Choose a current snapshot that includes the acknowledged records still in file and zones WALs, by asking all
+    leaders to flush at the same point in time. Nothing is requested if there are only object WALs.
 
-    ``source`` must have read the metadata. Raises the store's errors.
+    If the leaders fail to flush at the same point, the snapshot's time is one after their flushes. ``source`` must have
+    read the metadata log. Raises the store's errors.
     """
     if not Present().unsure(source.metadata):
         return Present()

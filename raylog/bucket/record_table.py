@@ -27,9 +27,12 @@ _VARINT_BITS = 70
 
 
 def find_records(plain: bytes, at: int, end: int, count: int, starts: list[int]) -> None:
-    """Append the position after each record's length prefix to ``starts``. One- and two-byte lengths are decoded
-    inline, which is three times as fast. Raises CorruptError unless the bytes from ``at`` to ``end`` are exactly
-    ``count`` records."""
+    """Find where each record of an uncompressed batch begins, just after its length prefix, and append these byte
+    positions to ``starts``.
+
+    One- and two-byte lengths are decoded inline, which is three times as fast. Raises CorruptError unless
+    ``plain[at:end]`` is exactly ``count`` records.
+    """
     add = starts.append
     try:
         for _ in range(count):
@@ -173,8 +176,12 @@ _IN_BATCH_HEADERS: Final = frozenset({"topic", "partition", "offset"})
 def record_tables(
     found: Iterable[tuple[LogRange, Sequence[Buffer]]], columns: Collection[str] = tuple(SCHEMA.names)
 ) -> Iterator[pa.Table]:
-    """Yield the records of the ranges in order, as tables with these columns in schema order. ``found`` pairs each
-    range with the batches of its rows. Raises CorruptError if a record cannot be decoded."""
+    """Decode Kafka batches, and yield their records in order as Arrow tables. The tables have the requested
+    ``columns``, in the order of ``SCHEMA``.
+
+    ``found`` pairs each offset range with the bytes read for it. Records outside the range are left out. Raises
+    CorruptError if a record cannot be decoded.
+    """
     schema = pa.schema([field for field in SCHEMA if field.name in columns])
     records = _Records(schema)
     for at, runs in found:
@@ -191,7 +198,8 @@ def record_tables(
 
 
 def _wanted(at: LogRange, runs: Sequence[Buffer]) -> Iterator[tuple[Buffer, BatchHeader]]:
-    """Yield the batches that may have records of the range."""
+    """Yield (run, batch header) for each batch that overlaps the offset range ``at``. Control batches, empty batches
+    and batches of aborted transactions are skipped."""
     aborted: dict[int, list[AbortedTransaction]] = {}
     for one in at.aborted:
         aborted.setdefault(one.producer_id, []).append(one)
@@ -210,7 +218,8 @@ def _wanted(at: LogRange, runs: Sequence[Buffer]) -> Iterator[tuple[Buffer, Batc
 
 
 class _Records:
-    """Accumulates the batches of one table. Except for ``_starts``, each list has one element per batch."""
+    """Collects Kafka batches to be decoded together into one Arrow table. Its lists have one element per batch, except
+    for ``_starts``, which has one per record."""
 
     def __init__(self, schema: pa.Schema) -> None:
         self.size_bytes = 0

@@ -26,8 +26,12 @@ _LOG_CONCURRENCY: Final = 16
 
 
 async def read_past(store: ObjectStore, source: Source) -> bool:
-    """Replay the logs into ``source``, which sees ``store`` as of an earlier point in time, and return True. Return
-    False if the logs did not exist then or have since been partly deleted. Raises CorruptError and RetryError."""
+    """Replay a bucket's fenced logs up to an earlier point in time, and return whether that was possible. It is not if
+    the logs did not exist then, or have since been partly deleted.
+
+    ``source`` receives the state, and must read through a view of ``store`` at that time. Raises CorruptError and
+    RetryError.
+    """
     try:
         await source.refresh()
         await in_parallel(lambda log: slot_of_log(store, *log), log_ends(source), concurrency=_LOG_CONCURRENCY)
@@ -44,8 +48,8 @@ def log_ends(source: Source) -> Iterator[tuple[str, int]]:
 
 
 def references(source: Source) -> Iterator[str]:
-    """Yield the keys of the objects that the replayed state needs. A deleted topic needs none, even if a log still
-    holds it."""
+    """Yield the keys of the objects that hold a snapshot's records and pending handovers. Deleted topics are skipped,
+    even if a leader's log still lists their partitions."""
     for log in source.leaders:
         for partition, led in log.state.partitions.items():
             if partition.topic_id in source.metadata.topics:

@@ -42,8 +42,8 @@ class Source:
     def __init__(
         self, store: ObjectStore, *, clock: Clock, rng: Random, limits: LogLimits, may_be_replica: bool = False
     ) -> None:
-        """``may_be_replica`` means that objects may arrive in any order, so a missing handover pauses a log's replay
-        instead of failing it."""
+        """Set ``may_be_replica`` if the bucket may be an asynchronous replica, in which objects arrive in any order. A
+        missing handover then pauses the replay of a leader's log instead of failing it."""
         self.store = store
         self._may_be_replica = may_be_replica
         self.metadata = MetadataState()
@@ -78,11 +78,11 @@ class Source:
         return self._handed.values()
 
     def assign_moving(self) -> None:
-        """Give each moving partition to its assigned leader: the new one if the controller recorded the release,
-        otherwise the old one. ``refresh`` must not be called afterwards.
+        """Put each partition that is between two leaders into one leader's replayed state, so that it can be modified
+        and checkpointed like any other. ``refresh`` must not be called afterwards.
 
-        The partition can then be changed and checkpointed as part of that leader's replayed state. A running cluster
-        passes through the same state, so the controller completes the move as usual.
+        The partition goes to its new leader if the controller has recorded the release, and otherwise to the old one. A
+        running cluster passes through the same state, so the controller completes the move as usual.
         """
         for partition, core in self._handed.items():
             topic = self.metadata.topics[partition.topic_id]

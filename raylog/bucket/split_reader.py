@@ -39,8 +39,8 @@ class SplitReader:
     async def tables(
         self, split: Split, columns: Collection[str] = tuple(SCHEMA.names)
     ) -> AsyncGenerator[pa.Table, None]:
-        """Yield the split's records as tables with these columns of ``record_table.SCHEMA``. Raises the same errors as
-        ``batches``."""
+        """Read the offset ranges in ``split`` from the bucket, and yield their records as Arrow tables. ``columns``
+        selects from ``record_table.SCHEMA``. Raises the same errors as ``batches``."""
         loop = asyncio.get_running_loop()
         async for portion in self._portions(split):
             tables = record_tables(portion, columns)
@@ -49,17 +49,19 @@ class SplitReader:
                 yield table
 
     async def batches(self, split: Split) -> AsyncGenerator[tuple[LogRange, Sequence[bytes]], None]:
-        """Yield each range with the batches of its rows, which may extend beyond the range.
+        """Read the offset ranges in ``split`` from the bucket, and yield each with its raw Kafka batches. Whole runs
+        are read, so the batches may extend beyond the range.
 
-        If object compaction has replaced objects since the split was planned, the records are located again. Raises
-        InvalidError if they have been deleted. Also raises CorruptError and RetryError.
+        If object compaction has moved the records in the meantime, they are located again. Raises InvalidError if they
+        have been deleted. Also raises CorruptError and RetryError.
         """
         async for portion in self._portions(split):
             for each in portion:
                 yield each
 
     async def _portions(self, split: Split) -> AsyncGenerator[list[tuple[LogRange, Sequence[bytes]]], None]:
-        """Yield the split in portions, prefetching the next while the caller processes the current one."""
+        """Read the offset ranges in ``split`` in portions of limited size, and yield each portion as (range, batches)
+        pairs. The next portion is prefetched while the caller processes the current one."""
         portions = splits(split, _PORTION_BYTES)
 
         def begin() -> list[asyncio.Task[tuple[Split, dict[IndexEntry, bytes]]]]:
@@ -91,7 +93,8 @@ class SplitReader:
                 portion = await self._relocate(portion)
 
     async def _relocate(self, portion: Split) -> Split:
-        """Return the same ranges with their current index rows."""
+        """Find out where these offset ranges are stored now, after compaction has replaced their objects. Return the
+        ranges with their new locations."""
         source = Source(self._store, clock=self._clock, rng=self._rng, limits=self._limits)
         partitions = await source.settled({at.piece.partition for at in portion})
         return tuple(_moved(at, partitions[at.piece.partition]) for at in portion)

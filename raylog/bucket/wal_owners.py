@@ -94,8 +94,11 @@ async def _inspect(claimant: Claimant, location: WalLocation) -> _Finding:
 
 
 def _refuse_foreign(findings: Collection[_Finding], needed: Collection[LeaderId]) -> None:
-    """Raise if a WAL location belongs to another cluster. In a WAL that this cluster already uses, an earlier cluster
-    may have left folders for additional leaders. These only cause a warning until such a leader is needed."""
+    """Raise ForeignWalError if the checks found a leader's WAL that belongs to another cluster.
+
+    There is one exception, because an earlier cluster with more leaders may have left their WALs behind. If this
+    cluster already uses the WAL storage and the leader is not in ``needed``, only a warning is logged.
+    """
     is_in_use = any(found.exists for found in findings)
     for found in findings:
         if found.refusal is None:
@@ -159,8 +162,11 @@ def _owner_in(record: bytes | None) -> WalOwner | None:
 async def removing_default_wal(
     store: ObjectStore, *, clock: Clock, rng: Random, note: Callable[[str], None]
 ) -> AsyncIterator[None]:
-    """After the ``with`` block has emptied a stopped cluster's bucket, delete the default WAL that ``raylog serve``
-    created next to it. Other clusters' folders and unrelated files are kept, and reported through ``note``."""
+    """Wrap the deletion of a stopped cluster's local bucket, and afterwards delete its WAL too. This applies only to
+    the default WAL directory, which ``raylog serve`` creates next to the bucket.
+
+    Other clusters' folders and unrelated files in that directory are kept, and reported through ``note``.
+    """
     bucket = local_folder(store.url)
     if bucket is None or not (mount := default_wal_folder(bucket)).is_dir():
         yield

@@ -1,15 +1,15 @@
-"""The garbage collector: the only component that deletes a log's objects. docs/design/deletion.md has the design.
+"""The garbage collector: the only component that deletes a fenced log's objects. See docs/design/deletion.md.
 
-A round lists the candidates, reads every log to mark the objects that are needed, and deletes the rest. **The order
-matters.** A slot that is written between the listing and the marking is not a candidate, and every candidate existed
-when its log was read.
+Each round is a mark and sweep. It lists the candidates for deletion, reads every log to find the objects that are still
+needed, and deletes the other candidates. **The listing must come first**, so that an object written after its log was
+read is never mistaken for garbage.
 
-Pins are read after the marks (``raylog.deletion.pins``), and again after the deletion intent
-(``raylog.deletion.intents``).
+Branches' pins are read after the logs (``raylog.deletion.pins``). They are read again once the collector has announced
+what it will delete (``raylog.deletion.intents``).
 
-All logs are read, because a row may point into another leader's slot. If a log cannot be read, or if no log holds a
-partition that the controller knows to be led, nothing is deleted. A round is idempotent and may be interrupted
-anywhere.
+All logs are read, because a partition that has moved still has records in its earlier leaders' slots. Nothing is
+deleted if a log cannot be read, or if an adopted partition is found in no log. A round is idempotent and may be
+interrupted anywhere.
 """
 
 from collections import Counter
@@ -61,7 +61,8 @@ class _Marks:
     logs: dict[str, LogMark]
     """The objects that each log needs, by the log's prefix."""
     vacant_ends: dict[LeaderId, int]
-    """For each leader whose log has no partitions left, its last appended slot, unless a checkpoint covers that."""
+    """The last appended slot of each leader that has no partitions left. Such a log needs a final checkpoint before its
+    slots can be deleted. Leaders that already have that checkpoint are left out."""
 
 
 async def collect_garbage(
@@ -74,13 +75,13 @@ async def collect_garbage(
     logger: RoleLogger,
     past: Past = _NO_PAST,
 ) -> Collected:
-    """Run one round of garbage collection.
+    """Run one round of garbage collection, and return how much was deleted.
 
-    ``led`` holds the partitions whose adoptions the controller knew to be durable before it requested the round.
-    ``past`` describes the history to retain, from ``oldest_kept`` on.
+    ``led`` lists the partitions that the controller knew to be durably adopted before this round. As a safety check,
+    each must be found in some leader's log. ``past`` describes the history to retain for branches and restores.
 
-    Raises RetryError if the bucket is unavailable or the logs do not hold all of ``led``, and CorruptError. After an
-    error, some or all of the garbage remains.
+    Raises RetryError if that check fails or the bucket is unavailable. Also raises CorruptError. After an error, some
+    or all of the garbage remains.
     """
     now_ms = await store_now_ms(store)
     grace_ms = _grace_ms(limits)
@@ -122,8 +123,8 @@ async def collect_garbage(
 
 
 async def _check_past_is_covered(store: ObjectStore, past: Past, now_ms: int) -> None:
-    """Raise RetryError if the bucket must now retain older history than ``past``, because this round of garbage
-    collection could delete part of it."""
+    """Raise RetryError if the bucket's history retention was extended after this round of garbage collection was
+    planned. The round protects only the history in ``past``, so it could delete objects that are now needed."""
     kept_ms = await kept_since(store, now_ms)
     if kept_ms is not None and (past.oldest_ms is None or kept_ms < past.oldest_ms):
         raise RetryError("The retained history has just been extended, so nothing is collected in this round.")
@@ -149,10 +150,12 @@ def _report(candidates: int, doomed: list[Doomed], logger: RoleLogger) -> Collec
 
 
 async def collectable(store: ObjectStore, *, limits: Limits) -> Mapping[str, int]:
-    """Return a summary that changes when garbage collection may find new garbage. Raises RetryError.
+    """Return a fingerprint of the bucket for deciding whether to run garbage collection again. It changes when there
+    may be new garbage. Raises RetryError.
 
-    It maps each log's prefix to the slot below which slots may be deleted, and the key of each pin older than the grace
-    period to 0. Pins count because one round removes a restored topic's pin, and only the next deletes its objects.
+    For each fenced log, it has the number below which slots may be deleted, keyed by the log's prefix. It also has the
+    key of each pin older than the grace period, with the value 0. Pins count because one round removes a restored
+    topic's pin, and only the next deletes its objects.
     """
     now_ms = await store_now_ms(store)
     aged_before_ms = (await oldest_kept(store, now_ms, limits) or now_ms) - _grace_ms(limits)

@@ -1,13 +1,14 @@
-"""Decides which past points in time stay readable, for branches and restores. Two kinds of markers ask for them:
+"""Decides how much of a bucket's history stays readable, for point-in-time branches and topic restores. Two kinds of
+marker object ask for history:
 
-- A ``HistoryWindow`` keeps every point in time of its length, from the time at which the store wrote it.
-- A ``TopicDeletionNotice`` keeps every point in time from its own on, for as long as it exists. The collector removes
-  it after the grace period, and only then checks for holds. So a restore that has written its hold and still finds the
-  notice can rely on it.
+- A ``HistoryWindow`` retains a sliding window, such as the last seven days. It never reaches back before the marker was
+  written.
+- A ``TopicDeletionNotice`` retains everything since a topic's deletion. The garbage collector removes it after the
+  grace period, and only then checks for restores in progress. So a restore that has announced itself with a
+  ``CreationHold``, and still finds the notice, can rely on it.
 
-While such a marker exists, the collector also keeps the objects that the oldest of these points in time needs. Any
-later one needs only those, objects that are younger than the oldest point in time, and objects that a restore has
-pinned since.
+The collector keeps the objects that the cluster needed at the oldest retained time, all newer objects, and those that a
+restore has pinned since. Together they cover every later point in time.
 
 All times are by the store's clock.
 """
@@ -41,7 +42,8 @@ class Past:
 
 
 def oldest_moment(markers: Iterable[ObjectMeta], now_ms: int) -> int | None:
-    """Return the oldest store time that these history windows retain, or None if there are no windows."""
+    """Return the oldest point in time that must stay readable, on the store's clock, or None if ``markers`` is empty.
+    Each marker object asks to retain a number of seconds of history, but none from before it was written."""
     return min(
         (max(marker.modified_ms + CLOCK_SKEW_MS, now_ms - 1000 * number_of(marker.key)) for marker in markers),
         default=None,
@@ -57,8 +59,12 @@ async def kept_since(store: ObjectStore, now_ms: int, *, aged_before_ms: int = 0
 
 
 async def forget_deletions(store: ObjectStore, *, aged_before_ms: int) -> None:
-    """Remove the markers that keep deleted topics restorable, if they were written up to ``aged_before_ms``. Do nothing
-    while a restore or branch creation that began later is in progress. Raises RetryError."""
+    """Make topics deleted up to ``aged_before_ms`` unrestorable, by removing the marker objects that protect their data
+    from garbage collection.
+
+    Nothing is removed while a restore or branch creation is in progress, unless that too began by ``aged_before_ms``
+    and is presumed dead. Raises RetryError.
+    """
     keys = [marker.key async for marker in store.list(DELETIONS_PREFIX) if marker.modified_ms <= aged_before_ms]
     if keys and all([marker.modified_ms <= aged_before_ms async for marker in store.list(BEGUN_BRANCHES_PREFIX)]):
         await store.delete(keys)

@@ -1,18 +1,18 @@
-"""Deletion intents: markers that name the objects which the garbage collector is about to delete. They let a branch or
-a restore start from a past point in time that no history protects.
+"""Prevents a race between the garbage collector and a branch or restore that starts from an earlier point in time,
+whose objects may already be garbage. Each side writes a marker object before it checks for the other's:
 
-- The collector writes its ``DeletionIntent`` and then checks for holds and pins. It removes the intent when it stops
-  deleting.
-- A creation writes its ``CreationHold``, then reads the intents, and then checks that its objects exist.
+- The collector writes a ``DeletionIntent``, which lists the objects that it is about to delete. It then checks for pins
+  and ``CreationHold`` markers. It removes the intent when it stops deleting.
+- A branch or restore writes a ``CreationHold``, then reads the intents, and then checks that its objects exist.
 
-So the collector sees the creation, or the creation sees the intent, or it sees that an object is gone. No clock is
-involved: a collector that seems dead may only be paused, so other collectors remove its intent only when all objects
-that it names are gone.
+So either the collector backs off, or the branch or restore sees the intent or a missing object. No clock is involved. A
+collector that seems dead may only be paused, so its intent stays until all the listed objects are gone.
 
 Checkpoints and the metadata log need no intent. A branch reads them once, and notices if a part is gone
 (``slot_of_log``).
 
-If a disk has no space for an intent, an empty file stands for all objects. It is removed after the grace period.
+If the disk is too full for an intent, an empty file is written, which means that any object may be deleted. It is
+removed after the grace period.
 """
 
 import contextlib
@@ -52,8 +52,9 @@ async def put_intent(store: ObjectStore, keys: Iterable[str], rng: Random) -> li
 
 
 async def forget_intents(store: ObjectStore, *, aged_before_ms: int) -> None:
-    """Remove the ``DeletionIntent`` markers written up to ``aged_before_ms``, once all the objects that they list have
-    been deleted. Raises CorruptError and RetryError."""
+    """Clean up after interrupted rounds of garbage collection, by removing the marker objects that announced their
+    deletions. A marker is removed if it was written by ``aged_before_ms`` and all the objects that it lists are gone.
+    Raises CorruptError and RetryError."""
     for intent in [found async for found in store.list(DOOMED_PREFIX) if found.modified_ms <= aged_before_ms]:
         with contextlib.suppress(NotFoundError):
             keys = await _named_by(store, intent) if intent.size else KeySet({})

@@ -125,7 +125,11 @@ class Lister:
         return found
 
     async def numbered(self, prefix: str, key_of: Callable[[int], str], parts: Sequence[range]) -> list[ObjectMeta]:
-        """List the old objects in these number ranges. If the prefix has few objects, one request lists them all."""
+        """List the objects under ``prefix`` that are old enough for garbage collection.
+
+        If one request cannot list them all, the ranges of object numbers in ``parts`` are listed concurrently.
+        ``key_of`` converts an object number to its key.
+        """
         some = await first_objects(self._store, prefix, _PAGE)
         if len(some) < _PAGE:
             return [found for found in some if found.modified_ms <= self._aged_before_ms]
@@ -136,7 +140,8 @@ class Lister:
         return list(chain(*await in_parallel(listed, parts, concurrency=_LIST_CONCURRENCY)))
 
     async def between(self, prefix: str, *, after: str = "", end: str = _AFTER_ALL_KEYS) -> list[ObjectMeta]:
-        """List the old objects whose keys lie strictly between ``after`` and ``end``."""
+        """List the objects that are old enough for garbage collection, with keys strictly between ``after`` and
+        ``end``."""
         found = []
         async with aclosing(self._store.list(prefix, start_after=after)) as listed:  # type: ignore[type-var]
             async for each in listed:

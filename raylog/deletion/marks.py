@@ -31,8 +31,8 @@ class LeaderMark:
 
 
 class DeletedTopics:
-    """Tells from the metadata log which topics are deleted. A leader's log keeps their partitions if its leader never
-    runs again.
+    """Identifies deleted topics for the garbage collector, using the metadata log. A leader's own log is not enough: if
+    the leader never runs again, it never records the deletion.
 
     A topic is created before any leader adopts it, and its id is never reused. So a topic is deleted if a leader's log
     holds it and the metadata log, read *afterwards*, does not.
@@ -43,10 +43,11 @@ class DeletedTopics:
         self._reading = asyncio.Lock()
 
     async def among(self, topics: Set[TopicId]) -> Set[TopicId] | None:
-        """Return which of these topics are deleted. They must come from a leader's log that has just been read.
+        """Return the subset of ``topics`` that has been deleted. The ids must come from a leader's log that has just
+        been read. Raises RetryError.
 
-        Return None if the metadata log is missing or damaged, or if the cluster can still roll back to a version that
-        would report their objects as missing. Raises RetryError.
+        Return None if it is unsafe to treat any topic as deleted. That is so if the metadata log is missing or damaged.
+        It is also so while the cluster can roll back to a version that still expects deleted topics' objects to exist.
         """
         source = self._source
         async with self._reading:

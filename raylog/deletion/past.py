@@ -1,4 +1,5 @@
-"""The entry point of a collection round. It first finds the objects that the oldest kept point in time needs."""
+"""The entry point for a round of garbage collection. If the bucket retains history for branches and restores, this
+module first finds the objects needed at the oldest retained time, so that the round keeps them."""
 
 from collections.abc import Collection
 

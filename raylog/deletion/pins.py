@@ -1,18 +1,18 @@
-"""Finds the objects that branches and restored topics have pinned.
+"""Finds the objects that branches and restored topics have pinned, which the garbage collector must keep.
 
-A collection and a concurrent creation cannot miss each other:
+While a branch is being created and has no pin yet, a marker object called a *hold* (``CreationHold``) protects it:
 
-- A creation writes its ``CreationHold`` and then reads the logs. It writes its ``Pin`` and then checks that the hold
-  exists. If it does not, the creation was too slow and fails.
-- A collection reads the logs and then lists the holds. If there is one, it deletes nothing in this round. It removes a
+- The creator writes its hold and then reads the logs. It writes its ``Pin`` and then checks that the hold still exists.
+  If it does not, the creation was too slow and fails.
+- The collector reads the logs and then lists the holds. If there is one, it deletes nothing in this round. It removes a
   hold that is older than the grace period, because that creator is presumed dead.
 
-So a collection that finds neither marker has marks that are older than the branch, and an object that was unreferenced
-then is unreferenced in every later state. An earlier state may need it, which ``raylog.deletion.intents`` covers.
+So a collector that finds neither marker has read the logs before the creator did, and an object that was unreferenced
+then stays unreferenced. Only a branch from an earlier time may need it (``raylog.deletion.intents``).
 
-A restore pins its objects like a branch without a URL. After the grace period the logs of the topic's leaders refer to
-them, and the collector removes the pin. If the bucket keeps a history, the grace period counts from the oldest point in
-time that is kept.
+A topic restore writes a pin without a branch URL. The collector removes that pin after the grace period, when the
+leaders' logs refer to the objects themselves. If the bucket retains history, the pin must be a grace period older than
+the oldest retained time.
 """
 
 from raylog.model.errors import RetryError

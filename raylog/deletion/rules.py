@@ -1,17 +1,18 @@
-"""Decides which objects may be deleted, from a listing and the marks of all logs. Pure. docs/design/deletion.md has the
+"""The garbage collector's rules for which objects may be deleted. It does no I/O. docs/design/deletion.md has the
 reasons.
 
-In doubt an object stays. These objects may be deleted once they are older than the grace period:
+In doubt, an object is kept. These objects may be deleted once they are older than the grace period:
 
-- a slot that no live index row points into, if it lies below a checkpoint of its log that is also older than the grace
-  period. In a vacant log, the checkpoint's own slot may be deleted, too;
-- a checkpoint below such a checkpoint;
-- a segment that no live index row points into, and that no log has announced since its newest checkpoint;
-- an upload that no live index row points into;
-- a handover that no log names;
+- a slot that no partition's index refers to, if its log has a later checkpoint that is also older than the grace
+  period. If the log has no partitions left, the slot at that checkpoint may be deleted too;
+- a checkpoint, if its log has such a later checkpoint;
+- a segment that no partition's index refers to, unless a leader has announced it as compaction output since its newest
+  checkpoint;
+- an upload that no partition's index refers to;
+- a handover that no log refers to;
 - the objects that a self-test has left.
 
-The listing must be older than the marks.
+The caller must list the objects before it reads the logs for references.
 """
 
 from collections.abc import Collection, Iterable, Mapping
@@ -24,7 +25,8 @@ from raylog.storage.stores.object_store import ObjectMeta
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LogMark:
-    """The objects that a fenced log needs, determined after the candidates were listed."""
+    """The objects that one fenced log still needs, which the garbage collector must keep. The collector determines them
+    after it has listed the candidates for deletion."""
 
     checkpoint_slot: int
     """The slot of the checkpoint from which the log was replayed. It is 0 without a checkpoint, and then no slot may be
@@ -33,7 +35,8 @@ class LogMark:
     """The keys of all objects that the log's live index rows point into, including other logs' slots, and of the
     handovers that it refers to."""
     announced: frozenset[str] = frozenset()
-    """The keys of the segments that the log has announced, and may refer to at any time."""
+    """The keys of the segments that the leader has declared as the output of its compaction jobs. They must be kept,
+    because the leader may start using them at any time."""
     is_vacant: bool = False
     """Whether it is a leader's log that holds no partition of an existing topic. It may never get another slot."""
 

@@ -1,14 +1,15 @@
-"""Writes the final checkpoint of a vacant log, one that holds no partition of an existing topic, if its leader has not.
+"""Lets the garbage collector free the slots of a *vacant* log: the log of a leader that has no partitions left.
 
-Slots above a log's newest checkpoint cannot be deleted, and the leader of a vacant log may never run again. So the
-garbage collector writes the checkpoint that the leader would have written, and a later round deletes the slots by the
-usual rule.
+Slots above a log's newest checkpoint cannot be deleted, and such a leader may never run again. So the collector writes
+the checkpoint that the leader would have written, and a later round deletes the slots by the usual rule.
 
-This does not take the log over, and does not weaken the fence. The checkpoint is at the last slot that a writer of the
-log has appended, not at the log's very end:
+This does not take over the log or weaken fencing. The checkpoint is placed at the last regular append, because it must
+not cover two kinds of slot that may follow:
 
-- The current writer has yet to step over a fenced writer's orphan there, and would reuse its number once it is deleted.
-- A checkpoint at an open slot would claim that its writer got as far as its WAL (``raylog.storage.wals.wal_owner``).
+- A stray slot from a fenced writer. The current writer must skip that number, but would reuse it if the slot were
+  deleted.
+- The slot with which a new writer opened the log. A checkpoint there would imply that the writer also opened its WAL
+  (``raylog.storage.wals.wal_owner``).
 """
 
 import asyncio

@@ -92,9 +92,11 @@ def plan_cleaning(
     stable_offset: int | None = None,
     aborted: tuple[AbortedTransaction, ...] = (),
 ) -> CleaningPlan | None:
-    """Return a cleaning job for a compacted partition, or None if none is due or it would read an object in ``avoid``.
+    """Return a log compaction job for the partition, or None if none is due. Also return None if the job would need one
+    of the unreadable objects in ``avoid``.
 
-    The job excludes rows that reach the last stable offset. ``stable_offset`` is None if there are no transactions.
+    The job covers only runs that lie entirely below ``stable_offset``, the last stable offset. That is None if there
+    are no transactions.
     """
     sources, numbers, _, sizes, _, last_offsets, timestamps, *_ = index.columns
     end = len(sources)
@@ -133,7 +135,8 @@ def last_batches(producers: Iterable[ProducerSnapshot]) -> tuple[tuple[int, int,
 
 
 class LatestOffsets:
-    """The last offset of each key in the dirty part, without aborted records."""
+    """The log cleaner's offset map: the latest offset of each key in the dirty (not yet compacted) part of the log.
+    Aborted records are ignored."""
 
     def __init__(self, aborted: Iterable[AbortedTransaction] = ()) -> None:
         self._offsets: dict[bytes, int] = {}
@@ -169,8 +172,11 @@ def _short(key: bytes) -> bytes:
 
 
 class UnmarkedCommits:
-    """Finds committed batches that no commit marker follows, because an earlier version's cleaner has dropped it. A
-    reader would take them for a part of the producer's next transaction, so the job clears their transactional flag."""
+    """Finds committed batches whose commit marker was dropped by the log cleaner of an earlier Raylog version.
+
+    A consumer would treat such batches as part of the producer's next transaction. Log compaction prevents that by
+    clearing their transactional flag.
+    """
 
     def __init__(self, latest: LatestOffsets, dirty_offset: int) -> None:
         """``dirty_offset`` is where the uncleaned part of the log begins, which has all its transaction markers."""
@@ -182,7 +188,8 @@ class UnmarkedCommits:
         """For each producer, the offset of its last committed batch that is followed by an abort before any commit."""
 
     def add(self, batch: Buffer, header: BatchHeader) -> None:
-        """Add the next batch of the job's range. Raises CorruptError."""
+        """Scan the next batch of the log being compacted, to track which committed batches are followed by a commit
+        marker. Raises CorruptError."""
         if not header.transactional:
             return
         producer_id = header.producer_id
@@ -237,8 +244,11 @@ class BatchFilter:
         return batch_of(header, *find_records(batch, header), delete_horizon_ms=self._horizon_ms)
 
     def _may_drop_marker(self, header: BatchHeader) -> bool:
-        """Return whether a marker whose transaction has no batches left can be dropped. Kafka's cleaner may already
-        have emptied it."""
+        """Return whether log compaction can drop a transaction marker whose data batches are all gone.
+
+        The marker must be past its delete horizon, or already emptied by Kafka's cleaner. Even then it stays if it is
+        the job's last batch or preserves an active producer's epoch.
+        """
         return (not header.record_count or self._is_past_horizon(header)) and not self._must_stay(header)
 
     def _cleaned_records(self, batch: Buffer, header: BatchHeader) -> Buffer | None:

@@ -93,7 +93,8 @@ class Piece:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CompactionPlan:
-    """A compaction job, which writes the batches of ``pieces`` in order to one segment of the given level."""
+    """An object compaction job, which copies the batches of ``pieces``, in order, into one new segment. ``level`` is
+    the number of times that they will then have been rewritten."""
 
     level: int
     pieces: tuple[Piece, ...]
@@ -110,7 +111,8 @@ class CompactionPlan:
 
 
 class MergeBudget(NamedTuple):
-    """The bytes that the next merges of segments may rewrite."""
+    """The number of bytes that object compaction may currently spend on merging existing segments. Merges rewrite data
+    that has been compacted before, so this budget limits write amplification."""
 
     earned_bytes: int
     """The part of the budget that grows in proportion to the bytes compacted from slots and uploads."""
@@ -187,8 +189,12 @@ def _windows(groups: Iterable[list[Run]], limits: CompactionLimits) -> Iterator[
 
 
 def _to_merge(tiny: list[Run], found: Candidates, budget: MergeBudget, limits: CompactionLimits) -> list[Run]:
-    """Choose the runs to merge now within the byte budget, from at most ``sources_max`` segments. ``tiny`` lists the
-    very short runs in segments whose data has been rewritten the same number of times."""
+    """Choose the runs that object compaction should now merge into longer ones. The choice stays within the byte
+    budget, and reads at most ``limits.sources_max`` segments.
+
+    ``tiny`` lists the candidates: very short runs in segments, which have all been rewritten equally often. If they
+    fill much of their segments and the budget allows, those segments are copied whole, so that they can be deleted.
+    """
     chains = _consecutive(tiny)
     due_chains = [chain for chain in chains if len(chain) >= limits.fan_in]
     due = {run.source for chain in due_chains for run in chain}
@@ -204,8 +210,12 @@ def _to_merge(tiny: list[Run], found: Candidates, budget: MergeBudget, limits: C
 def _affordable_segments(
     chains: Iterable[list[Run]], live_bytes: Mapping[ObjectId, int], budget_bytes: int, limits: CompactionLimits
 ) -> set[ObjectId]:
-    """Choose segments to copy whole within the byte budget, so that they can be deleted. Each of ``chains`` lists
-    consecutive runs of one partition, whose segments are taken ``fan_in`` at a time, oldest first."""
+    """Choose segments for object compaction to rewrite completely, so that the originals can be deleted. Their live
+    bytes total at most ``budget_bytes``.
+
+    Each item of ``chains`` lists consecutive short runs of one partition. The segments that hold these runs are chosen
+    in groups of ``limits.fan_in``, oldest first.
+    """
     segments: set[ObjectId] = set()
     step = min(limits.fan_in, limits.sources_max)
     for chain in chains:
@@ -220,8 +230,11 @@ def _affordable_segments(
 
 
 def _cheapest(chains: Iterable[list[Run]], budget_bytes: int, limits: CompactionLimits) -> list[Run]:
-    """Return the runs to merge within the byte budget, preferring the ``chains`` (consecutive runs of one partition)
-    that remove the most index rows per byte. Return an empty list unless a chosen chain has ``fan_in`` runs."""
+    """Choose the runs whose merging shrinks the offset indexes most per byte rewritten, up to ``budget_bytes``.
+
+    Each item of ``chains`` lists consecutive runs of one partition, which would become a single run. Return an empty
+    list if merging is not worthwhile, because no chosen item has at least ``limits.fan_in`` runs.
+    """
     runs_max = min(max(_CHAIN_RUNS_MAX, limits.fan_in), limits.sources_max)
     newest = [chain[-runs_max:] for chain in chains if min(len(chain), runs_max) > 1]
     chosen: list[list[Run]] = []

@@ -48,8 +48,11 @@ class Run(NamedTuple):
 
 @dataclass(slots=True)
 class _SlotUse:
-    """Measures the storage wasted by keeping a whole slot only for its long runs, which compaction would not otherwise
-    copy. Storage is counted in bytes times milliseconds."""
+    """Decides whether object compaction should copy a slot's long runs as well as its short ones.
+
+    Long runs normally stay where they are, but then the whole slot stays in the bucket. This class compares the storage
+    that the slot would use with the storage that those runs need, both in bytes times milliseconds.
+    """
 
     size_bytes: int = 0
     kept_ms: int = 0
@@ -100,10 +103,11 @@ class Candidates:
             self._scan(partition, covered_slot)
 
     def fresh_in_order(self) -> list[list[Run]]:
-        """Return the runs in slots and uploads that need rewriting, grouped by object, oldest first.
+        """Return the runs that await their first object compaction, grouped by the slot or upload that holds them,
+        oldest object first.
 
-        A run that would precede an earlier run of its partition joins that run's group instead. So any consecutive
-        groups hold consecutive runs of each partition.
+        Each partition's runs stay in offset order across the groups, so that neighbouring groups can be compacted
+        together. A run is moved to a later group if that order requires it.
         """
         wasteful = {slot for slot, use in self._slots.items() if use.is_wasteful}
         runs = [run for run in self._fresh if run.source not in wasteful]
@@ -120,7 +124,8 @@ class Candidates:
         return [group for group in groups if group]
 
     def runs_in(self, objects: Collection[ObjectId]) -> Iterator[Run]:
-        """Yield all rewritable rows of these objects in sorted order, each as a separate run."""
+        """Yield the runs in these objects that object compaction may rewrite, sorted by partition and offset. There is
+        one run per offset index entry: adjacent entries are not combined."""
         wanted = {number for _, number in objects}
         for partition, eligible in enumerate(self._eligible if objects else ()):
             sources, numbers, _, sizes, *_ = self.indexes[partition].columns
@@ -130,7 +135,7 @@ class Candidates:
                         yield Run(partition, row, row + 1, sizes[row], source)
 
     def bytes_in(self, objects: Collection[ObjectId]) -> Counter[ObjectId]:
-        """Return the total size of the rewritable rows in each object."""
+        """Return, for each of these objects, how many of its bytes are eligible for object compaction."""
         sizes: Counter[ObjectId] = Counter()
         for run in self.runs_in(objects):
             sizes[run.source] += run.size_bytes
@@ -182,10 +187,11 @@ class Candidates:
                 yield from compress(rows, map(or_, is_recent, is_small))
 
     def _ranks(self, runs: list[Run]) -> dict[ObjectId, int]:
-        """Number the objects of sorted runs in the order in which they were written.
+        """Estimate the order in which the slots and uploads that hold ``runs`` were written, and return each object's
+        rank, 0 for the oldest. ``runs`` must be sorted by partition and offset.
 
-        An upload's number contains its time. A slot is at least as new as each upload that precedes it in a partition,
-        and as the lower slots of its log.
+        Only an upload's number contains a timestamp. A slot is assumed to be at least as new as every upload with
+        earlier offsets of the same partition, and as every earlier slot of its log.
         """
         times_ms: dict[ObjectId, int] = {}
         partition, newest_ms = -1, 0
@@ -208,9 +214,11 @@ class Candidates:
 
 
 def _floors(index: IndexSnapshot, leader_id: LeaderId, covered_slot: int) -> dict[int, int]:
-    """Return, for each ``IndexEntry.source``, the object number up to which compaction ignores long runs.
+    """Return the cut-offs that spare object compaction from inspecting old runs that are already long enough.
 
-    They are ignored in all segments, in no uploads, and in all but the newest ``RECENT_SLOTS`` slots of each leader.
+    The result maps each kind of object (``IndexEntry.source``) to an object number. Long runs are skipped in objects up
+    to that number. This skips them in all segments and in old slots, but never in uploads or in a leader's newest
+    ``RECENT_SLOTS`` slots.
     """
     sources, numbers, *_ = index.columns
     newest: dict[int, int] = {}

@@ -43,8 +43,12 @@ class CopiedBatch(NamedTuple):
 
 
 def next_batches(records: Buffer, *, from_offset: int, end_offset: int) -> Iterator[CopiedBatch]:
-    """Yield the batches of a Fetch response from ``from_offset`` on, checking that they continue the copy at
-    ``end_offset``. The response may start with earlier batches and end with a partial one. Raises CorruptError."""
+    """Validate and yield the batches of a source cluster's Fetch response, skipping those below ``from_offset`` and a
+    partial batch at the end.
+
+    Raises CorruptError if a batch is invalid, or cannot be appended to the local partition, whose log end offset is
+    ``end_offset``.
+    """
     position, size = 0, len(records)
     while position < size:
         try:
@@ -113,7 +117,8 @@ def has_plain_batch(records: Buffer, producers: Container[int]) -> bool:
 
 
 def _outlines(records: Buffer) -> Iterator[tuple[int, int, int, int, int]]:
-    """Yield the ``_OUTLINE`` fields of each batch, quickly and without validation."""
+    """Yield (base offset, length, attributes, last offset delta, producer id) for each batch, quickly and without
+    validation."""
     position, last_position = 0, len(records) - HEADER_BYTES
     while position <= last_position:
         outline = _OUTLINE.unpack_from(records, position)
@@ -122,10 +127,11 @@ def _outlines(records: Buffer) -> Iterator[tuple[int, int, int, int, int]]:
 
 
 def is_end_of(partition: PartitionView, last: BatchHeader) -> bool:
-    """Return whether a batch from the source cluster could be the copy's last batch.
+    """Return whether ``last``, fetched again from a link's source cluster, could be the batch with which the local
+    partition ends.
 
-    If the source log was truncated and rewritten, the batch now at this offset is newer than everything in the copy, or
-    ends at a different offset.
+    This detects that the source's log was truncated and rewritten. The batch at that offset is then newer than the
+    local records, or ends at a different offset.
     """
     newest_ms = partition.newest_ms
     if newest_ms <= 0 or not last.record_count:

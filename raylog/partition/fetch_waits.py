@@ -83,8 +83,8 @@ class FetchWaits(Generic[P, W]):
         return self._finish(ready)
 
     def failed(self, partition: P) -> list[W]:
-        """Remove and return all waits on a partition that has something to report, such as an error or a new log
-        start."""
+        """Remove and return all delayed fetches on a partition, so that they get an immediate response. Call this when
+        the partition has an error or a new log start offset."""
         return self._finish(list(self._by_partition.get(partition, ())))
 
     def expire(self, now: float) -> list[W]:

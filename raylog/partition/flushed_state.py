@@ -51,8 +51,8 @@ class FlushedState:
         producers: Iterable[ProducerRow],
         transactions: TransactionsChanged | None = None,
     ) -> None:
-        """Apply a durable slot's rows for this partition. Raises CorruptError if they do not continue from the previous
-        slot."""
+        """Add a durable slot's batches to this partition's index, producer state and transaction state. Raises
+        CorruptError if their offsets do not continue from the previous slot."""
         begins_at = self.end_offset
         for row in rows:
             (
@@ -120,7 +120,8 @@ class FlushedState:
         return True
 
     def set_log_start(self, offset: int) -> None:
-        """Drop all state below ``offset``, including any that a later slot adds."""
+        """Advance the log start offset, and drop the index entries, leader epochs and aborted transactions below it. If
+        a later slot flushes records below this offset, they are dropped too."""
         assert self.log_start_offset <= offset, (self.log_start_offset, offset)
         self.log_start_offset = offset
         self._trim()

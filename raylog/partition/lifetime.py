@@ -31,7 +31,8 @@ class Lifetime:
 
 
 def predict_lifetime(index: IndexSnapshot, config: PartitionConfig, *, now_ms: int, soon_ms: int) -> Lifetime:
-    """Predict the lifetime of a partition's records. With a ``soon_ms`` of 0, no record counts as expiring soon."""
+    """Predict how long a partition retains its records, and which of them will expire within ``soon_ms``. Object
+    compaction does not rewrite those. If ``soon_ms`` is 0, no record counts as expiring."""
     _, _, _, sizes, first_offsets, last_offsets, timestamps, *_ = index.columns
     if not sizes:
         return Lifetime()

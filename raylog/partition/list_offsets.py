@@ -61,8 +61,9 @@ class Chunk(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ChunkSearch:
-    """A search that needs to read records. If the record exists, it is in one of ``chunks``, between ``start_offset``
-    and ``end_offset`` (exclusive)."""
+    """A ListOffsets lookup by timestamp that the index alone cannot answer. The caller must read the log ranges in
+    ``chunks`` and pass their batches to ``find_record``. Only records from ``start_offset`` to ``end_offset``
+    (exclusive) can match."""
 
     spec: int
     start_offset: int
@@ -83,8 +84,11 @@ def list_offset(
     read_committed: bool = False,
     from_offset: int = 0,
 ) -> ListedOffset | ChunkSearch | OffsetRejected:
-    """Resolve ``spec``, which is one of this module's special timestamps or a time in milliseconds. A time selects the
-    first record at or after it."""
+    """Handle ListOffsets for one partition. ``spec`` is the request's timestamp: a special value such as ``LATEST``, or
+    a time in milliseconds, which selects the first record at or after it.
+
+    Return the offset, an error, or a ``ChunkSearch`` if the caller must read records to find the offset.
+    """
     if spec < 0 and api_version < _FIRST_VERSIONS.get(spec, api_version + 1):
         message = f"ListOffsets version {api_version} does not support the special timestamp {spec}."
         return OffsetRejected(ErrorCode.unsupported_version, message)
@@ -108,11 +112,11 @@ def list_offset(
 
 
 def find_record(search: ChunkSearch, batches: Sequence[Buffer]) -> ListedOffset | None:
-    """Search the chunks for the requested record. ``batches`` holds whole batches for each chunk, which may extend
-    beyond it.
+    """Complete a ListOffsets lookup by timestamp, by scanning the batches that the caller has read. ``batches`` has one
+    buffer of whole batches for each log range in ``search.chunks``, and may extend beyond those ranges.
 
-    Return None if the chunks do not contain the record, which for MAX_TIMESTAMP means that there is none at all. Raises
-    CorruptError if the bytes are not valid batches.
+    Return None if no record matches. For MAX_TIMESTAMP that is final, whereas other lookups continue at
+    ``search.next_offset``. Raises CorruptError if the bytes are not valid batches.
     """
     best: ListedOffset | None = None
     for chunk, records in zip(search.chunks, batches, strict=True):

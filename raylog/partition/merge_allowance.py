@@ -1,5 +1,5 @@
-"""Limits how many bytes a leader process's object compaction rewrites more than once. The caller supplies the monotonic
-time."""
+"""Limits the write amplification of object compaction, by giving each leader process a byte budget for merging segments
+that have already been compacted. The caller supplies the monotonic time."""
 
 from collections.abc import Collection
 from typing import Final

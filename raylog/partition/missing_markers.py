@@ -44,7 +44,8 @@ _REMEDY: Final = (
 
 
 class Outcome(Enum):
-    """The outcome, inferred from the source's log, of a transaction that is open in the copy."""
+    """How to end a transaction in a replicated partition, when the source cluster's log cleaner has removed its marker.
+    The outcome is inferred from the records that remain in the source."""
 
     COMMITTED = auto()
     REMOVED = auto()
@@ -58,7 +59,12 @@ class PlannedMarker(NamedTuple):
 
 
 class OutcomeSearch:
-    """Searches the cleaned source log for surviving records of the transactions that are open in the copy."""
+    """Determines whether the open transactions of a replicated partition were committed, when the source cluster's log
+    cleaner may have removed their markers.
+
+    It scans the source's log for the transactions' records. The cleaner drops aborted records, so a surviving record
+    proves a commit.
+    """
 
     def __init__(self, transactions: Sequence[ProducerSnapshot], source_start_offset: int, end_offset: int) -> None:
         """``end_offset`` is the log end offset of the local copy, at which the search stops."""
@@ -100,7 +106,8 @@ class MarkerPlan:
         batches: Sequence[CopiedBatch],
         source_end_offset: int,
     ) -> None:
-        """Start the plan with the batches of the response that has the gap. Raises CorruptError."""
+        """Start planning where to insert missing transaction markers into the local partition ``copy``. ``batches``
+        come from the source's Fetch response in which an offset gap was found. Raises CorruptError."""
         self._open = {each.producer_id: each for each in copy.open_transactions()}
         self._waiting = dict(outcomes)
         self._offset = copy.log_end_offset
@@ -168,8 +175,12 @@ class MissingMarkers:
         transaction markers removed from it."""
 
     def must_repair(self, records: Buffer) -> bool:
-        """Return whether a Fetch response without offset gaps must still go through ``repaired``. It must if a local
-        transaction is stuck open, or if a producer with an open transaction has a non-transactional batch in it."""
+        """Return whether a source cluster's Fetch response must be passed to ``repaired`` even though it has no offset
+        gaps. There are two such cases:
+
+        - A transaction is stuck open in the local partition.
+        - The response has a non-transactional batch from a producer whose transaction is open locally.
+        """
         if self._stalled:
             return True
         producers = {each.producer_id for each in self._copy.open_transactions()}
@@ -187,8 +198,12 @@ class MissingMarkers:
         return MarkerPlan(self._copy, search.outcomes, self._valid_batches(records, from_offset), source_end_offset)
 
     def repaired(self, records: Buffer, from_offset: int, markers: Sequence[PlannedMarker] = ()) -> bytes:
-        """Return the response's batches with transactional flags corrected and markers inserted. If the response has a
-        gap, ``markers`` come from its plan. Raises CorruptError."""
+        """Rewrite a source cluster's Fetch response to make up for transaction markers that its log cleaner removed,
+        and return the batches to append locally.
+
+        Transactional flags are corrected, and ``markers``, which come from ``plan``, are inserted into the offset gaps.
+        Raises CorruptError.
+        """
         batches = self._valid_batches(records, from_offset)
         stalled = self._stalled.intersection(batch.header.producer_id for batch in batches)
         for producer in self._copy.open_transactions():
@@ -198,8 +213,9 @@ class MissingMarkers:
         return b"".join([*parts, memoryview(records)[batches[-1].header.end if batches else 0 :]])
 
     def find_stall(self, source_start_offset: int, source_stable_offset: int) -> str:
-        """Return a message about a transaction that is open in the copy but has ended in the source, or an empty
-        string. Call this when the copy has caught up."""
+        """Detect a hanging transaction: one that is open in the local partition although it has ended in the source
+        cluster. Return a message for the operator, or an empty string if there is none. Call this when replication has
+        caught up."""
         stall = ""
         for producer in self._copy.open_transactions():
             if (
@@ -240,7 +256,8 @@ class _Repair:
             end_offset = header.last_offset + 1
 
     def parts(self, records: memoryview) -> Iterator[Buffer]:
-        """Yield the batches to append. Planned markers beyond this response are left to a later response's plan."""
+        """Yield the repaired batches of a Fetch response, with the missing transaction markers inserted. Markers
+        planned for offsets beyond this response are left out, and are planned again for a later one."""
         for header, _ in self._batches:
             producer_id = header.producer_id
             while self._planned and self._planned[0].offset < header.base_offset:
@@ -265,8 +282,12 @@ class _Repair:
         return assigned(encode_marker(marker, max(0, following.max_timestamp_ms)), offset, following.leader_epoch)
 
     def _may_lack_marker(self, header: BatchHeader) -> bool:
-        """Return whether this is a committed or empty batch whose transaction has no suitable marker in the
-        response."""
+        """Return whether the source's log cleaner may have removed this batch's transaction marker, so that the batch
+        must be appended as non-transactional.
+
+        That is so if it precedes an offset gap, its transaction is not already open locally, and its producer's next
+        marker in the Fetch response is missing or an abort. For an empty batch, an abort marker suffices.
+        """
         producer_id = header.producer_id
         if not header.transactional or header.control or producer_id in self._open:
             return False

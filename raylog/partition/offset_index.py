@@ -212,8 +212,9 @@ class OffsetIndex:
         self._size_bytes = sum(self._columns[_SIZE])
 
     def _refresh_newest(self, start: int, end: int, count: int) -> None:
-        """Update the running maximum after ``count`` rows replaced those from ``start`` to ``end``. Later rows are
-        recomputed only if they are affected."""
+        """Update the running maximum of the index's timestamps, which lookups by timestamp search. Call this after
+        replacing the rows from ``start`` to ``end`` with ``count`` new ones. Later rows are recomputed only if they are
+        affected."""
         timestamps = self._columns[_MAX_TIMESTAMP]
         before = [self._newest[start - 1]] if start else []
         rising = array("q", accumulate((*before, *timestamps[start : start + count]), max))

@@ -169,10 +169,11 @@ class Partition(PartitionView):
         return Appended(base_offset, self._log_end_offset - 1, stamp, tuple(batches), size_bytes)
 
     def append_uploaded(self, reference: Reference, *, now_ms: int) -> AppendOutcome:
-        """Append a batch that is stored in an upload, like ``append``.
+        """Assign offsets to a batch that a gateway has stored in an upload. This is like ``append``, but the leader
+        sees only the batch's header and location, in ``reference``.
 
-        Only the header can be checked here. If the topic requires record-level checks, the reference must show that the
-        gateway made them. With LogAppendTime, readers write the timestamp into the batch.
+        If the topic requires checks on individual records, the reference's flags must show that the gateway made them.
+        With LogAppendTime, the timestamp is filled in when the batch is read.
         """
         assert self._leader_epoch >= 0
         config, header = self.config, reference.header
@@ -270,7 +271,8 @@ class Partition(PartitionView):
         return True
 
     def changes_since(self, handed_log_start_offset: int, handed_end_offset: int) -> Changes | None:
-        """Return the flushed changes since a handover with the given log start and end offsets, if any."""
+        """During a partition move, return the changes that have been flushed since the handover was written, or None if
+        there are none. The arguments are the log start and end offsets in that handover."""
         return changes_since(self._flushed, handed_log_start_offset, handed_end_offset)
 
     def expire_producers(self, now_ms: int) -> int:

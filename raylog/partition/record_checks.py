@@ -35,8 +35,9 @@ def check_batch(records: Buffer, header: BatchHeader, config: PartitionConfig, n
 
 
 def checks_of(config: PartitionConfig) -> int:
-    """Return the record-level checks that the topic requires, as flags of an upload reference. The gateway performs
-    them on the batches that it uploads."""
+    """Return bit flags for the per-record checks that the topic requires: that keys are present, and that timestamps
+    are not too old. A gateway makes these checks on the batches that it uploads, because the leader sees only their
+    headers."""
     limits_past = not config.log_append_time and config.timestamp_before_max_ms != UNLIMITED
     return (KEYS_CHECKED if config.compacted else 0) | (OLDEST_CHECKED if limits_past else 0)
 

@@ -26,8 +26,11 @@ def retained_from(
     retention_ms: int,
     retention_bytes: int,
 ) -> int:
-    """Return the new log start offset: either ``log_start_offset`` or the end of a row below ``end_offset``. ``rows``
-    are the index rows in offset order, and ``size_bytes`` is their total size."""
+    """Apply time and size retention to a partition, and return its new log start offset. Only whole runs below
+    ``end_offset`` are deleted. If none is due, the result is ``log_start_offset``.
+
+    ``rows`` are the partition's runs in offset order, and ``size_bytes`` is their total size.
+    """
     start = log_start_offset
     left_bytes = size_bytes
     for row in rows:

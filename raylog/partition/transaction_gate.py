@@ -94,8 +94,11 @@ class TransactionGate:
         return None
 
     def is_duplicate_marker(self, marker: EndMarker) -> bool:
-        """Return whether the log already has this validated transaction marker. In either case, forget that the
-        coordinator added the partition to the transaction, so that a late batch cannot open it."""
+        """Return whether the log already has this transaction marker, which must have passed ``check_marker``.
+
+        As a side effect, forget that the coordinator added this partition to the transaction. A batch that arrives
+        after the marker then cannot start a hanging transaction.
+        """
         self.leave(marker.producer_id)
         known = self._producers.get(marker.producer_id)
         return (

@@ -26,7 +26,8 @@ _TICK: Final = struct.Struct(">I")
 
 
 def mark(second: int, position: int) -> bytes:
-    """Encode a mark, which says that the row's batches from byte ``position`` on were appended in ``second``."""
+    """Encode one entry of a run's append times. It says that the batches from byte ``position`` of the run onwards were
+    appended at the Unix time ``second``."""
     return _MARK.pack(second, position)
 
 

@@ -79,13 +79,13 @@ class BlockCache:
                     return
 
     def cached_file_range(self, key: str, position: int, size_bytes: int) -> FileRange | None:
-        """Return the bytes as a file range if they are in the page cache. Read-ahead through this cache also loads them
-        there."""
+        """If the bucket is a local directory and these bytes are in the OS page cache, return a reference to them in
+        their file. Otherwise return None. This class's read-ahead also brings data into the page cache."""
         return self._store.file_range(key, position, size_bytes) if self.has_files else None
 
     def cached_part(self, key: str, position: int, size_bytes: int) -> Part | None:
-        """Return a range that is in the page cache, as a file range or, if it is small, as bytes. Return None if it
-        must be read."""
+        """Return a byte range of a local object without waiting for the disk, or None if it is not in the OS page
+        cache. A small range is returned as bytes, and a large one as a reference to the file."""
         found = self.cached_file_range(key, position, size_bytes)
         try:
             return found if found is None or size_bytes >= FILE_BYTES_MIN else found.read()

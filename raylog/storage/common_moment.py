@@ -38,8 +38,11 @@ _RESPONSES_PREFIX: Final = f"{MOMENT_PREFIX}kept/"
 
 
 class SnapshotResponse(NamedTuple):
-    """A leader's confirmation that it has flushed for the request made at ``asked_ms``. The slots are the last ones
-    before the snapshot time, or None if the leader missed it."""
+    """A leader's confirmation that it has flushed for the snapshot requested at ``asked_ms``.
+
+    ``slot`` and ``metadata_slot`` are the last slots before the snapshot time, in the leader's log and the metadata
+    log. They are None if the leader missed that time.
+    """
 
     asked_ms: int
     slot: int | None = None
@@ -54,7 +57,7 @@ class SnapshotResponses(NamedTuple):
 
 
 async def put_snapshot_response(store: ObjectStore, leader_id: LeaderId, response: SnapshotResponse) -> None:
-    """Write a leader's response. Raises the store's errors."""
+    """Write to the bucket a leader's confirmation that it has flushed for a snapshot. Raises the store's errors."""
     body = json.dumps(response._asdict()).encode()
     await store.put(numbered(_RESPONSES_PREFIX, leader_id), [body], priority=Priority.LEADERSHIP)
 
@@ -62,8 +65,11 @@ async def put_snapshot_response(store: ObjectStore, leader_id: LeaderId, respons
 async def request_snapshot(
     store: ObjectStore, is_enough: Callable[[Collection[LeaderId]], bool], clock: Clock
 ) -> SnapshotResponses:
-    """Request a snapshot, and collect responses until ``is_enough`` accepts the responding leaders or the timeout
-    expires. Raises the store's errors."""
+    """Ask all leaders, through the bucket, to flush for a consistent snapshot, and return their responses.
+
+    The wait ends on a timeout, or when ``is_enough`` returns True for the ids of the leaders that have responded.
+    Raises the store's errors.
+    """
     await _wait_for_others(store, clock)
     found: dict[str, ObjectMeta] = {}
     read: dict[ObjectMeta, SnapshotResponse] = {}

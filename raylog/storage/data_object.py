@@ -93,8 +93,8 @@ class _TableEncoder:
         self._schema_bytes = schema.serialize().to_pybytes()
 
     def encode(self, rows: Sequence[tuple[Any, ...]], *last: Sequence[Any]) -> bytes:
-        """Encode rows whose leading fields match the schema. ``last`` supplies the final columns separately. Without
-        rows, the result is empty."""
+        """Encode rows as an Arrow IPC stream, or return empty bytes if there are none. Each sequence in ``last`` is one
+        whole column at the end of the schema. The other columns come from the rows' leading fields."""
         if not rows:
             return b""
         topic_ids, *numbers = islice(zip(*rows, strict=True), self._column_count - len(last))
@@ -188,8 +188,8 @@ class SlotMeta:
 
 
 def _lowest_version(meta: SlotMeta) -> int:
-    """Return the lowest version that can represent the meta, so that older releases can read as many slots as
-    possible."""
+    """Return the oldest format version that can represent this slot's metadata, so that older releases can read as many
+    slots as possible."""
     has_uploads = any(row.upload for row in meta.index)
     if has_uploads and any(row.stamped for row in meta.index):
         return META_VERSION

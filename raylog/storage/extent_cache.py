@@ -37,7 +37,8 @@ class Extent(NamedTuple):
 
 
 def unpinned(view: memoryview, whole_bytes: int) -> memoryview:
-    """Return the view, or a copy if the view would keep more than twice its size in memory."""
+    """Return ``view``, or a copy of it if it covers less than half of its underlying buffer of ``whole_bytes``. This
+    prevents a small slice from keeping a large buffer in memory."""
     return view if 2 * len(view) >= whole_bytes else memoryview(bytes(view))
 
 
@@ -136,7 +137,8 @@ class ExtentCache:
         await waiter
 
     def end_protection(self, now_s: float) -> None:
-        """Allow the eviction of extents whose protection has expired."""
+        """Make cached byte ranges evictable again if the time for which they were protected from eviction has
+        passed."""
         while self._protected and next(iter(self._protected.values())) <= now_s:
             self._unprotect_oldest()
 

@@ -128,7 +128,8 @@ class FencedLog:
 
     @property
     def acknowledged_slot(self) -> int:
-        """The highest slot that is proven to belong to this writer. All its earlier slots are proven too."""
+        """The highest slot whose append has been acknowledged. It and all earlier slots of this writer are durable and
+        part of the log."""
         return self._acknowledged_slot
 
     async def latest_checkpoint(self) -> Checkpoint | None:
@@ -325,13 +326,19 @@ class FencedLog:
         )
 
     def _is_proof_stale(self) -> bool:
-        """Return whether this writer last confirmed that it owns the log so long ago that a new writer's slot could
-        have been written and garbage-collected since."""
+        """Return whether this writer must check again that it still owns the log.
+
+        Normally a successful PUT proves ownership, because a new writer's slot would have blocked it. After a long
+        pause that is not enough, because the garbage collector may have deleted that slot.
+        """
         return self._clock.boottime() - self._proven_at_s >= self._limits.trim_grace_s / 2
 
     async def _prove(self, slot: int) -> None:
-        """Raise FencedError if a checkpoint covers ``slot``: trimming may have deleted a new writer's slot, hiding the
-        takeover."""
+        """Confirm after a long pause that this writer still owns the log, or raise FencedError.
+
+        A checkpoint at or above ``slot`` can only come from a new writer. It reveals the takeover even if the garbage
+        collector has deleted the slot that fenced this writer.
+        """
         if not await self._is_untrimmed(slot):
             raise FencedError(f"The log '{self._prefix}' was taken over and trimmed past slot {slot}.")
 

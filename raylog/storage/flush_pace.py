@@ -71,10 +71,11 @@ class FlushPace:
         in_flight_bytes: int,
         spends_savings: bool = True,
     ) -> float:
-        """Return when the buffered entries should be flushed, unless they reach the policy's ``max_bytes`` first.
+        """Return the monotonic time at which the write buffer should be flushed, unless it fills up first.
 
-        ``first_entry_s`` is the arrival time of the oldest entry, and ``in_flight`` the number of slots in flight. If
-        ``spends_savings`` is false, saved budget is not used to flush early.
+        ``first_entry_s`` is when the oldest buffered entry arrived, and ``in_flight`` is the number of slots being
+        written. A writer that has made fewer PUTs than its budget allows may flush early, unless ``spends_savings`` is
+        false.
         """
         if not self._is_immediate:
             return first_entry_s + self._interval_s
@@ -90,7 +91,7 @@ class FlushPace:
             not spends_savings
             or in_flight > _IN_FLIGHT_MAX
             or self._saved_s < self._interval_s
-            or self._window.is_awaited(now_s, waiting_bytes)
+            or self._window.should_keep_filling(now_s, waiting_bytes)
         ):
             due_at_s = self.last_cut_s + self._interval_s
         else:
@@ -99,7 +100,7 @@ class FlushPace:
         return min(due_at_s, self._last_urgent_s + self._interval_s * _URGENT_GAP) if self._is_urgent else due_at_s
 
     def cut(self, now_s: float, *, first_entry_s: float, size_bytes: int) -> None:
-        """Record that a flush starts now, and update the saved budget."""
+        """Record that a flush starts now, and update the unused PUT budget that pays for early flushes."""
         self._window.cut(now_s, first_entry_s=first_entry_s, size_bytes=size_bytes, is_complete=self._is_complete)
         if self.last_cut_s > -math.inf:
             spent_s = 0.0 if self._is_complete else self._interval_s
@@ -179,8 +180,9 @@ class SendWindow:
     def complete_at_s(
         self, now_s: float, *, first_entry_s: float, waiting_bytes: int, in_flight_bytes: int
     ) -> float | None:
-        """Return the time from which producers count as blocked if nothing more arrives, so that the buffer can be
-        flushed early. Return None if there is no sign that they have reached their in-flight limit."""
+        """Return when to flush early because producers seem to have reached their limit of requests in flight, so that
+        waiting would gather no more data. The time assumes that nothing more arrives. Return None if producers do not
+        seem to be blocked."""
         is_late = now_s - first_entry_s > self._interval_s * _FILL_TIME_FRACTION
         if waiting_bytes < self.complete_bytes_min or is_late or now_s >= self._known_until_s:
             return None
@@ -193,9 +195,12 @@ class SendWindow:
             return now_s
         return self._seen_s + self._interval_s * _QUIET_TIME_FRACTION
 
-    def is_awaited(self, now_s: float, waiting_bytes: int) -> bool:
-        """Return whether to skip an early flush, so that producers can reach their in-flight limit or that limit can be
-        measured."""
+    def should_keep_filling(self, now_s: float, waiting_bytes: int) -> bool:
+        """Return whether the write buffer should keep filling instead of being flushed early.
+
+        It should while the leader is measuring how much producers send before they block, or is waiting for that amount
+        to arrive.
+        """
         return self._window_bytes > 0 or (waiting_bytes >= self._bytes_min and now_s >= self._next_trial_s)
 
     def cut(self, now_s: float, *, first_entry_s: float, size_bytes: int, is_complete: bool) -> None:

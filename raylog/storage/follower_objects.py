@@ -89,7 +89,8 @@ async def read_detach_report(store: ObjectStore) -> DetachReport | None:
 
 
 async def delete_all_but_report(store: ObjectStore) -> None:
-    """Delete the standby state except for the report. Call this once the promotion is durable."""
+    """Delete the replication state that a standby cluster kept in its bucket, leaving only the report on its promotion.
+    Call this once the promotion is durable."""
     prefixes = (REPLICATED_STATE_PREFIX, ENDED_TRANSACTIONS_PREFIX)
     await store.delete([found.key for prefix in prefixes async for found in store.list(prefix)])
 

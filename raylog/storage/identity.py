@@ -100,8 +100,11 @@ class CopyRecord:
 
 
 def encode_fields(values: Mapping[str, object]) -> bytes:
-    """Encode the fields as one line of JSON. The version comes last, because a retried PUT is recognised by its first
-    bytes."""
+    """Encode the fields as one line of JSON, followed by the format version as the last field.
+
+    A retried conditional PUT recognises its own object by the first bytes, so the object must start with values that
+    differ between writers.
+    """
     return json.dumps({**values, "version": VERSION}, separators=(",", ":")).encode() + b"\n"
 
 
@@ -125,15 +128,15 @@ def _epochs(values: Mapping[str, Any]) -> dict[str, int]:
 
 
 async def read_copy_record(store: ObjectStore) -> CopyRecord | None:
-    """Return the copy record, or None if the bucket is not a copy or an earlier version copied it. Raises CorruptError
-    and RetryError."""
+    """Return the record in which a backup names its source. Return None if the bucket is not a backup, or was copied by
+    a version that wrote no such record. Raises CorruptError and RetryError."""
     with contextlib.suppress(NotFoundError), reading(f"'{COPY_RECORD_KEY}' in {store.url}"):
         return CopyRecord.decode(await store.get(COPY_RECORD_KEY))
     return None
 
 
 async def write_copy_record(store: ObjectStore, record: CopyRecord) -> None:
-    """Write or replace the copy record. Raises RetryError."""
+    """Write or replace the record in which a backup names its source. Raises RetryError."""
     await store.put(COPY_RECORD_KEY, [record.encode()], priority=Priority.BACKGROUND)
 
 

@@ -1,5 +1,5 @@
-"""A compact set of object keys, at eight bytes per key. It holds only numbered objects, the only kind that index rows
-refer to."""
+"""A compact set of object keys, at eight bytes per key. It supports only keys that consist of a folder and a number, as
+those of slots, segments and uploads do."""
 
 from array import array
 from bisect import bisect_left

@@ -42,8 +42,10 @@ class LogReplay:
         """The writer that holds the log at ``epoch``."""
 
     async def slots(self) -> AsyncGenerator[Slot, None]:
-        """Yield the slots from ``next_slot`` to the end of the log, skipping orphans. Raises CorruptError, and
-        RetryError if the log is trimmed during the replay."""
+        """Yield the slots from ``next_slot`` to the end of the log, skipping late writes by fenced writers.
+
+        Raises RetryError if the garbage collector deletes a slot during the replay. Also raises CorruptError.
+        """
         reads: deque[tuple[ObjectMeta, _Read]] = deque()
         expected = self.next_slot
         try:
@@ -107,11 +109,11 @@ class LogReplay:
 
 
 async def slot_of_log(store: ObjectStore, prefix: str, number: int) -> ObjectMeta | None:
-    """Return the log's slot with this number, or None if the log has not reached it. Raises NotFoundError if it was
-    trimmed.
+    """Return the object metadata of slot ``number`` in a fenced log, or None if the log has not reached that number
+    yet. Raises NotFoundError if the garbage collector has deleted the slot.
 
-    Only slots that a checkpoint covers are trimmed. An object that is newer than that checkpoint comes from a fenced
-    writer that reused the number, so it counts as trimmed too.
+    A fenced writer may create an object under a deleted slot's number. Such an object is recognised by being newer than
+    the checkpoint that covers the slot, and also causes NotFoundError.
     """
     found, key = None, slot_key(prefix, number)
     with suppress(NotFoundError):
@@ -190,7 +192,8 @@ class LogFollower:
         raise RetryError(f"The log '{self._store.prefix}' was trimmed during every attempt to read it.")
 
     async def pass_over(self, found: ObjectMeta) -> Slot | None:
-        """Read the next slot and advance past it without applying it. See ``LogReplay.read``."""
+        """Return the next slot, whose object is ``found``, and advance past it without applying it to the replayed
+        state. Return None if the slot is a late write by a fenced writer. Raises CorruptError and RetryError."""
         assert self._replay is not None, "the log was not read yet"
         return await self._replay.read(found)
 

@@ -37,7 +37,8 @@ _T = TypeVar("_T")
 
 
 class LogStore:
-    """The part of the bucket that the log under ``prefix`` uses."""
+    """Reads and writes the objects of the fenced log under ``prefix``. Slot requests are retried for as long as the
+    bucket is unavailable."""
 
     def __init__(self, store: ObjectStore, prefix: str, clock: Clock, rng: Random, limits: LogLimits) -> None:
         self.store = store
@@ -50,11 +51,11 @@ class LogStore:
     async def claim(
         self, record: SlotRecord, body: Sequence[Buffer], meta: bytes, priority: Priority = Priority.WAL
     ) -> SlotRecord | None:
-        """Create a slot if its number is free, and return the header of the slot that now holds the number.
+        """Try to create a slot with a conditional PUT, and return the header of whichever slot then has that number.
 
-        The result equals ``record`` if the slot is ours. It is None if the number was taken and has since been trimmed,
-        so the log has moved far past it. A PUT whose response was lost may have succeeded, which is why a conflict is
-        resolved by reading the existing header.
+        The caller has won the slot if the result equals ``record``, its own header. This includes the case where an
+        earlier attempt succeeded but its response was lost. None means that the PUT conflicted with a slot that has
+        since been garbage-collected, so the log has moved far past this number.
         """
         key = slot_key(self.prefix, record.slot)
         content = encode_slot(record, body, meta)
@@ -100,7 +101,8 @@ class LogStore:
     async def hedge_slot_read(
         self, found: ObjectMeta, read: asyncio.Task[tuple[SlotRecord, bytes]]
     ) -> tuple[SlotRecord, bytes]:
-        """Await ``read``, a ``read_slot`` call in flight, and hedge it if it is slow. Raises NotFoundError."""
+        """Wait for ``read``, a ``read_slot`` call that is already in flight. If it is slow, send duplicate requests and
+        return the first result. Raises NotFoundError."""
         limits = self.limits
         return await hedge_running(read, limits.hedge_s, lambda: self.read_slot(found), more=limits.hedges)
 
@@ -118,7 +120,8 @@ class LogStore:
                 delay_s = await self._back_off("list", prefix, error, delay_s)
 
     async def slots_above(self, above: int) -> list[tuple[int, ObjectMeta]]:
-        """Return the slots after ``above``, at least up to the first free number. The requests are hedged."""
+        """Return (number, object metadata) for the slots numbered higher than ``above``, in order. Slots beyond the
+        first gap in the numbers may be left out. Slow requests are duplicated to reduce tail latency."""
         if not self.store.can_list_after:
             return await self._slots_by_number(above)
 

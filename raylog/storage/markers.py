@@ -73,8 +73,8 @@ class CreationHold:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Pin:
-    """The objects of this bucket that a branch reads, or that a restored topic needs until its leaders' logs refer to
-    them."""
+    """A marker object that protects the listed objects from garbage collection. A branch keeps one in its parent's
+    bucket. A topic restore uses one temporarily, until the leaders' logs refer to the restored objects."""
 
     number: int
     url: str
@@ -113,8 +113,8 @@ class HistoryWindow:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TopicDeletionNotice:
-    """Topics are about to be deleted. Every point in time from just before this marker stays readable while it
-    exists."""
+    """A marker object that is written just before topics are deleted, so that they can be restored. While it exists,
+    the garbage collector retains the bucket's history from that time on."""
 
     number: int
 
@@ -129,7 +129,8 @@ class TopicDeletionNotice:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DeletionIntent:
-    """The objects that the garbage collector is about to delete."""
+    """A marker object in which the garbage collector lists the objects that it is about to delete, so that no new
+    branch or topic restore relies on them."""
 
     number: int
     keys: KeySet

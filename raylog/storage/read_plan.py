@@ -70,7 +70,8 @@ class ObjectRange:
 
 
 class ReadPlan:
-    """A decoded read plan, which stands in for a partition's records."""
+    """The byte ranges in the bucket that a gateway must read to serve a fetch from one partition. The leader sends them
+    in place of the records."""
 
     __slots__ = ("ranges", "size_bytes")
 
@@ -122,8 +123,11 @@ def encode_read_plan(ranges: Sequence[ObjectRange]) -> bytes:
 
 
 def is_read_plan(data: Buffer | None) -> bool:
-    """Return whether a partition's records are a plan. No batch begins like a plan, as its base offset would be above
-    5.9e18."""
+    """Return whether the ``records`` field of a leader's Fetch response holds a read plan instead of batches.
+
+    This checks for the plan's magic number. A batch could start with those bytes only if its base offset exceeded
+    5.9e18.
+    """
     return bool(data) and bytes(memoryview(data)[: len(_MAGIC)]) == _MAGIC  # type: ignore[arg-type]
 
 

@@ -54,8 +54,11 @@ def encode_reference(upload: int, position: int, batch: Buffer, flags: int = 0) 
 
 
 def as_urgent(reference: bytes) -> bytes:
-    """Return the reference with ``URGENT`` set. A version 1 reference is left unchanged, because its leader may not
-    support flags."""
+    """Flag an encoded reference to an uploaded batch as urgent, and return the result. The flag tells the leader to
+    flush early, because a producer is blocked.
+
+    A version 1 reference is returned unchanged, because its leader may not support flags.
+    """
     if reference[len(_MAGIC)] != VERSION:
         return reference
     return reference[: _HEAD.size] + bytes((reference[_HEAD.size] | URGENT,)) + reference[_HEAD.size + 1 :]
@@ -69,7 +72,8 @@ def is_reference(records: Buffer | None) -> bool:
 
 
 def decode_reference(data: Buffer) -> Reference:
-    """Decode a reference. Raises CorruptError if it is malformed."""
+    """Decode the location and header of an uploaded batch, which a gateway has sent in place of the batch. Raises
+    CorruptError if they are malformed."""
     try:
         magic, version, upload, position = _HEAD.unpack_from(data)
     except struct.error as error:

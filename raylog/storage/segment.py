@@ -33,7 +33,8 @@ def segment_number(level: int, rng: Random) -> int:
 
 
 def next_number(number: int) -> int:
-    """Return the next number of the same level, for the next segment of the same job."""
+    """Return the number for a compaction job's next output segment: ``number`` plus one, wrapping around so that the
+    top three bits (the compaction level) stay the same."""
     return segment_level(number) << _RANDOM_BITS | (number + 1) % (1 << _RANDOM_BITS)
 
 

@@ -33,10 +33,12 @@ class Release:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HandOver:
-    """Releases a partition to another leader, after this slot's batches.
+    """The log event by which a leader releases a partition that is moving to another leader. It takes effect after the
+    batches in the same slot.
 
-    The object ``handover`` holds the partition's state between the two ``handed_`` offsets. Any later changes are in
-    this log.
+    ``handover`` is the number of the object that holds the partition's state. That object was written in advance, when
+    the partition spanned ``handed_log_start_offset`` to ``handed_end_offset``. Any later changes are in this leader's
+    log.
     """
 
     partition: TopicPartition
@@ -83,10 +85,11 @@ class LogStart:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WalPosition:
-    """Records that all WAL entries of ``epoch`` up to ``lsn`` are in this slot or earlier ones.
+    """A log event that records how far the WAL has been flushed. The entries written at ``epoch``, up to the sequence
+    number ``lsn``, are in this slot or earlier ones.
 
-    Every slot that releases partitions has this event. Without it, recovery could mistake an old take-over in the WAL
-    for one that the log has not recorded yet.
+    Every slot that releases partitions has this event. Without it, recovery could replay an old adoption from the WAL,
+    and so adopt a released partition again.
     """
 
     epoch: int
@@ -95,8 +98,8 @@ class WalPosition:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SegmentPut:
-    """Announces a segment that a later ``Swap`` may refer to. The segment is kept at least until this log's next
-    checkpoint."""
+    """A log event that announces a segment which compaction is about to write. It protects the segment from garbage
+    collection at least until the log's next checkpoint, so that a later ``Swap`` event can put it to use."""
 
     segment: int
 
@@ -148,11 +151,11 @@ class CleanedSegment(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Clean:
-    """Commits a log compaction: these segments replace the partition's index rows from ``first_offset`` to
-    ``last_offset``, where the last segment ends.
+    """The log event that commits a log compaction. From here on, the partition's records from ``first_offset`` to
+    ``last_offset`` are read from ``segments``, the last of which ends at ``last_offset``.
 
-    The event is ignored unless this log leads the partition and that range still consists of whole rows with
-    ``size_bytes`` bytes and ``record_count`` records.
+    The event is ignored if the leader has released the partition, or if the compaction's input has changed. The input
+    is unchanged if the range still consists of whole runs, with ``size_bytes`` bytes and ``record_count`` records.
     """
 
     partition: TopicPartition

@@ -91,7 +91,8 @@ class Slot:
 def record_of(
     *, kind: SlotKind, slot: int, epoch: LogEpoch, writer_id: bytes, body: Sequence[Buffer], meta: bytes
 ) -> SlotRecord:
-    """Build the header record for this body and meta."""
+    """Build a slot's header fields, including the sizes of its body and metadata section and the metadata's
+    checksum."""
     if len(writer_id) != WRITER_ID_BYTES:
         raise ValueError(f"a writer id has {WRITER_ID_BYTES} bytes, not {len(writer_id)}")
     if len(meta) > MAX_META_BYTES:
@@ -113,18 +114,18 @@ def encode_slot(record: SlotRecord, body: Sequence[Buffer], meta: bytes) -> list
 
 
 def decode_header(data: Buffer, key: str) -> SlotRecord:
-    """Decode the record at the start of an object. ``key`` is used only in errors."""
+    """Decode the slot header at the start of an object. ``key`` is used only in errors."""
     return _decode_record(_HEADER_MAGIC, memoryview(data)[:RECORD_BYTES], key)
 
 
 def decode_footer(tail: Buffer, key: str) -> SlotRecord:
-    """Decode the record at the end of an object, given at least its last 64 bytes."""
+    """Decode a slot's footer, given at least the last 64 bytes of its object."""
     return _decode_record(_FOOTER_MAGIC, memoryview(tail)[-RECORD_BYTES:], key)
 
 
 def meta_from_tail(tail: Buffer, record: SlotRecord, key: str) -> bytes:
-    """Extract the meta and verify its checksum. ``tail`` must hold at least the object's last ``meta_bytes`` + 64
-    bytes."""
+    """Extract a slot's metadata section from ``tail``, the last bytes of its object, and verify the checksum. ``tail``
+    must include the whole section and the 64-byte footer."""
     end = len(tail) - RECORD_BYTES
     meta = bytes(memoryview(tail)[end - record.meta_bytes : end])
     if len(meta) != record.meta_bytes or crc32c(meta) != record.meta_crc:

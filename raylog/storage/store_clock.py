@@ -35,13 +35,14 @@ async def store_now_ms(store: ObjectStore, key: str = CLOCK_PROBE_KEY) -> int:
 
 
 def surely_before(found: ObjectMeta) -> int:
-    """Return a time just before ``found`` was written. Anything written after it has a later timestamp than the result,
-    despite clock skew between the store's servers."""
+    """Return a timestamp that certainly precedes the writing of the object ``found``: its modification time, less a
+    margin for clock skew between the store's servers. Every object written after ``found`` has a later timestamp."""
     return found.modified_ms - CLOCK_SKEW_MS - 1
 
 
 class _Reading(NamedTuple):
-    """The store's clock showed ``store_ms`` at some point between these two times of the boot clock."""
+    """One reading of the object store's clock. ``store_ms`` is the time that it showed. ``began_s`` and ``ended_s`` are
+    when the reading started and finished, on this machine's boot clock."""
 
     store_ms: int
     began_s: float
@@ -49,14 +50,14 @@ class _Reading(NamedTuple):
 
 
 class StoreClock:
-    """Lower and upper bounds for the store's current time, from an occasional probe and the boot clock's time since
-    then.
+    """Estimates the object store's current time, as a lower and an upper bound. It reads the store's clock
+    occasionally, and extrapolates with this machine's boot clock.
 
-    Gateways number their uploads by the lower bound and leaders check them by the upper one, so a slow probe or an old
-    reading can only make an upload seem older. The bounds leave out ``CLOCK_SKEW_MS``, which the unused half of the
-    grace period covers.
+    The estimate keeps a leader from accepting an upload that is old enough to be garbage-collected. Gateways timestamp
+    uploads with the lower bound and leaders check their age with the upper one, so any error makes an upload seem
+    older. The bounds leave out ``CLOCK_SKEW_MS``, which the unused half of the grace period covers.
 
-    The store is probed only on demand, so an idle process sends no requests. The owner calls ``stop`` at the end.
+    The clock is read only on demand, so an idle process sends no requests. The owner must call ``stop`` at the end.
     """
 
     def __init__(

@@ -47,8 +47,12 @@ class UploadBatch(NamedTuple):
 
 
 def upload_number(now_ms: int, rng: Random, *, is_spread: bool = True) -> int:
-    """Return the number for a new upload. ``now_ms`` is a lower bound for the store's time. ``is_spread`` adds random
-    high bits that spread uploads over key prefixes, which earlier versions would misread as part of the time."""
+    """Return the number that forms a new upload's key. It combines random bits with the timestamp ``now_ms``, which
+    must not be ahead of the store's clock.
+
+    With ``is_spread``, the number also has random high bits, which spread the PUTs over key prefixes. Leave it off
+    while earlier versions are running, because they would misread those bits as part of the timestamp.
+    """
     if not is_spread:
         return now_ms << _TIME_SHIFT_WITHOUT_LANES | rng.getrandbits(_TIME_SHIFT_WITHOUT_LANES)
     lane, rest = divmod(rng.getrandbits(_LANE_BITS + _TIME_SHIFT), 1 << _TIME_SHIFT)
@@ -56,15 +60,16 @@ def upload_number(now_ms: int, rng: Random, *, is_spread: bool = True) -> int:
 
 
 def uploaded_at_ms(number: int) -> int:
-    """Return a lower bound for the upload's creation time on the store's clock. Gateways of earlier versions use their
-    own clock."""
+    """Return the timestamp embedded in an upload's number. It is no later than the upload's creation on the store's
+    clock, except that gateways of earlier versions use their own clock."""
     if number < _SPREAD:
         return number >> _TIME_SHIFT_WITHOUT_LANES
     return number % (1 << _LANE_SHIFT) >> _TIME_SHIFT
 
 
 def numbers_until(time_ms: int) -> list[range]:
-    """Return the number ranges that contain all uploads started up to this time."""
+    """Return the ranges of upload numbers whose embedded timestamp is at most ``time_ms``. There are several ranges,
+    because uploads are spread over key prefixes."""
     lanes = ((_SPREAD | lane << _LANE_SHIFT, _TIME_SHIFT) for lane in range(LANES))
     return [range(first, first + (time_ms + 1 << shift)) for first, shift in ((0, _TIME_SHIFT_WITHOUT_LANES), *lanes)]
 

@@ -1,14 +1,15 @@
-"""A bucket that may be a branch: it reads the objects that it inherited from its parent (docs/design/branches.md).
+"""A store wrapper that lets a branch read the objects that it shares with its parent (docs/design/branches.md).
 
-Only reads of single objects reach the parent. Listings, writes and deletions apply to the bucket's own objects, so a
-branch's logs and its garbage collection know nothing of the parent. A bucket reads its parent link only after an object
-was missing. So the link costs other buckets one request, and a process can start while the bucket is unavailable.
+A GET or HEAD tries the branch's own bucket first, and falls back to the parent. So a running process stops using the
+parent as a detach copies the objects. Listings, writes and deletions never reach the parent, so a branch's logs and its
+garbage collection know nothing of it.
 
-Slots have the same keys in every cluster, so the parent's URL does not identify its objects. The branch's pin does: it
-has a random number, and exists only in the bucket that the branch was created from. Data read from the parent is
-returned only if the pin is still there after the read.
+The marker object that names the parent is read only once an object turns out to be missing. So the wrapper costs an
+ordinary bucket one request, and a process can start while the bucket is unavailable.
 
-The bucket's own copy always comes first, so a running process stops using the parent as a detach copies the objects.
+If another cluster replaced the parent at the same URL, it would have different slots under the same keys. So data from
+the parent is returned only if the branch's pin is still there after the read. The pin has a random number, and exists
+only in the real parent.
 """
 
 import asyncio
@@ -32,8 +33,11 @@ _LOG = role_logger("store")
 
 
 class LostParentError(RetryError):
-    """The bucket at the parent's URL is gone, or does not have the branch's pin. A running cluster keeps serving its
-    own objects, and reads the inherited ones again once an operator has restored the link."""
+    """A branch cannot read from its parent, because the parent's bucket is gone or lacks the branch's pin.
+
+    The branch keeps serving the records in its own bucket. Inherited records become readable again once an operator
+    reattaches the parent.
+    """
 
 
 def lost_parent_message(url: str, link: ParentLink, found: str) -> str:
@@ -77,7 +81,8 @@ class BranchStore(StoreWrapper):
         self._has_logged_loss = False
 
     async def link(self) -> ParentLink | None:
-        """Return the cached parent link, or None if the bucket is not a branch. Raises CorruptError and RetryError."""
+        """Return the marker object that names this branch's parent, or None if the bucket is not a branch. The result
+        is cached. Raises CorruptError and RetryError."""
         async with self._lock:
             if not self._has_read_link:
                 try:

@@ -103,8 +103,11 @@ class Brake:
 
 
 class SlowStore(StoreWrapper):
-    """Delays each request by a time sampled from the model. Half of it passes before the backend is called, and the
-    other half includes the backend's own time. The same seed gives the same delays."""
+    """A store wrapper that simulates object store latency, for benchmarks and tests.
+
+    Each request takes a random time from a ``LatencyModel``. Half of it passes before the real backend is called, and
+    the backend's own time counts towards the other half. The same seed gives the same delays.
+    """
 
     has_files = False
 

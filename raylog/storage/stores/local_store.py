@@ -80,7 +80,11 @@ class CacheBypass:
         return goes_past
 
     def expect_read(self, key: str) -> bool:
-        """Record that the object is about to be read. Return False if it recently bypassed the page cache."""
+        """Record that a consumer is about to read the object. If it is a recent large one, the next few large objects
+        are written through the page cache, because the consumer will probably read them too.
+
+        Return False if this object was recently written without the page cache, and True otherwise.
+        """
         went_past = self._newest.get(key)
         if went_past is not None:
             self._through_left = THROUGH_CACHE

@@ -22,8 +22,12 @@ younger than those above it."""
 
 
 class LogEnds(NamedTuple):
-    """The log ends that the leaders agreed on for a snapshot (``raylog.storage.common_moment``). The last slots reach
-    the bucket after the snapshot time, so modification times cannot identify them."""
+    """The slot at which each fenced log ends in a snapshot, as reported by the leaders
+    (``raylog.storage.common_moment``).
+
+    Modification times cannot tell which slots belong to the snapshot, because its last slots reach the bucket after the
+    snapshot time.
+    """
 
     slots: Mapping[str, int]
     """The last slot of each log in the snapshot, by log prefix."""
@@ -40,7 +44,8 @@ class LogEnds(NamedTuple):
 
 class Moment(WithoutFiles):
     def __init__(self, store: ObjectStore, cut_ms: int, ends: LogEnds | None = None) -> None:
-        """``cut_ms`` is the point in time, on the store's clock unless ``ends`` is given."""
+        """Create a view of ``store`` that hides the objects written after ``cut_ms``, on the store's clock. If ``ends``
+        is given, it determines which slots and checkpoints are visible instead."""
         self.url = store.url
         self.can_list_after = store.can_list_after
         self._store = store

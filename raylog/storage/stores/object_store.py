@@ -73,7 +73,7 @@ class ObjectStore(Protocol):
 
     @property
     def has_files(self) -> bool:
-        """Whether ``file_range`` ever returns a range."""
+        """Whether objects are local files that ``file_range`` can provide for sending directly to a socket."""
         ...
 
     def file_range(self, key: str, start: int, length: int) -> FileRange | None:
@@ -82,8 +82,11 @@ class ObjectStore(Protocol):
         ...
 
     def expect_read(self, key: str) -> bool:
-        """Hint that a consumer is about to read this object, and probably the following ones. Return False if the
-        object is recent and its write bypassed the page cache."""
+        """Hint that a consumer is about to read this object, and probably the following ones. A local store uses the
+        hint to decide whether to write new objects through the OS page cache.
+
+        Return False if this object was recently written without the page cache, and True otherwise.
+        """
         ...
 
     async def head(self, key: str) -> ObjectMeta: ...

@@ -64,7 +64,8 @@ async def hedged(delay_s: float, call: Callable[[], Coroutine[Any, Any, T]], *, 
 async def hedge_running(
     first: asyncio.Future[T], delay_s: float, call: Callable[[], Coroutine[Any, Any, T]], *, more: int = 1
 ) -> T:
-    """Hedge a call that is already in flight, as ``hedged`` does. The delay counts from now."""
+    """Await ``first``, a request that is already in flight. If it takes another ``delay_s``, start ``more`` duplicates
+    with ``call``, and return the first successful result. Errors are handled as in ``hedged``."""
     racers = {first}
     try:
         if not first.done():

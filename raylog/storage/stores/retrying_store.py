@@ -60,8 +60,11 @@ class RetryingStore(StoreWrapper):
         hedge_delay: HedgeDelay | None = None,
         is_proven: bool = False,
     ) -> None:
-        """If ``hedge_delay`` is None, PUTs are not hedged. ``is_proven``: the cluster has used the bucket before, so
-        even a refused first request does not mean a wrong setting."""
+        """``hedge_delay`` says when a slow conditional PUT is sent a second time, and None disables that.
+
+        Set ``is_proven`` if the cluster has used this bucket before. An access error on the first request is then
+        retried, instead of being reported as a configuration error.
+        """
         super().__init__(inner)
         self._clock = clock
         self._rng = rng
@@ -119,8 +122,11 @@ class RetryingStore(StoreWrapper):
         )
 
     def _hedged(self, put: Put, size: int, priority: Priority) -> Put:
-        """Wrap the PUT in its hedging strategy: a single request, a second one after a delay, or several
-        concurrently."""
+        """Wrap a conditional PUT so that it sends duplicate requests where low latency matters.
+
+        A WAL write is sent again if it is slow, and a small write that changes leadership is sent several times
+        concurrently. ``put`` is returned unchanged for large or lower-priority writes, or if hedging is disabled.
+        """
         limits, delay = self._limits, self._hedge_delay
         if delay is None or priority > Priority.WAL or size > limits.hedge_bytes_max:
             return put
@@ -163,7 +169,8 @@ class RetryingStore(StoreWrapper):
 
     @contextmanager
     def _track_pending(self) -> Iterator[None]:
-        """Count a request as pending for ``silent_s`` until it succeeds, fails permanently or is abandoned."""
+        """Count a request as pending during the ``with`` block, so that ``silent_s`` can report how long the bucket has
+        been unresponsive. A success or a permanent error counts as a response."""
         if not self._pending_count:
             self._silent_since_s = self._clock.monotonic()
         self._pending_count += 1
@@ -258,7 +265,8 @@ class RequestGate:
             raise
 
     def _admit(self) -> None:
-        """Grant free permits to waiters in ticket order, within the ceiling of each priority."""
+        """Let queued requests start while permits are free. They start in order of arrival, adjusted for priority.
+        Lower priorities may not take the last permits, which are reserved for urgent requests."""
         while True:
             due = [
                 (queue[0][0], priority)

@@ -1,5 +1,5 @@
-"""Reports to the controller when the bucket stops responding to a process, because only that node may have lost its
-connectivity."""
+"""Tells the controller when a process gets no responses from the bucket. The controller might not notice otherwise,
+because the outage may affect only that process's node."""
 
 import asyncio
 import contextlib

@@ -137,9 +137,12 @@ def local_folder(url: str) -> Path | None:
 
 
 def is_same_place(url: str, other: str) -> bool:
-    """Return whether two URLs name the same bucket or folder, however they are spelled. An endpoint or account that
-    only one of them names may come from the environment, so it does not tell them apart. Raises InvalidError for a bad
-    URL."""
+    """Return whether two store URLs name the same bucket and prefix, or the same folder. Raises InvalidError for a bad
+    URL.
+
+    The ``endpoint`` and ``account`` options are compared only if both URLs have them, because an omitted option may
+    come from the environment.
+    """
     (scheme, place, options), (other_scheme, other_place, other_options) = _parse(url), _parse(other)
     if scheme != other_scheme:
         return False

@@ -100,8 +100,8 @@ class FileWal:
         shares_disk: bool = False,
         has_room: Callable[[int], bool] = lambda _: True,
     ) -> None:
-        """``shares_disk`` means that the bucket is on the same disk, which therefore receives each record twice.
-        ``has_room`` is passed to ``SegmentPool``."""
+        """``shares_disk`` means that the bucket is on the same disk as the WAL, so each record is written to that disk
+        twice. ``has_room`` returns whether the disk has a given number of bytes free beyond its reserve."""
         self.flush_policy = flush_policy
         self._name = name
         self._leader_id = leader_id
@@ -231,8 +231,11 @@ class FileWal:
         self._cuts = cuts
 
     async def _claim(self, cuts: Mapping[LogEpoch, Lsn]) -> None:
-        """Write a header-only WAL file with ``cuts``, the last LSN recovered from each earlier epoch, so that every
-        later writer recovers exactly the same entries."""
+        """Make the result of WAL recovery durable, so that every later writer recovers exactly the same entries.
+
+        ``cuts`` gives the sequence number of the last entry recovered from each earlier epoch. It is stored in a WAL
+        file that has only a header.
+        """
         await self._offload(lambda: self._write_claim(cuts))
         self._has_claim = True
 
@@ -395,7 +398,7 @@ class FileWal:
                 await self._switch_bypass()
             last_lsn = self._place_group() if self._queue and not self._is_bypassed else None
             if last_lsn is None:
-                if self._closing and not (self._queue and self._pool_can_help()):
+                if self._closing and not (self._queue and self._expects_free_segment()):
                     return
                 self._work.clear()
                 await self._work.wait()
@@ -416,13 +419,13 @@ class FileWal:
         self._trim_flushed()
         self._set_synced(self._synced_lsn)  # wake readers so that they see the new mode
 
-    def _pool_can_help(self) -> bool:
+    def _expects_free_segment(self) -> bool:
         assert self._pool is not None and self._segments is not None
         return self._pool.spare_coming or self._segments.is_waiting
 
     def _place_group(self) -> Lsn | None:
-        """Assign segment positions to the next group of queued entries. Return the last LSN, or None if there is no
-        entry or no segment is available."""
+        """Take the entries for the next group commit from the queue, and assign them positions in WAL files. Return the
+        last one's sequence number, or None if the queue is empty or no file is available yet."""
         assert self._segments is not None
         placed_bytes = 0
         last_lsn: Lsn | None = None

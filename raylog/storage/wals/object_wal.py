@@ -43,7 +43,7 @@ class ObjectWal:
         """There is nothing to check: the WAL is in the cluster's own bucket."""
 
     async def open(self, epoch: LogEpoch, *, expected: bool = False) -> None:
-        """There is nothing to do: the leader log's open slot has fenced earlier writers already."""
+        """Do nothing, because the leader already fenced earlier writers when it opened its fenced log."""
 
     async def recover(self) -> AsyncIterator[WalEntry]:
         """Yield nothing, because every acknowledged entry is already in a slot."""

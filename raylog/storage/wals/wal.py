@@ -59,7 +59,8 @@ class Wal(Protocol):
 
     @property
     def waiting_commits(self) -> float:
-        """The bytes that are neither written to the WAL nor flushed, divided by the maximum size of a group commit."""
+        """The WAL's write backlog, as the number of full group commits needed to clear it. The backlog consists of the
+        entries that are neither written to the WAL nor flushed."""
         ...
 
     @property
@@ -114,7 +115,8 @@ class Wal(Protocol):
         ...
 
     def has_room(self, size_bytes: int, *, beyond_bytes: int = 0) -> bool:
-        """Return whether ``size_bytes`` more fit. ``beyond_bytes`` lets that many extra bytes queue for space.
+        """Return whether the WAL can accept ``size_bytes`` more. ``beyond_bytes`` raises the limit for this check, and
+        the excess then queues in memory until there is space.
 
         While the WAL is full, the leader applies backpressure until a flush frees space. It also polls about once a
         second, because other processes may free space on a full disk.
@@ -122,21 +124,25 @@ class Wal(Protocol):
         ...
 
     async def read_back(self, first_lsn: Lsn, last_lsn: Lsn) -> list[WalEntry]:
-        """Return the entries in this inclusive range of LSNs, waiting until they are written. The range must not be
-        fully flushed yet.
+        """Read the entries with sequence numbers ``first_lsn`` to ``last_lsn`` (inclusive) from the WAL, waiting until
+        they have been written. This spares the leader from keeping all unflushed records in memory.
 
-        Raises OSError if the read fails, and CorruptError if entries are missing, as they may be after ``flushed``.
+        The range must not be fully flushed yet, because the WAL discards flushed entries. Raises CorruptError if
+        entries are missing, and OSError if the read fails.
         """
         ...
 
     def cut(self, lsn: Lsn) -> None:
-        """Record that the leader has put all entries up to ``lsn`` into slots, which may still be in flight. Later
-        entries go into later slots."""
+        """Tell the WAL that the leader has started to flush all entries up to the sequence number ``lsn``. They may not
+        be in the bucket yet. Later entries belong to later flushes."""
         ...
 
     def flushed(self, lsn: Lsn) -> None:
-        """Record that all entries up to ``lsn`` are in durable slots. If ``lsn`` is at least 1, so are all recovered
-        entries."""
+        """Tell the WAL that all entries up to the sequence number ``lsn`` have reached the bucket, so it may discard
+        them.
+
+        Entries recovered from earlier writers are flushed first, so any ``lsn`` above 0 covers them too.
+        """
         ...
 
     def set_bypass(self, *, is_on: bool) -> None:

@@ -145,11 +145,13 @@ async def open_buckets(urls: Iterable[str], clock: Clock, rng: Random) -> list[O
 
 
 async def check_buckets(classes: Mapping[str, str], clock: Clock, rng: Random) -> None:
-    """Test the buckets of all ``zones`` classes like the cluster's own bucket. Raises InvalidError.
+    """Test at startup that the buckets of every ``zones`` WAL class support conditional PUTs. Raises InvalidError if
+    one does not. Two other problems only cause a warning:
 
-    A bucket that does not respond only causes a warning, because a cluster must start while a zone is down. So do
-    buckets that share a zone, because a cluster that already has records in them must start to move its topics
-    elsewhere. The warnings are whole sentences, because the starting command prints them without log fields.
+    - A bucket does not respond. A cluster must be able to start while a zone is down.
+    - Most of a class's buckets share a zone. The cluster must be able to start in order to move its topics elsewhere.
+
+    The warnings are whole sentences, because the starting command prints them without log fields.
     """
 
     async def check(url: str) -> None:

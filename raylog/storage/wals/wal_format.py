@@ -161,10 +161,11 @@ def decode_entries(
 
 
 def truncated_entry_bytes(data: Buffer, header: SegmentHeader, lsn: Lsn, position: int) -> int:
-    """Return how many bytes to read at ``position`` to get an entry that the end of ``data`` has truncated.
+    """When a WAL file is read in chunks, return how many bytes to reread from ``position`` because the chunk ``data``
+    ends in the middle of an entry.
 
-    The result is the entry's size, or the header's size if even the header is incomplete. It is 0 if the entry is
-    complete or is not the segment's next one.
+    The result is the entry's size, or the size of an entry header if even that is incomplete. It is 0 if reading more
+    would not help, because the entry is complete or is not the expected entry ``lsn``.
     """
     if position + ENTRY_HEADER_BYTES > len(data):
         return ENTRY_HEADER_BYTES
@@ -181,10 +182,11 @@ def encode_fence_mark(leader_id: LeaderId, epoch: LogEpoch) -> tuple[int, bytes]
 
 
 def highest_fence_mark(data: Buffer, leader_id: LeaderId, *, below: LogEpoch | None = None) -> LogEpoch:
-    """Return the highest epoch in the fence file, or 0 if there is none. Torn marks are ignored, and so are epochs from
-    ``below`` on.
+    """Return the highest log epoch that has opened this WAL, or 0 if none has. ``data`` is the content of the fence
+    file, in which each writer records its epoch.
 
-    Raises CorruptError if a mark has a newer format or belongs to another leader.
+    Torn records are ignored. If ``below`` is given, only lower epochs count. Raises CorruptError if a record has a
+    newer format or belongs to another leader.
     """
     highest = LogEpoch(0)
     view = memoryview(data)

@@ -80,8 +80,11 @@ class BucketLocation:
 
 
 async def known_leaders(store: ObjectStore) -> set[LeaderId]:
-    """Return the leaders that have an owner record in this WAL bucket, plus the first leader that has any object there.
-    Earlier versions wrote no owner records, and one leader is enough to recognise another cluster's WAL."""
+    """Return the ids of the leaders whose WALs in this zonal bucket should be checked for ownership by another cluster.
+
+    These are the leaders for which an owning cluster is recorded. Earlier versions recorded no owner, so the first
+    leader with any object in the bucket is included too. One is enough to recognise another cluster's WAL.
+    """
     leaders = {LeaderId(number_of(meta.key)) async for meta in store.list(_OWNERS_PREFIX)}
     first = await first_object(store, LEADERS_PREFIX)
     if first is not None and (number := first.key.split("/")[1]).isdecimal():

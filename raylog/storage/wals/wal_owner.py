@@ -53,8 +53,8 @@ class WalOwner:
 
 
 class WalLocation(Protocol):
-    """One leader's part of a WAL's mount, or of one of its buckets. Methods raise RetryError while it is
-    unavailable."""
+    """A place where one leader's WAL is stored: its folder on a volume, or its objects in one zonal bucket. Methods
+    raise RetryError while the storage is unavailable."""
 
     @property
     def url(self) -> str:
@@ -78,7 +78,8 @@ class WalLocation(Protocol):
 
 
 class Claimant:
-    """The leader that wants to use a WAL, represented by its cluster's bucket and its fenced log."""
+    """A leader that wants to use a WAL. It provides the evidence for checking that the WAL belongs to its cluster: the
+    identity of the cluster's bucket, and the epochs in the leader's fenced log."""
 
     def __init__(
         self,
@@ -97,9 +98,11 @@ class Claimant:
         self._log = LogStore(store, leader_prefix(leader_id), clock, rng, limits)
 
     async def has_reached(self, epoch: LogEpoch) -> bool:
-        """Return whether the log has been opened at this epoch or a later one. A leader opens its log before its WAL,
-        so this holds for any epoch that was found in its own WAL before the call. Raises CorruptError and
-        RetryError."""
+        """Return whether the leader's fenced log has reached this log epoch. Raises CorruptError and RetryError.
+
+        A leader always opens its log before its WAL. So if an epoch was found in a WAL and the log has not reached it
+        afterwards, that WAL does not belong to this log.
+        """
         replay = LogReplay(self._log, await self._log.latest_checkpoint())
         if replay.epoch < epoch:
             async with aclosing(replay.slots()) as slots:
@@ -111,7 +114,12 @@ class Claimant:
         return replay.epoch >= epoch
 
     def is_own_write(self, written: Checkpoint | Slot | None) -> bool:
-        """Return whether this slot or checkpoint proves that a leader of this cluster has opened its WAL."""
+        """Return whether this slot or checkpoint was written by a running leader of this cluster, which must therefore
+        have opened its WAL.
+
+        State inherited by a branch or backup does not count. Nor does a writer's first slot, which it writes before it
+        opens the WAL.
+        """
         if written is None or written.epoch <= self._copied_epoch:
             return False
         return written.writer_id != NO_WRITER if isinstance(written, Checkpoint) else written.kind is SlotKind.APPEND
@@ -200,8 +208,11 @@ class Ownership:
             raise self._foreign_epoch(epoch)
 
     async def claim(self, *, is_replayed: bool) -> None:
-        """Record that the WAL belongs to this cluster. If the WAL has entries but no recorded owner, do so only with
-        ``is_replayed``, because a successful replay proves that they fit this cluster's log."""
+        """Record in the WAL that it belongs to this cluster.
+
+        A WAL from an earlier version may have entries but no recorded owner. It is left unclaimed unless
+        ``is_replayed`` says that those entries have been replayed, which proves that they fit this cluster's log.
+        """
         while not self.is_owned and (is_replayed or self._state is not _State.UNRECORDED):
             is_checked = self._state is not _State.UNCHECKED
             replace = self._state is _State.MOVED

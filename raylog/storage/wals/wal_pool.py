@@ -53,8 +53,8 @@ class Offload(Protocol):
 
 
 class ThreadOffload:
-    """Threads for blocking work: one for commits, one for making spares and one for reading back, so that the last two
-    never delay a sync."""
+    """Runs a file WAL's blocking I/O in a pool of three threads. That is enough for a commit, the preallocation of a
+    file and a read to run concurrently, so a commit never waits for a thread."""
 
     def __init__(self, name: str) -> None:
         self._executor = ThreadPoolExecutor(max_workers=3, thread_name_prefix=name)
@@ -121,8 +121,12 @@ class SegmentPool:
 
     @property
     def free_bytes(self) -> int:
-        """The space in spare segments plus the unallocated capacity. On a full disk, reading this property also
-        triggers another allocation attempt, at most once a second."""
+        """The bytes that the WAL can still take in preallocated empty files, and in files that its capacity allows it
+        to create.
+
+        While the disk is full, only existing files count. Reading this property then also triggers an attempt to create
+        a file, at most once a second.
+        """
         if self._disk_full:
             self._work.set()
             return self._spare_bytes

@@ -67,10 +67,10 @@ class Leftovers:
 
 
 def find_leftovers(disk: WalDisk, leader_id: LeaderId, epoch: LogEpoch) -> Leftovers:
-    """Scan the folder for segments to recover at ``epoch``, and set aside those without a valid header. Blocking.
+    """Find the WAL files that earlier writers have left, for recovery by the new writer at ``epoch``. Files without a
+    valid header are renamed so that recovery ignores them. This call blocks.
 
-    Raises FencedError if a later epoch has written here, and CorruptError for another leader's segment or a newer
-    format.
+    Raises FencedError if a later epoch has written here, and CorruptError for another leader's file or a newer format.
     """
     found = disk.names()
     names = [name for name in found if epoch_of(name) is not None]
@@ -119,10 +119,10 @@ def _old_epochs(segments: list[_OldSegment], limits: dict[LogEpoch, Lsn | None])
 
 
 def read_segment(disk: WalDisk, old: OldEpoch, index: int, next_lsn: Lsn) -> list[WalEntry] | None:
-    """Return the entries of an epoch's segment ``index``. Blocking.
+    """Read the entries in one WAL file of an earlier writer, ``old.segments[index]``. This call blocks.
 
-    The result is empty if the segment does not start at ``next_lsn``, and None if it was deleted or recycled after the
-    listing.
+    Return an empty list if the file does not start at the expected sequence number, ``next_lsn``. Return None if the
+    file has been deleted or recycled since it was listed, which means that its entries were flushed.
     """
     segment = old.segments[index]
     if segment.header.first_lsn != next_lsn:

@@ -103,12 +103,16 @@ class SegmentLog:
 
     @property
     def is_waiting(self) -> bool:
-        """Whether new entries must wait until the segments before an LSN gap are wiped or deleted."""
+        """Whether writes after a WAL bypass must still wait for the older WAL files to be wiped or deleted.
+
+        A bypass leaves a gap in the sequence numbers. Recovery stops at a gap, so it would miss new entries while the
+        older files exist.
+        """
         return self._has_gap and (bool(self._live) or self._pool.is_retiring)
 
     def mark_gap(self) -> None:
-        """Record an LSN gap: all entries so far are flushed, including some that bypassed the WAL. Every segment will
-        be retired, and the next entry starts a new one."""
+        """Record that some entries bypassed the WAL, which leaves a gap in its sequence numbers. All entries so far
+        must have been flushed. The existing WAL files will be released, and the next entry starts a new one."""
         self._has_gap = True
 
     def place(self, entry: WalEntry) -> bool:
@@ -143,16 +147,19 @@ class SegmentLog:
         return writes
 
     def cut(self, lsn: Lsn) -> None:
-        """Record that a slot ends at ``lsn``, so that a well-filled active segment rolls at that point.
+        """Record that a flush has started for the entries up to ``lsn``. If the active WAL file is full enough, later
+        entries go into a new file.
 
-        The segment can then be trimmed as soon as the slot is durable. That shortens failover, because a new writer
-        reads every untrimmed segment.
+        The old file can then be released as soon as the flush completes. That shortens failover, because a new writer
+        reads every remaining file.
         """
         self._cut_lsn = lsn
 
     def trim(self, lsn: Lsn) -> None:
-        """Retire the segments whose entries are all at or below ``lsn``. Keep a segment that is being read, and keep
-        the active segment unless an LSN gap follows it."""
+        """Release for reuse the WAL files that hold only flushed entries, those up to the sequence number ``lsn``.
+
+        A file that is being read is kept. So is the active file, unless later entries have bypassed the WAL.
+        """
         self._trimmed_lsn = lsn
         while len(self._live) > (not self._has_gap) and self._live[0].last_lsn <= lsn and not self._live[0].readers:
             self._pool.retire(self._live.popleft().segment)
@@ -186,8 +193,11 @@ class SegmentLog:
         return self._live[-1].segment.size_bytes - self._position if self._live else 0
 
     def _is_worth_rolling(self, lsn: Lsn) -> bool:
-        """Return whether the active segment holds enough entries or bytes up to ``lsn`` to roll. Its total size is a
-        good estimate, because it rarely has later entries."""
+        """Return whether to start a new WAL file after a flush that ends at ``lsn``. That is worthwhile if the active
+        file holds many entries or bytes up to there.
+
+        The bytes are estimated from all of the file's entries, because it rarely has any beyond ``lsn``.
+        """
         if not self._live:
             return False
         count = lsn + 1 - self._live[-1].header.first_lsn

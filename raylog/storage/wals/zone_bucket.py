@@ -1,15 +1,15 @@
-"""One bucket of a zones WAL, as one writer uses it: fencing earlier epochs, writing groups and trimming.
+"""Writes to one of a zones WAL's buckets: fences earlier writers, stores entries, and deletes them once flushed.
 
 Each epoch has a folder of numbered objects, created with conditional PUTs (``zone_format``). A new writer fences an
-earlier epoch by filling that epoch's next numbers with *seals*. So a successful PUT by itself proves that its writer
-still holds the WAL.
+earlier one by creating empty objects, called *seals*, at the numbers that it would use next. So a successful PUT by
+itself proves that its writer still holds the WAL.
 
 - A writer's PUTs in flight span at most ``WINDOW`` consecutive numbers, and the window advances only when the oldest
   PUT completes. So ``WINDOW`` seals are enough to fence it.
-- A writer's first object is its claim, and it sends nothing else until the claim is stored. So one seal is enough to
-  fence a writer that has no claim.
-- After a flush, a writer keeps the object that was its newest when the slot was cut, and all later ones. A new writer
-  starts after that slot, so its listings always include that object, in whatever order the store lists keys. No number
+- A writer's first object, its *claim*, records the result of its recovery. It sends nothing else until that is stored,
+  so one seal is enough to fence a writer that has no claim.
+- After a flush, a writer keeps the object that was its newest when the flush began, and all later ones. A new writer
+  starts after that flush, so its listings always include that object, in whatever order the store lists keys. No number
   from there on becomes free again.
 - Seals are deleted after ``trim_grace_s``. So a writer that has not proven its ownership for half of that time checks
   for later epochs before it trusts a successful PUT.
@@ -173,9 +173,11 @@ class ZoneBucket:
             return Group(epoch, record.slot, GroupMeta.decode(group), record.body_bytes, self)
 
     async def unless_deleted(self, read: Awaitable[T]) -> T | None:
-        """Await the read of an earlier epoch's object, and return None if its own writer has deleted it. In that case
-        the leader's log already had the entries when it was opened. Raises FencedError if a later writer may have
-        deleted the object."""
+        """Await the read of a WAL object during recovery, and return None if the object has been deleted.
+
+        That is harmless if the previous writer deleted it, because its entries are then in the slots that this leader
+        has replayed. If a newer writer exists and may have deleted it, FencedError is raised instead.
+        """
         try:
             return await read
         except NotFoundError:
@@ -263,10 +265,12 @@ class ZoneBucket:
         return self._groups[max(self._groups)] if self._groups else None
 
     def trim(self, flushed_lsn: Lsn, kept: Group) -> None:
-        """Start deleting the WAL objects before ``kept`` whose entries are flushed and recorded as durable in ``kept``.
+        """After a flush, start deleting this bucket's WAL objects whose entries are all at or below ``flushed_lsn``.
 
-        ``kept`` is the object that was newest when the last completed flush began. Earlier epochs' entries are deleted
-        together with this epoch's first object.
+        ``kept`` is the object that was newest when that flush began. It and all later objects stay, because a new
+        writer needs them for fencing. So do objects with entries that were not yet durable when ``kept`` was sent.
+
+        Earlier writers' entries are deleted together with this writer's first object.
         """
         end_lsn = min(flushed_lsn, kept.meta.durable_lsn)
         numbers = [

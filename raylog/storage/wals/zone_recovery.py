@@ -31,8 +31,8 @@ class Leftovers:
         self._groups = list(groups)
 
     async def entries(self) -> AsyncIterator[WalEntry]:
-        """Yield the recovered entries in append order. Raises CorruptError, and RetryError if the only bucket that has
-        a group is unavailable."""
+        """Yield the entries that earlier writers left in the zones WAL, in append order. Raises RetryError if some are
+        only in an unavailable bucket. Also raises CorruptError."""
         if not self._groups:
             return
         newest = max(group.epoch for group in self._groups)
@@ -56,7 +56,8 @@ class Leftovers:
 
 
 async def read_entries(groups: Sequence[Group], after: Lsn, last_lsn: Lsn) -> AsyncIterator[WalEntry]:
-    """Yield one epoch's entries with ``after < lsn <= last_lsn``, skipping those that no group contains."""
+    """Read the WAL objects ``groups``, all of one epoch, and yield their entries with ``after < lsn <= last_lsn`` in
+    order. The objects may overlap, but each entry is yielded once. Entries that are in none of them are skipped."""
     copies = defaultdict(list)
     for group in groups:
         copies[group.meta.durable_lsn, group.meta.last_lsn].append(group)
@@ -75,7 +76,8 @@ async def read_entries(groups: Sequence[Group], after: Lsn, last_lsn: Lsn) -> As
 
 
 def _covering(spans: Iterable[tuple[Lsn, Lsn]], after: Lsn, last_lsn: Lsn) -> Iterator[tuple[Lsn, Lsn]]:
-    """Choose the fewest spans that cover the LSN range. A span excludes its first LSN and includes its second."""
+    """Choose the fewest of the overlapping WAL objects that must be read for the entries with ``after < lsn <=
+    last_lsn``. Each object is represented by its span of sequence numbers, as (exclusive start, inclusive end)."""
     best: tuple[Lsn, Lsn] | None = None
     for span in sorted(spans):
         if span[0] >= last_lsn:

@@ -64,8 +64,11 @@ class AzureBucket(CloudBucket):
 
     @property
     def can_list_after(self) -> bool:
-        """Only Azure's own service is trusted with ``startFrom``. Azurite does not support it, and OneLake has
-        responded to it with empty listings (https://github.com/apache/arrow-rs-object-store/issues/695)."""
+        """Whether a listing can start at a given key, using Azure's ``startFrom`` parameter.
+
+        This is true only for Azure's own endpoints. The Azurite emulator does not support the parameter, and OneLake
+        has responded to it with empty listings (https://github.com/apache/arrow-rs-object-store/issues/695).
+        """
         return self.endpoint is None or _AZURE_HOST.search(urlsplit(self.endpoint).hostname or "") is not None
 
     @property

@@ -42,8 +42,11 @@ class Credential:
 
 
 class CredentialProvider(ABC):
-    """obstore's credential provider. All requests wait while obstore calls it, and fail if it raises. So it returns the
-    current credential for as long as that is valid, and renews it in the background."""
+    """Supplies credentials to obstore, the client library for Google Cloud Storage and Azure.
+
+    All requests wait while obstore asks for a credential, and they fail if that fails. So the provider returns its
+    cached credential for as long as that is valid, and renews it in the background.
+    """
 
     refresh_threshold = timedelta(0)
     """Read by obstore, which then caches a result until exactly its ``expires_at``."""
@@ -81,7 +84,8 @@ class CredentialProvider(ABC):
         return self._credential if self._credential and self._credential.is_valid(self._now_s()) else None
 
     def _next_call(self, credential: Credential) -> datetime | None:
-        """Return when obstore must call again: when a renewal is due, and once a second while one is in flight."""
+        """Return when the storage client (obstore) should ask for the credential again, or None if it never expires.
+        That is when its renewal is due, or in one second if the renewal is already in flight."""
         if credential.expires_at_s is None:
             return None
         due_s = max(self._renew_at_s, self._now_s() + 1)

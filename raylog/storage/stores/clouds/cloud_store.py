@@ -86,8 +86,11 @@ class ErrorResponse:
 
 
 def as_own_error(error: Exception, bucket: CloudBucket, key: str) -> RaylogError:
-    """Translate one of CLIENT_ERRORS into a Raylog error. ``key`` is empty unless the request was for an object that
-    should exist."""
+    """Translate an exception from the storage client (obstore) into a Raylog error.
+
+    ``key`` names the requested object. Pass an empty key if a 404 can only mean that the bucket itself is missing, as
+    for a listing.
+    """
     response = ErrorResponse.of(error)
     status, code = response.status, response.code
     if code in _TAKEN or (status == 412 and not code):

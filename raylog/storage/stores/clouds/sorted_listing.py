@@ -73,8 +73,11 @@ class SortedListing:
 
 
 def _safe_start(folder: str, start_after: str) -> str:
-    """Return a start key from which Azure lists every key greater than ``start_after``, with or without a hierarchical
-    namespace. For ``a-b`` that is ``a``, because a hierarchical namespace lists the greater key ``a/b`` before ``a-b``.
-    An empty result means the start of the folder."""
+    """Return a key at which an Azure listing can start without missing any key greater than ``start_after``. An empty
+    result means the start of the folder.
+
+    ``start_after`` itself may not be safe, because accounts with a hierarchical namespace do not list in byte order.
+    They list ``a/b`` before ``a-b``, although it is greater. So for ``a-b`` the result is ``a``.
+    """
     name = _BEFORE_SLASH.split(start_after[len(folder) :].partition("/")[0])[0]
     return folder + name if name else ""

@@ -99,8 +99,11 @@ async def read_body(response: Any, silence_s_max: float) -> bytes:
 
 class _BodyFile(BytesIO):
     def close(self) -> None:
-        """Do nothing. The garbage collector closes the file of an abandoned download while a view of it still exists,
-        and Python 3.13 reports the BufferError that a BytesIO raises then."""
+        """Do nothing, to avoid a spurious error after an abandoned download.
+
+        Python may finalise this file while a memoryview of it still exists. ``BytesIO.close`` would then raise
+        BufferError, which Python 3.13 reports.
+        """
 
 
 class Download(asyncio.BufferedProtocol):

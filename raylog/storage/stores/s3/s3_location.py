@@ -156,8 +156,8 @@ def _from_response(error: boto.ClientError, location: S3Location, key: str) -> R
 
 
 def _permissions(location: S3Location) -> str:
-    """Return the actions and resources that a policy must allow. A role often has the right actions, but for another
-    prefix."""
+    """Describe the IAM permissions that Raylog needs, for an access-denied message. The text names the resources too,
+    because a role often has the right actions for the wrong prefix."""
     if location.is_directory_bucket:
         return f"s3express:CreateSession there{_in_region(location)}"
     objects = f"{location.prefix}/*" if location.prefix else "*"
@@ -168,8 +168,8 @@ def _permissions(location: S3Location) -> str:
 
 
 def _in_region(location: S3Location) -> str:
-    """Name the region of a directory bucket. Unlike other buckets, it does not redirect a request for the wrong
-    region."""
+    """Return " in REGION" for an error message about an S3 Express directory bucket, or an empty string for other
+    buckets. A directory bucket does not redirect requests, so a wrong region may be the cause of the error."""
     return f" in {location.region}" if location.is_directory_bucket and location.region else ""
 
 

@@ -80,8 +80,12 @@ class S3Objects:
         return unread
 
     async def _send(self, operation: str, key: str, headers: dict[str, str], body: bytes | BuffersPayload) -> Any:
-        """Send a request, and return botocore's HTTP response. Return None if the pipeline must send it, because there
-        is no template or the store has redirected the request without executing it."""
+        """Send an S3 request on the fast path, which reuses the URL and signer of an earlier request made by botocore.
+        Return the HTTP response.
+
+        Return None if the caller must use botocore's regular API instead. That happens if no reusable request has
+        succeeded yet, or if S3 redirected this one without executing it.
+        """
         template = self._templates.get(operation)
         if template is None:
             return None
@@ -101,14 +105,20 @@ class S3Objects:
         return None
 
     async def _keep_template(self, http_response: Any, model: Any, context: Mapping[str, Any], **_: object) -> None:
-        """Keep a successful request's template, unless the store responds to PUTs with a body that needs parsing."""
+        """After a botocore request succeeds, save its URL and signer so that later requests can skip botocore's slow
+        request pipeline. A PUT is not saved if its response has a body, because the fast path treats such a body as an
+        error."""
         template = context.get(_CANDIDATE)
         if template and http_response.status_code < 300 and (model.name == _GET or not await http_response.content):
             self._templates[model.name] = template
 
 
 def _propose_template(request: Any, request_signer: Any, signature_version: object, **_: object) -> None:
-    """Leave a template in the context of a request from the pipeline, if this module can reproduce the request."""
+    """Before botocore signs a request, capture its URL and signer in the request's context. If the request succeeds,
+    later ones reuse them to skip botocore's slow request pipeline.
+
+    Nothing is captured if the fast path does not support the request's URL form, signature version or headers.
+    """
     context = request.context
     context.pop(_CANDIDATE, None)  # a redirected request is signed twice
     key = context.get("input_params", {}).get("Key")

@@ -23,7 +23,8 @@ class _VerifyingHttpSession(AIOHTTPSession):  # type: ignore[misc]
 
 
 class VerifyingSession(AioSession):  # type: ignore[misc]
-    """Covers both the S3 client and the clients that fetch credentials, such as the one for STS."""
+    """An aiobotocore session whose clients verify the server's TLS certificate and host name. This applies both to the
+    S3 client and to the clients that fetch credentials, such as the one for STS."""
 
     def create_client(self, *args: Any, config: Any = None, **kwargs: Any) -> Any:
         verifying = AioConfig().merge(config or AioConfig())

@@ -72,8 +72,11 @@ class RenewedCredentials:
 
 
 class DirectoryBucketSessions(AioS3ExpressIdentityCache):  # type: ignore[misc]
-    """Caches the session that signs requests to the client's directory bucket. aiobotocore's own cache keeps the task
-    that creates the session even if it failed or was cancelled, after which every request fails."""
+    """Caches the session credentials that sign requests to an S3 Express directory bucket.
+
+    It replaces aiobotocore's cache, which also remembers a failed or cancelled attempt to create the session, and then
+    fails every later request.
+    """
 
     def __init__(self, client: Any) -> None:
         super().__init__(client, AioRefreshableCredentials)
