@@ -48,7 +48,7 @@ class _Span(NamedTuple):
     metadata_slot: int
 
 
-class Moments:
+class SnapshotParticipant:
     def __init__(
         self,
         environment: Environment,

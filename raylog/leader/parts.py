@@ -19,7 +19,7 @@ from raylog.leader.maintenance.compactor import Compactor
 from raylog.leader.maintenance.group_lags import GroupLagMeter
 from raylog.leader.maintenance.idle_stop import IdleStop
 from raylog.leader.maintenance.maintenance import Maintenance
-from raylog.leader.moments import Moments
+from raylog.leader.moments import SnapshotParticipant
 from raylog.leader.partitions.hosted import HostedPartitions
 from raylog.leader.partitions.load_meter import LoadMeter
 from raylog.leader.partitions.tail_cache import TailCache
@@ -130,7 +130,7 @@ class LeaderParts:
             adoptions=self.leadership.adoptions,
             checkpoints=self.checkpoints,
         )
-        self._moments = Moments(environment, controller, self.log, self.flush, self._events)
+        self._moments = SnapshotParticipant(environment, controller, self.log, self.flush, self._events)
         context = LeaderContext(
             environment=environment,
             partitions=partitions,

@@ -60,8 +60,8 @@ FAULTS = (
     Fault(name="node-from-nodes", what="A node is cut off from the other nodes", begin=_cut(_WORKER, _HEAD, _OTHER)),
     Fault(name="node-from-head", what="A node is cut off from Ray's head", begin=_cut(_WORKER, _HEAD)),
     Fault(name="node-from-bucket", what="A node is cut off from the bucket", begin=_cut(_WORKER, BUCKET)),
-    Fault(name="node-to-head", what="What a node sends to Ray's head is lost", begin=_cut_way(_WORKER, _HEAD)),
-    Fault(name="head-to-node", what="What Ray's head sends to a node is lost", begin=_cut_way(_HEAD, _WORKER)),
+    Fault(name="node-to-head", what="Packets from a node to the head are lost", begin=_cut_way(_WORKER, _HEAD)),
+    Fault(name="head-to-node", what="Packets from the head to a node are lost", begin=_cut_way(_HEAD, _WORKER)),
     Fault(
         name="head-from-all",
         what="Ray's head is cut off from everything",
@@ -78,13 +78,13 @@ FAULTS = (
     Fault(name="loss", what="5 % of all packets are lost", begin=lambda: network.lose(5)),
     Fault(
         name="freeze-node",
-        what="A node stands still",
+        what="A node is suspended",
         begin=lambda: host.freeze(_WORKER),
         end=lambda: host.thaw(_WORKER),
     ),
     Fault(
         name="freeze-head",
-        what="Ray's head stands still",
+        what="Ray's head is suspended",
         begin=lambda: host.freeze(_HEAD),
         end=lambda: host.thaw(_HEAD),
     ),
@@ -98,7 +98,7 @@ FAULTS = (
     ),
     Fault(
         name="power-off-node",
-        what="A node loses its power",
+        what="A node loses power",
         begin=lambda: host.power_off(_OTHER),
         end=lambda: host.start(_OTHER),
         wait_s_max=_CRASH_S_MAX,

@@ -11,7 +11,7 @@ from raylog.controller.admin import past_topics
 from raylog.deletion import collector, intents
 from raylog.deletion.pins import needed_by_branches
 from raylog.leader.log import recovery
-from raylog.leader.moments import Moments
+from raylog.leader.moments import SnapshotParticipant
 from raylog.storage.keys import DOOMED_PREFIX
 from raylog.storage.marker_store import list_branches
 from raylog.storage.stores.moment import LogEnds
@@ -57,14 +57,14 @@ async def _no_sign(*_: Any) -> list[str]:
 @mutation
 def leaders_go_by_the_controllers_clock() -> Iterator[None]:
     """Each leader cuts its log by its own."""
-    read = Moments._read
+    read = SnapshotParticipant._read
 
-    async def by_own_clock(self: Moments, moment_ms: int) -> Any:
+    async def by_own_clock(self: SnapshotParticipant, moment_ms: int) -> Any:
         span = await read(self, moment_ms)
         time_s = self._clock.boottime() + (moment_ms - self._clock.wall_ms()) / 1000
         return span._replace(earliest_s=time_s - 0.002, latest_s=time_s + 0.002)
 
-    with patch.object(Moments, "_read", by_own_clock):
+    with patch.object(SnapshotParticipant, "_read", by_own_clock):
         yield
 
 
@@ -86,13 +86,13 @@ def a_leader_that_does_not_answer_has_written_nothing() -> Iterator[None]:
 @mutation
 def the_metadata_do_not_change_around_a_moment() -> Iterator[None]:
     """A leader names the end of the metadata log that it has first heard of."""
-    read, first = Moments._read, {}
+    read, first = SnapshotParticipant._read, {}
 
-    async def as_at_first(self: Moments, moment_ms: int) -> Any:
+    async def as_at_first(self: SnapshotParticipant, moment_ms: int) -> Any:
         span = await read(self, moment_ms)
         return span._replace(metadata_slot=first.setdefault(moment_ms, span.metadata_slot))
 
-    with patch.object(Moments, "_read", as_at_first):
+    with patch.object(SnapshotParticipant, "_read", as_at_first):
         yield
 
 

@@ -13,7 +13,7 @@ import pytest
 from raylog.bucket.present import flushed_present
 from raylog.leader.flush.flusher import Flusher
 from raylog.leader.flush.write_buffer import WriteBuffer
-from raylog.leader.moments import PAUSE_S_MAX, Moments
+from raylog.leader.moments import PAUSE_S_MAX, SnapshotParticipant
 from raylog.model.errors import RetryError
 from raylog.model.ids import TopicPartition
 from raylog.partition.outcomes import PlacedBatch
@@ -70,7 +70,7 @@ class Leader:
         )
         self.flusher.start(self._flushed)
         environment = SimpleNamespace(store=store, clock=clock, leader_id=leader_id, logger=Mock())
-        moments = Moments(environment, controller, self, self, self)
+        moments = SnapshotParticipant(environment, controller, self, self, self)
         self.looking, self._producing = asyncio.create_task(moments.run()), asyncio.create_task(self._produce())
 
     async def append(self, body, meta, *, by_s, priority):
