@@ -18,6 +18,7 @@ _VALUE_CHARS_MAX: Final = 2**15 - 1
 """Kafka's limit on the length of a value. Older clients cannot receive longer strings."""
 _WHOLE: Final = re.compile(r"[+-]?[0-9]{1,40}")
 _DOUBLE: Final = re.compile(r"[+-]?([0-9]+\.?[0-9]*|\.[0-9]+)([eE][+-]?[0-9]+)?")
+_URL_CREDENTIALS: Final = re.compile(r"(?<=://)[^/]*@")
 SET: Final = 0
 DELETE: Final = 1
 APPEND: Final = 2
@@ -104,7 +105,8 @@ class ConfigKey:
         except ValueError as error:
             complaint = str(error)
         if complaint is not None:
-            raise InvalidError(f"Invalid value {text} for configuration {self.name}: {complaint}.")
+            shown = _URL_CREDENTIALS.sub("***@", text)
+            raise InvalidError(f"Invalid value {shown} for configuration {self.name}: {complaint}.")
         return value
 
     def check_stored(self, text: str) -> None:

@@ -169,7 +169,7 @@ TOKENS = {"sasl.oauthbearer.jwks.endpoint.url": "https://idp.example/keys"}
         (
             {"sasl.oauthbearer.jwks.endpoint.url": "https://me:secret@idp.example/"},
             True,
-            "must not contain a user name or password",
+            r"value https://\*\*\*@idp.example/ for .*must not contain a user name or password",
         ),
         ({"sasl.oauthbearer.clock.skew.seconds": "some"}, True, "Not a number"),
     ],
