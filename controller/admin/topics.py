@@ -56,7 +56,11 @@ class Refused(Exception):
 
 
 def replication_factor(state: MetadataState, rules: ClusterRules, name: str, asked: int = -1) -> int:
-    """Return the replication factor of a new topic. -1 selects the default. Raises Refused."""
+    """Return the replication factor that clients will see for a new topic: ``asked``, up to ``REPLICAS_SHOWN_MAX``.
+
+    -1 selects the default, which the two coordinator topics configure separately. Raises Refused if ``asked`` is 0 or
+    below -1.
+    """
     if asked < -1 or asked == 0:
         raise Refused(
             ErrorCode.invalid_replication_factor,

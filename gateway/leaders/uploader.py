@@ -210,10 +210,10 @@ class Uploader:
         return response
 
     def urge(self, in_flight_bytes: int) -> None:
-        """Unblock a producer at its in-flight limit by writing the newest upload early and asking its leaders to flush.
+        """Speed up a producer that has reached its limit of requests in flight.
 
-        This happens only if it is worth the extra PUTs. ``in_flight_bytes`` is the total size of the producer's
-        requests in flight.
+        The newest upload is written early, and that upload's leaders are asked to flush. Nothing happens if the
+        producer's pending requests (``in_flight_bytes``) are small, or if the extra PUTs would cost too much.
         """
         upload = self._current if self._current.entries or not self._in_flight else self._in_flight[-1]
         if not upload.entries or upload.is_urgent or in_flight_bytes < self._early_bytes:

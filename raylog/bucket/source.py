@@ -37,7 +37,7 @@ _PAUSE_S: Final = 0.5
 
 
 class Source:
-    """The replayed state of all logs in a bucket. Call ``refresh`` at any time to bring it up to date."""
+    """The replayed state of all logs in a bucket. Call ``refresh`` to bring it up to date."""
 
     def __init__(
         self, store: ObjectStore, *, clock: Clock, rng: Random, limits: LogLimits, may_be_replica: bool = False

@@ -45,7 +45,11 @@ async def export(
         str, typer.Option(metavar="PATTERN", help="Export the topics whose whole name matches this regular expression.")
     ] = ".*",
     follow: Annotated[
-        bool, typer.Option("--follow", help="Keep exporting until producers have stopped and the export has caught up.")
+        bool,
+        typer.Option(
+            "--follow",
+            help="Keep exporting until producers have stopped, everything is copied and no transaction is open.",
+        ),
     ] = False,
     quiet: Annotated[
         float,

@@ -32,12 +32,12 @@ from raylog.lab.outcome import (
     Outcome,
     Series,
     Times,
-    absences,
     at_windows_end,
     count_anomalies,
     counts_in_windows,
     for_latency,
     in_windows,
+    leaderless_periods,
     percentile,
     without_leader,
 )
@@ -80,7 +80,7 @@ def measure(lines: Sequence[Event], experiment: Experiment, machine: Mapping[str
     anomalies = check(history)
     count = max(round(seen.seconds / WINDOW_S), 1)
     times = {value: Times(due, seen.acknowledged.get(value)) for value, (due, _) in seen.due.items()}
-    found = [one for one in absences(history.logs, times, seen.blows) if one.end >= 0]
+    found = [one for one in leaderless_periods(history.logs, times, seen.blows) if one.end >= 0]
     latencies = _latencies(times.values(), count * WINDOW_S)
     by_load = _latencies_by_load(times, seen.topic, experiment, count * WINDOW_S)
     list_prices = prices_of(experiment)

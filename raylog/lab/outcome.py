@@ -108,16 +108,16 @@ class Absence:
         return self.end - self.begin
 
 
-def absences(
-    logs: Mapping[Part, Sequence[Found]], times: Mapping[str, Times], blows: Iterable[Disruption]
+def leaderless_periods(
+    logs: Mapping[Part, Sequence[Found]], times: Mapping[str, Times], faults: Iterable[Disruption]
 ) -> list[Absence]:
     """Return the periods in which a partition's producers waited for a new leader, sorted by end time.
 
     Leader changes are found from the leader epochs in ``logs``, which must be complete. ``times`` maps each record's
-    value to its scheduled and acknowledged times. ``blows`` lists the injected faults to which a period may be
+    value to its scheduled and acknowledged times. ``faults`` lists the injected faults to which a period may be
     attributed.
     """
-    known = sorted(blows)
+    known = sorted(faults)
     found = [
         Absence(partition=str(part), begin=begin, end=end, cause=_cause(begin, end, known))
         for part, log in logs.items()
@@ -136,14 +136,14 @@ def _spans(log: Sequence[Found], times: Mapping[str, Times]) -> Iterator[tuple[f
             yield min(max(last_acknowledged, new.due), new.acknowledged), new.acknowledged
 
 
-def _cause(begin: float, end: float, blows: Sequence[Disruption]) -> str:
-    """Return the label of the latest injected fault in ``blows`` that could have left a partition leaderless at
+def _cause(begin: float, end: float, faults: Sequence[Disruption]) -> str:
+    """Return the label of the latest injected fault in ``faults`` that could have left a partition leaderless at
     ``begin``.
 
     If there is none, return ``MOVE``, which stands for an ordinary partition move.
     """
     earliest, latest = begin - _BEGINS_LATE_S, min(begin + _BEGINS_EARLY_S, end)
-    hits = [one.label for one in blows if earliest <= one.at <= latest]
+    hits = [one.label for one in faults if earliest <= one.at <= latest]
     return hits[-1] if hits else MOVE
 
 

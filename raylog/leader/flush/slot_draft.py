@@ -72,8 +72,8 @@ class Run:
     """Contiguous batches of one partition that are waiting to be flushed. They will share one entry in the offset
     index.
 
-    ``position`` is the byte at which the run starts, counted from the partition's first byte in the slot. If the
-    batches are in a gateway's upload, it is counted from the start of that object.
+    ``position`` is the run's byte offset: within a gateway's upload if ``upload`` is set, and otherwise within this
+    partition's data in the slot.
     """
 
     __slots__ = (

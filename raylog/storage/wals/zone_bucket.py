@@ -250,8 +250,11 @@ class ZoneBucket:
         self.held_lsn = max(self.held_lsn, meta.last_lsn)
 
     async def _prove(self, sent_at_s: float) -> None:
-        """After a long gap between PUTs, raise FencedError if a later epoch exists. A successful PUT is no proof of
-        ownership then, because the objects that fence this writer may have expired."""
+        """Raise FencedError if a new writer has taken over during a long gap between this writer's PUTs.
+
+        A fenced writer's PUT normally fails. But after half of ``trim_grace_s``, the objects that block it may have
+        been deleted, so the writer must search for a later epoch.
+        """
         if self._clock.boottime() - self._proven_at_s >= _LIMITS.trim_grace_s / 2:
             sent_at_s = self._clock.boottime()
             await self._check_not_fenced()

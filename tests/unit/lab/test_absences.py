@@ -3,7 +3,7 @@
 import pytest
 
 from raylog.lab.history.history import Found, Part
-from raylog.lab.outcome import MOVE, Absence, Disruption, Times, absences, without_leader
+from raylog.lab.outcome import MOVE, Absence, Disruption, Times, leaderless_periods, without_leader
 
 PART = Part("orders", 0)
 
@@ -22,44 +22,44 @@ def _one(found: list[Absence]) -> Absence:
 
 
 def test_one_leadership_has_no_absence() -> None:
-    assert absences(_log(1, 1, 1), _times((0, 1), (1, 2), (2, 9)), []) == []
+    assert leaderless_periods(_log(1, 1, 1), _times((0, 1), (1, 2), (2, 9)), []) == []
 
 
 def test_from_the_last_acknowledgement_before_to_the_first_after() -> None:
-    found = _one(absences(_log(1, 2), _times((0, 1.0), (0.5, 4.0)), []))
+    found = _one(leaderless_periods(_log(1, 2), _times((0, 1.0), (0.5, 4.0)), []))
     assert (found.begin, found.end) == (1.0, 4.0)
 
 
 def test_not_before_somebody_wanted_to_write() -> None:
-    found = _one(absences(_log(1, 2), _times((0, 1.0), (3.9, 4.0)), []))
+    found = _one(leaderless_periods(_log(1, 2), _times((0, 1.0), (3.9, 4.0)), []))
     assert found.seconds == pytest.approx(0.1)
 
 
 def test_acknowledgements_that_came_out_of_order_make_no_negative_time() -> None:
-    found = _one(absences(_log(1, 2), _times((0, 5.0), (1.0, 4.0)), []))
+    found = _one(leaderless_periods(_log(1, 2), _times((0, 5.0), (1.0, 4.0)), []))
     assert found.seconds == 0.0
 
 
 def test_what_was_never_acknowledged_tells_nothing() -> None:
-    assert absences(_log(1, 2), _times((0, 1.0), (0.5, None)), []) == []
+    assert leaderless_periods(_log(1, 2), _times((0, 1.0), (0.5, None)), []) == []
 
 
 @pytest.mark.parametrize(
     ("blow_at", "cause"), [(0.9, "kill b"), (1.9, "kill b"), (2.1, MOVE), (-0.9, "kill b"), (-1.1, MOVE)]
 )
 def test_a_blow_is_the_cause_of_what_it_falls_into(blow_at: float, cause: str) -> None:
-    found = _one(absences(_log(1, 2), _times((0, 1.0), (0.5, 4.0)), [Disruption(blow_at, "kill b")]))
+    found = _one(leaderless_periods(_log(1, 2), _times((0, 1.0), (0.5, 4.0)), [Disruption(blow_at, "kill b")]))
     assert found.cause == cause
 
 
 def test_a_move_that_was_under_way_before_a_blow_is_a_move() -> None:
-    found = _one(absences(_log(1, 2), _times((0, 1.0), (0.5, 4.0)), [Disruption(3.5, "kill b")]))
+    found = _one(leaderless_periods(_log(1, 2), _times((0, 1.0), (0.5, 4.0)), [Disruption(3.5, "kill b")]))
     assert found.cause == MOVE
 
 
 def test_the_last_of_several_blows_is_the_cause() -> None:
     blows = [Disruption(1.5, "kill b"), Disruption(1.0, "pause a")]
-    assert _one(absences(_log(1, 2), _times((0, 1.0), (0.5, 4.0)), blows)).cause == "kill b"
+    assert _one(leaderless_periods(_log(1, 2), _times((0, 1.0), (0.5, 4.0)), blows)).cause == "kill b"
 
 
 def test_each_window_counts_the_partitions_that_were_without_a_leader_in_it() -> None:

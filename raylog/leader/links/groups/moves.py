@@ -139,8 +139,10 @@ class MoveHere(Move):
             raise RetryError("The group's topics have meanwhile failed back to the source cluster.")
 
     async def settle(self, seen: GroupState | None) -> None:
-        """Store the offsets and record the move. All offsets get a fresh timestamp, so they cannot expire before the
-        members rejoin."""
+        """Store the consumer group's offsets in this cluster, and record that the group has moved here.
+
+        All offsets get a fresh timestamp, so they cannot expire before the members rejoin.
+        """
         group, topics = self.group, self.groups.topics
         await topics.refresh()
         offsets = self.here.offsets
