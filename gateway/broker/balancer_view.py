@@ -4,14 +4,36 @@ These clients see the whole cluster as one broker (``RouteIndex.as_one_broker``)
 gateway. docs/decisions/0061-a-load-balancer-is-one-broker.md gives the reasons.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+from dataclasses import replace
 from itertools import cycle, islice
+from typing import Final
 
-from raylog.gateway.leaders.routing import RouteIndex
+from raylog.gateway.broker.producer_view import MetadataClient, librdkafka_release, virtual_id
+from raylog.gateway.leaders.routing import BALANCER_BROKER, RouteIndex
 from raylog.model.client_id import named_zone
 from raylog.model.config import HostPort
 from raylog.model.ids import BALANCER_BROKER_ID, BROKER_ID_NONE, BrokerId, own_broker_id
 from raylog.model.listeners import Listener
+from raylog.model.routing import BrokerEndpoint
+
+_SPARE_IDS_SINCE: Final = (2, 16)
+"""The first librdkafka that needs spare ids. Releases before 2.14.2 would list each group once per id."""
+_IDS_WITH_SPARES: Final = 8
+"""While it has no connection, librdkafka tries another id up to every 50 ms, so a slow handshake uses several."""
+
+
+def with_spare_ids(brokers: Sequence[BrokerEndpoint], client: MetadataClient) -> Sequence[BrokerEndpoint]:
+    """Extend Metadata's broker list with ids that lead nothing, if the client needs them to survive a disconnect.
+
+    Once librdkafka has lost its connection to every broker id, it discards them all and bootstraps again. Its cache
+    still names a discarded broker as group coordinator, so group admin requests and transactional offset commits hang
+    (https://github.com/confluentinc/librdkafka/issues/5511). An id that it has not used does not count as lost.
+    """
+    if librdkafka_release(client) < _SPARE_IDS_SINCE:
+        return brokers
+    turns = range(len(brokers), _IDS_WITH_SPARES)
+    return [*brokers, *(replace(BALANCER_BROKER, broker_id=virtual_id(BALANCER_BROKER_ID, turn)) for turn in turns)]
 
 
 def balancer_address(listener: Listener, routes: RouteIndex, host: str, client_id: str) -> HostPort:

@@ -29,7 +29,7 @@ restart. A request that names one means the real broker.
 """
 
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from math import lcm
 from typing import Final, Protocol
@@ -73,7 +73,7 @@ class BrokerView:
     """The number of broker ids to advertise per zone. A zone with more brokers than this shows its real brokers."""
     partitions_per_id_min: int = 1
 
-    def brokers(self, routes: RouteIndex) -> Iterable[BrokerEndpoint]:
+    def brokers(self, routes: RouteIndex) -> Sequence[BrokerEndpoint]:
         """Return the broker list for a Metadata response.
 
         A producer that has opted in also sees each broker under extra (virtual) ids, which lets it have more requests
@@ -83,7 +83,7 @@ class BrokerView:
         if self.ids == 1 or not routes.clients_write_to_bucket:
             return routes.table.brokers
         return [
-            replace(broker, broker_id=_id(broker.broker_id, turn))
+            replace(broker, broker_id=virtual_id(broker.broker_id, turn))
             for broker in routes.table.brokers
             for turn in range(_ids(self.ids, routes.zone_sizes[broker.rack]))
         ]
@@ -111,18 +111,24 @@ def broker_view(
     ids = requested or configured
     if ids == 1:
         return _REAL_BROKERS
-    name, version = client.software
+    name, _ = client.software
     if name == _JAVA:
         is_producer = request.topics and request.allow_auto_topic_creation and not client.is_consumer
         return BrokerView(ids=ids) if is_producer else _REAL_BROKERS
-    if releases := _LIBRDKAFKA_RELEASE.findall(f"{name}-{version}"):
-        if tuple(map(int, releases[-1])) < _LIBRDKAFKA_RELEASE_MIN or not (requested or client.has_producer_id):
+    if release := librdkafka_release(client):
+        if release < _LIBRDKAFKA_RELEASE_MIN or not (requested or client.has_producer_id):
             return _REAL_BROKERS
         return BrokerView(ids=ids, partitions_per_id_min=LIBRDKAFKA_PARTITIONS_PER_ID)
     # An application that embeds librdkafka can report its own name and version, but cannot change the request's
     # version.
     is_safe = name in _TESTED_LIBRARIES or api_version >= _METADATA_OF_LIBRDKAFKA_2_11
     return BrokerView(ids=ids) if requested and is_safe else _REAL_BROKERS
+
+
+def librdkafka_release(client: MetadataClient) -> tuple[int, ...]:
+    """Return the major and minor version of the client's librdkafka, or an empty tuple if it reports none."""
+    releases = _LIBRDKAFKA_RELEASE.findall("-".join(client.software))
+    return tuple(map(int, releases[-1])) if releases else ()
 
 
 def views_for_producers(
@@ -144,7 +150,7 @@ def views_for_producers(
         # A broker often leads every second or third partition. Without the second term, some of its ids would be
         # unused.
         turn = view.partition_index + view.partition_index // lcm(own_ids, in_zone)
-        shown = _id(leader, (first + turn) % own_ids)
+        shown = virtual_id(leader, (first + turn) % own_ids)
         yield replace(
             view,
             leader_id=broker_id(shown),
@@ -158,5 +164,6 @@ def _ids(wanted: int, brokers: int) -> int:
     return max(1, wanted // brokers)
 
 
-def _id(own: BrokerId, turn: int) -> BrokerId:
+def virtual_id(own: BrokerId, turn: int) -> BrokerId:
+    """Return one of a broker's ids. Turn 0 is the real one."""
     return BrokerId(own + turn * VIRTUAL_ID_STEP)

@@ -17,6 +17,7 @@ from uuid import UUID
 from kio.schema.errors import ErrorCode
 from kio.schema.types import TopicName
 
+from raylog.gateway.broker.balancer_view import with_spare_ids
 from raylog.gateway.broker.cluster_view import partition_view
 from raylog.gateway.broker.producer_view import broker_view, views_for_producers
 from raylog.gateway.context import RequestContext
@@ -24,7 +25,7 @@ from raylog.gateway.handlers.common.topic_creation import create_topics
 from raylog.gateway.leaders.routing import RouteIndex
 from raylog.gateway.registry import handles
 from raylog.model.acls import Resource
-from raylog.model.routing import TopicRoute
+from raylog.model.routing import BrokerEndpoint, TopicRoute
 from raylog.model.topic_config import topic_name_fault
 from raylog.protocol.kafka.topics import (
     MetadataRequest,
@@ -69,20 +70,25 @@ async def metadata(context: RequestContext, request: MetadataRequest) -> Metadat
         if made >= _STEP_PARTITIONS:
             made = 0
             await context.services.clock.sleep(0)
-    brokers = tuple(
-        MetadataResponseBroker(node_id=broker_id(one.broker_id), host=at.host, port=i32(at.port), rack=one.rack)
-        for one in view.brokers(routes)
-        for at in [context.address_of(one)]
-    )
     operations = context.allowed(Resource.CLUSTER, is_asked=request.include_cluster_authorized_operations)
     return MetadataResponse(
         throttle_time=NO_THROTTLE,
-        brokers=brokers,
+        brokers=_brokers(context, view.brokers(routes)),
         cluster_id=routes.table.cluster_id,
         controller_id=broker_id(routes.table.controller_broker),
         topics=tuple(topics),
         cluster_authorized_operations=operations,
         error_code=ErrorCode.none,
+    )
+
+
+def _brokers(context: RequestContext, brokers: Sequence[BrokerEndpoint]) -> tuple[MetadataResponseBroker, ...]:
+    if context.client.listener.is_load_balanced:
+        brokers = with_spare_ids(brokers, context.client)
+    return tuple(
+        MetadataResponseBroker(node_id=broker_id(one.broker_id), host=at.host, port=i32(at.port), rack=one.rack)
+        for one in brokers
+        for at in [context.address_of(one)]
     )
 
 

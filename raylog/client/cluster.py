@@ -17,6 +17,7 @@ from raylog.client.connection import ClosedError, Servers, check_connection
 from raylog.client.tokens import librdkafka_obtains_tokens, token_and_expiry, uses_token
 from raylog.model.config import HostPort
 from raylog.model.errors import InvalidError, RaylogError, RetryError
+from raylog.model.ids import BALANCER_BROKER_ID
 from raylog.source.login import TOKEN_URL
 
 if TYPE_CHECKING:
@@ -137,11 +138,14 @@ class Cluster(Servers):
     def describe(self) -> "DescribeClusterResult":
         """Return the cluster's id, its controller, and its brokers with their zones."""
         asked: Future[DescribeClusterResult] = self.admin.describe_cluster(request_timeout=self.timeout_s)
-        return self.result(asked)
+        described = self.result(asked)
+        # A load-balanced listener has one broker. Its other ids are spares.
+        described.nodes = [node for node in described.nodes if node.id == BALANCER_BROKER_ID] or described.nodes
+        return described
 
     def each_broker(self, metadata: "ClusterMetadata") -> "list[Cluster]":
-        """Return one ``Cluster`` per broker, each of which sends its requests to that broker."""
-        return [replace(self, bootstrap=address) for address in addresses_of(metadata).values()]
+        """Return one ``Cluster`` per broker address, each of which sends its requests to that broker."""
+        return [replace(self, bootstrap=address) for address in dict.fromkeys(addresses_of(metadata).values())]
 
     def result(self, future: "Future[T]", what: str = "") -> T:
         """Return the future's result, or raise its error as a RaylogError whose subject is ``what``."""

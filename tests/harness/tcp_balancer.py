@@ -17,9 +17,19 @@ class TcpBalancer(socketserver.ThreadingTCPServer):
         self.address = f"127.0.0.1:{self.server_address[1]}"
         self.ports: list[int] = []
         """The backends for new connections. Replacing the list does not affect open connections."""
-        self.connected: list[int] = []
-        """The backend of each open connection."""
+        self._backends: dict[socket.socket, int] = {}
         self._turns = count()
+
+    @property
+    def connected(self) -> list[int]:
+        """The backend of each open connection."""
+        return list(self._backends.values())
+
+    def disconnect(self) -> None:
+        """Close all open connections."""
+        for client in list(self._backends):
+            with suppress(OSError):
+                client.shutdown(socket.SHUT_RDWR)
 
     def __enter__(self) -> "TcpBalancer":
         threading.Thread(target=self.serve_forever, args=(0.02,), daemon=True).start()
@@ -34,12 +44,12 @@ class TcpBalancer(socketserver.ThreadingTCPServer):
             return
         port = ports[next(self._turns) % len(ports)]
         with suppress(OSError), socket.create_connection(("127.0.0.1", port)) as backend:
-            self.connected.append(port)
+            self._backends[request] = port
             requests = threading.Thread(target=_copy, args=(request, backend))
             requests.start()
             _copy(backend, request)
             requests.join()
-            self.connected.remove(port)
+            del self._backends[request]
 
 
 def _copy(source: socket.socket, target: socket.socket) -> None:

@@ -44,8 +44,7 @@ def admin(bucket: S3Server) -> Iterator[AdminClient]:
     with haproxy.running(_NODES):
         cluster.start(bucket, fast_wal=None, config=_CONFIG)
         network.cut(_CLIENT, _NODES)
-        # After bootstrapping again, librdkafka waits for a cached coordinator that it has discarded (its issue 5511).
-        yield AdminClient({"bootstrap.servers": haproxy.ADDRESS, "metadata.recovery.strategy": "none"})
+        yield AdminClient({"bootstrap.servers": haproxy.ADDRESS})
     for name in _NODES:  # their disks keep the logs
         host.kill(name)
     network.heal()
@@ -71,11 +70,14 @@ def test_clients_continue_through_one_address_while_nodes_change(bucket: S3Serve
         clients.finish()
         _record_committed_offsets(admin, journal, clients.groups)
         read_all(Place(haproxy.ADDRESS), journal, _PARTS, _WAIT_S_MAX)
+        for group, workload in clients.transaction_groups.items():
+            _assert_offset_of_last_transaction(admin, group, workload)
 
     assert not anomalies(journal.path)
+    groups = [*clients.groups, *clients.transaction_groups]
     for workload in clients.all:
         # librdkafka leaves share groups out of its list.
-        expected = clients.groups if "librdkafka" in workload.name else [*clients.groups, SHARE_GROUP]
+        expected = groups if "librdkafka" in workload.name else [*groups, SHARE_GROUP]
         assert {tuple(sorted(listing)) for listing in workload.listings} == {tuple(sorted(expected))}, workload.name
 
 
@@ -89,6 +91,11 @@ class Clients:
     @property
     def groups(self) -> list[str]:
         return [workload.name for workload in self.all]
+
+    @property
+    def transaction_groups(self) -> dict[str, Workload]:
+        """The groups whose offsets are committed in transactions."""
+        return {f"{one.name}-transactions": one for one in self.all if "librdkafka" in one.name}
 
     def wait_until(self, what: str, condition: Callable[[], bool]) -> None:
         self._wait_for(what, lambda: [] if condition() else [what])
@@ -180,6 +187,12 @@ def _create_topics(admin: AdminClient, journal: Journal) -> None:
 def _member_hosts(admin: AdminClient, groups: list[str]) -> set[str]:
     described = admin.describe_consumer_groups(groups).values()
     return {member.host.removeprefix("/") for group in described for member in group.result().members}
+
+
+def _assert_offset_of_last_transaction(admin: AdminClient, group: str, workload: Workload) -> None:
+    last = max(int(value.rpartition("-")[2]) for part, value in workload.acknowledged if part.topic == "transactional")
+    listed = admin.list_consumer_group_offsets([ConsumerGroupTopicPartitions(group)], require_stable=True)
+    assert [one.offset for one in listed[group].result().topic_partitions] == [last]
 
 
 def _record_committed_offsets(admin: AdminClient, journal: Journal, groups: list[str]) -> None:

@@ -4,6 +4,7 @@ Each library has a program in tests/interop, with the arguments ``BOOTSTRAP NAME
 
 - An idempotent and a transactional producer each write a record to every partition of the topic with that name. Record
   N has the value ``NAME-N`` and goes to partition N modulo 3. Every third transaction is aborted.
+- With librdkafka, each transaction also commits its last N as an offset of the group ``NAME-transactions``.
 - Two members of the group NAME poll both topics and commit their offsets.
 - An admin client lists the groups.
 

@@ -5,7 +5,7 @@ import uuid
 from contextlib import ExitStack, closing, contextmanager
 
 import pytest
-from confluent_kafka import Consumer, Producer
+from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewPartitions, NewTopic
 from kio.schema.errors import ErrorCode
 
@@ -126,6 +126,25 @@ def test_every_gateway_shows_the_same_single_broker(site, topic, zone):
     assert {part.leader_id for part in metadata.topics[0].partitions} < {one.node_id for one in metadata.brokers}
 
 
+@pytest.mark.parametrize(
+    ("name", "version", "ids"),
+    [
+        ("librdkafka", "2.16.0", 8),
+        ("confluent-kafka-go", "2.16.0", 8),
+        ("confluent-kafka-python", "2.16.0-rdkafka-2.15.1", 1),
+        ("librdkafka", "2.3.0", 1),
+        ("apache-kafka-java", "4.1.0", 1),
+    ],
+)
+def test_only_recent_librdkafka_sees_spare_ids(site, topic, name, version, ids):
+    for connection in site.connections():
+        connection.ask(API_VERSIONS, 3, "ApiVersions", client_software_name=name, client_software_version=version)
+        metadata = metadata_of(connection, topic)
+        assert [f"{one.host}:{one.port}" for one in metadata.brokers] == [site.bootstrap] * ids
+        assert len({one.node_id for one in metadata.brokers}) == ids
+        assert {part.leader_id for part in metadata.topics[0].partitions} == {BALANCER_BROKER_ID}
+
+
 def test_a_subnet_selects_the_zones_address(site, topic):
     set_config(site, "broker", str(BALANCER_BROKER_ID), "raylog.zone.subnets", "east=127.0.0.0/8")
     try:
@@ -183,8 +202,8 @@ def test_virtual_broker_ids_share_the_balancers_address(tmp_path, make_topic):
         with SteadyProducer(site.bootstrap, topic, numbers, pause_s=0.02, **{"client.id": "brokers=3"}) as producer:
             producer.advance(10)
             metadata = producer._producer.list_topics(topic, PATIENCE_S)
-        assert [f"{one.host}:{one.port}" for one in metadata.brokers.values()] == [site.bootstrap] * 3
-        assert {part.leader for part in metadata.topics[topic].partitions.values()} == metadata.brokers.keys()
+        assert {f"{one.host}:{one.port}" for one in metadata.brokers.values()} == {site.bootstrap}
+        assert {part.leader for part in metadata.topics[topic].partitions.values()} == set(sorted(metadata.brokers)[:3])
         assert_exactly_what_was_acknowledged(site.bootstrap, topic, producer.acknowledged, numbers)
 
 
@@ -225,6 +244,42 @@ def test_a_transaction_continues_on_other_gateways(site, topic):
         end(PATIENCE_S)
     found = until(lambda: len(read := read_all(site.bootstrap, topic)) == 3 and read, "the markers are written")
     assert found == {index: [b"committed"] for index in range(3)}
+
+
+def committed_offsets(admin, group):
+    """Return a group's offsets, or None if the request was sent on a closed connection."""
+    try:
+        listed = admin.list_consumer_group_offsets([ConsumerGroupTopicPartitions(group)])[group].result(PATIENCE_S)
+    except KafkaException as error:
+        if error.args[0].code() != KafkaError._TRANSPORT:
+            raise
+        return None
+    return [part.offset for part in listed.topic_partitions]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("fault", ["disconnect", "kill"])
+def test_default_librdkafka_keeps_its_group_coordinator_through_repeated_faults(site, topic, fault):
+    settings = {"bootstrap.servers": site.bootstrap}
+    admin, producer = AdminClient(settings), Producer({**settings, "transactional.id": topic})
+    producer.init_transactions(PATIENCE_S)
+    with closing(Consumer({**settings, "group.id": topic, "enable.auto.commit": False})) as consumer:
+        consumer.assign([TopicPartition(topic, 0, 0)])
+        group = consumer.consumer_group_metadata()
+        for number in range(4):
+            if number and fault == "kill":
+                site.kill(number - 1)
+            elif number:
+                site.balancer.disconnect()
+            producer.begin_transaction()
+            producer.produce(topic, b"%d" % number, partition=0)
+            assert producer.flush(PATIENCE_S) == 0
+            producer.send_offsets_to_transaction([TopicPartition(topic, 0, number)], group, PATIENCE_S)
+            producer.commit_transaction(PATIENCE_S)
+            assert until(lambda: consumer.poll(0.05), "the record is consumed").value() == b"%d" % number
+            until(lambda at=number: committed_offsets(admin, topic) == [at], "the offset is committed")
+    assert admin.describe_consumer_groups([topic])[topic].result(PATIENCE_S).coordinator.id == BALANCER_BROKER_ID
+    assert [one.group_id for one in admin.list_consumer_groups().result(PATIENCE_S).valid].count(topic) == 1
 
 
 def test_a_share_member_regains_its_records_although_its_previous_gateway_never_releases_them(site, topic):
@@ -302,4 +357,5 @@ def test_raylogs_commands_work_through_the_load_balancer(site, topic, capfd):
     assert site.cluster.leader_of(topic, 0) == target
     facts = gather_cluster_facts(site.client, metrics=[], seconds=0)
     assert not facts.unseen
+    assert len(facts.brokers) == len(site.client.each_broker(site.client.metadata())) == 1
     assert facts.broker_settings["advertised.listeners"] == f"OUTSIDE://{site.bootstrap}"

@@ -9,6 +9,7 @@ import sys
 import threading
 import time
 import traceback
+from contextlib import closing
 
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
@@ -29,12 +30,15 @@ def produce(connection, name, topic, stopping):
     producer = Producer(connection | ({"transactional.id": name} if is_transactional else {"enable.idempotence": True}))
     if is_transactional:
         producer.init_transactions()
+        group = group_metadata(connection, f"{name}-transactions")
     for round_number in itertools.count(1):
         if stopping.wait(PAUSE_S):
             break
         if is_transactional:
             producer.begin_transaction()
         offsets = write_round(producer, name, topic, round_number * PARTITIONS)
+        if is_transactional:
+            producer.send_offsets_to_transaction([TopicPartition(topic, 0, max(offsets))], group)
         if is_transactional and round_number % ABORT_EVERY == 0:
             producer.abort_transaction()
             for number in offsets:
@@ -45,6 +49,11 @@ def produce(connection, name, topic, stopping):
         for number, offset in offsets.items():
             report("ack", topic, number, -1 if offset is None else offset)
     report("finished", topic)
+
+
+def group_metadata(connection, group):
+    with closing(Consumer({**connection, "group.id": group})) as consumer:
+        return consumer.consumer_group_metadata()
 
 
 def write_round(producer, name, topic, first):
