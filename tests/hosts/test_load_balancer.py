@@ -161,7 +161,9 @@ def _drain_node(clients: Clients) -> None:
     host.run(cluster.HEAD, f"raylog drain {network.ADDRESSES[_DRAINED]}")
     clients.wait_until("the drained node is not ready", lambda: not haproxy.server(_DRAINED).is_up)
     clients.wait_until("clients have left the drained node", lambda: not haproxy.server(_DRAINED).connections)
-    assert "code: 503" in haproxy.down_reason(_DRAINED)
+    # HAProxy logs only its last check, and a quick drain may have stopped the gateway by then.
+    reason = haproxy.down_reason(_DRAINED)
+    assert "code: 503" in reason or "Connection refused" in reason
     host.kill(_DRAINED)
     clients.wait_for_progress()
 
