@@ -1,7 +1,7 @@
 """One ``raylog serve`` of a run: a simulated cluster that may be a branch or a follower, and that can be stopped."""
 
 import asyncio
-from collections.abc import Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine
 from functools import partial
 from typing import Any
 
@@ -38,6 +38,8 @@ class _BranchAwareRoles(Roles):
 class Deployment(SimCluster):
     roles_class = _BranchAwareRoles
     is_stopped = False
+    before_leader_stop: Callable[[LeaderId], Awaitable[None]] | None = None
+    """Awaited between the controller's decision to stop a leader and the stop, as if the launcher were slow."""
 
     def gateway_address(self, index: int) -> tuple[str, int]:
         """The same for every deployment on one bucket, so that links find their source again."""
@@ -50,6 +52,11 @@ class Deployment(SimCluster):
     def pause(self, process: Process, seconds: float) -> None:
         if process in self.everyone:
             super().pause(process, seconds)
+
+    async def end_leader(self, leader_id: LeaderId) -> None:
+        if self.before_leader_stop is not None:
+            await self.before_leader_stop(leader_id)
+        await super().end_leader(leader_id)
 
     async def stop(self, *, in_order: bool) -> None:
         """As ``raylog stop``, or as ``kill -9`` of every process."""

@@ -121,7 +121,7 @@ MUTATIONS = {
         "moving_coordinator", 4, f"is partial|{_DAMAGE}", ((Source, "assign_moving", _returns(None)),)
     ),
     "idle_coordinators_finish_their_transactions": Mutation(
-        "", 39, "stalls", ((IdleStop, "ask_for_restart", _resolves_to(None)),)
+        "idle_coordinator", 0, "stalls", ((IdleStop, "ask_for_restart", _resolves_to(None)),)
     ),
     "a_backup_is_repaired_at_its_first_start": Mutation(
         "backup_after_a_crash", 3, "stalls", ((first_start, "repair_backup", _resolves_to(None)),)

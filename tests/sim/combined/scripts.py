@@ -4,7 +4,7 @@ rest."""
 from collections.abc import Awaitable, Callable
 from typing import NamedTuple
 
-from tests.sim.combined import backups, branches, copies, mistakes, steps, topics
+from tests.sim.combined import backups, branches, copies, idle_leaders, mistakes, steps, topics
 from tests.sim.combined.estate import Estate
 from tests.sim.combined.features import Feature as F
 from tests.sim.combined.site import Site
@@ -41,6 +41,7 @@ SCRIPTS = {
     "detached_parent": _script({F.DETACH, F.RESTORE}, branches.branch, mistakes.replace_parent),
     "idle_restore": _script({F.RESTORE, F.IDLE_LEADERS}, topics.delete_and_restore),
     "idle_deletion": _script({F.RESTORE, F.IDLE_LEADERS}, topics.delete),
+    "idle_coordinator": _script({F.RESTORE, F.IDLE_LEADERS, F.TRANSACTIONS}, idle_leaders.abandon_a_transaction),
     "moving_restore": _script({F.MOVES}, topics.delete_and_restore),
     "moving_coordinator": _script({F.MOVES, F.TRANSACTIONS, F.HISTORY}, branches.branch_from_the_past),
     "wrong_clock": _script({F.STORE_CLOCK, F.RESTORE}, topics.delete_and_restore),

@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import NamedTuple
 
-from tests.sim.combined import backups, branches, copies, mistakes, topics
+from tests.sim.combined import backups, branches, copies, idle_leaders, mistakes, topics
 from tests.sim.combined.estate import Estate
 from tests.sim.combined.features import Feature as F
 from tests.sim.combined.past import can_name_moments
@@ -57,6 +57,10 @@ def _owns_topics(estate: Estate, site: Site) -> bool:
     return not site.is_copying and bool(site.topics) and not estate.children(site, Bond.LINK)
 
 
+def _has_dedicated_topic(estate: Estate, site: Site) -> bool:
+    return not site.is_copying and any(topic.is_dedicated for topic in site.topics.values())
+
+
 def _is(bond: Bond) -> Callable[[Estate, Site], bool]:
     return lambda estate, site: site.bond is bond
 
@@ -87,6 +91,7 @@ STEPS = (
     Step(topics.delete, {F.RESTORE}, _owns_topics, 0.4),
     Step(topics.delete_and_restore, {F.RESTORE}, _owns_topics, 1.5),
     Step(topics.restore_past, {F.RESTORE}, lambda estate, site: can_name_moments(site) and _owns_topics(estate, site)),
+    Step(idle_leaders.abandon_a_transaction, {F.IDLE_LEADERS, F.TRANSACTIONS, F.RESTORE}, _has_dedicated_topic, 0),
     Step(mistakes.serve_with_parents_wal, {F.MISTAKES}, _can_fork),
     Step(mistakes.reuse_branch_path, {F.MISTAKES}, _is_childless_branch),
     Step(mistakes.copy_onto_another_cluster, {F.MISTAKES, F.BACKUPS}, _always),

@@ -53,17 +53,31 @@ class Writer(transactions.Producer):
         except transactions.Lost:
             self._producer = None
 
+    async def abandon_transaction(self, parts: list[Part]) -> None:
+        """Write one record to each partition and leave the transaction open, as a producer that crashes does."""
+        with suppress(transactions.Lost):
+            if self._producer is None:
+                await self._init()
+            transaction = await self._begin_transaction(parts)
+            self._world.trace.event("tx-abandoned", [write.value for write in transaction.writes])
+        self._producer = None
+        self._client.hang_up()
+
     async def _init(self) -> None:
         if self._id is not None:  # the first such request creates the coordinators' topic
             await self._until_answered(transactions.FIND_COORDINATOR, "FindCoordinator", key=self._id, key_type=1)
         await super()._init()
 
-    async def _write_transaction(self, parts: list[Part]) -> None:
-        clock, transaction = self._world.clock, Transaction()
+    async def _begin_transaction(self, parts: list[Part]) -> Transaction:
+        transaction = Transaction()
         if not self._dialect.raises_epoch:
             await self._announce(parts, transactions.Transaction(producer=self._id, number=0))
         for part in parts:
             transaction.writes.append(await self._write_one(part, transaction))
+        return transaction
+
+    async def _write_transaction(self, parts: list[Part]) -> None:
+        clock, transaction = self._world.clock, await self._begin_transaction(parts)
         if self._client.rng.random() < 0.3:
             await self._client.rest(2.0)  # so that forks and cleanings meet open transactions
         is_commit = self._client.rng.random() < 0.7
