@@ -161,17 +161,19 @@ class Client(FetchClient, MetadataClient, Protocol):
         ...
 
 
-@dataclass(slots=True, eq=False)
 class RequestContext:
     """The context of one request. It is discarded once the response has been built."""
 
-    services: GatewayServices
-    client: Client
-    head: RequestHead
-    frame: Buffer
-    """The request as received, with its header but without the length prefix."""
-    passed_to: LeaderId | None = None
-    """The leader to which the frame was forwarded unchanged, if any."""
+    __slots__ = ("client", "frame", "head", "passed_to", "services")
+
+    def __init__(self, services: GatewayServices, client: Client, head: RequestHead, frame: Buffer) -> None:
+        self.services = services
+        self.client = client
+        self.head = head
+        self.frame = frame
+        """The request as received, with its header but without the length prefix."""
+        self.passed_to: LeaderId | None = None
+        """The leader to which the frame was forwarded unchanged, if any."""
 
     @property
     def routes(self) -> RouteFollower:

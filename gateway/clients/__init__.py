@@ -5,7 +5,7 @@
 - ``connection`` dispatches requests to their handlers and sends the responses.
 - ``gates`` applies backpressure, and blocks requests from unauthenticated clients.
 - ``quotas`` enforces byte-rate quotas across all gateways of a node.
-- ``answers`` encodes responses and keeps them in order. ``api_errors`` maps error codes to ones that the client
-  expects.
+- ``answers`` encodes responses, and ``response_queue`` keeps them in order.
+- ``api_errors`` maps error codes to ones that the client expects.
 - ``client_log`` limits how many log lines clients can cause.
 """

@@ -1,16 +1,9 @@
-"""Encodes a connection's responses with error codes that the client expects, and keeps them in request order.
+"""Encodes a handler's response for a client, with the error codes that the client's API version expects."""
 
-Handlers may finish in any order. Each request has an entry in a queue, and completed entries are sent from the front of
-the queue. A request without a response (acks=0) also keeps its entry until it completes, so that its bytes count as in
-flight and later responses stay in order.
-"""
-
-import asyncio
 import math
-from collections import deque
 from collections.abc import Mapping, Sequence
 from collections.abc import Set as AbstractSet
-from dataclasses import dataclass, fields, is_dataclass, replace
+from dataclasses import fields, is_dataclass, replace
 from typing import Any, Final
 
 from kio.schema.errors import ErrorCode
@@ -80,61 +73,3 @@ def encode_throttled(head: RequestHead, response: Response, throttle_s: float) -
         entity = translate_errors(head.api_key, head.api_version, entity)[0]
     throttled = replace(entity, throttle_time=ms(math.ceil(throttle_s * 1000)))
     return encode_response(head.correlation_id, throttled, head.api_version)
-
-
-@dataclass(slots=True, eq=False)
-class PendingResponse:
-    """The queue entry of a request whose response has not been sent yet."""
-
-    api: Api
-    head: RequestHead
-    size_bytes: int
-    """The size of the request."""
-    received_s: float
-    batches: int = 0
-    """The number of record batches in the request."""
-    buffers: Sequence[Part] | None = None
-    """The encoded response. None until it is ready, and empty if the request gets no response."""
-    response: asyncio.Future[Any] | None = None
-    """The future of the leader's response, if the request was forwarded to a leader."""
-    throttled_until_s: float = 0.0
-    """If the request exceeded the client's quota, the time until which the connection is not read."""
-
-
-class ResponseQueue(deque[PendingResponse]):
-    """The pending responses of one connection, in request order. Modify it only through the methods defined here."""
-
-    __slots__ = ("size_bytes",)
-
-    def __init__(self) -> None:
-        self.size_bytes = 0
-        """The total size of the requests in the queue."""
-
-    def add(self, pending: PendingResponse) -> None:
-        self.append(pending)
-        self.size_bytes += pending.size_bytes
-
-    def take_ready(self) -> list[PendingResponse]:
-        """Remove the responses that can be sent now, and return them in order."""
-        ready = []
-        while self and self[0].buffers is not None:
-            first = self.popleft()
-            self.size_bytes -= first.size_bytes
-            ready.append(first)
-        return ready
-
-    def blocking(self, api_key: int, since_s: float) -> list[PendingResponse]:
-        """Return the overdue requests of one API that cause head-of-line blocking on this connection.
-
-        A request is overdue if it arrived by ``since_s`` and is still unfinished. It blocks if a later request of the
-        same API has a response ready to send.
-        """
-        if not self or self[0].received_s > since_s:
-            return []
-        own = [pending for pending in self if pending.api.key == api_key]
-        last = max((place for place, pending in enumerate(own) if pending.buffers is not None), default=0)
-        return [pending for pending in own[:last] if pending.buffers is None and pending.received_s <= since_s]
-
-    def clear(self) -> None:
-        super().clear()
-        self.size_bytes = 0

@@ -1,13 +1,12 @@
 """One client connection. Requests are handled concurrently, and responses are sent in request order.
 
-- The connection uses ``answers`` to order responses. It uses ``gates`` to decide when to read the socket, and which
+- The connection uses ``response_queue`` to order responses, and ``gates`` to decide when to read the socket and which
   requests to serve before authentication. The server terminates TLS, so the connection sees only plaintext.
 - As in Kafka, malformed input or an unsupported API or version closes the connection. No client input can raise an
   exception into the event loop or reach another connection.
 """
 
 import asyncio
-import inspect
 from collections.abc import Awaitable, Callable, Coroutine, Set
 from dataclasses import dataclass, field
 from functools import partial
@@ -26,10 +25,11 @@ from raylog.gateway.authentication.mechanisms import (
 )
 from raylog.gateway.authentication.tls import certificate_user
 from raylog.gateway.broker.connection_zone import ConnectionZone
-from raylog.gateway.clients.answers import BUFFERS, PendingResponse, ResponseQueue, encode_for_client, encode_throttled
+from raylog.gateway.clients.answers import BUFFERS, encode_for_client, encode_throttled
 from raylog.gateway.clients.client_log import ClientLog
 from raylog.gateway.clients.gates import LoginGate, ReadingRule
 from raylog.gateway.clients.quotas import QuotaUsage
+from raylog.gateway.clients.response_queue import PendingResponse, ResponseQueue
 from raylog.gateway.clients.shedding import SheddingRule
 from raylog.gateway.context import GatewayServices, RequestContext
 from raylog.gateway.fetch.fetching import FETCH_KEY
@@ -416,7 +416,7 @@ class ClientConnection(FrameProtocol):
         if isinstance(response, asyncio.Future):
             pending.response = response
             response.add_done_callback(partial(self._done, pending, context))
-        elif inspect.iscoroutine(response):
+        elif isinstance(response, Coroutine):
             self._run(pending, context, response)
         else:
             assert not isinstance(response, Awaitable)

@@ -19,7 +19,7 @@ from typing import Final
 
 from raylog.gateway.authentication.logins import SaslMechanisms
 from raylog.gateway.authentication.mechanisms import SASL_AUTHENTICATE, SaslAuthenticator, Session
-from raylog.gateway.clients.answers import ResponseQueue
+from raylog.gateway.clients.response_queue import ResponseQueue
 from raylog.model.limits import GatewayLimits
 
 

@@ -28,22 +28,25 @@ from uuid import UUID
 from kio.schema.errors import ErrorCode
 
 from raylog.gateway.context import RequestContext
+from raylog.gateway.handlers.common.produce_forwarding import (
+    accept_batch,
+    count_linked,
+    forward_frame,
+    forward_single_topic,
+    hold_if_over,
+    writable_topic,
+)
 from raylog.gateway.handlers.common.timeouts import TIMEOUT_MS_MIN, leader_timeout_ms
-from raylog.gateway.leaders.budget import Budget
 from raylog.gateway.leaders.leader_channel import Lane
-from raylog.gateway.leaders.router import Router, regrouped, unanswered_code, wait_for_stragglers
-from raylog.gateway.leaders.routing import RouteIndex
+from raylog.gateway.leaders.router import regrouped, unanswered_code, wait_for_stragglers
 from raylog.gateway.leaders.uploader import Uploader
 from raylog.gateway.registry import CloseConnection, handles
 from raylog.model.buffers import Buffer
 from raylog.model.errors import RetryError, StaleRouteError, UnansweredError
 from raylog.model.ids import LeaderId
 from raylog.model.links import LINK
-from raylog.model.routing import TopicRoute
 from raylog.model.tasks import discard_result
-from raylog.model.topic_config import TopicConfig
-from raylog.protocol.batch import BatchHeader
-from raylog.protocol.batch_checks import RecordsError, accept
+from raylog.protocol.batch_checks import RecordsError
 from raylog.protocol.kafka.records import (
     PartitionProduceData,
     PartitionProduceResponse,
@@ -53,7 +56,7 @@ from raylog.protocol.kafka.records import (
     TopicProduceResponse,
 )
 from raylog.protocol.refusals import refusal, refused
-from raylog.protocol.topic_produce import PRODUCE, ProducePart, TopicProduce
+from raylog.protocol.topic_produce import PRODUCE, TopicProduce
 from raylog.protocol.values import NO_THROTTLE, i16, ms, records, to_ms, topic_name
 from raylog.protocol.wire import read_request, read_response
 from raylog.storage.upload import UploadBatch
@@ -129,7 +132,7 @@ def produce(
     context: RequestContext, asked: ProduceRequest | TopicProduce
 ) -> ProduceResponse | asyncio.Future[Buffer] | Coroutine[Any, Any, ProduceResponse | None]:
     if isinstance(asked, TopicProduce):
-        passed = _forward_single_topic(context, asked)
+        passed = forward_single_topic(context, asked)
         if passed is not None:
             return passed
     request: ProduceRequest = read_request(context.frame, context.head) if isinstance(asked, TopicProduce) else asked
@@ -140,8 +143,8 @@ def produce(
     if len(parts.by_leader) == 1 and not parts.refused and parts.is_unchanged and request.acks != 0:
         (leader_id,) = parts.by_leader
         if not parts.is_behind_uploads(context.services.uploader, leader_id):
-            response = _forward_frame(context, leader_id, to_ms(request.timeout) / 1000, may_repeat=parts.is_idempotent)
-            _count_linked(context, response, parts.linked_bytes.get(leader_id, 0))
+            response = forward_frame(context, leader_id, to_ms(request.timeout) / 1000, may_repeat=parts.is_idempotent)
+            count_linked(context, response, parts.linked_bytes.get(leader_id, 0))
             return response
     sent = []
     for leader_id, pairs in parts.by_leader.items():
@@ -157,67 +160,15 @@ def produce(
                 may_leave_early=parts.may_leave_early,
             )
         )
-        _count_linked(context, sent[-1].response, parts.linked_bytes.get(leader_id, 0))
+        count_linked(context, sent[-1].response, parts.linked_bytes.get(leader_id, 0))
     return _merge_responses(context, request, sent, parts.refused, {}, needs_response=request.acks != 0)
-
-
-def _forward_single_topic(context: RequestContext, asked: TopicProduce) -> asyncio.Future[Buffer] | None:
-    """Forward a request for one topic and one leader unchanged. Return None if this fast path does not apply."""
-    services, shape = context.services, asked.shape
-    router, routes = services.leaders.router, services.leaders.routes.index
-    route = _route(router, shape.topic)
-    if not isinstance(route, TopicRoute) or shape.timeout_s * 1000 < TIMEOUT_MS_MIN:
-        return None
-    leader_id = _only_leader(routes, route, asked.parts)
-    if leader_id is None or services.uploader.is_busy(leader_id):
-        return None
-    crosses = router.is_in_other_zone(leader_id)
-    if crosses and services.produce_paths.would_upload(route, len(context.frame)):
-        return None
-    settings, now_ms, is_idempotent = routes.settings(route), services.clock.wall_ms(), True
-    try:
-        for part in asked.parts:
-            records, header = _accept(part.records, settings, shape.api_version, now_ms)
-            if records is not part.records:
-                return None
-            is_idempotent &= header.producer_id >= 0
-    except RecordsError:
-        return None
-    if crosses:
-        services.produce_paths.count_direct(route, len(context.frame), context.client_id)
-    response = _forward_frame(context, leader_id, shape.timeout_s, may_repeat=is_idempotent)
-    if LINK in route.configs:
-        _count_linked(context, response, sum([len(part.records) for part in asked.parts]))
-    return response
-
-
-def _only_leader(routes: RouteIndex, route: TopicRoute, parts: Sequence[ProducePart]) -> LeaderId | None:
-    """Return the common leader of these partitions, or None if their leaders differ or one is unavailable."""
-    only = None
-    for part in parts:
-        error, leader_id = routes.leader_of(route, part.index)
-        if error or only not in (None, leader_id):
-            return None
-        only = leader_id
-    return only
-
-
-def _forward_frame(
-    context: RequestContext, leader_id: LeaderId, timeout_s: float, *, may_repeat: bool
-) -> asyncio.Future[Buffer]:
-    router = context.services.leaders.router
-    router.raise_if_stuck(leader_id, Lane.PRODUCE)
-    response = router.send_frame(leader_id, context.frame, timeout_s=timeout_s, may_repeat=may_repeat)
-    context.passed_to = leader_id
-    _hold_if_over(context, router.budget(leader_id))
-    return response
 
 
 def _split_by_leader(context: RequestContext, request: ProduceRequest) -> _SplitRequest:
     router, paths = context.router, context.services.produce_paths
     parts = _SplitRequest(is_unchanged=to_ms(request.timeout) >= TIMEOUT_MS_MIN)
     for topic in request.topic_data:
-        route = _route(router, _topic_key(topic))
+        route = writable_topic(router, _topic_key(topic))
         if isinstance(route, ErrorCode):
             parts.refused += (_Refusal(topic, part.index, route) for part in topic.partition_data)
             continue
@@ -228,7 +179,7 @@ def _split_by_leader(context: RequestContext, request: ProduceRequest) -> _Split
                 parts.refused.append(_Refusal(topic, part.index, error))
                 continue
             try:
-                accepted, header = _accept(part.records, settings, context.head.api_version, now_ms)
+                accepted, header = accept_batch(part.records, settings, context.head.api_version, now_ms)
             except RecordsError as refused:
                 parts.refused.append(_Refusal(topic, part.index, refused.error_code, str(refused)))
                 continue
@@ -246,22 +197,6 @@ def _split_by_leader(context: RequestContext, request: ProduceRequest) -> _Split
                     parts.uploads.setdefault(leader_id, []).append((len(pairs), batch))
             pairs.append((topic, part))
     return parts
-
-
-def _accept(records: Buffer | None, settings: TopicConfig, version: int, now_ms: int) -> tuple[Buffer, BatchHeader]:
-    """Validate a produced batch against the topic's settings. Return the batch, corrected if needed, and its header."""
-    bytes_max, keeps_times = settings.max_message_bytes, not settings.log_append_time
-    return accept(records, max_batch_bytes=bytes_max, api_version=version, now_ms=now_ms, keeps_times=keeps_times)
-
-
-def _route(router: Router, topic: _Key) -> TopicRoute | ErrorCode:
-    """Return the topic with that name or id, or the error if nothing may be produced to it."""
-    route = router.topic(topic) if isinstance(topic, str) else router.topic_by_id(topic)
-    if route is None:
-        return ErrorCode.unknown_topic_or_partition if isinstance(topic, str) else ErrorCode.unknown_topic_id
-    if route.internal:
-        return ErrorCode.invalid_topic_exception  # only coordinators may write here, as they must parse every record
-    return route
 
 
 @dataclass(frozen=True, slots=True)
@@ -328,7 +263,7 @@ def _forward(
     except StaleRouteError as error:
         response = error
     else:
-        _hold_if_over(context, context.router.budget(leader_id))
+        hold_if_over(context, context.router.budget(leader_id))
     return _LeaderRequest(leader_id, pairs, response, is_last, is_sent)
 
 
@@ -420,7 +355,7 @@ def _merge_or_redirect(
 
 
 def _successor(context: RequestContext, topic: _Key, index: int, leader_id: LeaderId) -> LeaderId | None:
-    route = _route(context.router, topic)
+    route = writable_topic(context.router, topic)
     return None if isinstance(route, ErrorCode) else context.router.successor(route, index, leader_id)
 
 
@@ -450,18 +385,3 @@ def _topic_key(topic: TopicProduceData | TopicProduceResponse) -> _Key:
 
 def _code_of(error: RetryError | StaleRouteError) -> ErrorCode:
     return ErrorCode.request_timed_out if isinstance(error, UnansweredError) else unanswered_code(error)
-
-
-def _count_linked(context: RequestContext, response: asyncio.Future[Buffer] | StaleRouteError, size_bytes: int) -> None:
-    """Count bytes in flight to linked topics. Exceeding their budget pauses only the clients that write to them."""
-    if size_bytes and not isinstance(response, StaleRouteError):
-        linked = context.services.linked
-        linked.take(size_bytes)
-        response.add_done_callback(lambda _: linked.give_back(size_bytes))
-        _hold_if_over(context, linked)
-
-
-def _hold_if_over(context: RequestContext, budget: Budget) -> None:
-    """Stop reading from this client while the budget is over its limit."""
-    if budget.is_over:
-        context.client.hold(budget)

@@ -10,9 +10,9 @@
 import asyncio
 import contextlib
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass
 from enum import StrEnum
 from functools import partial
+from typing import Final
 
 from kio.schema.offset_for_leader_epoch.v4.request import OffsetForLeaderEpochRequest
 
@@ -28,8 +28,8 @@ from raylog.protocol.frame_memory import GREETING_ID, FrameMemory, encode_offer,
 from raylog.protocol.internal import CORRELATION_ID_MASK, ERROR_BIT, OFFER_BIT
 from raylog.protocol.wire import encode_request, response_correlation_id
 
-_NEVER = float("inf")
-_REPEATS_MAX = 4
+_NEVER: Final = float("inf")
+_REPEATS_MAX: Final = 4
 """The maximum number of times that a request is resent. An exiting process may still accept a connection or two. If the
 request crashes the leader each time, more attempts do not help."""
 
@@ -52,20 +52,30 @@ def encode_ping(correlation_id: int) -> list[Buffer]:
     return encode_request(OffsetForLeaderEpochRequest(topics=()), correlation_id=correlation_id, client_id="")
 
 
-@dataclass(slots=True)
 class _InFlight:
     """A request awaiting the leader's response. It is tracked beyond its timeout, as its bytes may still be in
     memory."""
 
-    response: asyncio.Future[Buffer]
-    size_bytes: int
-    deadline: float
-    encode: Encode
-    """Re-encodes the request. The reference also keeps the request's memory alive, which the leader may still read."""
-    is_idempotent: bool
-    has_records: bool
-    sends_before: int = 0
-    """The number of times that earlier channels have sent the request."""
+    __slots__ = ("deadline", "encode", "has_records", "is_idempotent", "response", "sends_before", "size_bytes")
+
+    def __init__(
+        self,
+        response: asyncio.Future[Buffer],
+        size_bytes: int,
+        deadline: float,
+        encode: Encode,
+        is_idempotent: bool,
+        has_records: bool,
+    ) -> None:
+        self.response = response
+        self.size_bytes = size_bytes
+        self.deadline = deadline
+        self.encode = encode
+        """Re-encodes the request. This also keeps the request's memory alive, which the leader may still read."""
+        self.is_idempotent = is_idempotent
+        self.has_records = has_records
+        self.sends_before = 0
+        """The number of times that earlier channels have sent the request."""
 
     @property
     def may_repeat(self) -> bool:
@@ -196,7 +206,7 @@ class LeaderChannel(CompressingProtocol):
         for request in in_flight.values():
             self.budget.give_back(request.size_bytes)
             if not request.response.done():
-                may_be_done = request.sends_before or self._not_yet_sent is None
+                may_be_done = request.sends_before > 0 or self._not_yet_sent is None
                 request.response.set_exception(UnansweredError(reason) if may_be_done else StaleRouteError(reason))
 
     def expire(self, now: float) -> None:

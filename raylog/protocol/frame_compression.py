@@ -20,6 +20,8 @@ from collections import deque
 from collections.abc import Sequence
 from typing import Final
 
+from mypy_extensions import mypyc_attr
+
 from raylog.model.buffers import Buffer
 from raylog.model.errors import InvalidError
 from raylog.protocol.frame_memory import SIZE_BYTES
@@ -37,16 +39,16 @@ _LEVEL: Final = 6
 _MEMORY_LEVEL: Final = 5
 
 
+@mypyc_attr(native_class=False)
 class _Plain(bytearray):
     """Consecutive frames that will become one compressed frame."""
-
-    __slots__ = ()
 
 
 def is_compressed(frame: Buffer) -> bool:
     return frame[:1] == _MARK
 
 
+@mypyc_attr(allow_interpreted_subclasses=True)
 class CompressingProtocol(FrameProtocol):
     """A connection between a gateway and a leader that can carry compressed frames, once both sides have agreed to
     (``raylog.protocol.internal``).

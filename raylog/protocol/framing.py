@@ -19,8 +19,9 @@ import asyncio
 import socket
 import struct
 from collections.abc import Sequence
-from functools import cached_property
 from typing import Final, cast
+
+from mypy_extensions import mypyc_attr
 
 from raylog.model import system
 from raylog.model.errors import InvalidError
@@ -29,7 +30,7 @@ from raylog.protocol.file_sender import FileSender
 from raylog.protocol.frame_memory import SIZE_BYTES, Block, FrameMemory, claim
 from raylog.protocol.gather import FILE_BYTES_MIN, Part, has_files, in_memory
 
-_SIZE = struct.Struct(">i")
+_SIZE: Final = struct.Struct(">i")
 
 _RECEIVE_BYTES_MIN: Final = 4 * 1024
 _RECEIVE_BYTES: Final = 64 * 1024
@@ -55,6 +56,7 @@ class Traffic:
         self.received_bytes = 0
 
 
+@mypyc_attr(allow_interpreted_subclasses=True)
 class FrameProtocol(asyncio.BufferedProtocol):
     """One connection, which may be used only from its event loop. Other code may read ``is_closed``, ``is_reading`` and
     ``is_writable``, but must not set them."""
@@ -64,6 +66,7 @@ class FrameProtocol(asyncio.BufferedProtocol):
         """The byte counters. The owner may replace them with shared ones, as nothing else depends on them."""
         self._max_frame_bytes = max_frame_bytes
         self._transport: asyncio.Transport | None = None
+        self._cached_loop: asyncio.AbstractEventLoop | None = None
         self._small = bytearray(_RECEIVE_BYTES_MIN)
         self._small_view = memoryview(self._small)
         self._end = 0
@@ -240,10 +243,12 @@ class FrameProtocol(asyncio.BufferedProtocol):
 
     # The interface for asyncio
 
-    @cached_property
+    @property
     def _loop(self) -> asyncio.AbstractEventLoop:
         """The running event loop, cached because looking it up takes a system call before Python 3.12."""
-        return asyncio.get_running_loop()
+        if self._cached_loop is None:
+            self._cached_loop = asyncio.get_running_loop()
+        return self._cached_loop
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)

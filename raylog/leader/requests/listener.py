@@ -13,7 +13,7 @@ import asyncio
 import socket
 from collections.abc import Iterable, Mapping
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 from kio.static.protocol import Payload
 
@@ -34,8 +34,8 @@ from raylog.protocol.topic_produce import PRODUCE, ProduceRecogniser, ProduceSha
 from raylog.protocol.wire import RequestHead, api_name, encode_response, read_request, request_head
 from raylog.storage.read_plan import is_read_plan
 
-_CLOSE_S_MAX = 2.0
-_FETCH = 1
+_CLOSE_S_MAX: Final = 2.0
+_FETCH: Final = 1
 
 
 class LeaderConnection(CompressingProtocol):
@@ -240,7 +240,7 @@ class Listener:
         self._node_listener = NodeListener(
             other_nodes, self._connection, self.environment.clock, self.environment.logger
         )
-        tcp = await self._node_listener.start()
+        tcp: Any = await self._node_listener.start()  # uvloop's ``sockets`` is a list, not the declared tuple
         self._servers.append(tcp)
         return int(tcp.sockets[0].getsockname()[1])
 

@@ -43,6 +43,7 @@ from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from functools import partial
+from typing import Final
 
 from raylog.model.clock import Clock
 from raylog.model.errors import FencedError, RetryError
@@ -55,11 +56,11 @@ from raylog.storage.wals.wal_format import SegmentHeader, encode_fence_mark, ent
 from raylog.storage.wals.wal_locations import DiskLocation
 from raylog.storage.wals.wal_owner import Claimant, Ownership
 from raylog.storage.wals.wal_pool import Offload, SegmentPool, segment_name
-from raylog.storage.wals.wal_recovery import Leftovers, OldEpoch, find_leftovers, read_segment
+from raylog.storage.wals.wal_recovery import Leftovers, OldEpoch, find_leftovers, read_segment, replay
 from raylog.storage.wals.wal_segments import SegmentLog, Write, read_windows
 
-_SMOOTHING = 0.1
-_TRIAL_SECONDS = 0.25
+_SMOOTHING: Final = 0.1
+_TRIAL_SECONDS: Final = 0.25
 """The interval between trial inline commits while commits normally run in a worker thread."""
 
 
@@ -205,22 +206,13 @@ class FileWal:
                 f"The WAL {self._name} is held by epoch {fence}, which is newer than this writer's epoch {epoch}."
             )
 
-    async def recover(self) -> AsyncIterator[WalEntry]:
+    def recover(self) -> AsyncIterator[WalEntry]:
         assert self._leftovers is not None, "open() must be called first"
-        cuts: dict[LogEpoch, Lsn] = {}
-        for old in self._leftovers.epochs:
-            next_lsn = old.segments[0].header.first_lsn
-            for index in range(len(old.segments)):
-                entries = await self._offload(partial(self._read_segment, old, index, next_lsn))
-                if entries is None:
-                    next_lsn = old.first_lsn_after(index)
-                    continue
-                if not entries:
-                    break
-                next_lsn = Lsn(entries[-1].lsn + 1)
-                for entry in entries:
-                    yield entry
-            cuts[old.epoch] = Lsn(next_lsn - 1 if old.last_lsn is None else min(next_lsn - 1, old.last_lsn))
+        return replay(self._leftovers, self._offload, self._read_segment, self._finish_recovery)
+
+    async def _finish_recovery(self, cuts: dict[LogEpoch, Lsn]) -> None:
+        """Store the result of recovery if necessary, and recheck the fence before any record is exposed."""
+        assert self._leftovers is not None
         if self._ownership is not None:
             await self._ownership.claim(is_replayed=True)
         if self._needs_claim:
@@ -312,7 +304,7 @@ class FileWal:
         in_memory = [entry for entry in self._queue if first_lsn <= entry.lsn <= last_lsn] if self._is_bypassed else []
         written_lsn = Lsn(last_lsn - len(in_memory))
         with self._segments.windows(first_lsn, written_lsn) as windows:
-            return await self._offload(lambda: read_windows(windows, first_lsn, written_lsn)) + in_memory
+            return await self._offload(partial(read_windows, windows, first_lsn, written_lsn)) + in_memory
 
     def cut(self, lsn: Lsn) -> None:
         assert self._segments is not None, "start() must be called first"
@@ -444,7 +436,7 @@ class FileWal:
             self._write_and_check_fence(writes)
             self._record_commit_time(started, self._clock.monotonic())
         else:
-            await self._offload(lambda: self._write_and_check_fence(writes))
+            await self._offload(partial(self._write_and_check_fence, writes))
         self._set_synced(last_lsn)
         self._trim_flushed()
         self._acknowledge(last_lsn)

@@ -9,9 +9,10 @@
   to its cuts, because any later entries came from writers that were already fenced.
 """
 
-from collections.abc import Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import closing
 from dataclasses import dataclass
+from functools import partial
 from itertools import takewhile
 
 from raylog.model.errors import CorruptError, FencedError, reading
@@ -26,7 +27,7 @@ from raylog.storage.wals.wal_format import (
     entry_bytes,
     truncated_entry_bytes,
 )
-from raylog.storage.wals.wal_pool import epoch_of
+from raylog.storage.wals.wal_pool import Offload, epoch_of
 
 _PIECE_BYTES_MIN = 256 * 1024
 _PIECE_BYTES_MAX = 4 << 20
@@ -116,6 +117,33 @@ def _old_epochs(segments: list[_OldSegment], limits: dict[LogEpoch, Lsn | None])
         own.sort(key=lambda segment: segment.header.generation)
         if own:
             yield OldEpoch(epoch=epoch, segments=tuple(own), last_lsn=limits[epoch])
+
+
+async def replay(
+    leftovers: Leftovers,
+    offload: Offload,
+    read: Callable[[OldEpoch, int, Lsn], list[WalEntry] | None],
+    finish: Callable[[dict[LogEpoch, Lsn]], Awaitable[None]],
+) -> AsyncIterator[WalEntry]:
+    """Yield the entries of all earlier epochs. Then call ``finish`` with the last LSN recovered from each epoch.
+
+    ``read`` behaves like ``read_segment``, and runs in a worker thread.
+    """
+    cuts: dict[LogEpoch, Lsn] = {}
+    for old in leftovers.epochs:
+        next_lsn = old.segments[0].header.first_lsn
+        for index in range(len(old.segments)):
+            entries = await offload(partial(read, old, index, next_lsn))
+            if entries is None:
+                next_lsn = old.first_lsn_after(index)
+                continue
+            if not entries:
+                break
+            next_lsn = Lsn(entries[-1].lsn + 1)
+            for entry in entries:
+                yield entry
+        cuts[old.epoch] = Lsn(next_lsn - 1 if old.last_lsn is None else min(next_lsn - 1, old.last_lsn))
+    await finish(cuts)
 
 
 def read_segment(disk: WalDisk, old: OldEpoch, index: int, next_lsn: Lsn) -> list[WalEntry] | None:

@@ -11,7 +11,7 @@ from raylog.protocol.frame_compression import PLAIN_BYTES_MAX, CompressingProtoc
 from tests.unit.protocol.test_framing import Recorder, Wire
 
 
-class Peer(CompressingProtocol, Recorder):
+class Peer(Recorder, CompressingProtocol):
     def __init__(self, max_frame_bytes=1 << 20):
         super().__init__(max_frame_bytes=max_frame_bytes)
         self.accept_compressed()

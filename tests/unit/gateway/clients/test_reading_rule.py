@@ -2,8 +2,8 @@
 
 import pytest
 
-from raylog.gateway.clients.answers import PendingResponse, ResponseQueue
 from raylog.gateway.clients.gates import ReadingRule
+from raylog.gateway.clients.response_queue import PendingResponse, ResponseQueue
 from raylog.model.limits import GatewayLimits
 
 LIMITS = GatewayLimits(connection_requests_max=3, connection_bytes_max=100)

@@ -4,7 +4,7 @@ from random import Random
 
 import pytest
 
-from raylog.gateway.clients.answers import PendingResponse, ResponseQueue
+from raylog.gateway.clients.response_queue import PendingResponse, ResponseQueue
 
 
 def request(number: int) -> PendingResponse:
