@@ -77,8 +77,11 @@ class BrokerView:
         """Return the broker list for a Metadata response.
 
         A producer that has opted in also sees each broker under extra (virtual) ids, which lets it have more requests
-        in flight. The list does not depend on the requested topics, because clients keep their cached metadata of other
-        topics.
+        in flight.
+
+        The list is the same whichever topics were requested. A client replaces its broker list with each response, but
+        keeps its cached metadata of other topics. With a shorter list, those topics' partitions would refer to broker
+        ids that are no longer listed.
         """
         if self.ids == 1 or not routes.clients_write_to_bucket:
             return routes.table.brokers

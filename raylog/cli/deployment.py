@@ -98,7 +98,7 @@ def _apply_settings(cluster: "JoinedCluster", changed: Change, *, all_or_none: b
 
 
 def stop(address: RayAddress = "auto") -> None:
-    """Stop Raylog on a Ray cluster, after flushing file WALs to the bucket."""
+    """Stop Raylog on a Ray cluster, after flushing file and zones WALs to the bucket."""
     with joined(address) as cluster:
         cluster.check()
         cluster.stop(note)

@@ -1,4 +1,5 @@
-"""``raylog lab``: runs autoscaling experiments and writes reports. The implementation is in ``raylog/lab/``."""
+"""``raylog lab``: runs scaling, failure and migration experiments, and writes reports. The implementation is in
+``raylog/lab/``."""
 
 import shutil
 import tempfile
@@ -21,7 +22,7 @@ if TYPE_CHECKING:
 
 EXIT_UNSOUND = 1
 
-lab = typer.Typer(name="lab", help="Run and compare autoscaling experiments.", no_args_is_help=True)
+lab = typer.Typer(name="lab", help="Run and compare scaling, failure and migration experiments.", no_args_is_help=True)
 
 
 class InterruptedRunError(RaylogError):

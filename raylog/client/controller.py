@@ -146,8 +146,9 @@ def restore_window_s(cluster: Cluster) -> int:
 def restore_topic(cluster: Cluster, name: str, at_ms: int = 0, new_name: str = "") -> list[int]:
     """Restore a topic as of ``at_ms``, or as of its deletion if ``at_ms`` is 0.
 
-    Returns the leaders whose WALs may have held unflushed records at that time. Raises InvalidError with the
-    controller's message.
+    Returns the ids of the leader processes whose WALs may have held unflushed records at that time. Those records may
+    be missing from the restored topic, so the caller should warn the user. Raises InvalidError with the controller's
+    message.
     """
     told = _send_operation(cluster, PAST_RESOURCE, name, "restore", json.dumps({"at_ms": at_ms, "as": new_name}))
     return list(json.loads(told)["unsure"])

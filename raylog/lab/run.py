@@ -1,7 +1,11 @@
-"""Runs an experiment: starts its clusters, creates topics, applies load and events, and samples the cluster every
-second. Finally, new consumers reread every record, which gives the history checker its ground truth.
+"""Runs an experiment: starts its clusters, creates topics, applies load, and samples the cluster every second.
 
-A run's only output is its journal, from which raylog/lab/measure.py computes the figures.
+While the load runs, the experiment's *events* are executed on schedule. An event is an action such as killing a node,
+adding one or promoting a link. Finally, new consumers reread every record, so that the history checker can compare what
+the clients saw with what the partitions hold.
+
+A run's only output is its *journal*, a file of JSON lines that records the clients' requests and responses, the events
+and the samples. raylog/lab/measure.py computes the figures from it.
 """
 
 import threading

@@ -9,10 +9,15 @@ The plan travels in the ``records`` field of an internal Fetch response, in big-
 A key length of 0 repeats the previous range's key. Ranges hold whole batches of one partition, are in offset order, and
 do not overlap.
 
-- Version 2 is used if any range is in an upload. Each range then ends with ``[leader epoch i32]``, which the gateway
-  must write into the batches along with their offsets. -1 means that the batches already have both.
-- Version 3 is used if such a range belongs to a topic with LogAppendTime. It adds ``[append time i64]``, the timestamp
-  that the gateway must write into the batches, or -1.
+That is version 1. Later versions support *uploads*, the objects that gateways write before a leader has assigned
+offsets to their batches. The gateway that reads an upload must complete the batches' headers:
+
+- Version 2 is used if any range is in an upload. It appends ``[leader epoch i32]`` to every range. The gateway writes
+  this epoch and the range's offsets into the batches. An epoch of -1 means that the stored batches already contain
+  their offsets and leader epoch, and are served unchanged.
+- Version 3 is used if a range in an upload belongs to a topic with LogAppendTime. It also appends ``[append time i64]``
+  to every range. The gateway writes this timestamp into the batches. A time of -1 means that the batches keep their
+  stored timestamps.
 """
 
 import struct

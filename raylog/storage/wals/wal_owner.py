@@ -210,8 +210,9 @@ class Ownership:
     async def claim(self, *, is_replayed: bool) -> None:
         """Record in the WAL that it belongs to this cluster.
 
-        A WAL from an earlier version may have entries but no recorded owner. It is left unclaimed unless
-        ``is_replayed`` says that those entries have been replayed, which proves that they fit this cluster's log.
+        A WAL written by an earlier version has entries but no owner record, so it could be another cluster's. Such a
+        WAL is claimed only if ``is_replayed`` is true. Pass true once the leader has replayed the entries. A successful
+        replay shows that their offsets continue this cluster's log.
         """
         while not self.is_owned and (is_replayed or self._state is not _State.UNRECORDED):
             is_checked = self._state is not _State.UNCHECKED
