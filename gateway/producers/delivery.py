@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Sequence
 from functools import partial
-from typing import Any
+from typing import Any, Final
 
 from kio.schema.errors import ErrorCode
 
@@ -27,6 +27,10 @@ from raylog.protocol.topic_produce import PRODUCE
 from raylog.protocol.values import NO_THROTTLE, i16, i32, ms, records, topic_name
 from raylog.protocol.wire import RequestHead, encode_request, read_response, with_correlation_id
 from raylog.storage.upload import UploadBatch
+
+_RETAINED_RATIO_MAX: Final = 16
+"""A view of a batch keeps its whole frame in memory, while only the batch counts against its leader's limit. So a
+leader's part of a frame is copied if the frame is this many times larger."""
 
 
 class Batch:
@@ -122,9 +126,12 @@ class Delivery:
         """Return the encoder of a request with these batches. If possible, it forwards the client's frame uncopied."""
         if self.is_unchanged and len(batches) == len(self.batches):
             return partial(with_correlation_id, self.frame, request=True)
+        contents = [batch.reference or batch.records for batch in batches]
+        if sum([len(content) for content in contents]) * _RETAINED_RATIO_MAX < len(self.frame):
+            contents = [bytes(content) for content in contents]
         topics: dict[TopicKey, list[PartitionProduceData]] = {}
-        for batch in batches:
-            part = PartitionProduceData(index=i32(batch.index), records=records(batch.reference or batch.records))
+        for batch, content in zip(batches, contents, strict=True):
+            part = PartitionProduceData(index=i32(batch.index), records=records(content))
             topics.setdefault(batch.topic, []).append(part)
         request = ProduceRequest(
             transactional_id=self.transactional_id,
@@ -135,6 +142,16 @@ class Delivery:
             ),
         )
         return partial(_encode, request, self.head)
+
+    def drop_records(self) -> None:
+        """Free the records of a request that will not be sent again.
+
+        An uploaded batch counts against its leader's limit only with the size of its reference. So once the client has
+        disconnected, no limit would cover its records.
+        """
+        self.frame = b""
+        for batch in self.batches:
+            batch.records, batch.upload = b"", None
 
     def results(self, batches: Sequence[Batch], frame: Buffer) -> list[PartitionProduceResponse]:
         """Return the result for each of ``batches`` in a leader's response, which may list them in any order."""

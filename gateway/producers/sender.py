@@ -157,6 +157,9 @@ class ProduceSender:
                 self._expire(delivery)
             else:
                 budget.take_until(delivery.response, len(delivery.frame))
+        for request in self._in_flight.values():
+            if request.delivery.acks:
+                request.delivery.drop_records()
 
     # Sending
 

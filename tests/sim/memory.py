@@ -4,7 +4,8 @@ The check does not trust the roles' own accounting. It follows references from a
 collector does, and adds up the requests that it finds in any queue or closure. That is slow, so a process is measured
 only once it has received enough requests to be over its limit.
 
-The limits are soft: a connection is paused only after the request that exceeds them. So each connection may add one.
+The limits are soft: they take effect only after the request that exceeds them. So each connection may add one request,
+and so may each leader.
 """
 
 import asyncio
@@ -41,6 +42,7 @@ class MemoryCheck:
         """How much of the requests that each process has received it no longer held when it was last measured."""
         self._overshoot_bytes: dict[Process, int] = {}
         """The peak of each gateway's allowance for its connections, whose last requests can outlive them."""
+        self._request_bytes_max = 0
 
     def excess(self, process: Process, leaders: int) -> str | None:
         """Describe how a process exceeds its limits, if it does. ``leaders`` is the number of leader processes."""
@@ -63,10 +65,12 @@ class MemoryCheck:
         for its leader, or is part of a stalled upload. Uploads stop once those hold a quarter of the total, but the
         uploads in flight may by then have taken the whole total again."""
         limits = self._limits.gateway
-        overshoot_bytes = sum(each.produce_bytes_max for each in self._network.open if each.process is process)
-        self._overshoot_bytes[process] = overshoot_bytes = max(overshoot_bytes, self._overshoot_bytes.get(process, 0))
+        largest = [each.produce_bytes_max for each in self._network.open if each.process is process]
+        self._request_bytes_max = max([self._request_bytes_max, *largest])
+        self._overshoot_bytes[process] = overshoot_bytes = max(sum(largest), self._overshoot_bytes.get(process, 0))
         upload_bytes = limits.total_bytes_max * 5 // 4
-        return limits.total_bytes_max + upload_bytes + leaders * limits.leader_bytes_max + overshoot_bytes
+        leader_bytes = limits.leader_bytes_max + self._request_bytes_max
+        return limits.total_bytes_max + upload_bytes + leaders * leader_bytes + overshoot_bytes
 
 
 def _gateway_bytes(process: Process) -> int:

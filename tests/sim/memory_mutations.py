@@ -3,24 +3,37 @@
 from collections.abc import Iterator
 from unittest.mock import patch
 
+from raylog.gateway.producers.delivery import Delivery
 from raylog.gateway.producers.sender import ProduceSender
 from raylog.leader.requests.call import Call
 from raylog.leader.write.transaction_admission import TransactionAdmission
 from tests.sim.detection.mutation import mutation
 from tests.sim.order_mutations import _respond_but_keep
+from tests.sim.shape import Shape
 
 
-@mutation(anomaly="^memory: gateway")
+def _uploads_in_bulk(shape: Shape) -> bool:
+    return shape.has_bulk_loader and shape.has_zones
+
+
+@mutation(anomaly="^memory: gateway", needs=_uploads_in_bulk)
 def timed_out_requests_are_freed() -> Iterator[None]:
     """A request that times out behind a stalled upload stays in memory, outside the gateway's limit."""
     with patch.object(ProduceSender, "_expire", _respond_but_keep):
         yield
 
 
-@mutation(anomaly="^memory: gateway")
+@mutation(anomaly="^memory: gateway", needs=lambda shape: shape.has_bulk_loader)
 def batches_wait_for_their_leaders_limit() -> Iterator[None]:
     """Each new connection adds a request to those in flight to a stalled leader."""
     with patch.object(ProduceSender, "_has_room", lambda *_: True):
+        yield
+
+
+@mutation(anomaly="^memory: gateway", needs=_uploads_in_bulk)
+def a_closed_connection_frees_uploaded_records() -> Iterator[None]:
+    """Each new connection leaves a request behind, whose small reference is in flight to a stalled leader."""
+    with patch.object(Delivery, "drop_records", lambda _: None):
         yield
 
 

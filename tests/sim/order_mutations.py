@@ -11,6 +11,11 @@ from raylog.gateway.producers.sender import ProduceSender
 from raylog.model.errors import RetryError
 from raylog.partition.produce_order import AppendOrder, SendOrder
 from tests.sim.detection.mutation import mutation
+from tests.sim.shape import Shape
+
+
+def _streams(shape: Shape) -> bool:
+    return shape.has_streaming_producers
 
 
 def _returns(owner: type, method: str, result: bool):
@@ -28,7 +33,7 @@ def _second_batches_are_accepted() -> Iterator[None]:
         yield
 
 
-@mutation(anomaly="^lost write:", directed="pipelined")
+@mutation(anomaly="^lost write:", directed="pipelined", needs=_streams)
 def a_first_batch_is_not_skipped() -> Iterator[None]:
     """A new producer's second batch is accepted although its first has failed."""
     with _second_batches_are_accepted():
@@ -42,21 +47,21 @@ def a_transactions_first_batch_is_not_skipped() -> Iterator[None]:
         yield
 
 
-@mutation(anomaly="^(lost write|sequence gap):", directed="pipelined")
+@mutation(anomaly="^(lost write|sequence gap):", directed="pipelined", needs=_streams)
 def an_unknown_producer_must_retry() -> Iterator[None]:
     """A second batch is accepted while the first is delayed on another connection."""
     with _returns(AppendOrder, "admit_unknown", True):
         yield
 
 
-@mutation(anomaly="^order:", directed="pipelined")
+@mutation(anomaly="^order:", directed="pipelined", needs=_streams)
 def a_move_keeps_the_order() -> Iterator[None]:
     """A batch goes to the new leader while earlier ones are in flight to the old one."""
     with _returns(SendOrder, "_is_in_other_chain", False):
         yield
 
 
-@mutation(anomaly="^order:", directed="pipelined")
+@mutation(anomaly="^order:", directed="pipelined", needs=_streams)
 def batches_wait_for_an_earlier_upload() -> Iterator[None]:
     """The gateway orders batches per leader, so a move lets them overtake one that is being uploaded."""
     admit = ProduceSender.admit
@@ -77,14 +82,14 @@ def batches_wait_for_an_earlier_upload() -> Iterator[None]:
         yield
 
 
-@mutation(anomaly="^(order|overtaken retry):", directed="pipelined")
+@mutation(anomaly="^(order|overtaken retry):", directed="pipelined", needs=_streams)
 def a_leader_rejects_the_rest_of_a_chain() -> Iterator[None]:
     """A leader appends a batch although it has rejected the one before."""
     with _returns(AppendOrder, "follows_rejection", False):
         yield
 
 
-@mutation(anomaly="^overtaken retry:", directed="pipelined")
+@mutation(anomaly="^overtaken retry:", directed="pipelined", needs=_streams)
 def a_gateway_awaits_the_retry() -> Iterator[None]:
     """A gateway sends a batch that has arrived behind a failed one."""
     with _returns(SendOrder, "_overtakes_retry", False):

@@ -364,7 +364,18 @@ def _with_operations(shape: Shape, rng: Random) -> Shape:
 
 
 def _with_workload(shape: Shape, rng: Random) -> Shape:
-    return replace(shape, has_streaming_producers=rng.random() < 0.2, processing_s_max=rng.choice((0.0, 0.0, 2.0)))
+    shape = replace(shape, has_streaming_producers=rng.random() < 0.2, processing_s_max=rng.choice((0.0, 0.0, 2.0)))
+    if not shape.has_streaming_producers or rng.random() < 0.25:
+        return shape
+    # Batches can overtake each other only while producers make progress, so these runs have many brief faults.
+    return replace(
+        shape,
+        leaders_per_class=max(2, shape.leaders_per_class),
+        has_coarse_faults=False,
+        delay_s_max=rng.choice((0.3, 0.5)),
+        request_fault_interval_s=rng.choice((0.05, 0.1)),
+        move_interval_s=rng.choice((0.3, 0.8)),
+    )
 
 
 def _with_pages(shape: Shape, rng: Random) -> Shape:

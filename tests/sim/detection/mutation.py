@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from tests.ci.tree import ROOT
 from tests.sim.combined.run import COMBINED
 from tests.sim.seeds import SINGLE
+from tests.sim.shape import Shape
 
 Patches = Callable[[], AbstractContextManager[None]]
 
@@ -24,13 +25,15 @@ class Mutation:
     """The family of unscripted seeds that exercises the guard."""
     directed: str | None = None
     """The family of a scenario or script that provokes the damage, if unscripted seeds may miss it."""
+    needs: Callable[[Shape], bool] | None = None
+    """If set, a search skips the unscripted seeds of one cluster whose shape cannot provoke the damage."""
 
 
 _DECLARED: dict[str, Mutation] = {}
 
 
 def mutation(
-    *, anomaly: str, combined: bool = False, directed: str | None = None
+    *, anomaly: str, combined: bool = False, directed: str | None = None, needs: Callable[[Shape], bool] | None = None
 ) -> Callable[[Callable[[], Iterator[None]]], Patches]:
     """Declare a generator that disables a guard while it is suspended. Name it after the guard.
 
@@ -42,7 +45,9 @@ def mutation(
         name, applied = generator.__name__, contextmanager(generator)
         assert name not in _DECLARED, f"two mutations are named {name}"
         family = COMBINED if combined else SINGLE
-        _DECLARED[name] = Mutation(name=name, applied=applied, anomaly=anomaly, unscripted=family, directed=directed)
+        _DECLARED[name] = Mutation(
+            name=name, applied=applied, anomaly=anomaly, unscripted=family, directed=directed, needs=needs
+        )
         return applied
 
     return declare

@@ -4,11 +4,13 @@ import itertools
 import json
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
+from random import Random
 
 from tests.sim.combined.plan import candidate_seeds
 from tests.sim.detection.mutation import Mutation
 from tests.sim.detection.trial import Trial, Verdict
 from tests.sim.seeds import family_of, is_unscripted, sequence
+from tests.sim.shape import Shape
 
 SEEDS_FILE = Path(__file__).with_name("seeds.json")
 _UNDETECTED_SHARE = 8
@@ -66,9 +68,11 @@ class Search:
 
 
 def unscripted_seeds(mutation: Mutation, first: int) -> Iterator[str]:
-    """Yield the unscripted seeds to try. If the mutation has a script, skip those that lack its features or steps."""
-    script = (mutation.directed or "").partition("/")[2]
-    return candidate_seeds(script, first) if script else sequence([mutation.unscripted], first)
+    """Yield the unscripted seeds to try. Skip those that lack the features or steps which the mutation needs."""
+    if script := (mutation.directed or "").partition("/")[2]:
+        return candidate_seeds(script, first)
+    seeds, needs = sequence([mutation.unscripted], first), mutation.needs
+    return (seed for seed in seeds if needs is None or needs(Shape.drawn(Random(f"{seed}/run"), seed)))
 
 
 def interleave(searches: Iterable[Search], trials_max: float) -> Iterator[Trial]:
