@@ -143,12 +143,13 @@ class Delivery:
         )
         return partial(_encode, request, self.head)
 
-    def drop_records(self) -> None:
-        """Free the records of a request that will not be sent again.
+    def abandon(self) -> None:
+        """Free the records of a request that will not be sent again, and whose response is no longer needed.
 
         An uploaded batch counts against its leader's limit only with the size of its reference. So once the client has
         disconnected, no limit would cover its records.
         """
+        self.response.cancel()  # its callbacks refer to the frame
         self.frame = b""
         for batch in self.batches:
             batch.records, batch.upload = b"", None

@@ -159,7 +159,7 @@ class ProduceSender:
                 budget.take_until(delivery.response, len(delivery.frame))
         for request in self._in_flight.values():
             if request.delivery.acks:
-                request.delivery.drop_records()
+                request.delivery.abandon()
 
     # Sending
 

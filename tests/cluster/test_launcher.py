@@ -1,4 +1,4 @@
-"""What Ray says of a leader's process: that it is starting, and not merely silent, until it is up."""
+"""A leader process that is starting gets time to come up, while one that hangs is replaced."""
 
 import subprocess
 import sys
@@ -7,8 +7,9 @@ from contextlib import contextmanager
 
 import pytest
 
-from raylog.lab.ray_cluster import RayCluster
-from tests.harness.load import until
+from raylog.lab.faults import cut_power, paused
+from raylog.lab.ray_cluster import RayCluster, StartRaylog
+from tests.harness.load import Load, create_topic, read_all, until
 
 pytestmark = pytest.mark.timeout(480)
 
@@ -69,3 +70,17 @@ def test_a_leader_is_starting_until_its_process_is_up_for_the_first_time_and_aga
         until(lambda: ask() == (True, False), "Ray has seen that the node is gone")
         cluster.add_node("b")
         until(lambda: ask() == (False, False), "it is up again")
+
+
+def test_a_new_controller_replaces_a_leader_that_hangs_before_its_first_heartbeat(
+    cluster: RayCluster, start_raylog: StartRaylog
+) -> None:
+    node = cluster.add_node("a", is_head=True)
+    start_raylog()
+    create_topic(node.bootstrap, "load", "file")
+    with Load(node.bootstrap, "load", idempotent=True, gap_s=0.002) as load:
+        load.acknowledges(500)
+        with paused(cluster.processes("LeaderActor")):
+            cut_power(cluster.processes("ControllerActor"))
+            load.acknowledges(2_000)
+    load.check(read_all(node.bootstrap, "load"))

@@ -1,7 +1,7 @@
 """A producer that fills any queue without a limit, for ``tests.sim.memory``.
 
 The other producers have small buffers, so they stop sending during a stall. This one behaves like a large number of
-them: it keeps sending large requests with a short timeout. It has its own topics, whose content is not checked.
+them: it keeps sending large requests without waiting for responses. Its topics' content is not checked.
 """
 
 from contextlib import suppress
@@ -38,18 +38,19 @@ class BulkLoader:
         """Send until the last delayed request has arrived."""
         client = self._client
         reconnect_chance = client.rng.choice((0.0, 0.5, 1.0))
+        timeout_ms = client.rng.choice((1_000, 30_000)) if reconnect_chance else 1_000
         while not self._world.is_over or self._cluster.faults.remaining_s:
             with suppress(Gone):
-                await self._send()
+                await self._send(timeout_ms)
             await client.rest(0.3 if self._cluster.faults.remaining_s > 1.0 else 0.8)
             if client.rng.random() < reconnect_chance:
                 client.hang_up()
         client.hang_up()
 
-    async def _send(self) -> None:
+    async def _send(self, timeout_ms: int) -> None:
         rng, now_ms = self._client.rng, self._world.clock.wall_ms()
         parts = rng.sample(_PARTS, rng.choice((1, 1, 2)))
         batches = {part: kafka.batch_of(["x" * rng.choice(_RECORD_BYTES)], now_ms) for part in parts}
         connection = await self._client.connection()
         topics = kafka.topic_data(PRODUCE, batches)
-        connection.send(PRODUCE, "Produce", transactional_id=None, acks=-1, timeout=ms(1_000), topic_data=topics)
+        connection.send(PRODUCE, "Produce", transactional_id=None, acks=-1, timeout=ms(timeout_ms), topic_data=topics)

@@ -33,7 +33,7 @@ def batches_wait_for_their_leaders_limit() -> Iterator[None]:
 @mutation(anomaly="^memory: gateway", needs=_uploads_in_bulk)
 def a_closed_connection_frees_uploaded_records() -> Iterator[None]:
     """Each new connection leaves a request behind, whose small reference is in flight to a stalled leader."""
-    with patch.object(Delivery, "drop_records", lambda _: None):
+    with patch.object(Delivery, "abandon", lambda _: None):
         yield
 
 
