@@ -1,6 +1,9 @@
 """The HTTP server on a node's metrics port. It serves ``/ready`` for load balancers, and the metrics on other paths.
 
 Requests run in their own threads, so a slow scrape delays neither a health check nor the gateway's clients.
+
+A request may follow a PROXY protocol header, because some load balancers also send one with their health checks. The
+header is accepted from any peer, since the server does not use the client's address.
 """
 
 import asyncio
@@ -13,15 +16,39 @@ from typing import Any, Final
 from wsgiref.simple_server import WSGIRequestHandler, WSGIServer
 from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
 
+from raylog.gateway.clients.proxy_header import client_address, is_first_line, missing_bytes
 from raylog.gateway.readiness import ReadyState
 from raylog.model.config import HostPort
+from raylog.model.errors import InvalidError
 
 _STATE_S_MAX: Final = 5.0
 """How long the gateway's event loop may take to report its state, before it is considered hung."""
+_REQUEST_LINE_BYTES_MAX: Final = 65536
+"""The standard library's limit for a connection's first line."""
 
 
 class _Handler(WSGIRequestHandler):
     timeout = 30
+    raw_requestline: bytes
+
+    def parse_request(self) -> bool:
+        """Parse the request, after an optional PROXY protocol header. Return False to close the connection."""
+        if is_first_line(self.raw_requestline):
+            try:
+                self._skip_proxy_header(self.raw_requestline)
+            except InvalidError:
+                return False
+            self.raw_requestline = self.rfile.readline(_REQUEST_LINE_BYTES_MAX)
+        return super().parse_request()
+
+    def _skip_proxy_header(self, header: bytes) -> None:
+        """Read the rest of a header that begins with the given bytes. Raises InvalidError if it is malformed."""
+        while size_bytes := missing_bytes(header):
+            received = self.rfile.read(size_bytes)
+            if not received:
+                raise InvalidError("The connection ended within its PROXY header.")
+            header += received
+        client_address(header)  # only validates the header
 
     def log_message(self, format: str, *args: object) -> None:
         """Log nothing, because health checks arrive every few seconds."""

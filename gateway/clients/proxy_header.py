@@ -27,6 +27,14 @@ _V2_OTHER_FAMILIES: Final = (0x00, 0x12, 0x22, 0x31, 0x32)
 """Unspecified, UDP and Unix sockets. These are valid, but identify no TCP client."""
 
 
+def is_first_line(line: bytes) -> bool:
+    """Return whether a connection's first line, including its line ending, begins a PROXY protocol header.
+
+    This distinguishes a header from an HTTP request. Version 2's signature begins with an empty line.
+    """
+    return line.startswith(_V1) or line == b"\r\n"
+
+
 def missing_bytes(start: bytes | bytearray) -> int:
     """Return how many more bytes can be read from a socket without passing the end of its PROXY protocol header.
 
