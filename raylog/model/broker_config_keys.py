@@ -337,11 +337,11 @@ BROKER_CONFIGS: Final = table(
          "and some other clients, so prefer brokers=12 in a producer's client.id, which takes precedence.",
          check=between(1, BROKERS_MAX)),
     _key("raylog.scaling.nodes.min", _I, 1,
-         "The minimum number of nodes for autoscaling.",
+         "The minimum number of nodes for autoscaling. Ray's head counts as a node, even if it runs no leader process.",
          check=at_least(1)),
     _key("raylog.scaling.nodes.max", _I, 0,
-         "The maximum number of nodes for autoscaling. Autoscaling is enabled only if this is greater than "
-         "raylog.scaling.nodes.min.", check=at_least(0)),
+         "The maximum number of nodes for autoscaling. Ray's head counts as a node, even if it runs no leader process. "
+         "Autoscaling is enabled only if this is greater than raylog.scaling.nodes.min.", check=at_least(0)),
     _key("raylog.zone.subnets", _LIST, "",
          "Maps client addresses to zones, as in eu-1a=10.0.0.0/20,eu-1b=10.0.16.0/20. The longest matching prefix "
          "wins. A zone in client.id or client.rack takes precedence.", check=subnets_error),
