@@ -34,8 +34,7 @@ auth:
 
 # Raylog's processes reserve no CPUs. The autoscaler adds nodes for other Ray workloads, and for Raylog's load between
 # raylog.scaling.nodes.min and .max (docs/guides/scaling.md). To scale out manually, raise min_workers and run `ray up`
-# again. New nodes get gateways and leaders. Keep the zones the same size: for the head node's zone, add a copy of
-# broker-b.
+# again. New nodes get gateways and leaders. Keep the zones the same size, counting the head node in its zone.
 head_node_type: head
 available_node_types:
   head:
@@ -67,6 +66,14 @@ available_node_types:
     node_config:
       <<: *broker
       SubnetIds: [subnet-0123456789abcdef1]
+  broker-c:
+    min_workers: 0
+    max_workers: 3
+    resources: {}
+    labels: {ray.io/availability-zone: us-east-1c}
+    node_config:
+      <<: *broker
+      SubnetIds: [subnet-0123456789abcdef2]
 
 file_mounts:
   /home/ubuntu/raylog: .

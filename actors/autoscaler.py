@@ -16,6 +16,7 @@ from raylog.actors import ray_internals
 from raylog.actors.asking import ask_ray
 from raylog.actors.nodes import RAY_ID_LABEL, SOME_RESOURCE, RayNode, RayNodes
 from raylog.actors.settings import NAMESPACE
+from raylog.actors.this_node import RAY_ZONE_LABEL
 from raylog.controller.ports import NodeRequest, SizeRequest
 from raylog.model.config import ClusterConfig
 from raylog.storage.wals.wal_class import parse_wal_class
@@ -43,6 +44,7 @@ class RayAutoscaler:
         self._created: list[tuple[Group, Any]] = []
         """The current placement groups, with Ray's handles."""
         self._has_withdrawn = False
+        self.chooses_zones = True
 
     async def ask(self, request: SizeRequest) -> None:
         await ask_ray(self._replace_groups, request.new_nodes, self._nodes.present)
@@ -55,7 +57,8 @@ class RayAutoscaler:
         if not self._has_withdrawn:
             _withdraw_request_of_earlier_version()
             self._has_withdrawn = True
-        groups = groups_for(new_nodes, present, self._config, reads_labels=ray_internals.has_autoscaler_v2())
+        self.chooses_zones = reads_labels = ray_internals.has_autoscaler_v2()
+        groups = groups_for(new_nodes, present, self._config, reads_labels=reads_labels)
         if groups == [group for group, _ in self._created]:
             return
         while self._created:
@@ -90,6 +93,9 @@ def groups_for(
 
 def _bundle(node: NodeRequest, present: Sequence[RayNode], config: ClusterConfig) -> Bundle:
     bundle = Bundle({"CPU": node.cpus}, {RAY_ID_LABEL: f"!in({','.join(each.ray_id for each in present)})"})
+    if node.zone is not None:
+        label = next((each.zone_label for each in present if each.node.zone == node.zone), RAY_ZONE_LABEL)
+        bundle.labels[label] = node.zone
     for name, mount in node.mounts.items():
         wal_class = parse_wal_class(name, config.wal[name])
         if wal_class.resource:

@@ -16,7 +16,15 @@ from ray.exceptions import RayError
 from raylog.actors import ray_internals
 from raylog.actors.asking import ask_ray, in_a_thread
 from raylog.actors.settings import NAMESPACE, gateway_name
-from raylog.actors.this_node import GROUP_LABEL, NODE_LABEL, listen_address, name_of, zone_of
+from raylog.actors.this_node import (
+    GROUP_LABEL,
+    NODE_LABEL,
+    RAY_ZONE_LABEL,
+    listen_address,
+    name_of,
+    zone_label_of,
+    zone_of,
+)
 from raylog.controller.placement.node import Node
 from raylog.model.clock import Clock, SystemClock
 from raylog.model.config import ClusterConfig, HostPort
@@ -109,6 +117,8 @@ class RayNode:
     raylet: HostPort
     gateways: int
     node: Node
+    zone_label: str = RAY_ZONE_LABEL
+    """The key of the label that names the node's zone."""
 
     def gateway(self, index: int) -> str:
         """Return a gateway's actor name. The name includes Ray's node id, because a restarted node needs new actors."""
@@ -237,7 +247,13 @@ def _read_node(row: Mapping[str, Any], config: ClusterConfig) -> RayNode:
         is_head=HEAD_RESOURCE in resources,
         start_id=str(row["NodeID"]),
     )
-    return RayNode(ray_id=str(row["NodeID"]), raylet=_raylet(row), gateways=config.gateways_on(cpus), node=node)
+    return RayNode(
+        ray_id=str(row["NodeID"]),
+        raylet=_raylet(row),
+        gateways=config.gateways_on(cpus),
+        node=node,
+        zone_label=zone_label_of(labels),
+    )
 
 
 def _mounts(labels: Mapping[str, str], resources: Mapping[str, float], config: ClusterConfig) -> dict[str, str]:

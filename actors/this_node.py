@@ -21,7 +21,8 @@ from raylog.model.listener_settings import bind_addresses
 from raylog.model.listeners import WILDCARDS
 
 NODE_LABEL = "raylog.io/node"
-ZONE_LABELS = ("raylog.io/zone", "ray.io/availability-zone")
+RAY_ZONE_LABEL = "ray.io/availability-zone"
+ZONE_LABELS = ("raylog.io/zone", RAY_ZONE_LABEL)
 GROUP_LABEL = "ray.io/node-group"
 """Ray's own label for the node's type (``ray up``) or worker group (KubeRay)."""
 HOST_LABEL = "raylog.io/host"
@@ -68,8 +69,13 @@ def name_of(row: Mapping[str, Any]) -> str:
     return str(row["Labels"].get(NODE_LABEL) or row["NodeName"] or row["NodeManagerAddress"])
 
 
+def zone_label_of(labels: Mapping[str, str]) -> str:
+    """Return the key of the label that names the node's zone, or Ray's own key if there is none."""
+    return next((key for key in ZONE_LABELS if labels.get(key)), RAY_ZONE_LABEL)
+
+
 def zone_of(labels: Mapping[str, str], config: ClusterConfig) -> str | None:
-    return next((labels[key] for key in ZONE_LABELS if labels.get(key)), None) or config.rack or None
+    return labels.get(zone_label_of(labels)) or config.rack or None
 
 
 def interface_addresses() -> tuple[str, ...]:

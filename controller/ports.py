@@ -87,6 +87,7 @@ class NodeRequest:
     cpus: float
     mounts: Mapping[str, str] = field(default_factory=dict)
     """The WAL classes that the node must support, each with its mount, or "" if the class needs none."""
+    zone: str | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -97,6 +98,9 @@ class SizeRequest:
 
 
 class Autoscaler(Protocol):
+    chooses_zones: bool
+    """False once the autoscaler is known to ignore the zones of requested nodes."""
+
     async def ask(self, request: SizeRequest) -> None:
         """Tell the autoscaler which nodes to add, and how many the cluster needs in total. This replaces the previous
         request."""

@@ -8,7 +8,7 @@ be cancelled.
 
 from collections import Counter, defaultdict
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from statistics import fmean
 from typing import NamedTuple
 
@@ -103,6 +103,7 @@ class Observer:
                     group=node.group,
                     mounts=node.mounts if node.leaders else {},
                     use=by_node[node.name] / (max(1, node.leaders) * self.capacity),
+                    gateway_use=fmean(gateways[node.name] or [0.0]),
                     partitions=partitions[node.name],
                     age_s=now_s - self._known_since_s[node.start_id],
                     is_head=node.is_head,
@@ -202,6 +203,8 @@ class Scaler:
         with_jobs = await self._autoscaler.nodes_with_jobs() if self._metadata.planned.given_back else frozenset()
         now_s = self._clock.monotonic()
         view = self._observer.observe(self._metadata.planned, self._context.rules, now_s, with_jobs)
+        if not self._autoscaler.chooses_zones:
+            view = replace(view, closed_zones=frozenset(view.zone_sizes))
         self._sizer = self._sizer or Sizer()
         plan = self._sizer.next_plan(now_s, view, goals)
         self.latest = ScalingRound(view, goals, plan)

@@ -5,8 +5,9 @@ The planner keeps a history of recent demand and is otherwise pure, so the same 
 - The required node count scales with actual over target utilisation, as in Kubernetes' HorizontalPodAutoscaler.
 - The cluster grows quickly and shrinks slowly (``Window``), one node at a time. It never shrinks while a report from a
   leader process or from a node's gateways is missing.
-- The node to remove is the least loaded one in the largest zone, or the newest in a tie. Ray keeps a minimum number of
-  nodes per group, and groups usually correspond to zones, so these are also the nodes that Ray will remove.
+- New nodes go to the zones that need them (``controller.scaling.zones``).
+- The node to remove is the least loaded one in the largest zone that can spare one, or the newest in a tie. Ray keeps a
+  minimum number of nodes per group, and groups usually correspond to zones, so Ray will also remove these nodes.
 - A drained node that still exists returns to service before new nodes are requested.
 
 The planner is independent of the metadata log and Ray. Utilisation (``use``) is load divided by capacity;
@@ -15,11 +16,12 @@ The planner is independent of the metadata log and Ray. Utilisation (``use``) is
 
 from collections import Counter, deque
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import Enum
 from math import ceil
 
 from raylog.controller.ports import NodeRequest, SizeRequest
+from raylog.controller.scaling.zones import ClosedZones, with_reserve, zones_to_grow
 from raylog.model.limits import ScalingLimits
 
 _ROUNDING = 1e-9
@@ -53,6 +55,8 @@ class NodeView:
     """The WAL classes that the node accepts, each with its mount, or "" if the class needs none."""
     use: float = 0.0
     """The combined utilisation of the node's leaders."""
+    gateway_use: float = 0.0
+    """The mean utilisation of the node's gateways."""
     partitions: int = 0
     age_s: float = 0.0
     """The time since the controller first saw the node."""
@@ -91,6 +95,8 @@ class ClusterView:
     demands: tuple[Demand, ...]
     is_measured: bool = True
     """Whether all leaders and the gateways of each node have reported. If not, there may be more work than is known."""
+    closed_zones: frozenset[str] = frozenset()
+    """The zones in which Raylog cannot get a node by asking for one."""
 
     def standing(self, *standings: Standing) -> list[NodeView]:
         """Return the nodes in any of these states."""
@@ -99,6 +105,11 @@ class ClusterView:
     @property
     def serving(self) -> list[NodeView]:
         return self.standing(Standing.SERVES)
+
+    @property
+    def zone_sizes(self) -> Counter[str]:
+        """The number of serving nodes in each zone, without those that only coordinate."""
+        return Counter(node.zone for node in self.serving if node.zone is not None and not node.only_coordinates)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -119,6 +130,8 @@ class Need:
     """The resource with the highest utilisation, or None if nothing has been measured."""
     by_class: dict[str, int] = field(default_factory=dict)
     """The required number of nodes for each WAL class that only some nodes support."""
+    by_zone: dict[str, int] = field(default_factory=dict)
+    """The required number of nodes in each zone, if there are several."""
 
 
 def need_of(view: ClusterView, goals: SizeGoals) -> Need:
@@ -133,11 +146,28 @@ def need_of(view: ClusterView, goals: SizeGoals) -> Need:
             further += max(0, needed - takers)
             needed += sum(node.only_coordinates for node in serving)
         nodes = max(nodes, needed)
+    by_zone, sizes = _zone_needs(view, goals), view.zone_sizes
+    further = max(further, sum(max(0, needed - sizes[zone]) for zone, needed in by_zone.items()))
+    if by_zone:
+        nodes = max(nodes, sum(by_zone.values()) + sum(node.only_coordinates for node in serving))
     if further:
         nodes = max(nodes, len(serving) + further)
     bounded = min(max(nodes, goals.nodes_min), goals.nodes_max)
     most = max(view.demands, key=lambda demand: demand.use, default=None)
-    return Need(nodes=bounded, unbounded=nodes, demand=most, by_class=by_class)
+    return Need(nodes=bounded, unbounded=nodes, demand=most, by_class=by_class, by_zone=by_zone)
+
+
+def _zone_needs(view: ClusterView, goals: SizeGoals) -> dict[str, int]:
+    sizes = view.zone_sizes
+    if len(sizes) < 2:
+        return {}
+    needed = {}
+    for zone, size in sizes.items():
+        load = sum(node.gateway_use for node in view.nodes if node.zone == zone and not node.only_coordinates)
+        wanted = _nodes_for(load / size, size, goals)
+        needed[zone] = min(wanted, size) if zone in view.closed_zones else wanted
+    use = max((demand.use for demand in view.demands if demand.kind is not Kind.LOAD), default=0.0)
+    return with_reserve(needed, use * sizes.total() - _ROUNDING, view.closed_zones)
 
 
 def _nodes_for(use: float, nodes: int, goals: SizeGoals) -> int:
@@ -216,7 +246,8 @@ class Stays(Enum):
     CLASS_NEEDED = "class_needed"
     """The load requires every node that supports one of this node's WAL classes."""
     ONLY_IN_ZONE = "only_in_zone"
-    """The node is the last in its zone, whose clients would otherwise have to cross zones."""
+    """The node is the last in its zone, whose clients would otherwise have to cross zones, or the load requires every
+    node in its zone."""
     KEPT = "kept"
     """The node's group is at the minimum size configured in Ray."""
 
@@ -244,6 +275,9 @@ def why_it_stays(view: ClusterView, need: Need, minimums: GroupMinimums, node: N
             return Stays.CLASS_NEEDED
     if node.zone is not None and all(other.zone != node.zone or other.only_coordinates for other in others):
         return Stays.ONLY_IN_ZONE
+    is_capped = need.nodes < need.unbounded
+    if node.zone in need.by_zone and view.zone_sizes[node.zone] <= need.by_zone[node.zone] and not is_capped:
+        return Stays.ONLY_IN_ZONE
     return Stays.KEPT if minimums.is_reached(view.nodes, node.group) else None
 
 
@@ -253,8 +287,14 @@ def request_for(view: ClusterView, need: Need, wanted: int) -> SizeRequest:
     returning = view.standing(Standing.LEAVING, Standing.LEFT)
     missing = max(0, wanted - len(serving))
     cpus, kinds = _usual_cpus(serving), _kinds_wanted(serving, need)
+    zones = zones_to_grow(view.zone_sizes, need.by_zone)
+    new_nodes = []
+    for _ in range(missing - len(returning)):
+        mounts = next(kinds, {})
+        zone = None if mounts else next(zones, None)  # a WAL's volume may not exist in every zone
+        new_nodes.append(NodeRequest(cpus=cpus, mounts=mounts, zone=None if zone in view.closed_zones else zone))
     return SizeRequest(
-        new_nodes=tuple(NodeRequest(cpus=cpus, mounts=next(kinds, {})) for _ in range(missing - len(returning))),
+        new_nodes=tuple(new_nodes),
         total=missing + sum(bool(node.cpus) and node.standing is not Standing.LEFT for node in view.nodes),
     )
 
@@ -329,10 +369,12 @@ class Sizer:
         self._wanted = 0
         self._is_demand_known = False
         self._minimums = GroupMinimums()
+        self._closed_zones = ClosedZones()
 
     def next_plan(self, now_s: float, view: ClusterView, goals: SizeGoals) -> SizePlan:
         """Record the cluster's current load, and return the desired node count and the next scaling step. ``now_s``
         comes from the monotonic clock."""
+        view = replace(view, closed_zones=view.closed_zones | self._closed_zones.at(now_s))
         serving = view.serving
         need = need_of(view, goals)
         if self._window is None:
@@ -345,6 +387,9 @@ class Sizer:
         kept = self._minimums.update(now_s, view.nodes, goals.kept_s)
         verdict, node = self._next(view, need, goals) if kept is None else (Verdict.TAKES_BACK, kept)
         reasons = {each.name: why_it_stays(view, need, self._minimums, each) for each in serving}
+        request = request_for(view, need, self._wanted)
+        asked = {each.zone for each in request.new_nodes if each.zone is not None}
+        self._closed_zones.update(now_s, asked, view.zone_sizes, goals.zone_wait_s)
         return SizePlan(
             verdict=verdict,
             node="" if node is None else node.name,
@@ -352,7 +397,7 @@ class Sizer:
             serving=len(serving),
             need=need,
             staying={name: why for name, why in reasons.items() if why is not None},
-            request=request_for(view, need, self._wanted) if self._is_demand_known else None,
+            request=request if self._is_demand_known else None,
         )
 
     def _next(self, view: ClusterView, need: Need, goals: SizeGoals) -> tuple[Verdict, NodeView | None]:

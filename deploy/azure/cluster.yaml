@@ -68,6 +68,14 @@ available_node_types:
       azure_arm_parameters:
         <<: *node
         availability_zone: "2"
+  broker-3:
+    min_workers: 0
+    max_workers: 3
+    resources: {CPU: 4}
+    labels: {ray.io/availability-zone: eastus-3}
+    node_config:
+      azure_arm_parameters:
+        <<: *node
 
 file_mounts:
   /home/ubuntu/raylog: .

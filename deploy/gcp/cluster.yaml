@@ -71,6 +71,14 @@ available_node_types:
     node_config:
       <<: *broker
       zone: us-east1-c
+  broker-d:
+    min_workers: 0
+    max_workers: 3
+    resources: {CPU: 4}
+    labels: {ray.io/availability-zone: us-east1-d}
+    node_config:
+      <<: *broker
+      zone: us-east1-d
 
 file_mounts:
   /home/ubuntu/raylog: .

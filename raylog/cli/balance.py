@@ -44,7 +44,7 @@ _STAY_REASONS: Final = {
     "controller": "runs the controller",
     "only_taker": "is the only node that serves one of the WAL classes",
     "class_needed": "serves a WAL class that needs its capacity",
-    "only_in_zone": "is the only one in its zone",
+    "only_in_zone": "is needed in its zone",
     "kept": "belongs to a Ray worker group that is at its minimum size",
 }
 

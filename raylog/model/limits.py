@@ -427,6 +427,9 @@ class ScalingLimits:
     kept_s: float = 1800.0
     """A node drained by autoscaling returns to service if Ray has not removed it within this time. Set it higher than
     Ray's idle timeout."""
+    zone_wait_s: float = 600.0
+    """If Ray has not added a node in the requested zone within this time, the controller accepts any zone in its place
+    for an hour."""
     look_s: float = 5.0
     """Interval at which the controller checks the load and renews its request to Ray's autoscaler."""
 

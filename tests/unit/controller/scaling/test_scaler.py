@@ -45,6 +45,8 @@ class Ray:
         self.requests.append(request)
         self.news.set()
 
+    chooses_zones = True
+
     async def nodes_with_jobs(self) -> frozenset[str]:
         return frozenset()
 
