@@ -3,7 +3,7 @@
 import logging
 import re
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, ClassVar
+from typing import TYPE_CHECKING, Any, ClassVar
 from urllib.parse import urlencode, urlsplit
 
 from azure.core.exceptions import AzureError, ClientAuthenticationError
@@ -13,12 +13,12 @@ from raylog.model.errors import InvalidError, RefusedError, RetryError
 from raylog.storage.stores.clouds.azure_account import AzureAccount
 from raylog.storage.stores.clouds.cloud_bucket import (
     CloudBucket,
-    Credential,
     CredentialProvider,
     Remedies,
+    Secrets,
     StaticCredentials,
-    one_line,
 )
+from raylog.storage.stores.renewal import Credential, is_transient_status, one_line
 
 if TYPE_CHECKING:
     from obstore.store import AzureStore
@@ -37,20 +37,44 @@ class AzureCredentials(CredentialProvider):
     def __init__(self, url: str) -> None:
         super().__init__()
         self._url = url
-        self._found = DefaultAzureCredential()
+        self._has_worked = False
+        self._asked_entra = False
+        self._status: int | None = None
+        """The HTTP status of this fetch's last request: 0 if it got no response, and None if there was no request."""
+        # The library raises the same exception for an outage, a rejection and missing credentials.
+        self._found = DefaultAzureCredential(raw_request_hook=self._note_request, raw_response_hook=self._note_response)
 
-    def fetch_credential(self) -> Credential:
+    def fetch_credential(self) -> Credential[Secrets]:
+        self._status = None
         try:
             token = self._found.get_token_info(_SCOPE)
-        except ClientAuthenticationError as error:
-            raise RefusedError(
-                f"There are no Azure credentials for {self._url}: run 'az login', give this machine a managed "
-                "identity, or set AZURE_STORAGE_CONNECTION_STRING "
-                f"({one_line(error).partition(_HELP)[0].rstrip('.')})."
-            ) from error
         except AzureError as error:
-            raise RetryError(f"Azure's authentication service is unavailable: {one_line(error)}.") from error
+            raise self._own_error(error) from error
+        self._has_worked = True
         return Credential(secret={"token": token.token}, expires_at_s=token.expires_on, refresh_at_s=token.refresh_on)
+
+    def _note_request(self, request: Any) -> None:
+        self._status = 0
+        self._asked_entra = request.http_request.url.startswith("https:")  # the metadata service has no TLS
+
+    def _note_response(self, response: Any) -> None:
+        self._status = response.http_response.status_code
+
+    def _own_error(self, error: AzureError) -> RetryError | RefusedError:
+        reason = one_line(error).partition(_HELP)[0].rstrip(".")
+        # A metadata service that has never responded means that this machine is not on Azure.
+        is_silent = self._status == 0 and (self._asked_entra or self._has_worked)
+        if not isinstance(error, ClientAuthenticationError) or is_silent or is_transient_status(self._status or 0):
+            return RetryError(f"Azure's authentication service is unavailable: {reason}.")
+        if self._status and self._asked_entra:
+            return RefusedError(
+                f"Microsoft Entra ID rejects the credentials for {self._url}: check the identity's client ID, and its "
+                f"federated credential or secret ({reason})."
+            )
+        return RefusedError(
+            f"There are no Azure credentials for {self._url}: run 'az login', give this machine a managed identity, or "
+            f"set AZURE_STORAGE_CONNECTION_STRING ({reason})."
+        )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

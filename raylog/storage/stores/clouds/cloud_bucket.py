@@ -8,37 +8,19 @@ authenticates wherever the clouds' own tools do. These libraries block, so they 
 import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING, Any, ClassVar, final
 
-from raylog.model.clock import Clock, SystemClock
-from raylog.model.errors import RaylogError, RetryError
-from raylog.model.logs import fields, role_logger
+from raylog.model.clock import Clock
+from raylog.model.errors import RaylogError
+from raylog.storage.stores.renewal import EXPIRY_MARGIN_S, Credential, Renewer
 
 if TYPE_CHECKING:
     from obstore.store import AzureStore, GCSStore
 
-_LOG = role_logger("store")
-_RENEWAL_LEAD_S = 300
-"""How long before its expiry a token is renewed, unless its issuer recommends an earlier time."""
-_RENEWAL_PAUSE_S = 30
-"""The minimum time between renewals while the token is valid."""
-_EXPIRY_MARGIN_S = 10
-"""A token is not used this close to its expiry, because it could expire before the request arrives."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Credential:
-    secret: Mapping[str, str] = field(repr=False)
-    """A ``token``, an ``access_key`` or a ``sas_token``, under obstore's name for it."""
-    expires_at_s: float | None = None
-    """The expiry in Unix seconds, or None if the credential never expires."""
-    refresh_at_s: float | None = None
-    """When the issuer recommends renewing it."""
-
-    def is_valid(self, now_s: float) -> bool:
-        return self.expires_at_s is None or now_s < self.expires_at_s - _EXPIRY_MARGIN_S
+Secrets = Mapping[str, str]
+"""A ``token``, an ``access_key`` or a ``sas_token``, under obstore's name for it."""
 
 
 class CredentialProvider(ABC):
@@ -52,68 +34,31 @@ class CredentialProvider(ABC):
     """Read by obstore, which then caches a result until exactly its ``expires_at``."""
 
     def __init__(self, clock: Clock | None = None) -> None:
-        self._clock = clock or SystemClock()
-        self._credential: Credential | None = None
-        self._renew_at_s = 0.0
-        self._renewal: asyncio.Task[Credential | RaylogError] | None = None
-        self.failure: RaylogError | None = None
+        self._renewer: Renewer[Secrets] = Renewer(lambda: asyncio.to_thread(self.fetch_credential), clock)
+
+    @property
+    def failure(self) -> RaylogError | None:
         """Why the last renewal failed. obstore replaces the exception with one of its own."""
+        return self._renewer.failure
 
     @final
     async def __call__(self) -> dict[str, Any]:
         """Return the credential for the next requests. Cancelling the call does not cancel a renewal."""
-        credential = self._valid_credential()
-        if credential is None:
-            renewed = await asyncio.shield(self._start_renewal())
-            if isinstance(renewed, RaylogError):
-                raise renewed
-            credential = renewed
-        elif credential.expires_at_s is not None and self._now_s() >= self._renew_at_s:
-            self._start_renewal()
+        credential = self._renewer.cached() or await self._renewer.renewed()
         return {**credential.secret, "expires_at": self._next_call(credential)}
 
     @abstractmethod
-    def fetch_credential(self) -> Credential:
+    def fetch_credential(self) -> Credential[Secrets]:
         """Obtain a fresh credential. Runs in a thread, one call at a time. Raises RefusedError, RetryError or
         InvalidError."""
 
-    def _now_s(self) -> float:
-        return self._clock.wall_ms() / 1000
-
-    def _valid_credential(self) -> Credential | None:
-        return self._credential if self._credential and self._credential.is_valid(self._now_s()) else None
-
-    def _next_call(self, credential: Credential) -> datetime | None:
+    def _next_call(self, credential: Credential[Secrets]) -> datetime | None:
         """Return when the storage client (obstore) should ask for the credential again, or None if it never expires.
         That is when its renewal is due, or in one second if the renewal is already in flight."""
         if credential.expires_at_s is None:
             return None
-        due_s = max(self._renew_at_s, self._now_s() + 1)
-        return datetime.fromtimestamp(min(due_s, credential.expires_at_s - _EXPIRY_MARGIN_S), UTC)
-
-    def _start_renewal(self) -> asyncio.Task[Credential | RaylogError]:
-        if self._renewal is None or self._renewal.done():
-            self._renewal = asyncio.create_task(self._renew())
-        return self._renewal
-
-    async def _renew(self) -> Credential | RaylogError:
-        """Fetch, cache and return a new credential. Return any error instead of raising it, because a background
-        renewal has no caller."""
-        try:
-            credential = await asyncio.to_thread(self.fetch_credential)
-        except Exception as error:  # noqa: BLE001  (raised to the requests that wait, and otherwise logged)
-            failure = (
-                error if isinstance(error, RaylogError) else RetryError(f"Authentication failed: {one_line(error)}.")
-            )
-            self.failure, self._renew_at_s = failure, self._now_s() + _RENEWAL_PAUSE_S
-            if self._valid_credential() is not None:
-                _LOG.warning("cannot renew the bucket's token, which is still valid", extra=fields(error=failure))
-            return failure
-        self._credential, self.failure = credential, None
-        if credential.expires_at_s is not None:
-            due_s = min(credential.refresh_at_s or credential.expires_at_s, credential.expires_at_s - _RENEWAL_LEAD_S)
-            self._renew_at_s = max(due_s, self._now_s() + _RENEWAL_PAUSE_S)
-        return credential
+        due_s = max(self._renewer.renew_at_s, self._renewer.now_s() + 1)
+        return datetime.fromtimestamp(min(due_s, credential.expires_at_s - EXPIRY_MARGIN_S), UTC)
 
 
 class StaticCredentials(CredentialProvider):
@@ -121,16 +66,10 @@ class StaticCredentials(CredentialProvider):
 
     def __init__(self, **secret: str) -> None:
         super().__init__()
-        self._fixed = Credential(secret=secret)
+        self._fixed: Credential[Secrets] = Credential(secret=secret)
 
-    def fetch_credential(self) -> Credential:
+    def fetch_credential(self) -> Credential[Secrets]:
         return self._fixed
-
-
-def one_line(error: BaseException) -> str:
-    """Return the error's message on one line, without its final full stop."""
-    said = error.args[0] if error.args else ""
-    return " ".join(str(said).split()).rstrip(".") or type(error).__name__
 
 
 _CONNECT_TIME_MAX = timedelta(seconds=5)

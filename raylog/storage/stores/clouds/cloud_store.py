@@ -46,6 +46,8 @@ _BAD_CERTIFICATE: Final = "InvalidCertificate"
 _PAST_END: Final = "Wanted range starting at"
 """obstore's message when a range starts past the end of the object and the server does not respond with 416."""
 _MESSAGE: Final = re.compile(r"<Message>(.*?)</Message>", re.DOTALL)
+_DETAILS: Final = re.compile(r"<Details>(.*?)</Details>", re.DOTALL)
+"""Where Google says which account lacks which permission."""
 
 _TAKEN: Final = frozenset(("PreconditionFailed", "ConditionNotMet", "BlobAlreadyExists"))
 _NO_BUCKET: Final = frozenset(("NoSuchBucket", "ContainerNotFound"))
@@ -78,6 +80,8 @@ class ErrorResponse:
             return cls(status=RANGE_NOT_SATISFIABLE)
         status, code, message = _STATUS.search(text), _CODE.search(text), _MESSAGE.search(text)
         reason = message[1].partition("\nRequestId")[0] if message else "" if status else text.rpartition(" - ")[2]
+        if details := _DETAILS.search(text):
+            reason = f"{reason} {details[1]}"
         return cls(
             status=int(status[1]) if status else 0,
             code=code[1] if code else "",

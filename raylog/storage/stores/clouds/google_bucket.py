@@ -16,12 +16,12 @@ from google.auth.transport.requests import Request
 from raylog.model.errors import RefusedError, RetryError
 from raylog.storage.stores.clouds.cloud_bucket import (
     CloudBucket,
-    Credential,
     CredentialProvider,
     Remedies,
+    Secrets,
     StaticCredentials,
-    one_line,
 )
+from raylog.storage.stores.renewal import Credential, is_transient_status, one_line
 
 if TYPE_CHECKING:
     from obstore.store import GCSStore
@@ -29,6 +29,21 @@ if TYPE_CHECKING:
 
 _SCOPE = "https://www.googleapis.com/auth/devstorage.read_write"
 _HELP = " To set up Application Default Credentials"
+
+
+class _ObservedTransport(Request):  # type: ignore[misc]
+    """Sends google-auth's requests, and records whether the last one met an outage. For most kinds of credentials, the
+    library raises the same exception for an outage as for a rejection."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.is_unavailable = False
+
+    def __call__(self, *args: Any, **kwargs: Any) -> Any:
+        self.is_unavailable = True
+        response = super().__call__(*args, **kwargs)
+        self.is_unavailable = is_transient_status(response.status)
+        return response
 
 
 class GoogleCredentials(CredentialProvider):
@@ -40,20 +55,21 @@ class GoogleCredentials(CredentialProvider):
         self._url = url
         self._found: Any = None
 
-    def fetch_credential(self) -> Credential:
+    def fetch_credential(self) -> Credential[Secrets]:
+        transport = _ObservedTransport()
         try:
             if self._found is None:
                 self._found, _ = google.auth.default(scopes=[_SCOPE])
-            self._found.refresh(Request())
+            self._found.refresh(transport)
         except DefaultCredentialsError as error:
             raise RefusedError(
                 f"There are no Google credentials for {self._url}: run 'gcloud auth application-default login', or "
                 "set GOOGLE_APPLICATION_CREDENTIALS to a key file "
                 f"({one_line(error).partition(_HELP)[0].rstrip('.')})."
             ) from error
-        except TransportError as error:
-            raise RetryError(f"Google's authentication service is unavailable: {one_line(error)}.") from error
         except GoogleAuthError as error:
+            if isinstance(error, TransportError) or error.retryable or transport.is_unavailable:
+                raise RetryError(f"Google's authentication service is unavailable: {one_line(error)}.") from error
             self._found = None  # so that a file that is replaced is read again
             raise RefusedError(
                 f"The Google credentials for {self._url} cannot be refreshed: {one_line(error)}; renew them (for a "

@@ -9,6 +9,7 @@ from contextlib import asynccontextmanager
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from random import Random
+from types import SimpleNamespace
 
 import pytest
 import trustme
@@ -18,11 +19,12 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 from google.auth.compute_engine import _metadata
 
 from raylog.model.clock import SystemClock
-from raylog.model.errors import InvalidError, RefusedError, RetryError
+from raylog.model.errors import InvalidError, RaylogError, RefusedError, RetryError
 from raylog.storage.stores.clouds.azure_bucket import AzureCredentials
-from raylog.storage.stores.clouds.cloud_bucket import Credential, CredentialProvider
-from raylog.storage.stores.clouds.cloud_store import CloudStore
+from raylog.storage.stores.clouds.cloud_bucket import CredentialProvider
+from raylog.storage.stores.clouds.cloud_store import CloudStore, as_own_error
 from raylog.storage.stores.clouds.google_bucket import GoogleBucket, GoogleCredentials
+from raylog.storage.stores.renewal import Credential
 from raylog.storage.stores.retrying_store import RetryingStore
 from tests.harness.clocks import ManualClock
 from tests.harness.small_clouds import SmallCloud, google, small_cloud
@@ -134,6 +136,42 @@ async def test_google_takes_back_an_account(tmp_path: Path, monkeypatch: pytest.
             await GoogleCredentials("gs://bucket")()
 
 
+@pytest.fixture
+def no_backoff_at_google(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("google.auth._exponential_backoff.time", SimpleNamespace(sleep=lambda _: None))
+
+
+@pytest.mark.usefixtures("no_backoff_at_google")
+@pytest.mark.parametrize("status", [429, 502, 503])
+async def test_an_outage_of_googles_token_service_is_retried(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, status: int
+) -> None:
+    async with key_file(tmp_path, monkeypatch, status=status):
+        with pytest.raises(RetryError, match="authentication service is unavailable"):
+            await GoogleCredentials("gs://bucket")()
+
+
+@pytest.mark.usefixtures("no_backoff_at_google")
+@pytest.mark.parametrize(("status", "error"), [(503, RetryError), (403, RefusedError)])
+async def test_an_outage_of_googles_metadata_server_is_not_a_rejection(
+    monkeypatch: pytest.MonkeyPatch, status: int, error: type[RaylogError]
+) -> None:
+    def answer(request: web.Request) -> web.Response:
+        return web.Response(status=status) if "token" in request.path else tokens_for_an_hour(request)
+
+    async with answering(answer) as (host, _):
+        monkeypatch.setattr(_metadata, "_GCE_METADATA_HOST", host)
+        monkeypatch.setenv("GCE_METADATA_IP", host)
+        with pytest.raises(error):
+            await GoogleCredentials("gs://bucket")()
+
+
+def test_a_denial_has_googles_details() -> None:
+    details = "raylog@example.com does not have storage.objects.create access"
+    body = f"<Error><Code>AccessDenied</Code><Message>Access denied.</Message><Details>{details}</Details></Error>"
+    assert details in str(as_own_error(Exception(f"status code: 403 {body}"), GoogleBucket(name="bucket"), "k"))
+
+
 async def test_nobody_is_logged_in(monkeypatch: pytest.MonkeyPatch) -> None:
     """A start fails at once, with what to do."""
     monkeypatch.setattr(_metadata, "is_on_gce", lambda **_: False)
@@ -167,7 +205,13 @@ async def test_a_machine_on_azure_without_an_identity(monkeypatch: pytest.Monkey
             await AzureCredentials("az://container")()
 
 
-async def test_a_pod_on_aks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize(
+    ("status", "error", "said"),
+    [(503, RetryError, "service is unavailable"), (401, RefusedError, "Entra ID rejects .*AADSTS700213")],
+)
+async def test_a_pod_on_aks(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, status: int, error: type[RaylogError], said: str
+) -> None:
     """With what AKS puts into pods that have the label azure.workload.identity/use (deploy/kuberay/aks)."""
 
     async def trade(_: SmallCloud, request: web.Request) -> web.Response:
@@ -175,6 +219,9 @@ async def test_a_pod_on_aks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> 
         given = await request.post()
         assert (given["client_id"], given["client_assertion"]) == ("client", "of the pod's account")
         answer = web.json_response({"access_token": "token-3", "expires_in": 3600, "token_type": "Bearer"})
+        if is_failing:
+            failure = {"error": "invalid_client", "error_description": "AADSTS700213"}
+            answer = web.json_response(failure, status=status, headers={"Retry-After": "0.001"})
         answer.force_close()
         return answer
 
@@ -190,7 +237,11 @@ async def test_a_pod_on_aks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> 
         monkeypatch.setenv("AZURE_CLIENT_ID", "client")
         monkeypatch.setenv("AZURE_TENANT_ID", "tenant")
         monkeypatch.setenv("AZURE_FEDERATED_TOKEN_FILE", str(tmp_path / "token"))
-        assert (await AzureCredentials("az://container")())["token"] == "token-3"
+        login, is_failing = AzureCredentials("az://container"), True
+        with pytest.raises(error, match=said):
+            await login()
+        is_failing = False
+        assert (await login())["token"] == "token-3"
 
 
 class Issuer(CredentialProvider):
