@@ -2,6 +2,7 @@
 react."""
 
 import asyncio
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 from urllib.parse import urlencode
@@ -88,7 +89,6 @@ _EXPIRED = (
     "AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN"
 )
 _REFUSED: Mapping[str, str] = {
-    "AccessDenied": "access to bucket {bucket} is denied: the credentials need {permissions}",
     "InvalidAccessKeyId": "the access key is unknown there: check AWS_ACCESS_KEY_ID or the AWS profile",
     "SignatureDoesNotMatch": "the secret key is wrong: check AWS_SECRET_ACCESS_KEY or the AWS profile",
     "RequestTimeTooSkewed": "this machine's clock is wrong: set it",
@@ -98,7 +98,12 @@ _REFUSED: Mapping[str, str] = {
     "400": "it rejected a request without giving a reason: check for expired credentials or a wrong region",
     "InvalidToken": "the session token is wrong: check AWS_SESSION_TOKEN or the AWS profile",
 }
-_BY_STATUS = {403: "AccessDenied", 301: "PermanentRedirect"}
+_REDIRECTED = frozenset((301, 302, 303, 308))
+_DENIED = frozenset(("AccessDenied", "403", ""))
+"""The codes of a denial by a policy. A response without a body, as for HEAD, has only its status."""
+_NO_REASON = frozenset(("access denied", "forbidden", "no reason given"))
+_OTHER_POLICY = re.compile(r"because no (?!identity-based)[\w -]+ allows")
+_REASON_CHARACTERS_MAX = 2000
 
 TRANSPORT_ERRORS = (boto.BotoCoreError, boto.ClientError, aiohttp.ClientError, asyncio.TimeoutError, OSError)
 """The errors of a client's calls, and of reading a body's stream."""
@@ -110,29 +115,20 @@ def as_own_error(error: Exception, location: S3Location, key: str) -> RaylogErro
     url = location.url
     if isinstance(error, boto.ClientError):
         return _from_response(error, location, key)
-    if isinstance(error, boto.NoCredentialsError | boto.PartialCredentialsError):
-        return RefusedError(
-            f"There are no AWS credentials for {url}: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE."
-        )
     if isinstance(error, boto.ProfileNotFound | boto.ParamValidationError | boto.InvalidRegionError):
-        return InvalidError(f"The store {url} cannot be used: {_one_line(error)}.")
-    if isinstance(error, boto.CredentialRetrievalError | boto.SSOError | boto.TokenRetrievalError):
-        return RefusedError(
-            f"The AWS credentials for {url} cannot be obtained: {_one_line(error)}; renew them (for SSO, run 'aws sso "
-            "login')."
-        )
+        return InvalidError(f"The store {url} cannot be used: {error_text(error)}.")
     if isinstance(error, boto.SSLError) and "CERTIFICATE_VERIFY_FAILED" in str(error):
         return RefusedError(
             f"The store {url} has a certificate that is not trusted here: set AWS_CA_BUNDLE to its CA certificate "
             "file, and use a host name that the certificate lists."
         )
-    return RetryError(f"The store {url}{_in_region(location)} cannot be reached: {_one_line(error)}.")
+    return RetryError(f"The store {url}{_in_region(location)} cannot be reached: {error_text(error)}.")
 
 
 def _from_response(error: boto.ClientError, location: S3Location, key: str) -> RaylogError:
     details = error.response.get("Error", {})
     code = str(details.get("Code", ""))
-    message = " ".join(str(details.get("Message") or "no reason given").split()).rstrip(".")
+    message = reason_given(error)
     status = int(error.response.get("ResponseMetadata", {}).get("HTTPStatusCode", 0))
     if code in _TAKEN or status == 412:
         return AlreadyExistsError(f"The object {key} already exists.")
@@ -140,20 +136,38 @@ def _from_response(error: boto.ClientError, location: S3Location, key: str) -> R
         return RetryError(f"The store {location.url} returned {code or status} for {key}.")
     if code in _MISSING:
         return NotFoundError(f"There is no object {key}.")
-    if code.startswith("KMS.") or (code == "AccessDenied" and "kms:" in message):
-        remedy = (
-            f"its encryption key cannot be used ({message}): the credentials need kms:GenerateDataKey and kms:Decrypt"
+    if status == 307:
+        return RetryError(
+            f"The store {location.url} redirects requests temporarily, as S3 does for a new bucket: set the bucket's "
+            "region with ?region=, or its own address with ?endpoint=."
         )
-        return RefusedError(f"The store {location.url} cannot be used: {remedy} for it.")
-    known = code if code in _REFUSED or code in _WRONG else _BY_STATUS.get(status, "")
-    if known in _REFUSED:
-        remedy = _REFUSED[known].format(bucket=location.bucket, permissions=_permissions(location))
-        return RefusedError(f"The store {location.url} cannot be used: {remedy}.")
+    if code in _REFUSED:
+        return RefusedError(f"The store {location.url} cannot be used: {_REFUSED[code]}.")
+    if code == "AccessDenied" or code.startswith("KMS.") or (status == 403 and code not in _WRONG):
+        return RefusedError(f"The store {location.url} cannot be used: {_denial(code, message, location)}.")
+    known = "PermanentRedirect" if status in _REDIRECTED and code not in _WRONG else code
     if known in _WRONG:
         remedy = _WRONG[known].format(bucket=location.bucket, region=location.region, in_region=_in_region(location))
     else:
         remedy = f"it returned {code or status} ({message}) for {key}"
     return InvalidError(f"The store {location.url} cannot be used: {remedy}.")
+
+
+def _denial(code: str, message: str, location: S3Location) -> str:
+    """Describe a denied request with S3's own reason, and advise only what can help against that reason. See
+    https://docs.aws.amazon.com/AmazonS3/latest/userguide/troubleshoot-403-errors.html."""
+    reason = "" if message.lower() in _NO_REASON else f" ({message})"
+    denied = f"access to bucket {location.bucket} is denied{reason}"
+    if "explicit deny" in message:
+        return f"{denied}: exempt Raylog's requests in that policy, because an explicit deny overrides every grant"
+    if _OTHER_POLICY.search(message):
+        return f"{denied}: allow the action in that policy"
+    if code.startswith("KMS.") or "kms:" in message:
+        needed = "kms:GenerateDataKey and kms:Decrypt"
+        return f"its encryption key cannot be used{reason}: the credentials need {needed} for it"
+    if code in _DENIED:
+        return f"{denied}: the credentials need {_permissions(location)}"
+    return f"it returned {code}{reason}"
 
 
 def _permissions(location: S3Location) -> str:
@@ -174,5 +188,12 @@ def _in_region(location: S3Location) -> str:
     return f" in {location.region}" if location.is_directory_bucket and location.region else ""
 
 
-def _one_line(error: Exception) -> str:
+def reason_given(error: boto.ClientError) -> str:
+    """Return the message of an AWS error response on one line. The response's other fields can hold a session token,
+    and so can the canonical request that STS appends to its message about a wrong signature."""
+    message = str(error.response.get("Error", {}).get("Message") or "no reason given")
+    return " ".join(message.partition("The Canonical String")[0].split()).rstrip(".")[:_REASON_CHARACTERS_MAX]
+
+
+def error_text(error: Exception) -> str:
     return " ".join(str(error).split()).rstrip(".") or type(error).__name__

@@ -9,7 +9,7 @@ connections.
 A request that this module could not reproduce never becomes a template, so such configurations keep using the pipeline.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Any, Final
@@ -21,6 +21,7 @@ from botocore.parsers import RestXMLParser
 from yarl import URL
 
 from raylog.storage.stores.s3.s3_body import BuffersPayload
+from raylog.storage.stores.s3.s3_credentials import RenewedCredentials
 from raylog.storage.stores.s3.s3_session import HttpSession, Route
 from raylog.storage.stores.s3.s3_signature import UNSIGNED_BODY, Scope, body_hash, signed_headers
 
@@ -50,8 +51,7 @@ class S3Objects:
     """Sends PutObject and GetObject requests to one bucket, skipping botocore's slow request pipeline where possible.
     Errors from botocore, aiohttp and the network are raised untranslated."""
 
-    def __init__(self, client: Any, bucket: str, credentials: Callable[[], Any]) -> None:
-        """``credentials`` returns the credentials object with which the client signs now."""
+    def __init__(self, client: Any, bucket: str, credentials: RenewedCredentials) -> None:
         self._client = client
         self._bucket = bucket
         self._credentials = credentials
@@ -98,7 +98,7 @@ class S3Objects:
         template, route = self._templates[operation]
         method, path = _METHODS[operation], template.bucket_url.raw_path + quote(key)
         sessions = template.signing.get("identity_cache")
-        credentials = self._credentials() if sessions is None else await sessions.get_credentials(self._bucket)
+        credentials = self._credentials if sessions is None else await sessions.get_credentials(self._bucket)
         signed = signed_headers(
             method,
             path,

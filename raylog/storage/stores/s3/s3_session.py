@@ -1,7 +1,10 @@
-"""An aiobotocore session whose clients fully verify the server's TLS certificate.
+"""An aiobotocore session whose clients fully verify the server's TLS certificate, and never follow a redirect unsigned.
 
 aiobotocore 2.25 uses botocore's TLS context, which leaves the host name check to urllib3, but sends requests with
 aiohttp. So it accepts a certificate for any host. Behind a proxy, it does not verify the certificate at all.
+
+It also lets aiohttp follow redirects, which drops the signature. botocore must see the redirect instead, so that it can
+sign the request again for the bucket's region.
 """
 
 from collections.abc import Mapping
@@ -49,11 +52,24 @@ class Route:
             raise HTTPClientError(error=error) from error
 
 
+@dataclass(frozen=True, slots=True)
+class _WithoutRedirects:
+    """Stands in for aiohttp's session in aiobotocore's ``send``, which has no option for redirects."""
+
+    connections: ClientSession
+
+    def request(self, *args: Any, **kwargs: Any) -> Any:
+        return self.connections.request(*args, **kwargs | {"allow_redirects": False})
+
+
 class HttpSession(AIOHTTPSession):  # type: ignore[misc]
     async def route_to(self, url: URL) -> Route:
         """Return the route that ``send`` would look up for each request to the URL's host."""
         proxy = self._proxy_config.proxy_url_for(str(url))
-        return Route(await self._get_session(proxy), proxy, self._proxy_config.proxy_headers_for(str(url)))
+        return Route(await super()._get_session(proxy), proxy, self._proxy_config.proxy_headers_for(str(url)))
+
+    async def _get_session(self, proxy_url: str | None) -> _WithoutRedirects:
+        return _WithoutRedirects(await super()._get_session(proxy_url))
 
     def _get_ssl_context(self) -> SSLContext:
         context: SSLContext = super()._get_ssl_context()
@@ -69,6 +85,7 @@ class VerifyingSession(AioSession):  # type: ignore[misc]
     S3 client and to the clients that fetch credentials, such as the one for STS."""
 
     def create_client(self, *args: Any, config: Any = None, **kwargs: Any) -> Any:
-        verifying = AioConfig().merge(config or AioConfig())
+        # botocore's timeouts of a minute would let one silent connection delay a renewal for too long.
+        verifying = AioConfig(connect_timeout=5, read_timeout=15).merge(config or AioConfig())
         verifying.http_session_cls = HttpSession
         return super().create_client(*args, config=verifying, **kwargs)

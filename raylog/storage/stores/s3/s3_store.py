@@ -26,7 +26,7 @@ import aioboto3
 from aiobotocore.config import AioConfig
 from aiobotocore.credentials import AioRefreshableCredentials
 from aiobotocore.utils import AioIdentityCache, AioS3ExpressIdentityCache, AioS3ExpressIdentityResolver
-from botocore.exceptions import BotoCoreError, ClientError
+from botocore.exceptions import ClientError
 
 from raylog.model.buffers import Buffer, total_bytes
 from raylog.model.errors import AlreadyExistsError, InvalidError, NotFoundError, RaylogError, RefusedError, RetryError
@@ -37,42 +37,9 @@ from raylog.storage.stores.bucket_settings import BucketSettings, old_version_da
 from raylog.storage.stores.object_store import ObjectMeta, Priority, WithoutFiles, check_key
 from raylog.storage.stores.s3.directory_bucket import region_of
 from raylog.storage.stores.s3.s3_body import BuffersPayload, read_body
+from raylog.storage.stores.s3.s3_credentials import RenewedCredentials, SigningSession
 from raylog.storage.stores.s3.s3_location import TRANSPORT_ERRORS, S3Location, as_own_error
 from raylog.storage.stores.s3.s3_objects import S3Objects
-from raylog.storage.stores.s3.s3_session import VerifyingSession
-
-
-class RenewedCredentials:
-    """Makes a client sign its requests with the latest credentials.
-
-    botocore renews role and SSO credentials itself, but it reads a profile's file only once, and never searches again
-    if it found no credentials. A process would otherwise keep using rotated keys, or stay without credentials after one
-    failed request to the instance metadata service.
-    """
-
-    def __init__(self, client: Any) -> None:
-        self._found: Any = client._get_credentials()  # there is no public accessor
-        self._reloading = asyncio.Lock()
-        client.meta.events.register("before-sign.s3", self._use)
-
-    def latest(self) -> Any:
-        """Return botocore's credentials object, or None if none was found."""
-        return self._found
-
-    async def reload(self) -> None:
-        """Search the usual AWS sources for credentials again, and sign later requests with any that are found. Call
-        this when credentials are missing or the store has refused them."""
-        if self._reloading.locked():
-            return  # one reload serves all requests that were rejected concurrently
-        async with self._reloading:
-            try:
-                self._found = await VerifyingSession().get_credentials() or self._found
-            except (BotoCoreError, OSError):
-                return  # No credentials are available now. The next rejection triggers another search.
-
-    def _use(self, request: Any, **_: object) -> None:
-        if self._found is not None:
-            request.context.setdefault("signing", {})["request_credentials"] = self._found
 
 
 class DirectoryBucketSessions(AioS3ExpressIdentityCache):  # type: ignore[misc]
@@ -100,6 +67,8 @@ class DirectoryBucketSessions(AioS3ExpressIdentityCache):  # type: ignore[misc]
         AioS3ExpressIdentityResolver(client, AioRefreshableCredentials, cls(client)).register()
 
 
+_CALL_ERRORS: Final = (*TRANSPORT_ERRORS, RetryError, RefusedError)
+"""Includes the errors of obtaining credentials, which arrive translated."""
 _NO_RULES: Final = "NoSuchLifecycleConfiguration"
 _NO_LOCK: Final = "ObjectLockConfigurationNotFoundError"
 
@@ -112,7 +81,7 @@ async def _read_setting(call: Awaitable[Mapping[str, Any]], none: str = "") -> M
     """
     try:
         return await call
-    except TRANSPORT_ERRORS as error:
+    except _CALL_ERRORS as error:
         return {} if _code(error) == none else None
 
 
@@ -130,7 +99,14 @@ _READ_S_MAX = 30
 
 
 class S3Store(WithoutFiles):
-    def __init__(self, location: S3Location, client: Any, exits: AsyncExitStack, limits: StoreLimits) -> None:
+    def __init__(
+        self,
+        location: S3Location,
+        client: Any,
+        credentials: RenewedCredentials,
+        exits: AsyncExitStack,
+        limits: StoreLimits,
+    ) -> None:
         self.url = location.url_with_options
         self.can_list_after = not location.is_directory_bucket
         self._location = replace(location, region=client.meta.region_name)  # for error messages
@@ -138,20 +114,23 @@ class S3Store(WithoutFiles):
         self._exits = exits
         self._limits = limits
         self._root = f"{location.prefix}/" if location.prefix else ""
-        self._credentials = RenewedCredentials(client)
-        self._objects = S3Objects(client, location.bucket, self._credentials.latest)
+        self._credentials = credentials
+        self._objects = S3Objects(client, location.bucket, credentials)
 
     @classmethod
     async def open(cls, location: S3Location, limits: StoreLimits) -> "S3Store":
         """Create the client without sending a request. Raises InvalidError for invalid settings."""
         exits = AsyncExitStack()
         try:
-            session = aioboto3.Session(botocore_session=VerifyingSession())
+            signing = SigningSession()
+            session = aioboto3.Session(botocore_session=signing)
+            region = _region(location, session)
+            credentials = signing.credentials = RenewedCredentials(location.url, region)
             client = await exits.enter_async_context(
                 session.client(
                     "s3",
                     endpoint_url=location.endpoint,
-                    region_name=_region(location, session),
+                    region_name=region,
                     config=_client_config(location, limits),
                 )
             )
@@ -159,17 +138,20 @@ class S3Store(WithoutFiles):
             raise as_own_error(error, location, "") from error
         except ValueError as error:
             raise InvalidError(f"The store {location.url} cannot be used: {error}; correct its endpoint.") from error
+        exits.push_async_callback(credentials.close)
+        await credentials.search()
         # Hashing each body costs more than all the rest of a PUT, and TLS guards it already.
         has_tls = client.meta.endpoint_url.startswith("https:")
         client.meta.config.s3["payload_signing_enabled"] = (
             not has_tls if location.sign_bodies is None else location.sign_bodies
         )
         client.meta.events.register_last("before-call.s3", _remove_expect_header)
+        client.meta.events.register("before-call.s3.HeadBucket", _do_not_redirect)
         if location.is_directory_bucket:
             DirectoryBucketSessions.use(client)
         else:
             client.meta.events.register("before-call.s3.DeleteObjects", _add_md5)
-        return cls(location, client, exits, limits)
+        return cls(location, client, credentials, exits, limits)
 
     async def put(self, key: str, body: Sequence[Buffer], *, priority: Priority = Priority.TAIL) -> None:
         if total_bytes(body) > self._limits.multipart_bytes_min:
@@ -277,7 +259,7 @@ class S3Store(WithoutFiles):
             done = await in_parallel(put_part, parts, concurrency=self._limits.parts_max_in_flight)
             await self._call(key, self._client.complete_multipart_upload(**where, MultipartUpload={"Parts": done}))
         except BaseException:
-            with suppress(*TRANSPORT_ERRORS):  # then the bucket's lifecycle rule removes the parts
+            with suppress(*_CALL_ERRORS):  # then the bucket's lifecycle rule removes the parts
                 await self._client.abort_multipart_upload(**where)
             raise
 
@@ -333,6 +315,12 @@ def _remove_expect_header(params: dict[str, Any], **_: object) -> None:
     """Remove ``Expect: 100-continue``. botocore sends it before a body that is not ``bytes``, which costs one more
     round trip."""
     params["headers"].pop("Expect", None)
+
+
+def _do_not_redirect(context: dict[str, Any], **_: object) -> None:
+    """Keep botocore from following a redirect of HeadBucket. It sends that request when a redirect names no region, and
+    would recurse without end if the response were such a redirect too."""
+    context["s3_redirect"]["redirected"] = True
 
 
 def _add_md5(params: dict[str, Any], **_: object) -> None:

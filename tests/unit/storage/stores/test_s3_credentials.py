@@ -65,3 +65,26 @@ async def test_a_denied_request_names_the_prefix(prefix: str, objects: str, aws_
         with pytest.raises(RefusedError) as raised:
             await store.put("k", [b"x"])
     assert str(raised.value).endswith(f"on bucket/{objects}, and s3:ListBucket for the prefix {objects}.")
+
+
+@pytest.mark.parametrize(
+    ("code", "reason", "advice"),
+    [
+        ("AccessDenied", "s3:PutObject with an explicit deny in a resource-based policy", "exempt Raylog's requests"),
+        ("AccessDenied", "kms:Decrypt with an explicit deny in a service control policy", "exempt Raylog's requests"),
+        ("AccessDenied", "because no VPC endpoint policy allows the s3:PutObject action", "in that policy"),
+        ("AccessDenied", "because no identity-based policy allows the s3:PutObject action", "credentials need s3:"),
+        ("AccessDenied", "because no identity-based policy allows the kms:Decrypt action", "credentials need kms:"),
+        ("AllAccessDisabled", "All access to this object has been disabled", "returned AllAccessDisabled"),
+    ],
+)
+async def test_a_denial_has_s3s_reason_and_matching_advice(code: str, reason: str, advice: str, aws_keys: None) -> None:
+    body = f"<Error><Code>{code}</Code><Message>{reason}</Message><Token-0>hush</Token-0></Error>"
+    async with stub_s3(lambda _: answer(403, text=body)) as (store, _):
+        with pytest.raises(RefusedError) as raised:
+            await store.put("k", [b"x"])
+    said = str(raised.value)
+    assert reason in said
+    assert advice in said
+    assert ("credentials need" in said) == ("credentials need" in advice)
+    assert "hush" not in said

@@ -304,11 +304,8 @@ async def test_a_body_cut_short_on_the_way_is_an_error_to_try_again() -> None:
 @pytest.mark.parametrize(
     ("error", "own"),
     [
-        (boto.NoCredentialsError(), RefusedError),
         (boto.ReadTimeoutError(endpoint_url="http://x"), RetryError),
         (boto.ConnectTimeoutError(endpoint_url="http://x"), RetryError),
-        (boto.CredentialRetrievalError(provider="p", error_msg="away"), RefusedError),
-        (boto.UnauthorizedSSOTokenError(), RefusedError),
         (boto.SSLError(endpoint_url="https://x", error="[SSL: CERTIFICATE_VERIFY_FAILED] expired"), RefusedError),
         (boto.SSLError(endpoint_url="https://x", error="the handshake was broken off"), RetryError),
         (TimeoutError(), RetryError),
