@@ -99,6 +99,20 @@ def test_the_replica_receives_deletions() -> None:
     assert [rule["DeleteMarkerReplication"]["Status"] for rule in replication["Rules"]] == ["Enabled"]
 
 
+def test_the_replication_role_has_the_permissions_that_aws_documents() -> None:
+    """See https://docs.aws.amazon.com/AmazonS3/latest/userguide/setting-repl-config-perm-overview.html."""
+    policy = json.loads((DEPLOY / "aws" / "replication-policy.json").read_text(encoding="utf-8"))
+    (rule,) = json.loads((DEPLOY / "aws" / "replication.json").read_text(encoding="utf-8"))["Rules"]
+    source, destination = "arn:aws:s3:::my-raylog-bucket", rule["Destination"]
+    assert {each["Resource"]: set(each["Action"]) for each in policy["Statement"] if each["Effect"] == "Allow"} == {
+        source: {"s3:GetReplicationConfiguration", "s3:ListBucket"},
+        f"{source}/*": {"s3:GetObjectVersionForReplication", "s3:GetObjectVersionAcl", "s3:GetObjectVersionTagging"},
+        f"{destination['Bucket']}/*": {"s3:ReplicateObject", "s3:ReplicateDelete", "s3:ReplicateTags"},
+    }
+    # Replication Time Control needs metrics, and S3 accepts no other time.
+    assert destination["ReplicationTime"]["Time"] == destination["Metrics"]["EventThreshold"] == {"Minutes": 15}
+
+
 def test_the_lifecycle_rules_are_s3s() -> None:
     rules = json.loads((DEPLOY / "aws" / "lifecycle.json").read_text(encoding="utf-8"))
     shape = get_session().get_service_model("s3").operation_model("PutBucketLifecycleConfiguration").input_shape
