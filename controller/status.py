@@ -34,6 +34,7 @@ def describe(context: Context, leaders: LeaderKeeper, nodes: NodeKeeper, version
         "leaders": [
             {
                 **_leader(leader),
+                "node": _node_of(state, rules.nodes, leader),
                 "partitions": state.partition_count(leader.leader_id),
                 "needed": state.is_needed(leader.leader_id),
                 "up": leaders.watch.is_live(leader.leader_id),
@@ -69,12 +70,21 @@ def _drain(state: MetadataState, present: Sequence[Node], node: Node, nodes: Nod
     return {"partitions": left.partitions, "staying": left.staying, "is_over": nodes.is_cleared(node)}
 
 
+def _node_of(state: MetadataState, present: Sequence[Node], leader: LeaderState) -> str | None:
+    """Return the name of the leader's node, or None if it has none.
+
+    The metadata keeps the last node of a leader without partitions until the leader is reused. That name is omitted
+    once the node has left the cluster.
+    """
+    is_current = state.is_needed(leader.leader_id) or any(node.name == leader.node for node in present)
+    return leader.node if leader.node and is_current else None
+
+
 def _leader(leader: LeaderState) -> dict[str, object]:
     return {
         "leader_id": leader.leader_id,
         "wal": leader.wal_class,
         "dedicated": leader.dedicated,
-        "node": leader.node or None,
         "mount": leader.mount or None,
         "log_epoch": leader.endpoint.log_epoch if leader.endpoint else None,
     }
