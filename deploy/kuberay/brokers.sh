@@ -30,13 +30,20 @@ for pod in "$@"; do
     at=$((at + 1))
   done
   path=/spec/workerGroupSpecs/$at
-  replicas=$(of_raylog get raycluster "$cluster" --output "jsonpath={.spec.workerGroupSpecs[$at].replicas}")
-  [ "$order" = replace ] || replicas=$((replicas - 1))
+  # Deploying resets the group's replicas without removing pods, so count the pods instead.
+  in_group="ray.io/cluster=$cluster,ray.io/group=$group"
+  replicas=$(($(of_raylog get pods --selector "$in_group" --output name | wc -l)))
+  if [ "$order" = remove ]; then
+    replicas=$((replicas - 1))
+    least=$(of_raylog get raycluster "$cluster" --output "jsonpath={.spec.workerGroupSpecs[$at].minReplicas}")
+    [ "$replicas" -ge "$least" ] ||
+      { echo "The group $group is at its minimum size: lower the minimum before you remove $pod." >&2 && exit 1; }
+  fi
   of_raylog patch raycluster "$cluster" --type json --patch "[
     {\"op\": \"test\", \"path\": \"$path/groupName\", \"value\": \"$group\"},
     {\"op\": \"add\", \"path\": \"$path/replicas\", \"value\": $replicas},
     {\"op\": \"add\", \"path\": \"$path/scaleStrategy\", \"value\": {\"workersToDelete\": [\"$pod\"]}}
   ]"
   of_raylog wait --for=delete "pod/$pod" --timeout=5m
-  of_raylog wait --for=condition=Ready pod --selector "ray.io/cluster=$cluster,ray.io/group=$group" --timeout=15m
+  of_raylog wait --for=condition=Ready pod --selector "$in_group" --timeout=15m
 done

@@ -7,9 +7,12 @@ import tomllib
 from ipaddress import ip_network
 from pathlib import Path
 
+import jsonpatch
 import pytest
 import trustme
 
+from deploy.helm.raylog.files import reconciler
+from deploy.helm.raylog.files.reconciler import REVISION, budget_patch, groups_of
 from raylog.cli.cluster_options import cluster_config, with_admin
 from raylog.model.config import ClusterConfig
 from raylog.model.listener_settings import listeners_of
@@ -21,6 +24,7 @@ from tests.deploy.test_kuberay import environment, groups, of_kind
 _CHART = DEPLOY / "helm" / "raylog"
 _EXAMPLES = DEPLOY / "helm" / "examples"
 _EVERYTHING = f"--values={Path(__file__).with_name('everything.yaml')}"
+_RECONCILER = {"app.kubernetes.io/component": "reconciler"}
 _OVERLAYS = {
     "base": ("eks",),
     "ebs": ("eks", "ebs"),
@@ -53,10 +57,20 @@ def helm(command: list[str], *values: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(words, capture_output=True, text=True, check=False)
 
 
-def render(*values: str, release: str = "raylog") -> list[Document]:
+def render_all(*values: str, release: str = "raylog") -> list[Document]:
     done = helm(["template", release], *values)
     assert done.returncode == 0, done.stderr
-    return parse_all(done.stdout)
+    return [document for document in parse_all(done.stdout) if document]
+
+
+def render(*values: str) -> list[Document]:
+    """Return the objects that the overlays have too, with the budget that the reconciler gives a new cluster."""
+    documents = [each for each in render_all(*values) if each["metadata"].get("labels") != _RECONCILER]
+    (cluster,), (budget,) = of_kind(documents, "RayCluster"), of_kind(documents, "PodDisruptionBudget")
+    budget["spec"] = jsonpatch.apply_patch(budget, budget_patch(budget, groups_of(cluster, []), {}))["spec"]
+    for group in groups(documents):
+        del group["template"]["metadata"]["annotations"]
+    return documents
 
 
 @pytest.fixture(scope="module", params=_VARIANTS)
@@ -171,6 +185,35 @@ def test_every_pod_has_the_secrets_and_placement() -> None:
         assert ({"claimName": "nfs"} in walk(pod)) == (group["groupName"] != "headgroup")
 
 
+@pytest.mark.parametrize(
+    ("setting", "replaced"),
+    [
+        ("brokers.minPerZone=2,brokers.maxPerZone=3", set()),
+        ("image.tag=next", {"headgroup", "a", "b", "c"}),
+        ("serviceAccount.annotations.role=other", {"headgroup", "a", "b", "c"}),
+        ("brokers.resources.requests.cpu=8", {"a", "b", "c"}),
+        ("config.leaders=2", {"headgroup"}),
+    ],
+)
+def test_a_change_replaces_only_the_pods_that_it_concerns(setting: str, replaced: set[str]) -> None:
+    before, after = (
+        {(group["groupName"], group["template"]["metadata"]["annotations"][REVISION]) for group in groups(documents)}
+        for documents in (render_all("eks"), render_all("eks", f"--set={setting}"))
+    )
+    assert {name for name, _ in after - before} == replaced
+
+
+def test_the_reconciler_runs_unchanged_and_can_be_scheduled_like_the_head() -> None:
+    documents = [each for each in render_all(*_VARIANTS["everything"]) if each["kind"] != "RayCluster"]
+    pods = [node for node in walk(documents) if isinstance(node, dict) and "containers" in node]
+    assert {pod["containers"][0]["args"][0] for pod in pods} == {"run", "prepare", "delete", "test"}
+    for pod in pods:
+        assert pod["containers"][0]["command"][-1].strip() == Path(reconciler.__file__).read_text().strip()
+        assert pod["tolerations"] == [{"key": "kafka", "operator": "Exists"}]
+        assert pod["imagePullSecrets"] == [{"name": "registry"}]
+        assert ("ServiceAccount", pod["serviceAccountName"]) in by_name(documents)
+
+
 def test_existing_storage_is_not_created_again() -> None:
     documents = render("eks", "ebs", "--set=cloud=other,wal.disks.storageClass=fast")
     assert not of_kind(documents, "StorageClass")
@@ -179,10 +222,12 @@ def test_existing_storage_is_not_created_again() -> None:
 
 def test_another_release_refers_only_to_its_own_objects() -> None:
     values = (*_VARIANTS["everything"], "--set=wal.shared.class=shared")
-    usual, other = render(*values), render(*values, release="orders")
+    usual, other = render_all(*values), render_all(*values, release="orders")
+    for group in groups(usual) + groups(other):
+        del group["template"]["metadata"]["annotations"]
     assert json.loads(json.dumps(other).replace("orders", "raylog")) == usual
-    for document in other:
-        document["metadata"].pop("namespace", None)
+    for node in [node for node in walk(other) if isinstance(node, dict)]:
+        node.pop("namespace", None)
     names = {name for _, name in by_name(usual)} | {"raylog-broker", "raylog-head"}
     assert names.isdisjoint(node for node in walk(other) if isinstance(node, str))
 

@@ -2,6 +2,7 @@
 
 import copy
 import os
+import shutil
 import signal
 import subprocess
 import tomllib
@@ -256,6 +257,7 @@ def test_a_deleted_head_does_not_wait_for_whoever_starts_raylog(tmp_path: Path, 
     os.mkfifo(called)
     (tmp_path / "ray").write_text(f'#!/bin/sh\necho "$@" > {called}\nexec {answer}\n', encoding="utf-8")
     (tmp_path / "ray").chmod(0o755)
+    (tmp_path / "wget").symlink_to(shutil.which("true"))
     with subprocess.Popen(
         [*starter["command"], *starter["args"]],
         env={"PATH": f"{tmp_path}:{os.environ['PATH']}"},
@@ -329,10 +331,11 @@ def test_every_zone_has_a_service_of_its_own() -> None:
 
 _KUBECTL = r"""#!/bin/sh
 case "$*" in
+  *"get pods"*group=*) printf 'pod/1\npod/2\npod/3\n' ;;
   *"get pods"*) printf 'pod-of-a pod-of-b' ;;
   *"get pod pod-of-"*) printf '%s' "$5" | sed 's/pod-of-//' ;;
   *groupName}) printf 'a b' ;;
-  *replicas}) printf 3 ;;
+  *minReplicas}) printf "${LEAST:-1}" ;;
   *patch*) shift 8 && printf '%s\n' "$1" | tr -d '\n' >> "$PATCHES" && echo >> "$PATCHES" ;;
   *wait*) ;;
   *) exit 1 ;;
@@ -362,3 +365,13 @@ def test_kuberay_is_told_which_brokers_go(tmp_path: Path, order: list[str], chan
         group["groupName"]: (group["replicas"], group.get("scaleStrategy", {}).get("workersToDelete"))
         for group in cluster["spec"]["workerGroupSpecs"]
     }
+
+
+def test_a_broker_is_not_removed_from_a_group_at_its_minimum(tmp_path: Path) -> None:
+    (tmp_path / "kubectl").write_text(_KUBECTL, encoding="utf-8")
+    (tmp_path / "kubectl").chmod(0o755)
+    environment = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "PATCHES": str(tmp_path / "patches"), "LEAST": "3"}
+    command = ["sh", DEPLOY / "kuberay" / "brokers.sh", "remove", "pod-of-b"]
+    done = subprocess.run(command, env=environment, check=False, timeout=60, capture_output=True, text=True)
+    assert (done.returncode, "lower the minimum" in done.stderr) == (1, True)
+    assert not (tmp_path / "patches").exists()

@@ -31,6 +31,7 @@ redis:
   # A Secret with the key `password`, without a trailing newline.
   secretName: raylog-redis
 
+# The head pod only coordinates. Its nodeSelector and tolerations also apply to the reconciler, the hooks and the test.
 head:
   resources:
     requests: {cpu: "1", memory: 4Gi}

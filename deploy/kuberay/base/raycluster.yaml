@@ -92,6 +92,7 @@ spec:
               - |
                 trap exit TERM
                 {
+                  until wget -qO /dev/null http://127.0.0.1:8265/api/gcs_healthz; do sleep 1; done
                   until ray job submit --address http://127.0.0.1:8265 -- bash -c \
                     'raylog start --if-not-running --config /etc/raylog/raylog.toml'
                   do sleep 5; done
@@ -149,11 +150,14 @@ spec:
                 periodSeconds: 5
                 timeoutSeconds: 4
               # Moves this broker's partitions to other nodes while it still serves clients. Any partitions that remain
-              # at the timeout fail over.
+              # at the timeout fail over. If the metrics port is closed, Raylog has stopped and there is nothing to move.
               lifecycle:
                 preStop:
                   exec:
-                    command: [bash, -c, 'raylog drain "$POD_IP" --timeout 90']
+                    command:
+                      - bash
+                      - -c
+                      - '! (: </dev/tcp/127.0.0.1/9404) 2>/dev/null || raylog drain "$POD_IP" --timeout 90'
     - groupName: b
       replicas: 1
       minReplicas: 1

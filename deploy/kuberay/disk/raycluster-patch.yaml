@@ -22,7 +22,7 @@
     - {name: wal, mountPath: /mnt/raylog-wal}
 - op: replace
   path: /spec/workerGroupSpecs/3/template/spec/containers/0/lifecycle/preStop/exec/command
-  value: [bash, -c, raylog drain disk-a1 --timeout 90]
+  value: [bash, -c, '! (: </dev/tcp/127.0.0.1/9404) 2>/dev/null || raylog drain disk-a1 --timeout 90']
 # The pod prefers its group's zone. If that zone is lost, the replacement pod starts in another of the disk's zones, and
 # keeps the original zone label. You must force-delete the old pod first (docs/guides/failures.md).
 - op: add

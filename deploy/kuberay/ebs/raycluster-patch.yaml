@@ -22,4 +22,4 @@
     - {name: wal, mountPath: /mnt/raylog-wal}
 - op: replace
   path: /spec/workerGroupSpecs/3/template/spec/containers/0/lifecycle/preStop/exec/command
-  value: [bash, -c, raylog drain ebs-a1 --timeout 90]
+  value: [bash, -c, '! (: </dev/tcp/127.0.0.1/9404) 2>/dev/null || raylog drain ebs-a1 --timeout 90']

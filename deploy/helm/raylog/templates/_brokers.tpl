@@ -38,6 +38,7 @@ template:
     labels:
       {{- include "raylog.podLabels" (list .root "broker") | nindent 6 }}
   spec:
+    serviceAccountName: {{ quote .root.Release.Name }}
     {{- include "raylog.pod" .root | nindent 4 }}
     {{- include "raylog.brokerPlacement" . | trim | nindent 4 }}
     automountServiceAccountToken: false
@@ -58,7 +59,10 @@ template:
         lifecycle:
           preStop:
             exec:
-              command: [bash, -c, 'raylog drain {{ $node }} --timeout {{ $values.brokers.drainTimeoutSeconds }}']
+              command:
+                - bash
+                - -c
+                - '! (: </dev/tcp/127.0.0.1/9404) 2>/dev/null || raylog drain {{ $node }} --timeout {{ $values.brokers.drainTimeoutSeconds }}'
     {{- if $hasVolumes }}
         volumeMounts:
           {{- if .disk }}

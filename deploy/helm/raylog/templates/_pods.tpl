@@ -8,7 +8,6 @@ azure.workload.identity/use: "true"
 {{- end }}
 
 {{- define "raylog.pod" -}}
-serviceAccountName: {{ quote .Release.Name }}
 securityContext:
   runAsNonRoot: true
   runAsUser: 1000
@@ -22,6 +21,26 @@ imagePullSecrets:
   - name: {{ quote . }}
   {{- end }}
 {{- end }}
+{{- end }}
+
+{{- define "raylog.headPlacement" }}
+{{- with .Values.head.nodeSelector }}
+nodeSelector: {{ toJson . }}
+{{- end }}
+{{- with .Values.head.tolerations }}
+tolerations: {{ toJson . }}
+{{- end }}
+{{- end }}
+
+{{/*
+Annotates a group's pod template with a hash, by which the reconciler recognises outdated pods. Takes the group as YAML,
+and anything else that its pods read only when they start. The group's size is not part of the hash.
+*/}}
+{{- define "raylog.withRevision" -}}
+{{- $group := first . | fromYaml }}
+{{- $hash := list (omit $group "replicas" "minReplicas" "maxReplicas") (rest .) | toJson | sha256sum | trunc 16 }}
+{{- $_ := set $group.template.metadata "annotations" (dict "raylog.io/revision" $hash) }}
+{{- toYaml $group }}
 {{- end }}
 
 {{- define "raylog.unprivileged" -}}

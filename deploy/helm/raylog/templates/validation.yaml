@@ -6,6 +6,11 @@
 {{- if not (regexMatch "^[a-z][a-z0-9-]{0,31}$" .Release.Name) }}
   {{- fail "Services are named after the release: use at most 32 letters, digits and hyphens, starting with a letter." }}
 {{- end }}
+{{- if .Release.IsInstall }}
+  {{- if dig "metadata" "deletionTimestamp" "" (lookup "ray.io/v1" "RayCluster" .Release.Namespace .Release.Name) }}
+    {{- fail "The RayCluster of an earlier release is still being deleted: wait until it is gone, and try again." }}
+  {{- end }}
+{{- end }}
 {{- if gt (int .Values.brokers.minPerZone) (int .Values.brokers.maxPerZone) }}
   {{- fail "brokers.minPerZone exceeds brokers.maxPerZone: raise the maximum." }}
 {{- end }}

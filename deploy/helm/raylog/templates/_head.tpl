@@ -1,0 +1,67 @@
+{{/* The group of the head pod. */}}
+{{- define "raylog.headGroup" -}}
+serviceType: ClusterIP
+rayStartParams:
+  num-cpus: "0"
+  object-store-memory: "80000000"
+  dashboard-host: 0.0.0.0
+labels:
+  raylog.io/node: head
+template:
+  metadata:
+    labels:
+      {{- include "raylog.podLabels" (list . "head") | nindent 6 }}
+  spec:
+    serviceAccountName: {{ quote .Release.Name }}
+    {{- include "raylog.pod" . | nindent 4 }}
+    terminationGracePeriodSeconds: 15
+    {{- include "raylog.headPlacement" . | indent 4 }}
+    containers:
+      - name: ray-head
+        {{- include "raylog.rayContainer" . | nindent 8 }}
+        resources: {{ toJson .Values.head.resources }}
+        {{- with .Values.sasl.adminSecretName }}
+        # The job that raylog-start submits runs in this container.
+        env:
+          - name: RAYLOG_ADMIN
+            valueFrom:
+              secretKeyRef: {name: {{ quote . }}, key: admin}
+        {{- end }}
+        volumeMounts:
+          - {name: config, mountPath: /etc/raylog, readOnly: true}
+          {{- if .Values.tls.secretName }}
+          - {{ include "raylog.tlsMount" . }}
+          {{- end }}
+      - name: raylog-start
+        {{- include "raylog.container" . | nindent 8 }}
+        resources:
+          requests: {cpu: 10m, memory: 256Mi}
+          limits: {memory: 512Mi}
+        env:
+          - {name: RAY_AUTH_MODE, value: token}
+          - name: RAY_AUTH_TOKEN
+            valueFrom:
+              secretKeyRef: {name: {{ quote .Release.Name }}, key: auth_token}
+        command: [bash, -c]
+        args:
+          - |
+            trap exit TERM
+            {
+              until wget -qO /dev/null http://127.0.0.1:8265/api/gcs_healthz; do sleep 1; done
+              until ray job submit --address http://127.0.0.1:8265 -- bash -c \
+                'raylog start --if-not-running --config /etc/raylog/raylog.toml'
+              do sleep 5; done
+              exec sleep infinity
+            } & wait
+    volumes:
+      - name: config
+        configMap: {name: {{ .Release.Name }}-config}
+      - name: kubernetes
+        projected:
+          sources:
+            - serviceAccountToken: {path: token}
+            - configMap: {name: kube-root-ca.crt, items: [{key: ca.crt, path: ca.crt}]}
+      {{- if .Values.tls.secretName }}
+      - {{ include "raylog.tlsVolume" . }}
+      {{- end }}
+{{- end }}
