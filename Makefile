@@ -20,22 +20,27 @@ MYPYC  := $(VENV)/.mypyc-ready
 CONDA_PYTHON := $(lastword $(PYTHONS))
 CONDA        := .cache/conda-python-$(CONDA_PYTHON)
 
+# The locked versions. make test-oldest-ray uses a copy in which Ray has the lower bound from pyproject.toml.
+CONSTRAINTS    := constraints.txt
+OLDEST_RAY      = $(shell sed -n 's/^ *"ray>=\([0-9.]*\),.*/\1/p' pyproject.toml)
+OLDEST_RAY_DIR := .cache/oldest-ray
+
 # Some machines disable bytecode caching, which would make every Ray and test process recompile its imports.
 export PYTHONDONTWRITEBYTECODE :=
 
 # uv takes seconds where pip takes minutes. It does not read pip's settings, so pip is the fallback.
 INSTALL = install() { \
-  $(BIN)/uv pip install --quiet --python $(BIN)/python --constraint constraints.txt --editable "$$1" \
-  || $(BIN)/python -m pip install --quiet --disable-pip-version-check --constraint constraints.txt --editable "$$1"; }; install
+  $(BIN)/uv pip install --quiet --python $(BIN)/python --constraint $(CONSTRAINTS) --editable "$$1" \
+  || $(BIN)/python -m pip install --quiet --disable-pip-version-check --constraint $(CONSTRAINTS) --editable "$$1"; }; install
 
-.PHONY: FORCE help serve compile quick test test-compiled test-conda test-long check release-check test-cluster test-hosts test-emulators model sim mutations mutation-seeds lint docs format test-package test-containers test-examples test-console picture bench chaos interop schemas minio emulators setup clean
+.PHONY: FORCE help serve compile quick test test-compiled test-conda test-oldest-ray test-long check release-check test-cluster test-hosts test-emulators model sim mutations mutation-seeds lint docs format test-package test-containers test-examples test-console picture bench chaos interop schemas minio emulators setup clean
 .DEFAULT_GOAL := help
 
 $(VENV)/pyvenv.cfg: FORCE
 	@sh make_venv.sh '$(VENV)' '$(PYTHONS)' "$(PYTHON)"
 
-$(SERVE): $(VENV)/pyvenv.cfg pyproject.toml constraints.txt
-	-$(BIN)/python -m pip install --quiet --disable-pip-version-check --constraint constraints.txt uv
+$(SERVE): $(VENV)/pyvenv.cfg pyproject.toml $(CONSTRAINTS)
+	-$(BIN)/python -m pip install --quiet --disable-pip-version-check --constraint $(CONSTRAINTS) uv
 	@$(INSTALL) .
 	@touch $@
 
@@ -72,6 +77,10 @@ $(CONDA)/bin/python:
 	@command -v micromamba >/dev/null || { echo "make test-conda needs micromamba: install it, or run make test PYTHON=... with a Python of conda-forge." >&2; exit 1; }
 	micromamba create --quiet --yes --prefix $(abspath $(CONDA)) --override-channels --channel conda-forge python=$(CONDA_PYTHON)
 
+$(OLDEST_RAY_DIR)/constraints.txt: constraints.txt pyproject.toml
+	@mkdir -p $(@D)
+	sed 's/^ray==.*/ray==$(OLDEST_RAY)/' $< > $@
+
 # The tests of a file share clusters, so one process runs them in order. Long files come first. Clusters often wait,
 # so there are two more processes than CPUs.
 PYTEST = $(BIN)/python -m pytest -n $$(($$(getconf _NPROCESSORS_ONLN) + 2)) --dist loadfile --no-loadscope-reorder
@@ -86,6 +95,10 @@ COMPILED_TESTS := tests/cluster/test_serve.py $(patsubst %,tests/wire/test_%.py,
   tests/unit/gateway/fetch/test_fetch.py tests/unit/gateway/zone_cache/test_shared_cache.py \
   $(patsubst %,tests/unit/storage/wals/test_%.py,commits crashes fencing recovery)
 
+# These tests cover Ray's private API, an embedded Ray, and a cluster of several nodes.
+OLDEST_RAY_TESTS := tests/unit/actors/test_ray_internals.py tests/cluster/test_serve.py \
+  tests/cluster/test_nodes.py::test_a_killed_node_costs_no_acknowledged_record_and_comes_back_as_it_was
+
 ##@ Run
 
 serve: $(if $(filter --registry,$(ARGS)),$(SCHEMA),$(SERVE)) ## Serve Kafka on 127.0.0.1:9092, with ./raylog-data as the bucket
@@ -98,10 +111,10 @@ compile: $(MYPYC) ## Compile the modules on the path of record batches, if they 
 setup: $(READY) ## Create the virtual environment with the locked versions
 
 clean: ## Remove the virtual environment and caches
-	rm -rf $(VENV) .cache/compiled .cache/conda-python-* .mypy_cache .ruff_cache .pytest_cache .import_linter_cache
+	rm -rf $(VENV) .cache/compiled .cache/conda-python-* .cache/oldest-ray .mypy_cache .ruff_cache .pytest_cache .import_linter_cache
 
 help: ## Show this list
-	@awk -F ':.*## ' '/^##@/ { print "\n" substr($$0, 5) } /^[a-z0-9-]+:.*## / { printf "  %-16s%s\n", $$1, $$2 }' Makefile
+	@awk -F ':.*## ' '/^##@/ { print "\n" substr($$0, 5) } /^[a-z0-9-]+:.*## / { printf "  %-17s%s\n", $$1, $$2 }' Makefile
 
 ##@ Check a change
 
@@ -140,6 +153,10 @@ release-check: $(DEPLOY) $(NODE) ## Run every test in resumable steps; ARGS=--li
 
 test-conda: $(CONDA)/bin/python ## Run make test on conda-forge's newest supported Python, or on CONDA_PYTHON=3.12
 	$(MAKE) test PYTHON=$(CONDA)/bin/python VENV=$(CONDA)-venv
+
+test-oldest-ray: $(OLDEST_RAY_DIR)/constraints.txt ## Test the oldest supported Ray in a separate environment; FILES=... selects other tests
+	$(MAKE) $(OLDEST_RAY_DIR)/venv/$(notdir $(DEPLOY)) VENV=$(OLDEST_RAY_DIR)/venv CONSTRAINTS=$<
+	$(OLDEST_RAY_DIR)/venv/bin/python -m pytest $(or $(FILES),$(OLDEST_RAY_TESTS)) $(ARGS)
 
 test-cluster: $(READY) ## Test kills, drains, scaling and restores on real Ray clusters; FILES=... selects some
 	$(BIN)/python -m pytest $(or $(FILES),tests/cluster --ignore=tests/cluster/test_serve.py) $(ARGS)

@@ -39,6 +39,7 @@ _READS = {
     "docs": ("",),
     "test": ("",),
     "test-conda": ("",),
+    "test-oldest-ray": ("tests/unit/actors/", "tests/cluster/"),
     "test-long": ("",),
     "test-compiled": ("tests/",),
     "test-emulators": ("tests/unit/storage/", "tests/wire/"),
@@ -60,6 +61,7 @@ _SECONDS = {
     "docs": 20,
     "test": 210,
     "test-conda": 240,
+    "test-oldest-ray": 150,
     "test-long": 130,
     "test-compiled": 120,
     "test-containers": 70,
@@ -226,6 +228,7 @@ def _cluster_steps() -> Iterator[Step]:
             yield from (replace(step, name=f"{step.name}/{commit}", arguments=("-k", commit)) for commit in RELEASES)
         elif step.name != "test-cluster/serve":  # make test has it
             yield step
+    yield Step(name="test-oldest-ray", lane=Lane.CLUSTERS)
     yield from _step_per_file("test-package", "tests/package", Lane.CLUSTERS)
 
 

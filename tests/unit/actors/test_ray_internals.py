@@ -41,6 +41,7 @@ def test_no_other_module_uses_private_names():
 def test_no_release_of_ray_after_the_tested_one_is_accepted():
     dependencies = map(Requirement, tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"])
     (accepted,) = [dependency.specifier for dependency in dependencies if dependency.name == "ray"]
-    tested = Version(ray.__version__)
+    tested = Version(re.findall(r"^ray==(.+)", (ROOT / "constraints.txt").read_text(), re.MULTILINE)[0])
     assert tested in accepted
+    assert ray.__version__ in accepted
     assert f"{tested.major}.{tested.minor + 1}" not in accepted
