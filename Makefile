@@ -33,7 +33,7 @@ INSTALL = install() { \
   $(BIN)/uv pip install --quiet --python $(BIN)/python --constraint $(CONSTRAINTS) --editable "$$1" \
   || $(BIN)/python -m pip install --quiet --disable-pip-version-check --constraint $(CONSTRAINTS) --editable "$$1"; }; install
 
-.PHONY: FORCE help serve compile quick test test-compiled test-conda test-oldest-ray test-long check release-check test-cluster test-hosts test-emulators model sim mutations mutation-seeds lint docs format test-package test-containers test-examples test-console picture bench chaos interop schemas minio emulators setup clean
+.PHONY: FORCE help serve compile quick test test-compiled test-conda test-oldest-ray test-long check release-check test-cluster test-hosts test-emulators model sim mutations mutation-seeds lint docs format test-package test-containers test-kubernetes test-examples test-console picture bench chaos interop schemas minio emulators setup clean
 .DEFAULT_GOAL := help
 
 $(VENV)/pyvenv.cfg: FORCE
@@ -136,6 +136,7 @@ lint: $(READY) ## Check formatting, style, types and import layers
 	$(BIN)/ruff format --check .
 	$(BIN)/ruff check .
 	$(BIN)/mypy
+	$(BIN)/mypy deploy/helm/raylog/files/reconciler.py
 	$(BIN)/lint-imports
 
 format: $(READY) ## Format the sources and apply ruff's fixes
@@ -172,6 +173,9 @@ test-package: $(READY) ## Build the wheel, install it into an empty environment,
 
 test-containers: $(DEPLOY) ## Test the Helm chart and the Compose file, with the programs from .ci/install-tools
 	PATH="$$PATH:$(abspath .cache/conda/bin)" $(BIN)/python -m pytest tests/containers $(ARGS)
+
+test-kubernetes: $(DEPLOY) ## Install, upgrade, scale and remove the chart on a local Kubernetes (needs root, Debian, Go)
+	$(BIN)/python -m pytest --exitfirst tests/kubernetes $(ARGS)
 
 test-examples: $(MODELS) ## Run the programs in examples/, one of which downloads a model from Hugging Face
 	$(BIN)/python -m pytest tests/examples $(ARGS)

@@ -33,7 +33,7 @@ _SMOKE_TESTS = ("tests/cluster/test_serve.py", "tests/wire/test_confluent.py", "
 """For the versions of Python between the oldest and the newest."""
 _FREQUENT = ("test-long/", "test-compiled", "test-containers", "test-package/wheel", "test-hosts/one-fault")
 """Every second rotating step is one of these."""
-_RELEASE_ONLY = ("test/", "test-conda/", "test-examples/", "test-hosts/", "sim/more/")
+_RELEASE_ONLY = ("test/", "test-conda/", "test-examples/", "test-kubernetes/", "test-hosts/", "sim/more/")
 _READS = {
     "lint": ("",),
     "docs": ("",),
@@ -44,6 +44,7 @@ _READS = {
     "test-compiled": ("tests/",),
     "test-emulators": ("tests/unit/storage/", "tests/wire/"),
     "test-containers": ("tests/containers/", "docs/", "README.md"),
+    "test-kubernetes": ("tests/kubernetes/",),
     "test-examples": ("tests/examples/",),
     "test-console": ("tests/browser/",),
     "test-package": ("docs/", "README.md"),
@@ -65,6 +66,7 @@ _SECONDS = {
     "test-long": 130,
     "test-compiled": 120,
     "test-containers": 70,
+    "test-kubernetes": 2400,
     "test-examples": 200,
     "mutations": 540,
     "model": 300,
@@ -139,8 +141,9 @@ class Step:
 
 def release_steps() -> list[Step]:
     examples = Step(name="test-examples", lane=Lane.ALONE)
+    kubernetes = Step(name="test-kubernetes", lane=Lane.ALONE, tools=("go", "micromamba", "apt-get", "python3.11"))
     slow = [*_computing_steps(), *_cluster_steps(), *_client_steps(), *_chaos_steps(), *_host_steps()]
-    return [*_fast_steps(), examples, *slow]
+    return [*_fast_steps(), examples, kubernetes, *slow]
 
 
 def rotating_steps(tree: str, always: Sequence[Step]) -> list[Step]:

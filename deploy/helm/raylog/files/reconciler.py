@@ -34,6 +34,8 @@ MINIMUMS: Final = "raylog.io/minimums"
 _ACCOUNT: Final = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 _POLL_S: Final = 2
 _STOP_S_MAX: Final = 90
+_STOPPED_GRACE_S: Final = 5
+_PROBES_MAX: Final = 8
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -207,9 +209,10 @@ class Release:
             found: Object = json.load(response)
         return found
 
-    def find(self, path: str) -> Object | None:
+    def find(self, path: str, *, method: str = "GET") -> Object | None:
+        """Like ``call``, but return None if the object does not exist."""
         try:
-            return self.call("GET", path)
+            return self.call(method, path)
         except HTTPError as error:
             if error.code == 404:
                 return None
@@ -220,10 +223,13 @@ class Release:
         version = _set("/metadata/resourceVersion", seen["metadata"]["resourceVersion"])
         return self.call("PATCH", path, [version, *patch]) if patch else seen
 
+    def list_pods(self) -> list[Object]:
+        return list(self.call("GET", f"{self.pods}?labelSelector=ray.io/cluster={self.name}")["items"])
+
     def observe(self) -> tuple[Object, Object, list[Group], dict[str, int]]:
         """Return the RayCluster, the disruption budget, the groups and their applied minimums."""
         cluster, budget = self.call("GET", self.cluster), self.call("GET", self.budget)
-        groups = groups_of(cluster, self.call("GET", f"{self.pods}?labelSelector=ray.io/cluster={self.name}")["items"])
+        groups = groups_of(cluster, self.list_pods())
         return cluster, budget, groups, applied_minimums(groups, json.loads(_annotation(budget, MINIMUMS) or "{}"))
 
 
@@ -259,12 +265,15 @@ def stop_raylog(release: Release) -> None:
 
 
 def delete(release: Release) -> str:
-    if (cluster := release.find(release.cluster)) is None:
-        return ""
-    if "deletionTimestamp" not in cluster["metadata"]:
+    cluster, pods = release.find(release.cluster), release.list_pods()
+    if cluster is not None and "deletionTimestamp" not in cluster["metadata"]:
         stop_raylog(release)
         release.call("DELETE", release.cluster)
-    return "Waiting until KubeRay has removed the pods and cleared Redis."
+    # Without its head, a broker would use its whole grace period. Helm never deletes a test's pod.
+    brokers = [pod["metadata"]["name"] for pod in pods if pod["metadata"]["labels"].get("ray.io/node-type") == "worker"]
+    for name in (*brokers, f"{release.name}-test"):
+        release.find(f"{release.pods}/{name}?gracePeriodSeconds={_STOPPED_GRACE_S}", method="DELETE")
+    return "Waiting until KubeRay has removed the pods and cleared Redis." if cluster or brokers else ""
 
 
 def unsettled(release: Release) -> str:
@@ -281,7 +290,8 @@ def repeat(step: Callable[[Release], str], release: Release) -> None:
         try:
             report = step(release)
         except (OSError, HTTPException) as error:
-            report = f"Retrying a request to Kubernetes: {error}"
+            is_conflict = isinstance(error, HTTPError) and error.code == 409  # KubeRay often updates the status
+            report = last if is_conflict and last else f"Retrying a request to Kubernetes: {error}"
         if not report:
             return
         if report != last:
@@ -302,13 +312,22 @@ def probe_command(name: str, environment: Mapping[str, str]) -> list[str]:
     return ["raylog", "doctor", "--probe", "--timeout=60", f"--bootstrap-server={name}:9092", *options]
 
 
+def probe(release: Release) -> int:
+    """Print the last attempt's findings. Raylog's controller may still be restarting after the head was replaced."""
+    for _ in range(_PROBES_MAX):
+        done = subprocess.run(probe_command(release.name, os.environ), capture_output=True, text=True, check=False)
+        if done.returncode == 0:
+            break
+        time.sleep(_POLL_S)
+    sys.stdout.write(done.stdout + done.stderr)
+    return done.returncode
+
+
 def main(command: str) -> int:
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # a container's first process has no default handler
     release = Release(os.environ["RELEASE"])
     repeat({"run": reconcile, "prepare": prepare, "delete": delete, "test": unsettled}[command], release)
-    if command == "test" and "PROTOCOL" in os.environ:
-        return subprocess.run(probe_command(release.name, os.environ), check=False).returncode
-    return 0
+    return probe(release) if command == "test" and "PROTOCOL" in os.environ else 0
 
 
 if __name__ == "__main__":

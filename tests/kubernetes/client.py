@@ -1,0 +1,93 @@
+"""The Kafka clients of the test, which run in a pod. Usage: client.py COMMAND BOOTSTRAP [SETTING=VALUE...]
+
+write  Write numbered records idempotently until the file `stop` exists, and save those that were acknowledged.
+audit  Read the topic, and fail if it differs from the acknowledged records.
+load   Write a few MiB/s to another topic until the file `calm` exists.
+scale  Set the broker settings that are given instead of client settings.
+"""
+
+import json
+import sys
+import time
+from collections import Counter
+from pathlib import Path
+
+from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
+from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic
+
+PARTITIONS = 6
+ACKNOWLEDGED = Path("acknowledged.json")
+
+
+def create_topic(settings, topic):
+    admin = AdminClient(settings)
+    admin.create_topics([NewTopic(topic, PARTITIONS)], request_timeout=120)[topic].result()
+
+
+def write(settings):
+    create_topic(settings, "audited")
+    producer = Producer(settings | {"enable.idempotence": True, "message.timeout.ms": 900_000})
+    acknowledged, errors, waits = [], Counter(), [0.0]
+
+    def delivered(error, message):
+        if error:
+            errors[error.name()] += 1
+        else:
+            acknowledged.append((message.partition(), message.offset(), int(message.value())))
+            waits.append(message.latency() or 0.0)
+            Path("progress").touch()
+            if waits[-1] > max(2.0, waits[-2]):
+                print(time.strftime("%T"), f"a record waited {waits[-1]:.1f} s", flush=True)
+
+    sent = 0
+    while not Path("stop").exists():
+        producer.produce("audited", str(sent), partition=sent % PARTITIONS, on_delivery=delivered)
+        sent += 1
+        producer.poll(0)
+        time.sleep(0.1)
+    producer.flush(180)
+    ACKNOWLEDGED.write_text(json.dumps(acknowledged))
+    print(f"{sent} sent, {len(acknowledged)} acknowledged, longest wait {max(waits):.1f} s, errors {dict(errors)}")
+    return len(acknowledged) == sent
+
+
+def audit(settings):
+    consumer = Consumer(settings | {"group.id": "audit", "enable.partition.eof": True, "enable.auto.commit": False})
+    consumer.assign([TopicPartition("audited", partition, 0) for partition in range(PARTITIONS)])
+    records, finished = [], set()
+    while len(finished) < PARTITIONS:
+        if (message := consumer.poll(1)) is None:
+            continue
+        if not message.error():
+            records.append((message.partition(), message.offset(), int(message.value())))
+        elif message.error().code() == KafkaError._PARTITION_EOF:
+            finished.add(message.partition())
+    consumer.close()
+    acknowledged = sorted(tuple(record) for record in json.loads(ACKNOWLEDGED.read_text()))
+    is_in_order = all(value == offset * PARTITIONS + partition for partition, offset, value in records)
+    print(f"{len(acknowledged)} acknowledged, {len(records)} read, in order: {is_in_order}")
+    return bool(records) and sorted(records) == acknowledged and is_in_order
+
+
+def load(settings):
+    create_topic(settings, "load")
+    producer = Producer(settings | {"linger.ms": 100})
+    while not Path("calm").exists():
+        for partition in range(PARTITIONS):
+            producer.produce("load", bytes(50_000), partition=partition)
+        producer.flush(60)
+    return True
+
+
+def scale(settings):
+    admin = AdminClient({key: settings.pop(key) for key in ("bootstrap.servers", "log_level")})
+    entries = [ConfigEntry(key, value, incremental_operation=AlterConfigOpType.SET) for key, value in settings.items()]
+    broker = ConfigResource("broker", "", incremental_configs=entries)
+    admin.incremental_alter_configs([broker])[broker].result()
+    return True
+
+
+if __name__ == "__main__":
+    command, bootstrap, *pairs = sys.argv[1:]
+    given = {"bootstrap.servers": bootstrap, "log_level": 0} | dict(pair.split("=", 1) for pair in pairs)
+    sys.exit(not {"write": write, "audit": audit, "load": load, "scale": scale}[command](given))

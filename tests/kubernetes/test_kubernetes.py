@@ -1,0 +1,216 @@
+"""The life of a Helm release on a real Kubernetes, under a producer whose every record is audited.
+
+The tests are the steps of one story, so they run in order and stop at the first failure.
+"""
+
+import json
+import shutil
+import subprocess
+
+import pytest
+import yaml
+
+from raylog import __version__
+from tests.ci.tree import ROOT
+from tests.kubernetes import cluster
+from tests.kubernetes.cluster import (
+    BROKERS,
+    HEAD,
+    HELM_3,
+    brokers,
+    deploy,
+    has_ready_head,
+    helm,
+    helm_test,
+    image_tags,
+    is_ready,
+    items,
+    kubectl,
+    output_of,
+    run,
+    start_client,
+    until,
+)
+
+pytestmark = pytest.mark.timeout(1800, func_only=True)
+
+ONE_EACH, TWO_EACH = {"a": 1, "b": 1}, {"a": 2, "b": 2}
+SECURE = "--set=listeners.internal.protocol=SASL_SSL,tls.secretName=raylog-tls,sasl.adminSecretName=raylog-admin"
+
+
+@pytest.fixture(scope="module", autouse=True)
+def kubernetes():
+    cluster.script("down")
+    cluster.build()
+    try:
+        cluster.script("up")
+        cluster.prepare_namespace()
+        yield
+    finally:
+        cluster.script("down")
+
+
+@pytest.fixture(scope="module")
+def writer():
+    """The producer that writes from the installation until the uninstall."""
+    deploy(sources=cluster.LAST_RELEASE)
+    until(lambda: brokers() == ONE_EACH, "the last release is ready")
+    return start_client("write")
+
+
+def writes_continue():
+    kubectl("exec", "client", "--", "sh", "-c", "rm -f progress; until [ -e progress ]; do sleep 1; done")
+
+
+def evictions_allowed():
+    (budget,) = items("poddisruptionbudgets")
+    return budget["status"]["disruptionsAllowed"]
+
+
+def rolled_to(tag):
+    """Wait for a rollout, during which at most one of the two brokers may be unavailable."""
+
+    def is_done():
+        assert any(map(is_ready, items("pods", f"--selector={BROKERS}")))
+        return image_tags() == {tag} and has_ready_head()
+
+    until(is_done, f"all pods run {tag}")
+
+
+def uninstall(**options):
+    helm("uninstall", "raylog", **options)
+    assert items("rayclusters") == items("pods", f"--selector={BROKERS}") == []
+    assert run("redis-cli", "-h", "10.98.0.1", "--no-auth-warning", "-a", "raylog-redis", "dbsize").strip() == "0"
+
+
+def test_the_last_release_is_installed(writer):
+    writes_continue()
+
+
+def test_one_upgrade_replaces_every_pod(writer):
+    deploy()
+    rolled_to(__version__)
+    helm_test()
+    assert (brokers(), evictions_allowed()) == (ONE_EACH, 1)
+
+
+def test_a_rollback_to_the_last_release_and_another_upgrade(writer):
+    helm("rollback", "raylog")
+    run("sh", "deploy/kuberay/brokers.sh", "replace")
+    kubectl("delete", "pod", f"--selector={HEAD}")
+    rolled_to(cluster.LAST_VERSION)
+    writes_continue()
+    deploy()
+    rolled_to(__version__)
+    helm_test()
+
+
+def test_a_version_that_cannot_start_costs_one_broker_until_the_rollback(writer):
+    deploy("--set=brokers.nodeSelector.pool=missing")
+
+    def has_stalled():
+        return sorted(pod["status"]["phase"] for pod in items("pods", f"--selector={BROKERS}")) == [
+            "Pending",
+            "Running",
+        ]
+
+    until(has_stalled, "a broker cannot be scheduled")
+    writes_continue()
+    helm("rollback", "raylog")
+    helm_test()
+    assert brokers() == ONE_EACH
+
+
+def test_load_adds_brokers_in_both_zones_and_an_upgrade_keeps_them(writer):
+    load = start_client("load")
+    output_of(start_client("scale", "raylog.scaling.nodes.min=3", "raylog.scaling.nodes.max=5"))
+    until(lambda: brokers() == TWO_EACH, "the cluster has grown")
+    deploy()
+    helm_test()
+    assert (brokers(), evictions_allowed()) == (TWO_EACH, 1)
+    kubectl("exec", "client", "--", "touch", "calm")
+    output_of(load)
+
+
+def test_the_brokers_leave_when_the_load_ends(writer):
+    patch = {"spec": {"autoscalerOptions": {"idleTimeoutSeconds": 20}}}
+    kubectl("patch", "raycluster", "raylog", "--type=merge", f"--patch={json.dumps(patch)}")
+    until(lambda: brokers() == ONE_EACH, "the cluster has shrunk")
+    output_of(start_client("scale", "raylog.scaling.nodes.min=0", "raylog.scaling.nodes.max=0"))
+    until(lambda: evictions_allowed() == 1, "the disruption budget follows")
+
+
+def test_a_node_is_drained(writer):
+    kubectl("drain", "node-b", "--ignore-daemonsets", "--delete-emptydir-data", "--force")
+    writes_continue()
+    kubectl("uncordon", "node-b")
+    helm_test()
+
+
+def test_the_head_is_lost(writer):
+    kubectl("delete", "pod", f"--selector={HEAD}", "--now")
+    writes_continue()
+    helm_test()
+
+
+def test_no_record_was_lost(writer):
+    kubectl("exec", "client", "--", "touch", "stop")
+    print(output_of(writer))
+    print(output_of(start_client("audit")))
+
+
+def test_a_plain_uninstall_removes_the_cluster():
+    kubectl("delete", "events", "--all")
+    uninstall()
+    assert items("events", "--field-selector=reason=FailedPreStopHook") == []
+
+
+def test_helm_3_installs_again_with_tls_and_sasl():
+    deploy(SECURE, program=HELM_3)
+    helm_test(HELM_3)
+    assert "Traceback" not in kubectl("logs", f"--selector={HEAD}", "--container=raylog-start", "--tail=-1")
+    login = ("sasl.mechanism=SCRAM-SHA-512", "sasl.username=admin", "sasl.password=admin-secret")
+    output_of(start_client("audit", "security.protocol=SASL_SSL", "enable.ssl.certificate.verification=false", *login))
+
+
+def test_helm_3_raises_the_minimum_and_its_rollback_lowers_it():
+    deploy(SECURE, "--set=brokers.minPerZone=2", program=HELM_3)
+    until(lambda: brokers() == TWO_EACH and evictions_allowed() == 1, "the cluster has grown")
+    helm("rollback", "raylog", program=HELM_3)
+    helm_test(HELM_3)
+    assert brokers() == ONE_EACH
+    uninstall(program=HELM_3)
+
+
+def test_the_kustomize_files_serve_the_same_bucket(tmp_path):
+    folder = shutil.copytree(ROOT / "deploy/kuberay/base", tmp_path / "base")
+    adapt(folder)
+    kubectl("apply", "--kustomize", folder)
+    until(lambda: brokers() == ONE_EACH, "the brokers are ready")
+    output_of(start_client("audit"))
+    kubectl("exec", "svc/raylog-head-svc", "--container=ray-head", "--", "raylog", "stop")
+    kubectl("delete", "raycluster", "raylog")
+    kubectl("delete", "--ignore-not-found", "--kustomize", folder)
+
+
+def adapt(folder):
+    """Replace the placeholders as the guide says, and fit the pods on two small nodes."""
+    values = yaml.safe_load((cluster.HERE / "values.yaml").read_text())
+    edits = [
+        "/monitor.yaml/d",
+        "s/us-east-1\\([ab]\\)/zone-\\1/",
+        f"s/redis.raylog.svc.*/{values['redis']['address']}/",
+    ]
+    subprocess.run(["sed", "-i", *(f"--expression={edit}" for edit in edits), *folder.iterdir()], check=True)
+    config = yaml.safe_load((folder / "config.yaml").read_text())
+    lines = config["data"]["raylog.toml"].splitlines()
+    lines = [f'store = "{values["store"]}"' if line.startswith("store") else line for line in lines]
+    config["data"]["raylog.toml"] = "\n".join(lines)
+    (folder / "config.yaml").write_text(json.dumps(config))
+    ray = yaml.safe_load((folder / "raycluster.yaml").read_text())
+    del ray["spec"]["workerGroupSpecs"][2]
+    for group in (ray["spec"]["headGroupSpec"], *ray["spec"]["workerGroupSpecs"]):
+        container = group["template"]["spec"]["containers"][0]
+        container["resources"] |= values["brokers"]["resources"]
+        container["envFrom"] = [{"secretRef": {"name": "raylog-s3"}}]
+    (folder / "raycluster.yaml").write_text(json.dumps(ray))
