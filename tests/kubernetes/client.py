@@ -3,7 +3,6 @@
 write  Write numbered records idempotently until the file `stop` exists, and save those that were acknowledged.
 audit  Read the topic, and fail if it differs from the acknowledged records.
 load   Write a few MiB/s to another topic until the file `calm` exists.
-scale  Set the broker settings that are given instead of client settings.
 """
 
 import json
@@ -13,7 +12,7 @@ from collections import Counter
 from pathlib import Path
 
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
-from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic
+from confluent_kafka.admin import AdminClient, NewTopic
 
 PARTITIONS = 6
 ACKNOWLEDGED = Path("acknowledged.json")
@@ -79,15 +78,7 @@ def load(settings):
     return True
 
 
-def scale(settings):
-    admin = AdminClient({key: settings.pop(key) for key in ("bootstrap.servers", "log_level")})
-    entries = [ConfigEntry(key, value, incremental_operation=AlterConfigOpType.SET) for key, value in settings.items()]
-    broker = ConfigResource("broker", "", incremental_configs=entries)
-    admin.incremental_alter_configs([broker])[broker].result()
-    return True
-
-
 if __name__ == "__main__":
     command, bootstrap, *pairs = sys.argv[1:]
     given = {"bootstrap.servers": bootstrap, "log_level": 0} | dict(pair.split("=", 1) for pair in pairs)
-    sys.exit(not {"write": write, "audit": audit, "load": load, "scale": scale}[command](given))
+    sys.exit(not {"write": write, "audit": audit, "load": load}[command](given))

@@ -35,6 +35,7 @@ from tests.kubernetes.cluster import (
 pytestmark = pytest.mark.timeout(1800, func_only=True)
 
 ONE_EACH, TWO_EACH = {"a": 1, "b": 1}, {"a": 2, "b": 2}
+SCALING = '--set-json=config.broker={"raylog.scaling.nodes.min": 3, "raylog.scaling.nodes.max": 5}'
 SECURE = "--set=listeners.internal.protocol=SASL_SSL,tls.secretName=raylog-tls,sasl.adminSecretName=raylog-admin"
 
 
@@ -121,11 +122,16 @@ def test_a_version_that_cannot_start_costs_one_broker_until_the_rollback(writer)
     assert brokers() == ONE_EACH
 
 
+def test_the_upgrade_is_finished_separately(writer):
+    finish = ("raylog", "upgrade", "finish", "--yes", f"--bootstrap-server={cluster.BOOTSTRAP}")
+    assert "is finished" in kubectl("exec", "svc/raylog-head-svc", "--container=ray-head", "--", *finish)
+
+
 def test_load_adds_brokers_in_both_zones_and_an_upgrade_keeps_them(writer):
     load = start_client("load")
-    output_of(start_client("scale", "raylog.scaling.nodes.min=3", "raylog.scaling.nodes.max=5"))
+    deploy(SCALING)
     until(lambda: brokers() == TWO_EACH, "the cluster has grown")
-    deploy()
+    deploy(SCALING)
     helm_test()
     assert (brokers(), evictions_allowed()) == (TWO_EACH, 1)
     kubectl("exec", "client", "--", "touch", "calm")
@@ -136,7 +142,8 @@ def test_the_brokers_leave_when_the_load_ends(writer):
     patch = {"spec": {"autoscalerOptions": {"idleTimeoutSeconds": 20}}}
     kubectl("patch", "raycluster", "raylog", "--type=merge", f"--patch={json.dumps(patch)}")
     until(lambda: brokers() == ONE_EACH, "the cluster has shrunk")
-    output_of(start_client("scale", "raylog.scaling.nodes.min=0", "raylog.scaling.nodes.max=0"))
+    deploy()
+    helm_test()
     until(lambda: evictions_allowed() == 1, "the disruption budget follows")
 
 
