@@ -71,10 +71,13 @@ def audit(settings):
 def load(settings):
     create_topic(settings, "load")
     producer = Producer(settings | {"linger.ms": 100})
+    due_s = time.monotonic()
     while not Path("calm").exists():
         for partition in range(PARTITIONS):
-            producer.produce("load", bytes(50_000), partition=partition)
-        producer.flush(60)
+            producer.produce("load", bytes(200_000), partition=partition)
+        producer.poll(0)
+        due_s += 0.25
+        time.sleep(max(0.0, due_s - time.monotonic()))
     return True
 
 
