@@ -31,6 +31,7 @@ REVISION: Final = "raylog.io/revision"
 """A pod template's annotation, which changes when its pods must be replaced."""
 MINIMUMS: Final = "raylog.io/minimums"
 """The disruption budget's annotation with each group's minimum size, as far as it has been applied."""
+_NODE_TYPE: Final = "ray.io/node-type"
 _ACCOUNT: Final = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 _POLL_S: Final = 2
 _STOP_S_MAX: Final = 90
@@ -99,7 +100,7 @@ def _pod(pod: Object, group: Object) -> Pod:
     listed = group.get("scaleStrategy", {}).get("workersToDelete", ())
     return Pod(
         name=metadata["name"],
-        is_head=metadata["labels"]["ray.io/node-type"] == "head",
+        is_head=metadata["labels"][_NODE_TYPE] == "head",
         is_current=_annotation(pod, REVISION) == _annotation(group["template"], REVISION),
         is_ready=any(each["type"] == "Ready" and each["status"] == "True" for each in conditions),
         is_leaving="deletionTimestamp" in metadata or metadata["name"] in listed,
@@ -134,7 +135,10 @@ def applied_minimums(groups: list[Group], earlier: Mapping[str, int]) -> dict[st
 
 
 def removals(groups: list[Group], minimums: Mapping[str, int]) -> list[Removal]:
-    """Return the pending removals in their order: pods that are not ready, surplus brokers, other brokers, the head."""
+    """Return the pending removals in their order: pods that are not ready, surplus brokers, other brokers, the head.
+
+    A head that is not ready comes first of all, because no broker can start without it.
+    """
     found = []
     for group in groups:
         surplus = minimums[group.name] - group.minimum
@@ -265,14 +269,14 @@ def stop_raylog(release: Release) -> None:
 
 
 def delete(release: Release) -> str:
-    cluster, pods = release.find(release.cluster), release.list_pods()
+    cluster = release.find(release.cluster)
+    brokers = [pod["metadata"] for pod in release.list_pods() if pod["metadata"]["labels"].get(_NODE_TYPE) == "worker"]
     if cluster is not None and "deletionTimestamp" not in cluster["metadata"]:
         stop_raylog(release)
+        # Without its head, a broker would use its whole grace period. Helm never deletes a test's pod.
+        for name in (*(broker["name"] for broker in brokers), f"{release.name}-test"):
+            release.find(f"{release.pods}/{name}?gracePeriodSeconds={_STOPPED_GRACE_S}", method="DELETE")
         release.call("DELETE", release.cluster)
-    # Without its head, a broker would use its whole grace period. Helm never deletes a test's pod.
-    brokers = [pod["metadata"]["name"] for pod in pods if pod["metadata"]["labels"].get("ray.io/node-type") == "worker"]
-    for name in (*brokers, f"{release.name}-test"):
-        release.find(f"{release.pods}/{name}?gracePeriodSeconds={_STOPPED_GRACE_S}", method="DELETE")
     return "Waiting until KubeRay has removed the pods and cleared Redis." if cluster or brokers else ""
 
 
