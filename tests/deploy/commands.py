@@ -31,6 +31,8 @@ def _commands(line: str) -> Iterator[list[str]]:
     lexer = shlex.shlex(line, posix=True, punctuation_chars="|&;<>")
     lexer.whitespace_split = True
     words = list(lexer)
+    if words[:1] == ["helm"]:
+        return  # "raylog" is the release's name there
     for at, word in enumerate(words):
         if " " in word and "raylog " in word:
             yield from _commands(word)
