@@ -59,6 +59,14 @@ available_node_types:
     node_config:
       <<: *broker
       SubnetIds: [subnet-0123456789abcdef1]
+  broker-c:
+    min_workers: 0
+    max_workers: 3
+    resources: {}
+    labels: {ray.io/availability-zone: us-east-1c}
+    node_config:
+      <<: *broker
+      SubnetIds: [subnet-0123456789abcdef2]
 
 file_mounts:
   /home/ubuntu/raylog: .

@@ -97,10 +97,10 @@ def test_each_of_three_zones_has_a_node_that_says_so(cluster: dict[str, Any]) ->
     assert all(name == "head" or name[-1] == zone[-1] for name, zone in zones.items())
 
 
-def test_every_zone_can_grow_unless_brokers_need_a_disk(cluster: dict[str, Any]) -> None:
+def test_every_zone_can_grow_unless_its_disks_span_only_two(cluster: dict[str, Any]) -> None:
     brokers = [node for name, node in cluster["available_node_types"].items() if name != "head"]
-    has_disks = "label=" in "\n".join(cluster["head_start_ray_commands"])
-    assert len({node["labels"]["ray.io/availability-zone"] for node in brokers}) == (2 if has_disks else 3)
+    has_regional_disks = cluster == load(DEPLOY / "gcp" / "cluster-disk.yaml")
+    assert len({node["labels"]["ray.io/availability-zone"] for node in brokers}) == (2 if has_regional_disks else 3)
 
 
 def test_the_clusters_differ_in_their_cloud_and_their_wal_alone() -> None:

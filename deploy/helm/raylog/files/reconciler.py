@@ -310,8 +310,8 @@ def probe_command(name: str, environment: Mapping[str, str]) -> list[str]:
     if "SSL" in protocol:
         properties["enable.ssl.certificate.verification"] = "false"
     if "SASL" in protocol:
-        user, _, password = environment["RAYLOG_ADMIN"].partition(":")
-        properties |= {"sasl.mechanism": "SCRAM-SHA-512", "sasl.username": user, "sasl.password": password}
+        user, _, secret = environment["RAYLOG_ADMIN"].partition(":")
+        properties |= {"sasl.mechanism": "SCRAM-SHA-512", "sasl.username": user, "sasl.password": secret}
     options = [f"--property={key}={value}" for key, value in properties.items()]
     return ["raylog", "doctor", "--probe", "--timeout=60", f"--bootstrap-server={name}:9092", *options]
 
