@@ -154,4 +154,6 @@ async def test_memory_grows_only_by_the_compact_references(monkeypatch, can_list
         finally:
             tracemalloc.stop()
 
-    assert await peak_bytes(6000) - await peak_bytes(2000) < 20 * 4000
+    # The interpreter's own tables and other threads can add to a single measurement.
+    small, large = [min(await peak_bytes(live), await peak_bytes(live)) for live in (2000, 6000)]
+    assert large - small < 20 * 4000
