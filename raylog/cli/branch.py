@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from raylog.cli.options import Json, Yes, confirm, seconds_of, whole_second_of
+from raylog.cli.options import TIME_HELP, Json, Yes, confirm, seconds_of, whole_second_of
 from raylog.cli.output import note, print_json, print_table, progress, time_text
 from raylog.cli.standby import promote_if_standby
 from raylog.cli.store import warn_unflushed
@@ -54,9 +54,8 @@ def create(
         str | None,
         typer.Option(
             metavar="TIME",
-            help="Clone the cluster as it was at this time, such as '10 minutes ago' or 2026-11-26T04:00:00Z, rounded "
-            "down to the second. The parent's bucket must still hold all data from that time: see 'raylog branch "
-            "history'.",
+            help="Clone the cluster as it was at this time, rounded down to the second. The parent's bucket must still "
+            f"hold all data from that time: see 'raylog branch history'. {TIME_HELP}",
             show_default="now",
         ),
     ] = None,

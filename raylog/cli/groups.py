@@ -6,7 +6,7 @@ from typing import Annotated
 
 import typer
 
-from raylog.cli.options import Json, Yes, confirm, on_cluster
+from raylog.cli.options import TIME_HELP, Json, Yes, confirm, on_cluster
 from raylog.cli.output import note, print_json, print_rows, print_table, progress
 from raylog.client.cluster import Cluster
 from raylog.client.group_moves import move, planned_moves
@@ -94,9 +94,8 @@ def reset_offsets(
         str | None,
         typer.Option(
             metavar="WHERE",
-            help="Where the group resumes consuming: earliest, latest, an offset, a time such as "
-            "2026-01-31T12:00:00+00:00, or an ISO 8601 duration before now, such as PT2H for two hours ago. Either "
-            "this option or --by is required.",
+            help="Where the group resumes consuming: earliest, latest, an offset or a time. Either this option or "
+            f"--by is required. {TIME_HELP}",
         ),
     ] = None,
     by: Annotated[

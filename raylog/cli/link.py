@@ -9,7 +9,7 @@ from typing import Annotated, Any
 import typer
 
 from raylog.cli.follower_text import replication_lines
-from raylog.cli.options import Json, confirm, on_cluster, seconds_option, time_of
+from raylog.cli.options import TIME_HELP, Json, confirm, on_cluster, seconds_option, time_of
 from raylog.cli.output import note, note_until_done, print_json, print_table
 from raylog.client.cluster import Cluster, pairs_of
 from raylog.client.controller import links_of, order_link
@@ -97,7 +97,7 @@ def create(
         typer.Option(
             metavar="earliest|latest|TIME",
             help="Where to start replicating the source topics: earliest (all records), latest (only new records), or "
-            "a time such as '2 days ago' or 2026-11-26T04:00:00Z.",
+            f"a time. {TIME_HELP}",
         ),
     ] = "earliest",
     rate: Annotated[

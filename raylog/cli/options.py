@@ -4,7 +4,6 @@ import asyncio
 import re
 import sys
 from collections.abc import Callable, Mapping
-from datetime import datetime
 from functools import partial, wraps
 from inspect import Parameter, Signature, iscoroutine, signature
 from pathlib import Path
@@ -14,14 +13,15 @@ import typer
 
 from raylog.client.cluster import Cluster
 from raylog.client.connection import DEFAULT_BOOTSTRAP_SERVER
+from raylog.client.times import EXAMPLES, LOCAL, parse_time_ms
 from raylog.model.clock import SystemClock
 from raylog.model.errors import InvalidError
 
 Command = Callable[..., Any]
 
 _SECONDS: Final = {"min": 60, "h": 3600, "d": 86_400, "w": 604_800}
-_AGO: Final = re.compile(r"(\d{1,12}) ?(s|seconds?|min|minutes?|h|hours?|d|days?|weeks?) ago", re.ASCII)
-_SECONDS_BY_INITIAL: Final = {"s": 1, "m": 60, "h": 3600, "d": 86_400, "w": 604_800}
+TIME_HELP: Final = f"Write a time as {EXAMPLES}. A time without a zone is local time."
+"""The sentences that end the help of each option that takes a point in time."""
 
 _bootstrap_option = partial(
     typer.Option, "--bootstrap-server", "-b", metavar="HOST:PORT", envvar="RAYLOG_BOOTSTRAP_SERVER"
@@ -134,23 +134,15 @@ def on_cluster(
 
 
 def time_of(text: str, option: str) -> int:
-    """Parse an ISO 8601 time, or a relative one such as '10 minutes ago', into Unix milliseconds. The default time zone
-    is the local one."""
-
-    if (ago := _AGO.fullmatch(text)) is not None:
-        return _after_1970(SystemClock().wall_ms() - 1000 * int(ago[1]) * _SECONDS_BY_INITIAL[ago[2][0]])
-    try:
-        return _after_1970(int(datetime.fromisoformat(text).timestamp() * 1000))
-    except (ValueError, OverflowError):
-        raise InvalidError(
-            f"'{text}' is not a time for {option}: write it as 2026-11-26T04:00:00Z, as '2026-11-26 04:00' in local "
-            "time, or as '10 minutes ago'."
-        ) from None
+    """Parse a point in time into Unix milliseconds. The default time zone is the local one."""
+    ms = parse_time_ms(text, now_ms=SystemClock().wall_ms(), default_zone=LOCAL)
+    if ms is None:
+        raise InvalidError(f"'{text}' is not a time for {option}. {TIME_HELP}")
+    return _after_1970(ms)
 
 
 def whole_second_of(text: str, option: str) -> int:
-    """Parse an ISO 8601 time, or a relative one such as '10 minutes ago', into Unix milliseconds, rounded down to a
-    whole second."""
+    """Parse a point in time into Unix milliseconds, rounded down to a whole second."""
     return _after_1970(time_of(text, option) // 1000 * 1000)
 
 

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from raylog.cli.options import Json, Yes, confirm, time_of
+from raylog.cli.options import TIME_HELP, Json, Yes, confirm, time_of
 from raylog.cli.output import note, print_json, print_table, progress, time_text
 from raylog.doctor.findings import count
 from raylog.model.clock import SystemClock, system_random
@@ -88,8 +88,8 @@ def copy(
         str | None,
         typer.Option(
             metavar="TIME",
-            help="Copy the cluster as it was at this time, such as '10 minutes ago' or 2026-11-26T04:00:00Z. The "
-            "bucket must still hold all data from that time.",
+            help="Copy the cluster as it was at this time. The bucket must still hold all data from that time. "
+            f"{TIME_HELP}",
             show_default="now",
         ),
     ] = None,

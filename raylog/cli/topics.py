@@ -6,7 +6,7 @@ from typing import Annotated
 
 import typer
 
-from raylog.cli.options import Json, Topic, Topics, Yes, confirm, on_cluster, whole_second_of
+from raylog.cli.options import TIME_HELP, Json, Topic, Topics, Yes, confirm, on_cluster, whole_second_of
 from raylog.cli.output import note, print_json, print_table, time_text
 from raylog.cli.store import warn_unflushed
 from raylog.client.cluster import Cluster, no_topic, pairs_of
@@ -161,8 +161,7 @@ def restore(
         str | None,
         typer.Option(
             metavar="TIME",
-            help="Restore the topic as of this time, such as '10 minutes ago' or 2026-11-26T04:00:00Z, rounded down "
-            "to the second.",
+            help=f"Restore the topic as of this time, rounded down to the second. {TIME_HELP}",
             show_default="when the topic was deleted",
         ),
     ] = None,

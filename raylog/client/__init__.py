@@ -10,6 +10,7 @@ that use Raylog's controller, partition moves, metrics or bucket do not.
 - ``recent_records`` samples a topic. ``schemas`` reads the registered schemas, with which ``decoding`` turns keys and
   values into JSON.
 - ``share_member`` consumes in a share group, and ``transactional_producer`` commits whole transactions.
+- ``times`` parses points in time.
 - ``tokens`` obtains OAuth tokens for authentication.
 - ``facts`` gathers the input for the checks in ``raylog.doctor``.
 - ``redrive`` sends dead letters back to their original topics.

@@ -1,15 +1,14 @@
 """Resets group offsets on any Kafka cluster."""
 
 from collections.abc import Sequence
-from datetime import datetime, timedelta
 from typing import Any
 
 from raylog.client.cluster import Cluster
 from raylog.client.groups import SHARE, Group, move_share_group, positions_of
 from raylog.client.offsets import begin_and_end, list_offsets, partitions_of
+from raylog.client.times import EXAMPLES, LOCAL, parse_time_ms
 from raylog.model.clock import SystemClock
 from raylog.model.errors import InvalidError
-from raylog.model.group_config import duration_of
 
 
 def planned_moves(
@@ -39,10 +38,10 @@ def planned_moves(
         wanted = {place: bounds[place][0] for place in places}
     elif to == "latest":
         wanted = {place: bounds[place][1] for place in places}
-    elif to is not None and to.isdigit():
+    elif to is not None and to.isdecimal():
         wanted = {place: int(to) for place in places}
     else:
-        found = list_offsets(cluster, places, _milliseconds(to or "", SystemClock().wall_ms()))
+        found = list_offsets(cluster, places, _time_ms(to or ""))
         wanted = {place: found[place] if found[place] >= 0 else bounds[place][1] for place in places}
     return [
         {
@@ -55,18 +54,14 @@ def planned_moves(
     ]
 
 
-def _milliseconds(text: str, now_ms: int) -> int:
-    """Parse ``2026-01-31T12:00:00+00:00``, or ``PT2H`` for two hours ago, into Unix milliseconds."""
-    duration = duration_of(text)
-    if duration is not None:
-        return max(0, now_ms - duration // timedelta(milliseconds=1))
-    try:
-        return int(datetime.fromisoformat(text).timestamp() * 1000)
-    except ValueError as error:
+def _time_ms(text: str) -> int:
+    ms = parse_time_ms(text, now_ms=SystemClock().wall_ms(), default_zone=LOCAL)
+    if ms is None:
         raise InvalidError(
-            f"'{text}' is not a valid reset position: specify earliest, latest, an offset, a time such as "
-            "2026-01-31T12:00:00+00:00, or a duration before now, such as PT2H."
-        ) from error
+            f"'{text}' is not a valid reset position: specify earliest, latest, an offset, or a time such as "
+            f"{EXAMPLES}."
+        )
+    return ms
 
 
 def move(cluster: Cluster, group: Group, planned: list[dict[str, Any]]) -> None:

@@ -1,10 +1,12 @@
 """The times that options such as ``--at`` take."""
 
 import time
+from datetime import UTC
 
 import pytest
 
 from raylog.cli.options import time_of
+from raylog.client.times import LOCAL, parse_time_ms
 from raylog.model.clock import SystemClock
 from raylog.model.errors import InvalidError
 
@@ -35,6 +37,8 @@ def noon_an_hour_east():
         ("1 hour ago", 3600),
         ("2d ago", 172_800),
         ("1 week ago", 604_800),
+        ("PT2H", 7200),
+        ("p1dt30s", 86_430),
     ],
 )
 def test_times_are_written_as_people_do(text, ago_s):
@@ -50,3 +54,18 @@ def test_no_time_is_taken_for_the_lack_of_one(text):
 def test_all_else_is_refused(text):
     with pytest.raises(InvalidError, match="is not a time for --at"):
         time_of(text, "--at")
+
+
+@pytest.mark.parametrize(
+    ("text", "default_zone", "ms"),
+    [
+        ("2026-12-22T12:00", UTC, NOON_MS),
+        ("2026-12-22T13:00", LOCAL, NOON_MS),
+        ("2026-12-22T13:00+01:00", UTC, NOON_MS),
+        ("2026-12-22", UTC, NOON_MS - 12 * 3_600_000),
+        ("2026-12-22T12:00:00.001Z", LOCAL, NOON_MS + 1),
+        ("1969-12-31T23:59:59.999Z", UTC, 0),  # -1 would ask for the latest offset
+    ],
+)
+def test_the_caller_chooses_the_zone_of_a_time_without_one(text, default_zone, ms):
+    assert parse_time_ms(text, now_ms=NOON_MS, default_zone=default_zone) == ms
