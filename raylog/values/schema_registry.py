@@ -82,9 +82,7 @@ class SchemaRegistry:
         id_, start = schema_id(value)
         if id_ not in self._parsed and id_ not in self._misfits:
             try:
-                if id_ not in self._resolved:
-                    self._resolved[id_] = self._resolve(*self._source.by_id(id_))
-                self._parsed[id_] = registered_schema(self._resolved[id_])
+                self._parsed[id_] = registered_schema(self.resolved(id_))
             except NotFoundError:
                 self._misfits[id_] = f"The registry has no schema {id_}."
             except (MisfitError, RegistryError) as error:
@@ -92,6 +90,13 @@ class SchemaRegistry:
         if id_ in self._misfits:
             raise MisfitError(self._misfits[id_])
         return self._parsed[id_], start
+
+    def resolved(self, id_: int | UUID) -> Resolved:
+        """Return the schema with an id or GUID, together with its references. Raises NotFoundError if one of them is
+        missing."""
+        if id_ not in self._resolved:
+            self._resolved[id_] = self._resolve(*self._source.by_id(id_))
+        return self._resolved[id_]
 
     def schema_of(self, value: bytes) -> tuple[WriterSchema, int]:
         """Return the writer schema that decodes a value into columns, and the byte position of the encoded data.

@@ -188,15 +188,20 @@ class Letter:
     said: DeadLetter
 
 
+def configured_queue(cluster: Cluster, group: str) -> str:
+    """Return the dead-letter topic in a group's settings, or "" if there is none or the user may not see them."""
+    configs = describe_resource(cluster, _GROUP, group).configs or ()
+    return str({config.name: (config.value or "").strip() for config in configs}.get(_QUEUE, ""))
+
+
 def queue_of(cluster: Cluster, group: str) -> str:
     """Return a share group's dead-letter topic. Raises InvalidError if it has none, or if there is no such group."""
-    configs = describe_resource(cluster, _GROUP, group).configs or ()
-    found = {config.name: (config.value or "").strip() for config in configs}.get(_QUEUE)
+    found = configured_queue(cluster, group)
     if not found:
         if group not in by_name(cluster):
             raise no_group(group)
         raise InvalidError(f"The group '{group}' has no dead-letter topic configured: specify one with --from.")
-    return str(found)
+    return found
 
 
 class RecordReader:
