@@ -6,7 +6,8 @@ PYTEST_DONT_REWRITE stops pytest from warning if this package was imported befor
 """
 
 from raylog.compiled import FINDER
+from raylog.version import RELEASE
 
-__version__ = "0.3.0"
+__version__ = RELEASE
 
 FINDER.install()

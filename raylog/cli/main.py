@@ -10,7 +10,6 @@ from typing import Annotated
 
 import typer
 
-from raylog import __version__
 from raylog.cli.access import acls, quotas, users
 from raylog.cli.balance import balance, move
 from raylog.cli.branch import branch
@@ -33,6 +32,7 @@ from raylog.cli.store import store
 from raylog.cli.topics import topics
 from raylog.cli.transactions import transactions
 from raylog.model.errors import RaylogError
+from raylog.version import installed_version
 
 _USAGE_ERROR: type[Exception] = typer.BadParameter.__mro__[1]
 """Click's UsageError class. It is looked up through Typer, because newer Typer versions bundle their own copy of
@@ -81,14 +81,17 @@ app.add_typer(lab, name="lab")
 
 def _print_version(is_requested: bool) -> None:
     if is_requested:
-        print(f"raylog {__version__}")
+        print(f"raylog {installed_version()}")
         raise typer.Exit
 
 
 @app.callback()
 def _global_options(
     _version: Annotated[
-        bool, typer.Option("--version", callback=_print_version, is_eager=True, help="Show the version and exit.")
+        bool,
+        typer.Option(
+            "--version", callback=_print_version, is_eager=True, help="Show the version and commit, and exit."
+        ),
     ] = False,
 ) -> None:
     """Declare the options that precede the subcommand."""

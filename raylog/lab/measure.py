@@ -3,7 +3,6 @@ it ran."""
 
 import os
 import platform
-import subprocess
 import tempfile
 from bisect import bisect_right
 from collections import defaultdict
@@ -18,7 +17,6 @@ from typing import Final
 import psutil
 from confluent_kafka import libversion
 
-from raylog import __version__
 from raylog.compiled import FINDER
 from raylog.costs.prices import RequestPrices
 from raylog.lab.experiment import Experiment, Kind, LocalCluster
@@ -43,13 +41,13 @@ from raylog.lab.outcome import (
 )
 from raylog.model import system
 from raylog.model.clock import Clock
+from raylog.version import installed_version
 
 WINDOW_S: Final = 1.0
 _ANOMALIES_SHOWN: Final = 50
 _SHARES: Final = {"p50": 0.5, "p99": 0.99, "p99.9": 0.999, "max": 1.0}
 _ATTRIBUTION_WINDOW_S: Final = 2.0
 """A stall that starts up to this long after an event ends is attributed to the event."""
-_SOURCES = Path(__file__).resolve().parents[2]
 
 
 @dataclass(slots=True)
@@ -341,7 +339,7 @@ def describe_machine(clock: Clock) -> dict[str, str]:
         "machine": f"{os.cpu_count()} cores ({system.cpu_model()}), {psutil.virtual_memory().total / 2**30:.0f} GiB, "
         f"{_file_system()}",
         "system": f"{platform.system()} {platform.release()}, Python {platform.python_version()}",
-        "versions": f"raylog {__version__}{_commit()}, {code}, ray {version('ray')}, confluent-kafka "
+        "versions": f"raylog {installed_version()}, {code}, ray {version('ray')}, confluent-kafka "
         f"{version('confluent-kafka')} (librdkafka {libversion()[0]})",
     }
 
@@ -350,13 +348,3 @@ def _file_system() -> str:
     folder = Path(tempfile.gettempdir()).resolve()
     mounts = [p for p in psutil.disk_partitions(all=True) if folder.is_relative_to(p.mountpoint)]
     return max(mounts, key=lambda p: len(p.mountpoint)).fstype if mounts else "unknown file system"
-
-
-def _commit() -> str:
-    """Return Raylog's Git revision as a suffix such as " (abc1234)", or an empty string outside a Git checkout."""
-    if not (_SOURCES / ".git").exists():
-        return ""
-    done = subprocess.run(
-        ["git", "describe", "--always", "--dirty"], capture_output=True, text=True, cwd=_SOURCES, check=False
-    )
-    return f" ({done.stdout.strip()})" if done.returncode == 0 else ""

@@ -50,7 +50,7 @@ def built(tmp_path_factory: pytest.TempPathFactory) -> Path:
         (folder / name).parent.mkdir(exist_ok=True)
         (folder / name).write_text(text)
     (folder / "raylog/gateway").symlink_to("../gateway")
-    for name in ("compile_modules.py", "raylog/__init__.py", "raylog/compiled.py"):
+    for name in ("compile_modules.py", "raylog/__init__.py", "raylog/compiled.py", "raylog/version.py"):
         shutil.copy(ROOT / name, folder / name)
     assert report(folder).startswith("11 interpreted: no modules were compiled")
     status, output = build(folder)

@@ -4,9 +4,10 @@ import json
 import os
 import subprocess
 import time
-import tomllib
 from collections import Counter
 from pathlib import Path
+
+import yaml
 
 from raylog import __version__
 from tests.ci.steps import RELEASES
@@ -17,9 +18,9 @@ STATE = Path(os.environ.get("RAYLOG_K8S", ROOT / ".cache" / "kubernetes"))
 HELM_3, HELM_4 = STATE / "helm3/bin/helm", STATE / "conda/bin/helm"
 LAST_RELEASE = STATE / "releases" / RELEASES[-1]
 """The sources of the last release."""
-LAST_VERSION = tomllib.loads(
-    subprocess.check_output(["git", "show", f"{RELEASES[-1]}:pyproject.toml"], cwd=ROOT, text=True)
-)["project"]["version"]
+LAST_VERSION = yaml.safe_load(
+    subprocess.check_output(["git", "show", f"{RELEASES[-1]}:deploy/helm/raylog/Chart.yaml"], cwd=ROOT, text=True)
+)["appVersion"]
 IMAGE = "registry.example.com/raylog"
 BOOTSTRAP = "raylog.raylog.svc:9092"
 BROKERS, HEAD = "app.kubernetes.io/name=raylog-broker", "ray.io/node-type=head"

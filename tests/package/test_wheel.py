@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from raylog.lab.ports import free_port
+from raylog.version import source_version
 from tests.package.wheels import PIP, ROOT, build, run
 from tests.wire.test_testing import example_of
 
@@ -40,6 +41,7 @@ def test_the_wheel_serves_from_an_empty_environment(tmp_path: Path) -> None:
     venv.create(tmp_path / "venv", with_pip=True)
     binaries = tmp_path / "venv" / "bin"
     run(binaries / "python", *PIP, "install", "--constraint", ROOT / "constraints.txt", wheel, cwd=tmp_path)
+    assert run(binaries / "raylog", "--version", cwd=tmp_path) == f"raylog {source_version()}\n"
     assert "export RAY_" in run(binaries / "python", *shlex.split("-m actors.settings"), cwd=tmp_path)
     run(binaries / "python", "-c", "import actors.controller_actor", cwd=tmp_path)  # as nodes of Raylog 0.1 name it
     _have_modules_of_ones_own(tmp_path / "venv", tmp_path)

@@ -6,10 +6,10 @@ from typing import Any
 import pytest
 from typer.main import get_command
 
-from raylog import __version__
 from raylog.cli.commands_page import DOCUMENT, document
 from raylog.cli.help_layout import SECTIONS
 from raylog.cli.main import app
+from raylog.version import source_version
 
 
 def subcommands(parent: Any, path: str = "raylog") -> Iterator[tuple[str, Any]]:
@@ -26,7 +26,7 @@ def help_text(cli: Any, command: str) -> str:
 
 def test_version(cli: Any) -> None:
     outcome = cli("--version")
-    assert (outcome.code, outcome.out, outcome.err) == (0, f"raylog {__version__}\n", "")
+    assert (outcome.code, outcome.out, outcome.err) == (0, f"raylog {source_version()}\n", "")
 
 
 def test_every_command_is_in_one_section(cli: Any) -> None:

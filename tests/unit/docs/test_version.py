@@ -1,7 +1,6 @@
 """All files that state Raylog's version agree, because the doctor and operators rely on it during upgrades."""
 
 import re
-import tomllib
 from pathlib import Path
 
 import pytest
@@ -9,10 +8,6 @@ import pytest
 from raylog import __version__
 
 ROOT = Path(__file__).parents[3]
-
-
-def test_the_package_has_the_version_that_it_shows() -> None:
-    assert tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]["version"] == __version__
 
 
 def test_the_changelog_begins_with_this_version() -> None:
