@@ -28,6 +28,7 @@ def bind_listeners(listeners: Sequence[Listener], port: int, bind: Bind, *, is_s
 
 
 def _bind_once(listeners: Sequence[Listener], port: int, bind: Bind, *, is_shared: bool) -> list[socket.socket]:
+    ports = [listener.bind.port for listener in listeners]
     with ExitStack() as on_failure:
         sockets = [bind(listeners[0].bind.host, port, reuse_port=is_shared)]
         on_failure.callback(sockets[0].close)
@@ -38,7 +39,10 @@ def _bind_once(listeners: Sequence[Listener], port: int, bind: Bind, *, is_share
                     f"The label raylog.io/port={port} moves the listener {listener.name} to the invalid port "
                     f"{address.port}: choose another port."
                 )
-            sockets.append(bind(address.host, address.port, reuse_port=is_shared and port != 0))
+            is_ipv6_only = address.host == "::" and ports.count(listener.bind.port) > 1
+            sockets.append(
+                bind(address.host, address.port, reuse_port=is_shared and port != 0, is_ipv6_only=is_ipv6_only)
+            )
             on_failure.callback(sockets[-1].close)
         on_failure.pop_all()
     return sockets

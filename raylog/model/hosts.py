@@ -35,6 +35,14 @@ def is_loopback(host: str) -> bool:
         return False
 
 
+def ip_version(host: str) -> int | None:
+    """Return 4 or 6 for an IP address, and None for a host name. An IPv4-mapped address counts as IPv4."""
+    try:
+        return ip_address(java_host(host)).version
+    except ValueError:
+        return None
+
+
 def is_network(text: str) -> bool:
     """Return whether the text looks like CIDR notation, without validating it."""
     return "/" in text

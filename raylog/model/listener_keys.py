@@ -23,8 +23,6 @@ BALANCER_ZONES: Final = "raylog.load.balancer.zones"
 PROXY_SOURCES: Final = "raylog.proxy.sources"
 FILES: Final = (KEYSTORE, KEY, TRUSTSTORE)
 
-_PREFIXED: Final = re.compile(r"listener\.name\.([^.]+)\.(.+)")
-
 
 def _static(name: str, doc: str, default: str | None = None, effect: Effect = Effect.ACTS) -> ConfigKey:
     return setting(name, ConfigType.STRING, default, doc, effect, dynamic=False, at_start=True)
@@ -52,6 +50,7 @@ _OF_ONE_LISTENER: Final = table(
     _static(BALANCER_ZONES, "The load balancer of each zone, as in eu-1a=a.example.com:9094."),
     _static(PROXY_SOURCES, "The networks whose connections begin with a PROXY protocol header."),
 )
+_PREFIXED: Final = re.compile(rf"listener\.name\.(.+?)\.({'|'.join(map(re.escape, _OF_ONE_LISTENER))})")
 
 
 def prefixed(listener: str, suffix: str) -> str:
@@ -63,7 +62,7 @@ def split_prefixed(name: str) -> tuple[str, str] | None:
     """Split ``listener.name.<listener>.<suffix>`` into (listener, suffix). Return None if the name has another form, or
     if the suffix is not one of Raylog's per-listener settings."""
     found = _PREFIXED.fullmatch(name)
-    return (found[1], found[2]) if found and found[2] in _OF_ONE_LISTENER else None
+    return (found[1], found[2]) if found else None
 
 
 def find_prefixed(name: str) -> ConfigKey | None:

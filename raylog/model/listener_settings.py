@@ -8,11 +8,13 @@ import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from ipaddress import IPv4Network, IPv6Network, ip_network
+from itertools import combinations
 from typing import Final
 
 from raylog.model import listener_keys as keys
 from raylog.model.config import ClusterConfig, HostPort
 from raylog.model.errors import InvalidError
+from raylog.model.hosts import ip_version, java_host
 from raylog.model.listener_keys import ADVERTISED, CONTROLLER_NAMES, LISTENERS, PROTOCOL_MAP
 from raylog.model.listeners import NODE_PLACEHOLDER, WILDCARDS, Listener
 from raylog.model.security import KEYS_URL, OPEN, SCRAM_DIGESTS, ListenerSecurity
@@ -20,8 +22,8 @@ from raylog.model.security import KEYS_URL, OPEN, SCRAM_DIGESTS, ListenerSecurit
 _PROTOCOLS: Final = ("PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL")
 _MECHANISMS: Final = (*SCRAM_DIGESTS, "PLAIN", "OAUTHBEARER")
 _OF_TLS: Final = (keys.KEYSTORE, keys.KEYSTORE_TYPE, keys.KEY, keys.TRUSTSTORE, keys.TRUSTSTORE_TYPE, keys.CLIENT_AUTH)
-_NAME: Final = re.compile(r"[\w-]+", re.ASCII)
-_ADDRESS: Final = re.compile(r"(?:\[([\w:.%]+)\]|((?:[\w.-]|\{node\})*)):(\d{1,5})", re.ASCII)
+_NAME: Final = re.compile(r"[\w.-]+", re.ASCII)
+_ADDRESS: Final = re.compile(r"(?:\[([\w:.%-]*)\]|((?:[\w:.%-]|\{node\})*)):(\d{1,5})", re.ASCII)
 
 
 def listeners_of(config: ClusterConfig) -> tuple[Listener, ...]:
@@ -57,6 +59,7 @@ def named_listeners(settings: Mapping[str, str], defaults: ListenerSecurity = OP
     binds, advertised = _binds(settings), _endpoints(settings, ADVERTISED)
     if unknown := sorted(advertised.keys() - binds.keys()):
         raise InvalidError(f"{ADVERTISED} names {unknown[0]}, which is not in {LISTENERS}: add it there, or remove it.")
+    _check_ipv6_wildcards(binds, advertised)
     _check_prefixes(settings, [*binds, *_ignored(settings)])
     protocols = _protocols(settings.get(PROTOCOL_MAP, ""))
     first_port = next(iter(binds.values())).port
@@ -109,11 +112,16 @@ def _items(text: str) -> list[str]:
 
 
 def _address(text: str) -> HostPort | None:
-    """Parse ``host:port``, in which the host may be empty. Return None if the text is invalid."""
+    """Parse ``host:port``, or return None if the text is invalid. As in Kafka, the host may be empty, and the brackets
+    around an IPv6 address are optional."""
     found = _ADDRESS.fullmatch(text)
     if found is None or not 0 < int(found[3]) <= 65535:
         return None
-    return HostPort(host=found[1] or found[2], port=int(found[3]))
+    host = found[1] or found[2] or ""
+    if ":" in host and ip_version(host) is None:
+        return None
+    wildcard = next((one for one in WILDCARDS if java_host(one) == java_host(host)), None)
+    return HostPort(host=wildcard or host, port=int(found[3]))
 
 
 def _is_one_host(address: HostPort) -> bool:
@@ -141,16 +149,38 @@ def _endpoints(settings: Mapping[str, str], setting: str) -> dict[str, HostPort]
 
 
 def _binds(settings: Mapping[str, str]) -> dict[str, HostPort]:
-    binds = _endpoints(settings, LISTENERS)
+    given = _endpoints(settings, LISTENERS)
+    binds = {name: replace(bind, host=bind.host or WILDCARDS[0]) for name, bind in given.items()}
     if not binds:
         raise InvalidError(f"{LISTENERS} has no listener for clients: add one, such as PLAINTEXT://:9092.")
+    if any(NODE_PLACEHOLDER in bind.host for bind in binds.values()):
+        raise InvalidError(f"{LISTENERS} cannot contain {NODE_PLACEHOLDER}: use it only in {ADVERTISED}.")
+    for one, other in combinations(binds.values(), 2):
+        if one.port == other.port and {ip_version(one.host), ip_version(other.host)} != {4, 6}:  # KIP-797
+            raise InvalidError(
+                f"{LISTENERS} uses port {one.port} twice: give each listener its own port, or bind one to an IPv4 "
+                "address and the other to an IPv6 address."
+            )
+    return binds
+
+
+def _check_ipv6_wildcards(binds: Mapping[str, HostPort], advertised: Mapping[str, HostPort]) -> None:
+    """Raise InvalidError if a listener on ``[::]`` shares its port, and would be reached at the node's own address.
+    That address is normally IPv4, so it would lead to the other listener."""
     ports = [bind.port for bind in binds.values()]
-    for bind in binds.values():
-        if ports.count(bind.port) > 1:
-            raise InvalidError(f"{LISTENERS} uses port {bind.port} twice: give each listener its own port.")
-        if NODE_PLACEHOLDER in bind.host:
-            raise InvalidError(f"{LISTENERS} cannot contain {NODE_PLACEHOLDER}: use it only in {ADVERTISED}.")
-    return {name: replace(bind, host=bind.host or WILDCARDS[0]) for name, bind in binds.items()}
+    for place, (name, bind) in enumerate(binds.items()):
+        if bind.host != "::" or ports.count(bind.port) == 1:
+            continue
+        if place == 0:
+            raise InvalidError(
+                f"{LISTENERS} begins with {name}, which accepts only IPv6 because it shares its port: put the IPv4 "
+                "listener first, because Raylog's own tools connect to the first one."
+            )
+        if name not in advertised or not advertised[name].host:
+            raise InvalidError(
+                f"{name} accepts only IPv6 because it shares its port in {LISTENERS}: give it an IPv6 address or a "
+                f"host name in {ADVERTISED}."
+            )
 
 
 def _check_prefixes(settings: Mapping[str, str], listeners: Sequence[str]) -> None:

@@ -239,7 +239,7 @@ class SimNetwork:
         self._silent_until: dict[frozenset[str], float] = {}
         self.open: dict[SimTransport, None] = {}
 
-    def bind(self, host: str, port: int, *, reuse_port: bool = False) -> SimSocket:
+    def bind(self, host: str, port: int, *, reuse_port: bool = False, is_ipv6_only: bool = False) -> SimSocket:
         if not port:
             self._last_port += 1
             port = self._last_port

@@ -113,6 +113,21 @@ def test_acls_apply_to_anonymous_clients_of_every_listener(folder: Path, tmp_pat
         create_topic(tls | dict.fromkeys(("ssl.certificate.location", "ssl.key.location"), str(folder / "client.pem")))
 
 
+def test_an_ipv4_and_an_ipv6_listener_share_a_port(tmp_path: Path) -> None:
+    shared = {
+        "listeners": "FOUR://127.0.0.1:9092,SIX://[::1]:9092",
+        "listener.security.protocol.map": "FOUR:PLAINTEXT,SIX:PLAINTEXT",
+    }
+    with running(tmp_path, broker_configs=shared) as cluster:
+        port = cluster.gateway().port
+        six = {"bootstrap.servers": f"[::1]:{port}", "broker.address.family": "v6"}
+        for client, host in ((through(cluster, "FOUR"), "127.0.0.1"), (six, "::1")):
+            (broker,) = AdminClient(client).list_topics(timeout=30).brokers.values()
+            assert (broker.host, broker.port) == (host, port)
+        produce(cluster, "both", VALUES, **six)
+        consume(cluster, "both", len(VALUES))
+
+
 @pytest.mark.long
 def test_each_listener_reloads_its_own_certificate(brokers: InProcessCluster, folder: Path) -> None:
     context = ssl.create_default_context(cafile=folder / "ca.pem")

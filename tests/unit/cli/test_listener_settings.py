@@ -14,13 +14,14 @@ from raylog.actors.local_cluster import LocalCluster
 from raylog.actors.this_node import advertised_address
 from raylog.cli.cluster_options import cluster_config, with_admin
 from raylog.cli.console import reserve_address
-from raylog.gateway.clients.ports import require_own_ports
+from raylog.gateway.clients.ports import bind_listeners, require_own_ports
 from raylog.lab.ports import free_port
 from raylog.model.clock import SystemClock
 from raylog.model.config import ClusterConfig, HostPort, change
 from raylog.model.errors import InvalidError
 from raylog.model.listener_settings import listeners_of, node_security
 from raylog.model.routing import BrokerEndpoint
+from raylog.protocol.sockets import bound_socket
 
 MAP, ADVERTISED, OUT = "listener.security.protocol.map", "advertised.listeners", "listener.name.out."
 TWO = {"listeners": "IN://:9092,OUT://:9094", MAP: "IN:PLAINTEXT,OUT:PLAINTEXT"}
@@ -55,6 +56,14 @@ def configure(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Configure:
         ({}, "listeners", "IN://:9092 OUT://:9094", "NAME://HOST:PORT"),
         ({}, "listeners", "IN://:1,in://:2", "its own name"),
         ({}, "listeners", "IN://:1,OUT://:1", "its own port"),
+        ({}, "listeners", "IN://127.0.0.1:1,OUT://127.0.0.2:1", "its own port"),
+        ({}, "listeners", "IN://127.0.0.1:1,OUT://[::ffff:127.0.0.1]:1", "its own port"),
+        ({}, "listeners", "IN://localhost:1,OUT://[::1]:1", "an IPv4 address"),
+        ({}, "listeners", "IN://:1,OUT://[::1]:1,SSL://[::2]:1", "its own port"),
+        ({}, "listeners", "IN://[::]:1,OUT://:1", "IPv4 listener first"),
+        ({}, "listeners", "IN://:1,OUT://[::]:1", ADVERTISED),
+        ({}, "listeners", "IN://host:1:2", "NAME://HOST:PORT"),
+        ({}, ADVERTISED, "OUT://[0:0:0:0:0:0:0:0]:1", "reachable host"),
         ({}, "listeners", "IN://{node}:1", ADVERTISED),
         ({}, ADVERTISED, "OTHER://h:1", "add it there"),
         ({}, ADVERTISED, "OUT://0.0.0.0:1", "reachable host"),
@@ -116,6 +125,33 @@ def test_kafkas_own_settings_can_be_copied(configure: Configure) -> None:
     copied = {"controller.listener.names": "CONTROLLER", "inter.broker.listener.name": "PLAINTEXT", MAP: None}
     (listener,) = listeners_of(configure(copied | {"listeners": ["CONTROLLER://:9093", " plaintext://[::1]:9092"]}))
     assert (listener.name, str(listener.advertised)) == ("PLAINTEXT", "[::1]:9092")
+
+
+@pytest.mark.parametrize(
+    ("listeners", "binds"),
+    [
+        ("IN://127.0.0.1:1,OUT://[::1]:1", ["127.0.0.1:1", "[::1]:1"]),
+        ("IN://[::1]:1,OUT://:1", ["[::1]:1", "0.0.0.0:1"]),
+        ("IN://::1:1,OUT://[]:2", ["[::1]:1", "0.0.0.0:2"]),
+        ("IN://[fe80::1%br-0]:1,OUT://[::0]:2", ["[fe80::1%br-0]:1", "[::]:2"]),
+    ],
+)
+def test_addresses_that_kafka_accepts(configure: Configure, listeners: str, binds: list[str]) -> None:
+    assert [str(listener.bind) for listener in listeners_of(configure({"listeners": listeners}))] == binds
+
+
+def test_a_listeners_name_may_contain_dots(configure: Configure) -> None:
+    mechanisms = {"listener.name.eu.out.sasl.enabled.mechanisms": "SCRAM-SHA-512"}
+    (listener,) = listeners_of(configure({"listeners": "EU.OUT://:1", MAP: "EU.OUT:SASL_PLAINTEXT"} | mechanisms))
+    assert listener.security.mechanisms == ("SCRAM-SHA-512",)
+
+
+def test_an_ipv6_wildcard_leaves_ipv4_to_the_listener_on_the_same_port(configure: Configure) -> None:
+    listeners = listeners_of(configure({"listeners": "IN://:1,OUT://[::]:1", ADVERTISED: "OUT://[::1]:1"}))
+    four, six = bind_listeners(listeners, 0, bound_socket, is_shared=True)
+    with four, six:
+        assert four.getsockname()[1] == six.getsockname()[1]
+        assert six.getsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY)
 
 
 def test_tls_flags_are_the_defaults_of_tls_listeners(configure: Configure) -> None:
