@@ -512,7 +512,7 @@ class RegistryLimits:
     contexts_max: int = 1000
     """Maximum number of contexts that have ever had a schema. A registration in a further one gets the error 42205."""
     parse_s_max: float = 10.0
-    """Maximum time to parse a schema, or to compare two. A schema that takes longer gets the error 42201."""
+    """Maximum time to parse a schema, or to compare two. A request that exceeds it gets the error 50002."""
     write_s_max: float = 30.0
     """Maximum time for a change to become durable. The request then gets the error 50002, and may still take effect."""
     refresh_s: float = 1.0

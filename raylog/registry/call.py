@@ -11,7 +11,7 @@ from raylog.model.acls import Operation
 from raylog.model.limits import RegistryLimits
 from raylog.registry.access import Caller
 from raylog.registry.errors import Code, RegistryError
-from raylog.registry.parser import CachingParser
+from raylog.registry.parser import CachingParser, ParserPool
 from raylog.registry.records import Pair, Version
 from raylog.registry.registration import Registrar
 from raylog.registry.schema import AVRO, PROTOBUF
@@ -27,7 +27,7 @@ _INTEGER: Final = re.compile(r"-?[0-9]{1,10}")
 @dataclass(slots=True, kw_only=True)
 class Call:
     log: TopicLog
-    parser: CachingParser
+    parsers: ParserPool
     limits: RegistryLimits
     caller: Caller
     context: str
@@ -65,17 +65,19 @@ class Call:
         return items[offset : offset + limit] if limit > 0 else items[offset:]
 
     def registrar(self, state: RegistryState, subject: str) -> Registrar:
-        return Registrar(state, self.parser, self.limits, subject, normalize=self.flag("normalize"))
+        parser = CachingParser(self.parsers, subject)
+        return Registrar(state, parser, self.limits, subject, normalize=self.flag("normalize"))
 
     async def described(self, version: Version) -> dict[str, Any]:
         """Return one version of a subject as JSON. The ``format`` query parameter selects how its schema is written."""
         fields, wanted = version.to_json(), (version.schema.type, self.query.get("format"))
         if wanted in ((PROTOBUF, "serialized"), (AVRO, "resolved")):
             schema = self.registrar(self.state, version.subject).resolved(version.schema)
+            parser = CachingParser(self.parsers, version.subject)
             if schema.type == PROTOBUF:
-                fields["schema"] = await self.parser.serialized(schema)
+                fields["schema"] = await parser.serialized(schema)
             else:
-                fields["schema"] = await self.parser.canonical(schema, normalize=False, inline=True)
+                fields["schema"] = await parser.canonical(schema, normalize=False, inline=True)
         return fields
 
     async def change(self, plan: Callable[[RegistryState], tuple[list[Pair], T]]) -> T:

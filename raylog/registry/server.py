@@ -29,7 +29,7 @@ from raylog.registry.access import Access
 from raylog.registry.call import Call, Route, find_route
 from raylog.registry.errors import Code, RegistryError
 from raylog.registry.metrics import RegistryMetrics
-from raylog.registry.parser import CachingParser
+from raylog.registry.parser import ParserPool, ParseTimeoutError
 from raylog.registry.registration import too_large
 from raylog.registry.subjects import DEFAULT_CONTEXT
 from raylog.registry.topic_log import TopicLog
@@ -54,7 +54,7 @@ class RegistryServer:
         self._logger = role_logger("registry")
         self._log = TopicLog(sockets / REGISTRY_SOCKET, clock, limits)
         self._access = Access(sockets, security, clock)
-        self._parser = CachingParser(limits.parse_s_max)
+        self._parsers = ParserPool(limits.parse_s_max)
         self._tls = Tls(security) if security.certificate else None
         self._is_current = True
         self._statuses: collections.Counter[int] = collections.Counter()
@@ -66,7 +66,7 @@ class RegistryServer:
         try:
             while not (await self._catch_up() and await self._refresh_access()):
                 await self._clock.sleep(_RETRY_S)
-            self._parser.start()
+            self._parsers.start()
             await web.SockSite(runner, bound, ssl_context=self._tls.context if self._tls else None).start()
             while True:
                 await self._clock.sleep(self._limits.refresh_s)
@@ -79,7 +79,7 @@ class RegistryServer:
             await runner.cleanup()
             await self._log.close()
             self._access.close()
-            self._parser.close()
+            self._parsers.close()
 
     async def _refresh_access(self) -> bool:
         try:
@@ -129,7 +129,7 @@ class RegistryServer:
         route, arguments = find_route("GET" if request.method == "HEAD" else request.method, segments)
         call = Call(
             log=self._log,
-            parser=self._parser,
+            parsers=self._parsers,
             limits=self._limits,
             caller=caller,
             context=context,
@@ -192,6 +192,8 @@ def _split_path(path: str) -> tuple[str, list[str]]:
 def _as_registry_error(error: Exception) -> RegistryError:
     if isinstance(error, RegistryError):
         return error
+    if isinstance(error, ParseTimeoutError):
+        return RegistryError(Code.TIMEOUT, f"{error} An operator can raise the limit registry.parse_s_max.")
     if isinstance(error, RetryError):
         return RegistryError(Code.STORE, str(error))
     report("a schema registry request failed", error)
