@@ -15,6 +15,7 @@ import pyarrow as pa
 
 from raylog.model.errors import InvalidError
 from raylog.model.extras import require_avro
+from raylog.registry.formats.avro_text import without_comments
 from raylog.values.column_types import ExpansionBudget, MisfitError, is_empty
 
 _PLAIN: Final[Mapping[str, pa.DataType]] = {
@@ -102,7 +103,7 @@ def parse(schema: str | Mapping[str, Any], named: Named | None = None) -> tuple[
     require_avro()
     types = dict(named or {})
     try:
-        plain: Any = json.loads(schema) if isinstance(schema, str) else schema
+        plain: Any = json.loads(without_comments(schema)) if isinstance(schema, str) else schema
         return _fastavro().parse_schema(_with_known_logical_types(plain), named_schemas=types), types
     except Exception as error:  # fastavro's errors have no common base class
         raise InvalidError(f"That is no Avro schema: {type(error).__name__} {error}.") from error

@@ -10,6 +10,7 @@ import pyarrow as pa
 
 from raylog.model.errors import InvalidError
 from raylog.model.extras import require_avro, require_registry
+from raylog.registry.formats.avro_text import without_comments
 from raylog.registry.parser import SHARED_PARSER
 from raylog.registry.schema import AVRO, JSON, PROTOBUF, Resolved
 from raylog.values.avro_schema import AvroSchema, parse, read_datum
@@ -67,13 +68,13 @@ class _RegisteredAvro:
     type = AVRO
 
     def __init__(self, schema: Resolved) -> None:
-        self._text = schema.text
+        self._text = without_comments(schema.text).strip()
         self._named: dict[str, Any] = {}
         for _, text in schema.imports:
             self._named |= parse(text, self._named)[1]
         # Only a record keeps its named types in fastavro. A record with one field is encoded like that field.
-        parse(schema.text, self._named)
-        field = {"name": "value", "type": json.loads(schema.text)}
+        parse(self._text, self._named)
+        field = {"name": "value", "type": json.loads(self._text)}
         self._wrapped = parse({"type": "record", "name": "RaylogValue", "fields": [field]}, self._named)[0]
 
     @cached_property

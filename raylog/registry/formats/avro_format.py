@@ -1,4 +1,4 @@
-"""Avro schemas. Apache's Python library validates and compares them.
+"""Avro schemas. Apache's Python library validates them, and ``avro_rules`` compares them.
 
 They are printed as Apache's Java library prints them, so that a schema has the same GUID as in Confluent's registry.
 """
@@ -7,15 +7,15 @@ import json
 import re
 from collections.abc import Iterable, Iterator
 from decimal import Decimal
-from functools import cached_property
+from functools import cached_property, lru_cache
 from typing import Any, Final
 
-from avro.compatibility import ReaderWriterCompatibilityChecker, SchemaCompatibilityType
 from avro.errors import AvroException
 from avro.schema import Schema, make_avsc_object
 
 from raylog.model.errors import InvalidError
-from raylog.registry.formats import json_text
+from raylog.registry.formats import avro_rules, json_text
+from raylog.registry.formats.avro_text import without_comments
 from raylog.registry.schema import Resolved
 
 _PRIMITIVES: Final = ("null", "boolean", "int", "long", "float", "double", "bytes", "string")
@@ -50,14 +50,10 @@ def check_strictly(schema: Resolved) -> None:
 
 
 def incompatibilities(reader: Resolved, writer: Resolved) -> list[str]:
-    checker = ReaderWriterCompatibilityChecker()  # type: ignore[no-untyped-call]
-    result = checker.get_compatibility(_parsed(reader), _parsed(writer))
-    if result.compatibility is SchemaCompatibilityType.compatible:
-        return []
-    kinds = sorted({kind.name.upper() for kind in result.incompatibilities})
-    return [f"{', '.join(kinds)} at {', '.join(sorted(result.locations))}: {'; '.join(sorted(result.messages))}."]
+    return avro_rules.incompatibilities(_parsed(reader), _parsed(writer))
 
 
+@lru_cache(maxsize=2)  # a new schema is checked, and then compared with each earlier version in both directions
 def _parsed(schema: Resolved) -> Schema:
     plain = _Printer(schema, inline=True, is_for_library=True).root()
     try:
@@ -91,7 +87,7 @@ class _Printer:
         - ``normalize`` sorts aliases, custom attributes and the keys of default values.
         - ``is_for_library`` prints input for Apache's Python library: with full names, and without custom attributes.
         """
-        self._root = json_text.parse(schema.text)
+        self._root = json_text.parse(without_comments(schema.text))
         self._normalize = normalize
         self._is_for_library = is_for_library
         self._defined: dict[str, Any] = {}
@@ -100,7 +96,7 @@ class _Printer:
         """The definition and enclosing namespace of each type from a reference."""
         self._inline = inline
         for _, text in schema.imports:
-            for name, definition in _definitions(json_text.parse(text), ""):
+            for name, definition in _definitions(json_text.parse(without_comments(text)), ""):
                 self._imported.setdefault(name, definition)
 
     def root(self) -> Any:

@@ -39,6 +39,8 @@ def check_new(schema: Resolved) -> bool:
 
 
 def incompatibilities(reader: Resolved, writer: Resolved, is_lenient: bool = False) -> list[str]:
+    if reader == writer:
+        return []
     if reader.type != writer.type:
         return [f"A schema of type {reader.type} cannot read data of type {writer.type}."]
     if reader.type == AVRO:
@@ -69,6 +71,8 @@ def _outcome(function: str, arguments: tuple[Any, ...]) -> tuple[Any, str]:
         return _FUNCTIONS[function](*arguments), ""
     except RecursionError:
         return None, "it is nested too deeply"
+    except (MemoryError, OSError):
+        raise  # the machine is at fault, not the schema, so the process exits and the caller may try again
     except Exception as error:  # noqa: BLE001  (the parsing libraries raise any type of error for malformed input)
         complaint = str(error) if isinstance(error, InvalidError) else f"{type(error).__name__}: {error}"
         return None, complaint[:_COMPLAINT_CHARS_MAX]
