@@ -2,7 +2,7 @@
 restarts."""
 
 import asyncio
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 import pytest
 
@@ -245,3 +245,16 @@ async def test_a_cluster_whose_size_is_nobodys_business_asks_for_nothing(world):
         await asyncio.sleep(0)
     assert await world.size() is None
     assert world.ray.requests == []
+
+
+@pytest.mark.parametrize("chooses_zones", [True, False])
+async def test_a_new_node_has_a_zone_only_if_the_autoscaler_honours_it(world, chooses_zones):
+    world.ray.chooses_zones = chooses_zones
+    await world.start(replace(A, zone="east"), replace(B, zone="west"))
+    await world.serve(1, "a")
+    await world.serve(2, "b")
+    world.leaders.gateways_cpu = 0.9
+    while not (world.ray.requests and world.ray.requests[-1].new_nodes):
+        world.ray.news.clear()
+        await world.ray.news.wait()
+    assert {node.zone is not None for node in world.ray.requests[-1].new_nodes} == {chooses_zones}
