@@ -38,7 +38,7 @@ from raylog.model.ids import LeaderId
 from raylog.model.routing import GroupsTopic, TopicRoute
 from raylog.model.topic_config import TopicConfig
 from raylog.protocol.topic_produce import PRODUCE
-from raylog.protocol.wire import RequestHead, encode_request, read_response, with_client_id, with_correlation_id
+from raylog.protocol.wire import RequestHead, encode_request, read_response, with_client_id
 
 
 class Router:
@@ -211,26 +211,6 @@ class Router:
         return self._channels.channel(leader_id, Lane.OTHER).send(
             lambda correlation_id: with_client_id(frame, head, client_id, correlation_id),
             timeout_s=timeout_s,
-            has_records=False,
-        )
-
-    def send_frame(
-        self,
-        leader_id: LeaderId,
-        frame: Buffer,
-        *,
-        timeout_s: float | None = None,
-        lane: Lane,
-        may_repeat: bool = False,
-    ) -> asyncio.Future[Buffer]:
-        """Forward a client's raw request to a leader immediately, changing only its correlation id.
-
-        Return a future of the response frame. A handler may return either the frame or the future as its response.
-        """
-        return self._channels.channel(leader_id, lane).send(
-            lambda correlation_id: with_correlation_id(frame, correlation_id, request=True),
-            timeout_s=timeout_s,
-            may_repeat=may_repeat,
             has_records=False,
         )
 
