@@ -39,6 +39,7 @@ from raylog.model.ids import LeaderId, LogEpoch
 from raylog.model.links import Copied, Link, LinkDeletion, LinkedGroup, Promotion, Return, When
 from raylog.model.parent import PARENT, READ_ONLY
 from raylog.model.routing import GroupsTopic
+from raylog.model.urls import redact
 from raylog.source import settings
 
 _NAME: Final = re.compile(r"[A-Za-z0-9._-]{1,100}")
@@ -87,7 +88,9 @@ class Links:
 
     async def alter_link(self, link: Link) -> None:
         known = self._link(link.name)
-        link = replace(link, cluster_id=known.cluster_id, start_ms=known.start_ms)
+        # Clients send back the settings that they read from the link's report, in which URLs are redacted.
+        kept = {name: value for name, value in known.settings.items() if link.settings.get(name) == redact(value)}
+        link = replace(link, cluster_id=known.cluster_id, start_ms=known.start_ms, settings={**link.settings, **kept})
         await self._checked_view(link)
         self._link(link.name)  # the link may have been deleted meanwhile
         self._metadata.submit([LinkConfigured.of(link)])

@@ -15,6 +15,7 @@ from raylog.controller.metadata.state import MetadataState
 from raylog.model.ids import TopicPartition
 from raylog.model.links import Copied, Link, LinkedGroup
 from raylog.model.topic_config import effective
+from raylog.model.urls import redact
 
 _CLOSE_MS: Final = 2_000
 """A replication lag up to this value clears quickly once producers are paused."""
@@ -157,7 +158,7 @@ def describe(
     return {
         "name": link.name,
         "source": link.bootstrap,
-        "settings": dict(link.settings),
+        "settings": {name: redact(value) for name, value in link.settings.items()},
         "patterns": list(link.topics),
         "ignored": list(link.ignored),
         "start_ms": link.start_ms,

@@ -22,6 +22,7 @@ from raylog.model.ids import BALANCER_BROKER_ID, broker_named
 from raylog.model.links import LINK
 from raylog.model.routing import BrokerEndpoint, RoutingTable
 from raylog.model.topic_config import topic_name_fault
+from raylog.model.urls import redact
 from raylog.protocol.kafka.configs import (
     AlterConfigsRequest,
     AlterConfigsResourceResponse,
@@ -233,7 +234,8 @@ def _entries(context: RequestContext, kind: int, name: str) -> list[ConfigEntry]
         return broker_config.describe_cluster_defaults(own)
     # A broker inherits the cluster-wide defaults, and also settings made on another broker that apply to all brokers.
     others = {key: value for key, value in table.dynamic_broker_configs.items() if key not in own}
-    facts = table.static_broker_configs | _read_only_settings(context, broker)
+    facts = {key: redact(value) for key, value in table.static_broker_configs.items()}
+    facts |= _read_only_settings(context, broker)
     return broker_config.describe(own, table.cluster_broker_configs | others, facts)
 
 

@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from raylog.model.admin import ConfigChange
 from raylog.model.errors import InvalidError
+from raylog.model.urls import redact
 
 UNLIMITED: Final = 2**63 - 1
 """Kafka's Long.MAX_VALUE."""
@@ -18,7 +19,6 @@ _VALUE_CHARS_MAX: Final = 2**15 - 1
 """Kafka's limit on the length of a value. Older clients cannot receive longer strings."""
 _WHOLE: Final = re.compile(r"[+-]?[0-9]{1,40}")
 _DOUBLE: Final = re.compile(r"[+-]?([0-9]+\.?[0-9]*|\.[0-9]+)([eE][+-]?[0-9]+)?")
-_URL_CREDENTIALS: Final = re.compile(r"(?<=://)[^/]*@")
 SET: Final = 0
 DELETE: Final = 1
 APPEND: Final = 2
@@ -106,7 +106,7 @@ class ConfigKey:
         except ValueError as error:
             complaint = str(error)
         if complaint is not None:
-            shown = _URL_CREDENTIALS.sub("***@", text)
+            shown = redact(text, is_url=self.name.endswith(".url"))
             raise InvalidError(f"Invalid value {shown} for configuration {self.name}: {complaint}.")
         return value
 

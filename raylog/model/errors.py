@@ -6,9 +6,15 @@ The Kafka error code is chosen in one place, where the response is built. Each m
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+from raylog.model.urls import redact
+
 
 class RaylogError(Exception):
     """The base class of Raylog's common errors. They report expected failures, not bugs."""
+
+    def __str__(self) -> str:
+        """Return the message without URL credentials, which a quoted setting or library error may contain."""
+        return redact(super().__str__())
 
 
 class RetryError(RaylogError):

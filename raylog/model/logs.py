@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from raylog.model.clock import Clock
+from raylog.model.urls import redact
 
 _FIELDS = "raylog_fields"
 _LOG_BYTES_MAX = 16 << 20
@@ -74,7 +75,8 @@ class LineLimit:
 
 
 class LogfmtFormatter(logging.Formatter):
-    """Formats ``ts=… level=… logger=… msg="…" key=value …``, quoting values with spaces and escaping newlines."""
+    """Formats ``ts=… level=… logger=… msg="…" key=value …``, quoting values with spaces, escaping newlines and
+    redacting the credentials in URLs."""
 
     def format(self, record: logging.LogRecord) -> str:
         pairs: dict[str, object] = {
@@ -86,7 +88,7 @@ class LogfmtFormatter(logging.Formatter):
         }
         if record.exc_info and record.exc_info[1] is not None:
             pairs["exception"] = self.formatException(record.exc_info)
-        return " ".join(f"{key}={_quoted(str(value))}" for key, value in pairs.items())
+        return " ".join(f"{key}={_quoted(redact(str(value)))}" for key, value in pairs.items())
 
 
 def _quoted(text: str) -> str:

@@ -10,11 +10,11 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import lru_cache
 from typing import Any, Final, NamedTuple
-from urllib.parse import urlsplit
 
 from raylog.model.errors import InvalidError
 from raylog.model.hosts import is_loopback
 from raylog.model.patterns import compiled
+from raylog.model.urls import split_url
 
 KEYS_URL: Final = "sasl.oauthbearer.jwks.endpoint.url"
 AUDIENCE: Final = "sasl.oauthbearer.expected.audience"
@@ -55,13 +55,10 @@ class TokenRules:
 def keys_url_error(value: object) -> str | None:
     """Validate a JWKS URL, and return an error message or None."""
     url = str(value)
-    try:
-        parts = urlsplit(url)
-        host = parts.hostname or ""
-    except ValueError:
-        return "Value must be a URL"
-    if "@" in parts.netloc:
-        return "Value must not contain a user name or password, because it appears in logs"
+    parts = split_url(url)
+    if parts is None or "@" in parts.netloc:
+        return "Value must be a valid URL, and must not contain a user name or password"
+    host = parts.hostname or ""
     if not url or (parts.scheme == "https" and host) or (parts.scheme == "http" and is_loopback(host)):
         return None
     if parts.scheme == "file" and not host and parts.path.startswith("/"):

@@ -15,6 +15,7 @@ from uuid import UUID
 
 from raylog.model.clock import block
 from raylog.model.errors import InvalidError, NotFoundError, RaylogError, RetryError
+from raylog.model.urls import split_url
 from raylog.registry.schema import LATEST, Schema
 
 _MEDIA_TYPE: Final = "application/vnd.schemaregistry.v1+json"
@@ -45,12 +46,12 @@ class HttpRegistry:
         ``authorization`` is the value of the Authorization header. Credentials in ``url``, as in
         ``https://user:password@host``, take precedence over it.
         """
-        try:
-            parts = urlsplit(url)
-        except ValueError:
-            parts = urlsplit("")
-        if parts.scheme not in ("http", "https") or not parts.hostname:
-            raise InvalidError("The schema registry URL must begin with http:// or https://, followed by a host name.")
+        parts = split_url(url)
+        if parts is None or parts.scheme not in ("http", "https") or not parts.hostname:
+            raise InvalidError(
+                "The schema registry URL must begin with http:// or https://, followed by a host name: if it has a "
+                "password, percent-encode the special characters in it."
+            )
         login, _, place = parts.netloc.rpartition("@")
         self._url = f"{parts.scheme}://{place}{parts.path.rstrip('/')}"
         self._headers = {"Accept": _MEDIA_TYPE, "Content-Type": _MEDIA_TYPE}

@@ -12,11 +12,12 @@ import urllib.error
 import urllib.request
 from collections.abc import Generator, Mapping
 from typing import Any, Final, NamedTuple
-from urllib.parse import urlencode, urlsplit
+from urllib.parse import urlencode
 
 from raylog.model.clock import Clock
 from raylog.model.errors import InvalidError, RetryError
 from raylog.model.security import SCRAM_MECHANISMS
+from raylog.model.urls import redact, split_url
 
 OAUTHBEARER: Final = "OAUTHBEARER"
 TOKEN_URL: Final = "sasl.oauthbearer.token.endpoint.url"
@@ -44,14 +45,23 @@ class _NoRedirects(urllib.request.HTTPRedirectHandler):
         return None
 
 
+def check_token_url(url: str) -> None:
+    """Raise InvalidError unless ``url`` is an HTTP or HTTPS URL without user information."""
+    parts = split_url(url)
+    if parts is None or parts.scheme not in ("http", "https") or not parts.hostname or "@" in parts.netloc:
+        raise InvalidError(
+            f"{TOKEN_URL} is '{redact(url, is_url=True)}': it must be the URL of the identity provider's token "
+            f"endpoint, without credentials, which belong in {CLIENT_ID} and {CLIENT_SECRET}."
+        )
+
+
 def request_token(properties: Mapping[str, str]) -> Token:
     """Fetch a token from the identity provider. This call blocks.
 
     Raises RetryError if the provider is unavailable, and InvalidError if it rejects the request.
     """
     url = properties.get(TOKEN_URL, "")
-    if urlsplit(url).scheme not in ("http", "https"):
-        raise InvalidError(f"{TOKEN_URL} must be the URL of the identity provider's token endpoint, not '{url}'.")
+    check_token_url(url)
     name, secret = properties.get(CLIENT_ID, ""), properties.get(CLIENT_SECRET, "")
     form = {"grant_type": "client_credentials"}
     if scope := properties.get(SCOPE):

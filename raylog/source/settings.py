@@ -18,7 +18,17 @@ from raylog.model.config import HostPort
 from raylog.model.errors import InvalidError
 from raylog.model.security import SCRAM_MECHANISMS
 from raylog.model.text_files import read_text
-from raylog.source.login import CLIENT_ID, CLIENT_SECRET, EXTENSIONS, OAUTHBEARER, PROVIDERS_CA, SCOPE, TOKEN_URL
+from raylog.model.urls import redact
+from raylog.source.login import (
+    CLIENT_ID,
+    CLIENT_SECRET,
+    EXTENSIONS,
+    OAUTHBEARER,
+    PROVIDERS_CA,
+    SCOPE,
+    TOKEN_URL,
+    check_token_url,
+)
 
 _REFERENCE: Final = re.compile(r"\$\{(env|file):([^}]+)\}")
 _VARIABLES: Final = "RAYLOG_LINK_"
@@ -63,6 +73,11 @@ def check(bootstrap: str, settings: Mapping[str, str]) -> None:
     Raises InvalidError, with the remedy, if a setting is unknown or invalid. That includes a secret given in plain text
     instead of as a reference to an environment variable or a file.
     """
+    if "@" in bootstrap:
+        raise InvalidError(
+            f"The source's address '{redact(bootstrap, is_url=True)}' must not contain credentials: use the client "
+            "settings sasl.username and sasl.password."
+        )
     addresses(bootstrap)
     for name, value in settings.items():
         if name not in _NAMES:
@@ -89,10 +104,12 @@ def check(bootstrap: str, settings: Mapping[str, str]) -> None:
 
 def _check_provider(settings: Mapping[str, str]) -> None:
     url = settings.get(TOKEN_URL, "")
-    if not url.startswith(("https://", "http://", _FILE_URL)):
+    if url.startswith(("https://", "http://")):
+        check_token_url(url)
+    elif not url.startswith(_FILE_URL):
         raise InvalidError(
-            f"{TOKEN_URL} is '{url}': it must be the URL of the identity provider's token endpoint, or "
-            f"{_FILE_URL}{_FOLDER}/NAME for a token file on each node."
+            f"{TOKEN_URL} is '{redact(url, is_url=True)}': it must be the URL of the identity provider's token "
+            f"endpoint, or {_FILE_URL}{_FOLDER}/NAME for a token file on each node."
         )
     if settings.get(_METHOD, "oidc").lower() != "oidc":
         raise InvalidError(f"{_METHOD} of a link can only be oidc.")
@@ -201,7 +218,7 @@ def _load_client_certificate(context: ssl.SSLContext, settings: Mapping[str, str
     password = settings.get("ssl.key.password")
     texts = [settings[name].encode() for name in ("ssl.certificate.pem", "ssl.key.pem") if settings.get(name)]
     if keystore := settings.get("ssl.keystore.location"):
-        texts = _keystore_as_pem(Path(keystore), settings.get("ssl.keystore.password", ""))
+        texts = keystore_as_pem(Path(keystore), settings.get("ssl.keystore.password", ""))
     if texts:
         with tempfile.NamedTemporaryFile(buffering=0) as file:  # Python loads keys only from files
             file.write(b"\n".join(texts))
@@ -210,7 +227,8 @@ def _load_client_certificate(context: ssl.SSLContext, settings: Mapping[str, str
         context.load_cert_chain(certificate, key, password)
 
 
-def _keystore_as_pem(path: Path, password: str) -> list[bytes]:
+def keystore_as_pem(path: Path, password: str) -> list[bytes]:
+    """Return the key and certificates in a PKCS #12 file as PEM blocks. Raises OSError or ValueError."""
     from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, pkcs12
 
     key, certificate, chain = pkcs12.load_key_and_certificates(path.read_bytes(), password.encode() or None)

@@ -25,6 +25,7 @@ from raylog.model.tables import TableOutcome
 from raylog.model.tasks import start_background, wait_and_discard
 from raylog.model.topic_config import FROM_REGISTRY, effective
 from raylog.model.unexpected import is_expected
+from raylog.model.urls import redact
 from raylog.registry.sources import StoredSchemas
 from raylog.registry.state import RegistryState
 from raylog.tables.catalog import Namespace
@@ -98,7 +99,7 @@ class TableRound:
         except Exception as error:
             unexpected = None if is_expected(error) else error
             self.log.error("table update failed", exc_info=unexpected, extra=fields(topic=topic.name, error=error))
-            fault = str(error) if isinstance(error, RaylogError) else f"{type(error).__name__}: {error}"
+            fault = str(error) if isinstance(error, RaylogError) else redact(f"{type(error).__name__}: {error}")
             return TableOutcome(fault=fault[:_FAULT_MAX])
 
     async def _catch_up(self, topic: TopicState) -> TableOutcome:

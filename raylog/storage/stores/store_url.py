@@ -32,6 +32,7 @@ from raylog.model.clock import Clock, Random
 from raylog.model.errors import InvalidError
 from raylog.model.extras import require_obstore
 from raylog.model.limits import Limits, StoreLimits
+from raylog.model.urls import redact
 from raylog.storage.stores.branch_store import BranchStore
 from raylog.storage.stores.bucket_settings import BucketSettings
 from raylog.storage.stores.clouds.azure_account import find_account
@@ -65,8 +66,6 @@ _LOGINS = {
     "az": "run 'az login', or set AZURE_STORAGE_CONNECTION_STRING",
 }
 _AWS_LOGIN = "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE"
-_SECRETS = frozenset(("sig", "sas_token", "account_key", "access_key", "secret_key", "key", "token"))
-"""Options that hold secrets, which users may paste from other tools' URLs. Error messages must not echo them."""
 _HEDGED = frozenset(("s3", "az"))
 
 
@@ -241,12 +240,10 @@ def _parse(url: str) -> tuple[str, str, dict[str, str]]:
             raise InvalidError(f"The store's URL is empty: write {_FORMS}.")
         path, _, query = url.partition("?")
         return "file", path, _options("file", url, query)
+    _refuse_credentials(url)
     parts = urlsplit(url)
     if parts.scheme not in _OPTIONS:
         raise InvalidError(f"Unknown store type '{parts.scheme}' ({parts.scheme}://…): write {_FORMS}.")
-    if parts.username or parts.password or not _SECRETS.isdisjoint(dict(parse_qsl(parts.query))):
-        login = _LOGINS.get(parts.scheme, _AWS_LOGIN)
-        raise InvalidError(f"Credentials do not belong in the store's URL ({parts.scheme}://…): {login}.")
     if parts.fragment:
         raise InvalidError(f"The store's URL {url} has a fragment: write '#' as %23.")
     options = _options(parts.scheme, url, parts.query)
@@ -257,6 +254,16 @@ def _parse(url: str) -> tuple[str, str, dict[str, str]]:
     if parts.scheme != "memory" and not parts.netloc:
         raise InvalidError(f"The store's URL {url} names no bucket: write {parts.scheme}://bucket/prefix.")
     return parts.scheme, f"{parts.netloc}{unquote(parts.path)}", options
+
+
+def _refuse_credentials(url: str) -> None:
+    """Raise InvalidError if a store's URL or its endpoint contains credentials, because the URL is displayed in many
+    places and recorded in the bucket."""
+    scheme = url.partition("://")[0].lower()
+    endpoint = dict(parse_qsl(url.partition("?")[2])).get("endpoint", "")
+    if scheme in _OPTIONS and (redact(url) != url or redact(endpoint, is_url=True) != endpoint):
+        login = _LOGINS.get(scheme, _AWS_LOGIN)
+        raise InvalidError(f"Credentials do not belong in the store's URL ({scheme}://…): {login}.")
 
 
 def _options(scheme: str, url: str, query: str) -> dict[str, str]:

@@ -1,5 +1,7 @@
 """Links as the controller keeps them, with a source that the test plays."""
 
+from dataclasses import replace
+
 import pytest
 from kio.schema.errors import ErrorCode
 
@@ -83,6 +85,17 @@ async def test_another_cluster_at_the_same_address_is_not_the_source(cluster, so
     source.cluster_id = "elsewhere"
     with pytest.raises(InvalidError, match="belong to another cluster, not the one for which the link was created"):
         await controller.alter_link(OLD)
+
+
+async def test_a_secret_in_a_url_is_not_reported_and_survives_a_change(cluster, source):
+    name, url = "sasl.oauthbearer.token.endpoint.url", "https://idp.example/token?key=hunter2"
+    controller = await cluster.start()
+    await controller.create_link(replace(OLD, settings={name: url}))
+    [told] = await controller.links()
+    assert told["settings"] == {name: "https://idp.example/token?key=***"}
+    await controller.alter_link(replace(OLD, settings=told["settings"], bytes_per_s=1))
+    link = controller._parts.metadata.durable.links["old"]
+    assert (link.settings, link.bytes_per_s) == ({name: url}, 1)
 
 
 async def test_a_link_ends_when_it_has_no_topics_or_is_told_what_becomes_of_them(cluster, source):

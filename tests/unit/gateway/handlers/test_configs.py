@@ -265,6 +265,14 @@ async def test_changes_that_say_nothing_clear_are_the_requests_fault(desk, chang
     assert desk.controller.calls == []
 
 
+async def test_a_brokers_settings_do_not_show_the_secrets_in_urls(desk) -> None:
+    name = "sasl.oauthbearer.jwks.endpoint.url"
+    desk.controller.change(**broker_settings({name: "https://idp.example/keys?api_key=hunter2"}))
+    (result,) = (await describe(desk, 4, (BROKER, "1", (name,)), synonyms=True)).results
+    assert result.configs[0].value == "https://idp.example/keys?api_key=***"
+    assert "hunter2" not in repr(result)
+
+
 async def test_a_resource_named_twice_is_refused(desk) -> None:
     answer = await increment(desk, 1, *[(TOPIC, "alpha", [("flush.ms", 0, "9")])] * 2)
     assert [r.error_code for r in answer.responses] == [ErrorCode.invalid_request]
