@@ -59,6 +59,6 @@ def check_audit_settings(topic: TopicState, configs: Mapping[str, str]) -> None:
     if topic.name == AUDIT_TOPIC and topic.internal and {**configs, WAL: ""} != {**topic.configs, WAL: ""}:
         raise Refused(
             ErrorCode.policy_violation,
-            f"Clients can change only {WAL} of the audit log: to change its retention, set "
+            f"The audit log is protected, so clients can change only its {WAL}: to change its retention, set "
             "raylog.audit.retention.ms in the configuration file.",
         )

@@ -27,7 +27,7 @@ from raylog.controller.placement.node_leaders import place, shown_brokers
 from raylog.controller.placement.rules import ClusterRules
 from raylog.model import topic_config
 from raylog.model.admin import NewTopic, TopicResult, TopicSelector
-from raylog.model.audit import AUDIT_TOPIC
+from raylog.model.audit import AUDIT_PROTECTED, AUDIT_TOPIC
 from raylog.model.broker_config_keys import BROKER_CONFIGS
 from raylog.model.errors import InvalidError
 from raylog.model.ids import BrokerId, TopicId
@@ -193,10 +193,8 @@ def add_partitions(
     topic = _topic_named(state, name)
     present = len(topic.partitions)
     if topic.internal:
-        raise Refused(
-            ErrorCode.invalid_partitions,
-            f"Partitions cannot be added to the internal topic '{name}': its keys are assigned to partitions by hash.",
-        )
+        why = f"Partitions cannot be added to the internal topic '{name}': its keys are assigned to partitions by hash."
+        raise Refused(ErrorCode.invalid_partitions, AUDIT_PROTECTED if name == AUDIT_TOPIC else why)
     if total == present:
         raise Refused(ErrorCode.invalid_partitions, f"Topic already has {present} partition(s).")
     if total < present:
@@ -242,10 +240,8 @@ def delete_topic(state: MetadataState, rules: ClusterRules, selector: TopicSelec
         raise Refused(ErrorCode.unknown_topic_id, "This server does not host this topic ID.")
     topic = _topic_named(state, selector.name or "") if selector.topic_id is None else state.topics[selector.topic_id]
     if topic.internal:
-        raise Refused(
-            ErrorCode.invalid_request,
-            f"The internal topic '{topic.name}' holds the cluster's state and cannot be deleted.",
-        )
+        why = f"The internal topic '{topic.name}' holds the cluster's state and cannot be deleted."
+        raise Refused(ErrorCode.invalid_request, AUDIT_PROTECTED if topic.name == AUDIT_TOPIC else why)
     check_writable(state)
     result = TopicResult(
         name=topic.name, topic_id=topic.topic_id, partitions=len(topic.partitions), configs=topic.configs

@@ -12,6 +12,7 @@ from raylog.gateway.context import RequestContext
 from raylog.gateway.fetch.repeated_fetch import RepeatedFetch
 from raylog.gateway.registry import Api, CloseConnection, Response
 from raylog.model.acls import CLUSTER_NAME, Operation, Resource
+from raylog.model.schemas_topic import SCHEMAS_PROTECTED
 from raylog.protocol.frame_memory import SIZE_BYTES
 from raylog.protocol.kafka import response_class
 from raylog.protocol.refusals import item_type, refusal, response_with
@@ -187,7 +188,10 @@ class PerItemRule:
     def refusal(self, context: RequestContext, kind: Any, item: Any) -> Any:
         """Build the response entry, of class ``kind``, for an item that is not authorized."""
         need = self.need(context, item)
-        return refusal(kind, item, ErrorCode.unknown_topic_id if need is None else AUTHORIZATION_ERRORS[need[0]])
+        if need is None:
+            return refusal(kind, item, ErrorCode.unknown_topic_id)
+        message = SCHEMAS_PROTECTED if context.is_reserved(self.operation, *need) else None
+        return refusal(kind, item, AUTHORIZATION_ERRORS[need[0]], message)
 
 
 def with_refusals(

@@ -3,6 +3,10 @@
 from typing import Final
 
 SCHEMAS_TOPIC: Final = "_schemas"
+SCHEMAS_PROTECTED: Final = (
+    f"The schema registry protects the topic '{SCHEMAS_TOPIC}', so no ACL can authorize a client to change it: use "
+    "'raylog schemas' or the registry's REST API."
+)
 REGISTRY_USER: Final = "raylog-schema-registry"
 """Names the registry in quotas and the audit log. Its permissions come from its socket, not from this name."""
 REGISTRY_SOCKET: Final = "registry.sock"

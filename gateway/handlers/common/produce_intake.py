@@ -12,6 +12,7 @@ from raylog.gateway.context import RequestContext
 from raylog.gateway.handlers.common.timeouts import leader_timeout_ms
 from raylog.gateway.leaders.budget import Budget
 from raylog.gateway.producers.delivery import Batch, Delivery
+from raylog.model.audit import AUDIT_PROTECTED, AUDIT_TOPIC
 from raylog.model.buffers import Buffer
 from raylog.model.errors import CorruptError
 from raylog.model.ids import LeaderId
@@ -61,8 +62,9 @@ class _Intake:
             for batch in batches:
                 self._add_unroutable(batch, error)
         elif route.internal:  # only coordinators may write here, as they must parse every record
+            message = AUDIT_PROTECTED if route.name == AUDIT_TOPIC else None
             for batch in batches:
-                batch.result = batch.refusal(ErrorCode.invalid_topic_exception)
+                batch.result = batch.refusal(ErrorCode.invalid_topic_exception, message)
         else:
             self._add_batches(route, batches)
 
