@@ -68,7 +68,6 @@ _Part = ScramCredentialDeletion | ScramCredentialUpsertion
 _ITERATIONS: Final = range(4096, 16_384 + 1)
 """The allowed iteration counts, as in Kafka. Fewer would make passwords easy to brute-force, and more would let any
 client tie up a gateway's CPU."""
-_SALT_BYTES_MIN: Final = 12
 
 
 @handles(AlterUserScramCredentialsRequest, 0, 0)
@@ -120,11 +119,8 @@ def _fault(part: _Part) -> tuple[ErrorCode, str] | None:
     if part.iterations not in _ITERATIONS:
         return code, f"The iteration count must be from {_ITERATIONS[0]} to {_ITERATIONS[-1]}, not {part.iterations}."
     digest_bytes = hashlib.new(SCRAM_DIGESTS[SCRAM_MECHANISMS[part.mechanism]]).digest_size
-    if len(part.salt) < _SALT_BYTES_MIN or len(part.salted_password) != digest_bytes:
-        return (
-            code,
-            f"The salt must have at least {_SALT_BYTES_MIN} bytes, and the salted password exactly {digest_bytes}.",
-        )
+    if len(part.salted_password) != digest_bytes:  # Kafka stores such a credential, but no password can match it
+        return code, f"The salted password must have {digest_bytes} bytes, not {len(part.salted_password)}."
     return None
 
 

@@ -55,15 +55,7 @@ async def create_topics(context: RequestContext, request: CreateTopicsRequest) -
     """
     repeated = _repeated(topic.name for topic in request.topics)
     results = [_refused(name, ErrorCode.invalid_request, _REPEATED) for name in repeated]
-    new: list[NewTopic] = []
-    for topic in request.topics:
-        if topic.name in repeated:
-            continue
-        if _repeated(config.name for config in topic.configs):
-            message = "A setting appears more than once in the request."
-            results.append(_refused(topic.name, ErrorCode.invalid_request, message))
-        else:
-            new.append(_new_topic(context, topic))
+    new = [_new_topic(context, topic) for topic in request.topics if topic.name not in repeated]
     create = partial(context.services.controller.create_topics, new)
     results += await _create_and_wait(context, request, create, {topic.name: None for topic in new})
     order = {topic.name: place for place, topic in enumerate(request.topics)}
@@ -79,7 +71,7 @@ def _new_topic(context: RequestContext, topic: CreatableTopic) -> NewTopic:
         assignments={
             each.partition_index: real_replicas(context.routes.index, each.broker_ids) for each in topic.assignments
         },
-        configs={config.name: config.value for config in topic.configs},
+        configs={config.name: config.value for config in topic.configs},  # as in Kafka, the last value wins
     )
 
 

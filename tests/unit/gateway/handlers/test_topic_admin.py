@@ -73,15 +73,19 @@ async def test_faults_of_the_request(desk) -> None:
         new(7, "twice"),
         new(7, "good"),
         new(7, "twice"),
-        replace(new(7, "settings"), configs=new(7, "x", flush_ms="1").configs * 2),
     )
     assert [(topic.name, topic.error_code) for topic in answer.topics] == [
         ("good", ErrorCode.none),
         ("twice", ErrorCode.invalid_request),
-        ("settings", ErrorCode.invalid_request),
     ]
     ((_, (created, _, _)),) = desk.controller.calls
     assert [topic.name for topic in created] == ["good"]
+
+
+async def test_the_last_value_of_a_repeated_setting_wins(desk) -> None:
+    configs = (*new(7, "x", flush_ms="1").configs, *new(7, "x", flush_ms="2").configs)
+    await create(desk, 7, replace(new(7, "fresh"), configs=configs))
+    assert desk.routes.table.topics["fresh"].configs == {"flush.ms": "2"}
 
 
 async def test_assignments_and_numbers_reach_the_controller(desk) -> None:

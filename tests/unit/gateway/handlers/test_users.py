@@ -45,6 +45,11 @@ async def test_users_are_made_shown_and_deleted(desk):
     assert await describe(desk) == {"bob": (ErrorCode.none, [(1, 4096)])}
 
 
+@pytest.mark.parametrize("salt", [b"", b"salt"])
+async def test_a_salt_may_have_any_length(desk, salt):
+    assert await alter(desk, {**GOOD, "salt": salt}) == {"alice": ErrorCode.none}
+
+
 @pytest.mark.parametrize(
     ("change", "error"),
     [
@@ -52,7 +57,6 @@ async def test_users_are_made_shown_and_deleted(desk):
         ({"mechanism": 3}, ErrorCode.unsupported_sasl_mechanism),
         ({"iterations": 4095}, ErrorCode.unacceptable_credential),
         ({"iterations": 16_385}, ErrorCode.unacceptable_credential),
-        ({"salt": b""}, ErrorCode.unacceptable_credential),
         ({"salted_password": b"short"}, ErrorCode.unacceptable_credential),
     ],
 )
