@@ -185,7 +185,7 @@ def _decoder(form: Form) -> tuple[Decode | None, list[pa.Field]]:
         raise InvalidError(
             "values= does not take a function: read the values as 'bytes', and decode them with map_batches."
         )
-    if isinstance(form, Mapping) or (isinstance(form, str) and form.lstrip().startswith("{")):
+    if isinstance(form, Mapping) or (isinstance(form, str) and form.lstrip().startswith(("{", "//", "/*"))):
         schema = AvroSchema(form)
         return partial(typed_struct_of, known=schema.fields, schema_of=schema.of_all, may_grow=False), list(
             schema.fields
