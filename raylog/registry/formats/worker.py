@@ -12,7 +12,14 @@ from contextlib import suppress
 from typing import Any, Final
 
 from raylog.model.errors import InvalidError
-from raylog.registry.formats import avro_format, json_format, json_rules, protobuf_format, protobuf_rules
+from raylog.registry.formats import (
+    avro_format,
+    json_format,
+    json_instances,
+    json_rules,
+    protobuf_format,
+    protobuf_rules,
+)
 from raylog.registry.schema import AVRO, JSON, PROTOBUF, TYPES, Resolved
 
 _COMPLAINT_CHARS_MAX: Final = 1000
@@ -61,6 +68,7 @@ _FUNCTIONS: Final[Mapping[str, Callable[..., Any]]] = {
     "incompatibilities": incompatibilities,
     "check_new": check_new,
     "bundled": json_format.bundled,
+    "json_violation": json_instances.violation,
     "descriptors": descriptors,
     "serialized": lambda schema: base64.b64encode(descriptors(schema)[-1]).decode(),
 }
