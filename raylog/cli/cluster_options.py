@@ -12,14 +12,19 @@ from urllib.parse import urlsplit
 import typer
 
 from raylog.cli.options import Command, with_options
+from raylog.cli.output import note
 from raylog.model import broker_config, listener_keys
+from raylog.model.broker_config_keys import SUPER_USERS
 from raylog.model.clock import SystemClock
-from raylog.model.config import ClusterConfig, read_config_file, without_named_tables
+from raylog.model.config import ClusterConfig, without_named_tables
+from raylog.model.config_file import ConfigFile, read_config_file
+from raylog.model.config_paths import with_expanded_paths
 from raylog.model.errors import InvalidError
 from raylog.model.limits import ON_A_FOLDER, Limits
 from raylog.model.listener_settings import listeners_of
 from raylog.model.registry_settings import check_registry
 from raylog.model.security import CredentialAlteration, user_credentials
+from raylog.model.server_properties import AUTHORIZER
 
 if TYPE_CHECKING:
     from raylog.actors.joined_cluster import JoinedCluster
@@ -176,8 +181,8 @@ _SETTINGS: Final = {
         typer.Option(
             "--config",
             metavar="FILE",
-            help="Read the cluster's settings from this TOML file. Command-line options override it. By default, no "
-            "file is read.",
+            help="Read the cluster's settings from this TOML file, or from Kafka's server.properties. Command-line "
+            "options override it. By default, no file is read.",
         ),
     ],
     "log_level": Annotated[
@@ -191,7 +196,6 @@ _SETTINGS: Final = {
 }
 
 ADMIN_VARIABLE = "RAYLOG_ADMIN"
-_SUPER_USERS = "super.users"
 _REAUTH_SETTING = "connections.max.reauth.ms"
 _TOKEN_SETTINGS = "sasl.oauthbearer."
 _LOCAL_SCHEMES = ("", "file")
@@ -241,9 +245,10 @@ def cluster_config(
     If Raylog is already running, pass its configuration as ``running``. It then takes the place of the defaults. A
     table such as ``[wal]`` from the file or options replaces the running cluster's whole table.
 
-    Raises InvalidError if the resulting configuration is invalid.
+    Lists the file's ignored Kafka settings on standard error. Raises InvalidError if the configuration is invalid.
     """
-    in_file = {} if config_file is None else read_config_file(config_file)
+    file = ConfigFile() if config_file is None else read_config_file(config_file)
+    in_file = file.values
     given: dict[str, object] = {name: value for name, value in chosen.items() if value is not None}
     if wal:
         given["wal"] = dict(_named_url(text) for text in wal)
@@ -252,14 +257,46 @@ def cluster_config(
     else:
         base = ClusterConfig(listen=_LISTEN_ON_EVERY_NODE) if joins else ClusterConfig()
     base = base.with_values(in_file, str(config_file))
-    config = with_default_wals(with_checked_tls(base.with_values(given, "command line")))
+    config = with_checked_tls(with_expanded_paths(base.with_values(given, "command line")))
     _check_settings(config)
     config = _with_checked_listeners(config, {**in_file, **given})
     _check_authentication(config)
-    if "registry_port" in given and not config.registry:
-        raise InvalidError("--registry-port has no effect without --registry: add --registry, or leave it out.")
+    if file.has_authorizer:
+        _check_acls_are_enforced(config)
+    _check_registry_is_enabled(config, in_file, given)
     check_registry(config)
+    config = with_default_wals(config)  # last, because it creates a folder
+    if file.ignored:
+        note(f"Ignoring the settings in {config_file} that have no effect in Raylog: {', '.join(file.ignored)}.")
     return config
+
+
+def _check_registry_is_enabled(config: ClusterConfig, in_file: Collection[str], given: Collection[str]) -> None:
+    """Raise InvalidError for a setting of the schema registry if the registry is off. A file that says
+    ``registry = false`` may keep its other settings."""
+    if config.registry:
+        return
+    if "registry_port" in given:
+        raise InvalidError("--registry-port has no effect without --registry: add --registry, or leave it out.")
+    for name in ("registry_port", "registry_listener"):
+        if name in in_file and "registry" not in in_file:
+            raise InvalidError(f"{name} has no effect without the registry: add registry = true, or leave it out.")
+
+
+def _check_acls_are_enforced(config: ClusterConfig) -> None:
+    """Raise InvalidError if Kafka's standard authorizer would deny clients that Raylog admits. Without authentication,
+    Kafka applies the ACLs of ``User:ANONYMOUS``, whereas Raylog enforces ACLs only if they allow by default."""
+    settings = broker_config.effective(config.broker)
+    if not (
+        any(listener.security.knows_clients for listener in listeners_of(config))
+        or settings.allow_everyone_if_no_acl_found
+        or "User:ANONYMOUS" in map(str.strip, settings.super_users.split(";"))
+    ):
+        raise InvalidError(
+            f"{AUTHORIZER} is set, but no listener authenticates clients, so Raylog's built-in ACLs would not be "
+            f"enforced: add {_sasl_switch(config)}, set allow.everyone.if.no.acl.found to true, or remove the "
+            "authorizer to admit every client."
+        )
 
 
 def _check_settings(config: ClusterConfig) -> None:
@@ -380,14 +417,16 @@ def with_admin(
     name, _, password = text.partition(":")
     if not name or not password:
         raise InvalidError(f"{ADMIN_VARIABLE} needs a user name and a password: write it as NAME:PASSWORD.")
+    if ";" in name:
+        raise InvalidError(f"The user name in {ADMIN_VARIABLE} contains ';', which separates super users: remove it.")
     if not any(listener.security.sasl for listener in listeners_of(config)):
         raise InvalidError(
             f"{ADMIN_VARIABLE} is set, but authentication is disabled: add {_sasl_switch(config)}, or unset the "
             "variable."
         )
-    others = [user for user in config.broker.get(_SUPER_USERS, "").split(";") if user and user != f"User:{name}"]
+    others = [user for user in config.broker.get(SUPER_USERS, "").split(";") if user and user != f"User:{name}"]
     super_users = ";".join([*others, f"User:{name}"])
-    return config.with_values({"broker": {_SUPER_USERS: super_users}}, ADMIN_VARIABLE), user_credentials(name, password)
+    return config.with_values({"broker": {SUPER_USERS: super_users}}, ADMIN_VARIABLE), user_credentials(name, password)
 
 
 def _named_url(text: str) -> tuple[str, str]:

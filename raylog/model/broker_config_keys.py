@@ -30,6 +30,7 @@ from raylog.model.listener_keys import LISTENER_CONFIGS, find_prefixed
 from raylog.model.security import (
     AUDIENCE,
     ISSUER,
+    KEYS_URL,
     UNVERIFIED_AUDIENCE,
     UNVERIFIED_ISSUER,
     keys_url_error,
@@ -49,6 +50,7 @@ _B, _S, _I, _L, _D, _SHORT, _LIST = (
     ConfigType.SHORT,
     ConfigType.LIST,
 )
+SUPER_USERS: Final = "super.users"
 DEAD_LETTER_PREFIX: Final = "errors.deadletterqueue.topic.name.prefix"
 DEAD_LETTER_CREATION: Final = "errors.deadletterqueue.auto.create.topics.enable"
 _INT_MAX: Final = 2**31 - 1
@@ -348,7 +350,7 @@ BROKER_CONFIGS: Final = table(
     _key("quota.window.num", _I, 11,
          "The number of quota windows whose allowance a client may use in a single burst.", check=at_least(1)),
     _key("quota.window.size.seconds", _I, 1, "The length of a quota window.", check=at_least(1)),
-    _at_start("super.users", _S, "",
+    _at_start(SUPER_USERS, _S, "",
               "Users who are allowed every operation, as in 'User:alice;User:bob'. The user in RAYLOG_ADMIN is always "
               "a super user."),
     _at_start("allow.everyone.if.no.acl.found", _B, "false",
@@ -421,6 +423,14 @@ def find(name: str) -> ConfigKey | None:
 def _of_all_listeners(name: str) -> ConfigKey | None:
     of_listener = _FOR_A_LISTENER.fullmatch(name)
     return None if of_listener is None else BROKER_CONFIGS.get(of_listener[1])
+
+
+def list_separator(name: str) -> str:
+    """Return the character between the elements of a setting's value, or an empty string if the setting is a single
+    text in which a comma would be taken literally."""
+    if name == SUPER_USERS:
+        return ";"  # a certificate's subject contains commas
+    return "" if name in (ISSUER, KEYS_URL, DEAD_LETTER_PREFIX) or name.endswith(".claim.name") else ","
 
 
 def is_acted_on(name: str) -> bool:

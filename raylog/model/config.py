@@ -1,24 +1,23 @@
 """The cluster configuration: an immutable value that the command line builds and passes to every role.
 
-In increasing order of precedence, values come from the defaults here, a TOML file (``--config``) and the command line.
+In increasing order of precedence, values come from the defaults here, a file (``--config``) and the command line.
 Unknown names are rejected. The names of durations and sizes include their units.
 
 ``change`` determines which new settings a running cluster can apply and which need a restart.
 """
 
-import tomllib
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, fields, replace
-from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from raylog.model import broker_config
+from raylog.model.broker_config_keys import list_separator
 from raylog.model.errors import InvalidError
 from raylog.model.listener_keys import is_listener_setting
 from raylog.model.logs import is_log_level
 from raylog.model.security import ListenerSecurity, TokenRules
 from raylog.model.sent import sent
-from raylog.model.text_files import read_text
+from raylog.model.urls import redact
 
 DEFAULT_LISTEN = "127.0.0.1:9092"
 DEFAULT_METRICS = "127.0.0.1:9404"
@@ -39,6 +38,7 @@ _KINDS: Final = {
     dict: "a table",
 }
 _MINIMUMS: Final = {"leaders": 0, "gateways": 0, "spares": -1}
+_ADDRESSES: Final = ("listen", "advertise", "metrics", "console")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -51,7 +51,7 @@ class HostPort:
         """Parse ``host:port``, ``[v6]:port`` or ``:port`` (all interfaces). Raises InvalidError if the port is missing
         or invalid."""
         host, separator, port = text.rpartition(":")
-        if not separator or not port.isdigit() or not 0 <= int(port) <= 65535:
+        if not separator or not port.isdecimal() or not 0 <= int(port) <= 65535:
             raise InvalidError(f"'{text}' is not an address: write it as host:port, such as {DEFAULT_LISTEN}.")
         return cls(host=host.strip("[]") or "0.0.0.0", port=int(port))
 
@@ -159,20 +159,26 @@ class ClusterConfig:
         Raises InvalidError for an unknown name or an invalid value. Its message begins with ``origin``, which says
         where the values came from.
         """
-        known = {f.name: f for f in fields(self)}
-        defaults = ClusterConfig()
-        changed: dict[str, Any] = {}
+        config = self
         for name, value in values.items():
-            if name not in known:
-                raise InvalidError(
-                    f"{origin}: there is no setting '{name}'; the settings are {', '.join(sorted(known))}."
-                )
-            current = getattr(self, name)
-            if expected := _expected_instead(name, value, type(getattr(defaults, name))):
-                raise InvalidError(f"{origin}: '{name}' must be {expected}, not {value!r}.")
-            if name in ("wal", "broker", "catalog"):
-                value = _properties(value)
-            changed[name] = {**current, **value} if isinstance(current, dict) else value
+            try:
+                config = config.with_value(name, value)
+            except InvalidError as error:
+                raise InvalidError(f"{origin}: {error}") from None
+        return config
+
+    def with_value(self, name: str, value: Any) -> "ClusterConfig":
+        """Apply one setting, as ``with_values`` does."""
+        known = sorted(each.name for each in fields(self))
+        if name not in known:
+            raise InvalidError(f"there is no setting '{name}'; the settings are {', '.join(known)}.")
+        if expected := _expected_instead(name, value, type(getattr(ClusterConfig(), name))):
+            shown = _KINDS[dict] if isinstance(value, dict) else redact(repr(value))
+            raise InvalidError(f"'{name}' must be {expected}, not {'a list' if isinstance(value, list) else shown}.")
+        if name in ("wal", "broker", "catalog"):
+            value = flattened(value)
+        current = getattr(self, name)
+        changed: dict[str, Any] = {name: {**current, **value} if isinstance(current, dict) else value}
         return replace(self, **changed)
 
 
@@ -185,18 +191,21 @@ def _expected_instead(name: str, value: Any, kind: type) -> str | None:
         return f"at least {_MINIMUMS[name]}"
     if name == "log_level" and not is_log_level(value):
         return "ERROR, WARNING, INFO or DEBUG"
+    if name in _ADDRESSES and ("://" in value or "," in value):
+        of_kafka = " (protocols and further addresses go in the broker settings listeners and advertised.listeners)"
+        return f"one HOST:PORT{of_kafka if name in ('listen', 'advertise') else ''}"
     return None
 
 
-def _properties(table: Mapping[str, Any], prefix: str = "") -> dict[str, str]:
+def flattened(table: Mapping[str, Any], prefix: str = "") -> dict[str, str]:
     """Flatten nested TOML tables into a dict with dotted names and string values. This is needed because TOML reads an
     unquoted name such as ``s3.endpoint`` as nested tables."""
     flat: dict[str, str] = {}
     for name, value in table.items():
         if isinstance(value, Mapping):
-            flat |= _properties(value, f"{prefix}{name}.")
+            flat |= flattened(value, f"{prefix}{name}.")
         else:
-            flat[f"{prefix}{name}"] = _text(value)
+            flat[f"{prefix}{name}"] = _text(f"{prefix}{name}", value)
     return flat
 
 
@@ -215,19 +224,14 @@ def _token_rules(settings: broker_config.BrokerConfig) -> TokenRules | None:
     )
 
 
-def _text(value: object) -> str:
-    """Format a value in Kafka's configuration syntax."""
+def _text(name: str, value: object) -> str:
+    """Format a setting's value in Kafka's configuration syntax. Raises InvalidError if it must not be a list."""
     if isinstance(value, list):
-        return ",".join(map(_text, value))
+        separator = list_separator(name)
+        if not separator and len(value) > 1:
+            raise InvalidError(f"{name} takes one value, not a list.")
+        return separator.join(_text(name, each) for each in value)
     return str(value).lower() if isinstance(value, bool) else str(value)
-
-
-def read_config_file(path: Path) -> dict[str, Any]:
-    """Read the settings from a TOML file. Raises InvalidError if it is unreadable or not valid TOML."""
-    try:
-        return tomllib.loads(read_text(path, f"The configuration file {path}"))
-    except tomllib.TOMLDecodeError as error:
-        raise InvalidError(f"The configuration file {path} is not valid TOML: {error}.") from error
 
 
 class Change(NamedTuple):

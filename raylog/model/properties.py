@@ -5,15 +5,28 @@ The rules are those of ``java.util.Properties.load``. Values may be secrets, so 
 
 import re
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Final
 
 from raylog.model.errors import InvalidError
+from raylog.model.text_files import read_bytes, text_of, without_mark
 
 _BLANKS: Final = " \t\f"
 _LINE_END: Final = re.compile(r"\r\n|\r|\n")
 _ENTRY: Final = re.compile(r"((?:\\.|[^\\=: \t\f])*)[ \t\f]*[=:]?[ \t\f]*(.*)")
 _ESCAPE: Final = re.compile(r"\\(u[0-9a-fA-F]{4}|.)")
 _CONTROLS: Final = {"t": "\t", "n": "\n", "r": "\r", "f": "\f"}
+
+
+def read_properties_text(path: Path, what: str) -> str:
+    """Read a properties file as UTF-8, or else in Java's encoding for properties, Latin-1. Raises InvalidError if it is
+    unreadable. The message refers to the file as ``what``."""
+    data = without_mark(read_bytes(path, what), what)
+    try:
+        data.decode()
+    except UnicodeDecodeError:
+        data = data.decode("latin-1").encode()
+    return text_of(data, what)
 
 
 def parse_properties(text: str) -> dict[str, str]:

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from raylog.model.errors import InvalidError
+from raylog.model.paths import expand_home
 
 _MARKS: Final = (
     (codecs.BOM_UTF32_LE, "UTF-32"),
@@ -17,17 +18,20 @@ _MARKS: Final = (
     (codecs.BOM_UTF16_BE, "UTF-16"),
 )
 """Longer marks come first, as UTF-32's mark begins with that of UTF-16."""
-_SHOWN_CHARS_MAX: Final = 40
 
 
 def read_text(path: Path, what: str) -> str:
     """Read a text file, which error messages refer to as ``what``. Raises InvalidError if it is unreadable or not
     UTF-8."""
+    return text_of(read_bytes(path, what), what)
+
+
+def read_bytes(path: Path, what: str) -> bytes:
+    """Read a file, whose path may begin with ``~``. Raises InvalidError if it is unreadable."""
     try:
-        data = path.read_bytes()
+        return Path(expand_home(str(path))).read_bytes()
     except OSError as error:
         raise InvalidError(f"{what} cannot be read: {error.strerror}.") from error
-    return text_of(data, what)
 
 
 def text_of(data: bytes, what: str) -> str:
@@ -39,10 +43,8 @@ def text_of(data: bytes, what: str) -> str:
         return data.decode().replace("\r\n", "\n").replace("\r", "\n")
     except UnicodeDecodeError as error:
         number = data.count(b"\n", 0, error.start) + 1
-        line = data.split(b"\n")[number - 1].decode("cp1252", "replace").strip()
-        seen = line if len(line) <= _SHOWN_CHARS_MAX else f"{line[:_SHOWN_CHARS_MAX]}…"
-        encoding = f"another encoding, such as Latin-1 or Windows-1252 (line {number}: '{seen}')"
-        raise _saved_as(encoding, what) from None
+        # The line is not quoted, because it may hold a password.
+        raise _saved_as(f"another encoding, such as Latin-1 or Windows-1252 (see line {number})", what) from None
 
 
 def without_mark(beginning: bytes, what: str) -> bytes:

@@ -32,6 +32,7 @@ from raylog.model.clock import Clock, Random
 from raylog.model.errors import InvalidError
 from raylog.model.extras import require_obstore
 from raylog.model.limits import Limits, StoreLimits
+from raylog.model.paths import expand_home
 from raylog.model.urls import redact
 from raylog.storage.stores.branch_store import BranchStore
 from raylog.storage.stores.bucket_settings import BucketSettings
@@ -235,6 +236,7 @@ def _azure_bucket(place: str, options: Mapping[str, str]) -> "AzureBucket":
 
 def _parse(url: str) -> tuple[str, str, dict[str, str]]:
     """Split the URL into its scheme, its location (a folder, or a bucket and prefix) and its options."""
+    url = expand_home(url)
     if "://" not in url:
         if not url:
             raise InvalidError(f"The store's URL is empty: write {_FORMS}.")

@@ -5,7 +5,8 @@ from pathlib import Path
 import pytest
 
 from raylog.cli.cluster_options import cluster_config, with_admin, with_default_wals
-from raylog.model.config import ClusterConfig, HostPort, read_config_file
+from raylog.model.config import ClusterConfig, HostPort
+from raylog.model.config_file import read_config_file
 from raylog.model.errors import InvalidError
 from raylog.model.security import TokenRules
 
@@ -39,7 +40,7 @@ def test_a_file_is_merged_over_the_defaults(tmp_path: Path) -> None:
     path.write_text(
         'leaders = 3\n[wal]\nfast = "file:///mnt"\n[broker]\n"auto.create.topics.enable" = false\n', encoding="utf-8"
     )
-    config = ClusterConfig(wal={"object": "object:"}).with_values(read_config_file(path), str(path))
+    config = ClusterConfig(wal={"object": "object:"}).with_values(read_config_file(path).values, str(path))
     assert config.leaders == 3
     assert config.wal == {"object": "object:", "fast": "file:///mnt"}
     assert config.broker == {"auto.create.topics.enable": "false"}
@@ -48,7 +49,7 @@ def test_a_file_is_merged_over_the_defaults(tmp_path: Path) -> None:
 def test_a_file_saved_by_a_windows_editor_is_read(tmp_path: Path) -> None:
     path = tmp_path / "raylog.toml"
     path.write_bytes("# café\r\nleaders = 3\r\n".encode("utf-8-sig"))
-    assert ClusterConfig().with_values(read_config_file(path), str(path)).leaders == 3
+    assert ClusterConfig().with_values(read_config_file(path).values, str(path)).leaders == 3
 
 
 @pytest.mark.parametrize("text", ["leeders = 3", 'leaders = "many"', "wal = 7", "= nonsense"])
@@ -56,7 +57,7 @@ def test_a_wrong_file_is_refused_with_its_name(tmp_path: Path, text: str) -> Non
     path = tmp_path / "raylog.toml"
     path.write_text(text, encoding="utf-8")
     with pytest.raises(InvalidError, match=r"raylog\.toml"):
-        ClusterConfig().with_values(read_config_file(path), str(path))
+        ClusterConfig().with_values(read_config_file(path).values, str(path))
 
 
 @pytest.mark.parametrize(
@@ -87,7 +88,7 @@ def test_the_log_level_option_is_validated_in_any_case(tmp_path: Path) -> None:
 def test_property_names_with_dots_need_no_quotes(tmp_path: Path) -> None:
     path = tmp_path / "raylog.toml"
     path.write_text('[broker]\nnum.partitions = 6\n[catalog]\ns3.region = "eu-west-1"\n', encoding="utf-8")
-    config = ClusterConfig().with_values(read_config_file(path), str(path))
+    config = ClusterConfig().with_values(read_config_file(path).values, str(path))
     assert (config.broker, config.catalog) == ({"num.partitions": "6"}, {"s3.region": "eu-west-1"})
 
 

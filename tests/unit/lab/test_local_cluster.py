@@ -4,7 +4,8 @@ from pathlib import Path
 
 from raylog.lab.experiment import LocalCluster
 from raylog.lab.local_cluster import config_text
-from raylog.model.config import ClusterConfig, read_config_file
+from raylog.model.config import ClusterConfig
+from raylog.model.config_file import read_config_file
 from raylog.model.limits import Limits
 
 
@@ -18,7 +19,7 @@ def test_everything_is_in_the_folder_and_settings_arrive(tmp_path: Path) -> None
     )
     file = tmp_path / "raylog.toml"
     file.write_text(config_text(spec, tmp_path, tmp_path / "brake"))
-    config = ClusterConfig().with_values(read_config_file(file), str(file))
+    config = ClusterConfig().with_values(read_config_file(file).values, str(file))
     assert config.store == f"file://{tmp_path}/bucket?brake={tmp_path}/brake&latency=s3-standard"
     assert config.wal == {"file": f"file://{tmp_path}/wal", "object": "object:"}
     assert (config.spares, config.broker, config.metrics) == (0, {"num.partitions": "3"}, "")

@@ -31,7 +31,7 @@ def test_a_mark_and_any_systems_line_ends_make_no_difference(data: bytes) -> Non
         ("utf-16-le", "UTF-16"),
         ("utf-16-be", "UTF-16"),
         ("utf-32", "UTF-32"),
-        ("latin-1", r"Latin-1 or Windows-1252 \(line 1: 'store = './café''\)"),
+        ("latin-1", r"Latin-1 or Windows-1252 \(see line 1\)"),
         ("cp1252", "Windows-1252"),
     ],
 )
