@@ -107,7 +107,7 @@ def validate(configs: Mapping[str, str], *, at_start: bool = False) -> dict[str,
     for name, value in configs.items():
         key = known(name)
         if not (key.dynamic or (at_start and key.at_start)):
-            how = "can only be set in the configuration file" if key.at_start else "cannot be set: it is read-only"
+            how = "can only be set in the configuration file" if key.at_start else "is read-only: remove it"
             raise InvalidError(f"The broker setting {name} {how}.")
         if at_start:
             key.parse(value)

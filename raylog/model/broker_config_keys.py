@@ -453,8 +453,8 @@ def known(name: str) -> ConfigKey:
         raise InvalidError(f"{name} cannot be set for all listeners: set {of_one} in the configuration file.")
     if _SECURITY_SETTING.fullmatch(name):
         raise InvalidError(
-            f"{name} cannot be set here: configure TLS and authentication with tls_certificate, tls_key, "
-            "tls_client_ca and sasl in Raylog's configuration, and tokens with its sasl.oauthbearer.* broker "
+            f"{name} cannot be set here: remove it, and configure TLS and authentication with tls_certificate, "
+            "tls_key, tls_client_ca and sasl in Raylog's configuration, and tokens with its sasl.oauthbearer.* broker "
             "settings. A changed certificate file is reloaded within seconds."
         )
-    raise InvalidError(f"Unknown broker config name: {name}.")
+    raise InvalidError(f"Unknown broker config name: {name}. Correct it, or remove it.")

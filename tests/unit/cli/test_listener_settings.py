@@ -140,6 +140,16 @@ def test_addresses_that_kafka_accepts(configure: Configure, listeners: str, bind
     assert [str(listener.bind) for listener in listeners_of(configure({"listeners": listeners}))] == binds
 
 
+def test_settings_that_only_kafka_needs_do_not_change_the_listeners(configure: Configure) -> None:
+    of_kafka = {
+        "process.roles": "broker,controller",
+        "node.id": 1,
+        "controller.quorum.voters": "1@127.0.0.1:9093",
+        f"{OUT}scram-sha-512.sasl.jaas.config": "org.apache.kafka.common.security.scram.ScramLoginModule required;",
+    }
+    assert listeners_of(configure(SASL | of_kafka)) == listeners_of(configure(SASL))
+
+
 def test_a_listeners_name_may_contain_dots(configure: Configure) -> None:
     mechanisms = {"listener.name.eu.out.sasl.enabled.mechanisms": "SCRAM-SHA-512"}
     (listener,) = listeners_of(configure({"listeners": "EU.OUT://:1", MAP: "EU.OUT:SASL_PLAINTEXT"} | mechanisms))
