@@ -86,7 +86,7 @@ def _figures(server: RaylogServer, port: int, count: int) -> Iterator[Figure]:
     times_ms = []
     for number in range(count + 1, count + 1 + _REGISTRATIONS):
         began_s = time.monotonic()
-        assert client.request(f"subjects/t{number}/versions", _schema(number).to_json())["id"] == number
+        assert client.request(f"subjects/t{number}/versions", _schema(number).to_json())["id"] >= number
         times_ms.append(1000 * (time.monotonic() - began_s))
     yield frame.cost_figure("consecutive registrations, median", statistics.median(times_ms), "ms")
 

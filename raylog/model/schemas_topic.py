@@ -13,3 +13,6 @@ REGISTRY_SOCKET: Final = "registry.sock"
 """The gateway's Unix socket for the registry's own requests, which ACLs do not restrict."""
 LOGIN_SOCKET: Final = "login.sock"
 """The gateway's Unix socket on which the registry verifies its clients' credentials with SASL."""
+LINEAGE_RESOURCE: Final = 109
+"""A Raylog-specific resource type. DescribeConfigs returns what the registry needs to know to issue no id twice: which
+bucket the cluster runs on or, for the name ``_schemas``, whether that topic is changing its WAL class."""

@@ -1,13 +1,14 @@
 """The registry's Kafka connection to its node's gateway, over a Unix socket. Any gateway serves any partition."""
 
 import asyncio
+import json
 from pathlib import Path
 from typing import Any, Final
 
 from kio.schema.errors import ErrorCode
 
-from raylog.model.config_key import ResourceType
 from raylog.model.errors import RetryError
+from raylog.model.schemas_topic import LINEAGE_RESOURCE
 from raylog.protocol.messages import request_of
 from raylog.protocol.wire import decode_response, encode_request
 
@@ -41,7 +42,7 @@ class GatewayConnection:
                 self.close()  # the response would be taken for that of the next request
                 raise
 
-    async def configs(self, kind: ResourceType, name: str, keys: tuple[str, ...]) -> dict[str, str] | None:
+    async def configs(self, kind: int, name: str, keys: tuple[str, ...]) -> dict[str, str] | None:
         """Return some settings of a topic or broker, or None if the topic does not exist. Raises RetryError."""
         resource = {"resource_type": kind, "resource_name": name, "configuration_keys": keys}
         (result,) = (await self.ask(_DESCRIBE_CONFIGS, resources=[resource])).results
@@ -49,6 +50,11 @@ class GatewayConnection:
             return None
         require_success(result, "read the cluster's settings")
         return {each.name: each.value for each in result.configs if each.value is not None}
+
+    async def lineage_report(self, name: str = "") -> Any:
+        """Return the gateway's report on the bucket, or on the topic ``name``. Raises RetryError."""
+        (text,) = (await self.configs(LINEAGE_RESOURCE, name, ()) or {}).values()
+        return json.loads(text)
 
     def close(self) -> None:
         if self._streams is not None:

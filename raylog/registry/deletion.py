@@ -21,27 +21,27 @@ def delete_version(state: RegistryState, subject: str, number: int, *, is_perman
     """Plan the deletion of one version of a subject. Return the records to append to ``_schemas``, and the version's
     number. Raises RegistryError if the version cannot be deleted.
 
-    Soft-deleting the subject's only remaining version also deletes the subject's settings.
+    Permanently deleting the subject's last version also deletes the subject's settings.
     """
     version = state.version(subject, number, with_deleted=is_permanent or number != LATEST)
     if version.is_deleted and not is_permanent:
         raise RegistryError(Code.VERSION_SOFT_DELETED, f"Subject '{subject}' version {version.number} {_AGAIN}")
     _require_deletable(state, [version], is_permanent=is_permanent)
     if not is_permanent:
-        settings = _delete_settings(state, subject) if state.versions(subject) == [version] else []
-        return [records.of_version(replace(version, is_deleted=True)), *settings], version.number
+        return [records.of_version(replace(version, is_deleted=True))], version.number
     if not version.is_deleted:
         raise RegistryError(
             Code.VERSION_NOT_SOFT_DELETED, f"Subject '{subject}' version {version.number} {_SOFT_FIRST}"
         )
-    return records.tombstones(version.keys), version.number
+    settings = _delete_settings(state, subject) if len(state.subjects[subject]) == 1 else []
+    return records.tombstones(version.keys) + settings, version.number
 
 
 def delete_subject(state: RegistryState, subject: str, *, is_permanent: bool) -> tuple[list[Pair], list[int]]:
     """Plan a subject's deletion. Return the records to append to ``_schemas``, and the version numbers that they
     delete. Raises RegistryError if the subject cannot be deleted.
 
-    A soft deletion also deletes the subject's settings.
+    A permanent deletion also deletes the subject's settings.
     """
     every, live = state.existing_versions(subject, with_deleted=True), state.versions(subject)
     if not live and not is_permanent:
@@ -51,10 +51,11 @@ def delete_subject(state: RegistryState, subject: str, *, is_permanent: bool) ->
     numbers = [version.number for version in versions]
     if not is_permanent:
         # The record must also cover versions that were deleted earlier, as log compaction keeps only the newest one.
-        return [records.of_deleted_subject(subject, every[-1].number), *_delete_settings(state, subject)], numbers
+        return [records.of_deleted_subject(subject, every[-1].number)], numbers
     if live:
         raise RegistryError(Code.SUBJECT_NOT_SOFT_DELETED, f"Subject '{subject}' {_SOFT_FIRST}")
-    return records.tombstones(key for version in versions for key in version.keys), numbers
+    keys = [key for version in versions for key in version.keys]
+    return records.tombstones(keys) + _delete_settings(state, subject), numbers
 
 
 def delete_context(state: RegistryState, context: str) -> list[Pair]:

@@ -20,6 +20,11 @@ CONTEXT: Final = "CONTEXT"
 TRAILER_KEY: Final = b'{"keytype": "NOOP", "magic": 0}'
 """The key of the record that ends each of Raylog's batches. Its spaces distinguish it from the key of other
 registries' NOOP records, which would otherwise replace it in log compaction."""
+LINEAGE_KEY: Final = b'{"keytype": "NOOP",  "magic": 0}'
+"""The key of the record that names the topic's lineage (``ids``). It has one space more than ``TRAILER_KEY``, so both
+records survive log compaction, and other registries ignore both."""
+OTHER_CONTEXTS: Final = ""
+"""In the id floors, stands for every context that has no floor of its own."""
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
@@ -79,6 +84,10 @@ def of_trailer(write_id: str, highest_ids: Mapping[str, int]) -> Pair:
     remembered even after its schema is permanently deleted.
     """
     return TRAILER_KEY, _encoded({"write": write_id, "highestIds": highest_ids})
+
+
+def of_lineage(lineage: str, id_floors: Mapping[str, int]) -> Pair:
+    return LINEAGE_KEY, _encoded({"lineage": lineage, "idFloors": id_floors})
 
 
 def tombstones(keys: Iterable[bytes]) -> list[Pair]:

@@ -154,7 +154,7 @@ class Registrar:
         for other in self._state.with_digest(schema.digest()):
             if other.schema == schema and context_of(other.subject) == self._context:
                 return other.id
-        return self._state.highest_ids.get(self._context, 0) + 1
+        return self._state.last_id(self._context) + 1
 
     async def _canonical(self, given: Schema, *, with_deleted: bool = False) -> Schema:
         """Validate a schema, and return it as it would be stored. ``with_deleted`` allows soft-deleted references."""

@@ -71,6 +71,8 @@ class Replay:
             if header.producer_id == PRODUCER_ID and pairs:
                 self.next_sequence = (header.last_sequence + 1) % 2**31
                 self.awaited.discard(pairs[-1][2])
+            elif pairs:
+                self.state.lineage = ""  # another registry has owned the topic, and may have issued further ids
             self.offset = max(self.offset, header.last_offset + 1)
         return bool(self.offset >= partition.high_watermark)
 

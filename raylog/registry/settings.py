@@ -75,6 +75,12 @@ def change_config(state: RegistryState, scope: str, request: Mapping[str, Any]) 
     return [records.of_setting(CONFIG, scope, fields)]
 
 
+def as_stored(request: Mapping[str, Any]) -> dict[str, Any]:
+    """Return an accepted request to change a configuration, with its choices spelled as they are stored."""
+    choices = ("compatibility", *_CHOICES)
+    return {name: str(value).upper() if name in choices else value for name, value in request.items()}
+
+
 def parse_mode(value: object) -> str:
     return _choice("mode", value, _MODES, Code.INVALID_MODE)
 

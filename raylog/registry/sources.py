@@ -40,7 +40,7 @@ class StoredSchemas:
     """The subject of the records to decode. It selects the context in which their schema ids are looked up."""
     may_lag: bool = False
     """Whether records may be replicated before their schemas. If so, an unknown id slightly above the highest known
-    one raises RetryError instead of NotFoundError."""
+    one, or above an id floor, raises RetryError instead of NotFoundError."""
 
     def by_id(self, schema_id: int | UUID) -> tuple[str, Schema]:
         with self.open_state() as state:
@@ -48,8 +48,8 @@ class StoredSchemas:
                 found = state.with_digest(schema_id.bytes)
             else:
                 found = state.find_id(schema_id, without_alias(state, self.subject))
-                leads = (schema_id - highest for highest in state.highest_ids.values() or [0])
-                if self.may_lag and not found and any(0 < lead <= _LAG_IDS_MAX for lead in leads):
+                known = (*(state.highest_ids.values() or [0]), *state.id_floors.values())
+                if self.may_lag and not found and any(0 < schema_id - each <= _LAG_IDS_MAX for each in known):
                     raise RetryError(f"Schema {schema_id} has not been replicated yet.")
         if not found:
             raise NotFoundError(f"Schema {schema_id} not found.")

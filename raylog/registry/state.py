@@ -12,7 +12,7 @@ import orjson
 
 from raylog.registry import contracts
 from raylog.registry.errors import Code, RegistryError
-from raylog.registry.records import CONFIG, CONTEXT, MODE, TRAILER_KEY, Version
+from raylog.registry.records import CONFIG, CONTEXT, LINEAGE_KEY, MODE, OTHER_CONTEXTS, TRAILER_KEY, Version
 from raylog.registry.schema import LATEST, Schema
 from raylog.registry.subjects import DEFAULT_CONTEXT, context_of, qualified, split
 
@@ -50,6 +50,10 @@ class RegistryState:
         self.subjects: dict[str, dict[int, Version]] = {}
         self.highest_ids: dict[str, int] = {}
         """The highest id that each context has ever used."""
+        self.id_floors: dict[str, int] = {}
+        """The id up to which each context's ids may have been issued elsewhere (``ids``)."""
+        self.lineage = ""
+        """The lineage to which ``id_floors`` applies. Empty if it is unknown."""
         self._settings: dict[str, dict[str, Setting]] = {CONFIG: {}, MODE: {}, CONTEXT: {}}
         self._by_id: dict[int, list[Version]] = {}
         self._by_digest: dict[bytes, list[Version]] = {}
@@ -61,6 +65,9 @@ class RegistryState:
             if key == TRAILER_KEY:
                 for context, highest in (fields or {}).get("highestIds", {}).items():
                     self._raise_highest_id(context, int(highest))
+            elif key == LINEAGE_KEY and fields is not None:
+                self.id_floors = {context: int(floor) for context, floor in fields["idFloors"].items()}
+                self.lineage = str(fields["lineage"])
             else:
                 self._apply_change(offset, key or b"", fields)
         except (
@@ -139,6 +146,11 @@ class RegistryState:
     def has_contexts(self) -> bool:
         """Whether any context other than the default has had a schema."""
         return len(self.highest_ids) > (DEFAULT_CONTEXT in self.highest_ids)
+
+    def last_id(self, context: str) -> int:
+        """Return the highest id that may have been issued in a context, by this registry or another."""
+        floor = self.id_floors.get(context, self.id_floors.get(OTHER_CONTEXTS, 0))
+        return max(floor, self.highest_ids.get(context, 0))
 
     def contexts(self) -> list[str]:
         return sorted({DEFAULT_CONTEXT, *self._settings[CONTEXT], *map(context_of, self.subjects)})

@@ -18,7 +18,7 @@ from typing import Any, Final, TypeVar
 
 from kio.schema.errors import ErrorCode
 
-from raylog.model.clock import Clock
+from raylog.model.clock import Clock, system_random
 from raylog.model.config_key import ResourceType
 from raylog.model.errors import RetryError
 from raylog.model.limits import RegistryLimits
@@ -26,7 +26,7 @@ from raylog.model.links import LINK
 from raylog.model.schemas_topic import SCHEMAS_TOPIC
 from raylog.model.tasks import discard_result, wait_and_discard
 from raylog.protocol.records import Record, encode_batch
-from raylog.registry import records
+from raylog.registry import ids, records
 from raylog.registry.connection import GatewayConnection, require_success
 from raylog.registry.errors import Code, RegistryError
 from raylog.registry.records import Pair
@@ -45,7 +45,8 @@ _EXPIRATION: Final = "producer.id.expiration.ms"
 _EXPIRATION_MS_MIN: Final = 600_000
 """The partition forgets the sequence number after the expiration time, so no write may be in flight for that long."""
 _TOPIC_SETTINGS: Final = {"cleanup.policy": "compact", "raylog.wal": "object", "max.message.bytes": str(16 << 20)}
-"""With an object WAL, a schema is in the bucket before any record uses it. Tables rely on that."""
+"""With an object WAL, a schema is in the bucket before any record uses it. Tables rely on that, and
+so do consecutive ids."""
 
 
 class TopicLog:
@@ -53,6 +54,11 @@ class TopicLog:
         self._reader, self._writer = GatewayConnection(socket), GatewayConnection(socket)
         self._clock = clock
         self._limits = limits
+        self.rng = system_random()
+        """Draws how many ids to skip. Copies of a cluster must not share a seed."""
+        self._bucket = ""
+        """The fingerprint of the cluster's bucket. It is read before the first write, as is ``_is_copy``."""
+        self._is_copy = False
         self._replay = Replay()
         self._broker_id = self._partitions = 0
         self._reading, self._writing = asyncio.Lock(), asyncio.Lock()
@@ -79,7 +85,7 @@ class TopicLog:
 
     async def change(self, plan: Plan[T]) -> T:
         """Append the records that ``plan`` computes from the registry's state, and return the plan's result. Before a
-        write, ``_schemas`` is created or its settings are corrected, if necessary.
+        write, ``_schemas`` is created, its settings are corrected, and a new lineage is started, if necessary.
 
         ``plan`` may be called several times, for example if another process writes first. Raises RegistryError if the
         change is rejected or times out.
@@ -92,8 +98,12 @@ class TopicLog:
             async with asyncio.timeout(self._limits.write_s_max), self._writing:
                 await self._retrying(self._prepare_topic)
                 await self._retrying(self.catch_up)
+                await self._retrying(self._identify_bucket)
                 while True:
                     replay, sequence = self._replay, self._replay.next_sequence
+                    if start := self._lineage_start(replay):
+                        await self._append(replay, sequence, [start])
+                        continue
                     written, result = await plan(replay.state)
                     if not written or await self._append(replay, sequence, written):
                         return result
@@ -137,6 +147,20 @@ class TopicLog:
                     await self._clock.sleep(_RETRY_S)
             self._replay = replay
 
+    async def _identify_bucket(self) -> None:
+        if not self._bucket:
+            report = await self._writer.lineage_report()
+            self._bucket, self._is_copy = report["bucket"], report["is_copy"]
+
+    def _lineage_start(self, replay: Replay) -> Pair | None:
+        """Return the record that starts this topic's lineage in this bucket, or None if it has been written."""
+        lineage = f"{self._bucket}/{replay.topic_id}"
+        if replay.state.lineage == lineage:
+            return None
+        if replay.offset or self._is_copy:  # a copy may lack even the first schema
+            return ids.next_lineage(replay.state, lineage, self.rng)
+        return ids.first_lineage(lineage)
+
     async def _append(self, replay: Replay, sequence: int, written: list[Pair]) -> bool:
         """Try to append ``written`` to ``_schemas`` as one batch with the producer sequence number ``sequence``.
 
@@ -166,8 +190,8 @@ class TopicLog:
     async def _prepare_topic(self) -> None:
         """Create ``_schemas`` or correct its settings before a write. Raises RegistryError if it must not be written.
 
-        After creating the topic, this raises RetryError so that it is checked again. The topic is not created at
-        start-up, so that a link can create it first.
+        This raises RetryError until the topic has its settings and its WAL class. The topic is not created at start-up,
+        so that a link can create it first.
         """
         settings = await self._writer.configs(ResourceType.TOPIC, SCHEMAS_TOPIC, (LINK, *_TOPIC_SETTINGS))
         wanted = [{"name": name, "value": value} for name, value in _TOPIC_SETTINGS.items()]
@@ -190,6 +214,9 @@ class TopicLog:
             resource = {"resource_type": ResourceType.TOPIC, "resource_name": SCHEMAS_TOPIC, "configs": changes}
             response = await self._writer.ask(_ALTER_CONFIGS, resources=[resource], validate_only=False)
             _require_accepted(response.responses[0])
+            raise RetryError("The topic's settings must be checked again, until the gateway has the new ones.")
+        if (await self._writer.lineage_report(SCHEMAS_TOPIC))["is_changing_wal"]:
+            raise RetryError("A change could be lost with the topic's previous WAL.")
         broker = await self._writer.configs(ResourceType.BROKER, str(self._broker_id), (_EXPIRATION,))
         if broker and int(broker[_EXPIRATION]) < _EXPIRATION_MS_MIN:
             raise RegistryError(Code.STORE, f"Cannot fence writers: set {_EXPIRATION} to {_EXPIRATION_MS_MIN} or more.")

@@ -17,8 +17,8 @@ from urllib.parse import unquote, urlsplit
 from raylog.model.clock import Random
 from raylog.model.errors import AlreadyExistsError, CorruptError, NewerFormatError, NotFoundError, reading
 from raylog.model.ids import LeaderId
-from raylog.storage.keys import COPY_RECORD_KEY, IDENTITY_KEY
-from raylog.storage.stores.object_store import ObjectStore, Priority
+from raylog.storage.keys import COPY_RECORD_KEY, IDENTITY_KEY, PARENT_PREFIX
+from raylog.storage.stores.object_store import ObjectStore, Priority, first_object
 
 VERSION: Final = 1
 _ID_BYTES: Final = 16
@@ -159,6 +159,12 @@ async def ensure_identity(store: ObjectStore, rng: Random) -> Identity:
             await store.put_if_absent(IDENTITY_KEY, [created.encode()], priority=Priority.LEADERSHIP)
             return created
     return found
+
+
+async def is_copy(store: ObjectStore) -> bool:
+    """Return whether the bucket began as a copy of another: as a backup, a branch, or a standby cluster whose promotion
+    has been requested. Raises CorruptError and RetryError."""
+    return await first_object(store, PARENT_PREFIX) is not None or await read_copy_record(store) is not None
 
 
 def location_of(url: str) -> str:

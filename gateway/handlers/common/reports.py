@@ -1,14 +1,15 @@
 """Raylog's own admin operations, exposed as additional resource types of Kafka's config APIs.
 
 DescribeConfigs returns *reports* on load balance, branches, links, nodes, the topic restore window, producers, tables,
-upgrades and cross-zone traffic. IncrementalAlterConfigs accepts *commands* for links, nodes, topic restores and
-upgrades.
+upgrades, cross-zone traffic and the schema registry's lineage. IncrementalAlterConfigs accepts *commands* for links,
+nodes, topic restores and upgrades.
 
 Kafka has no APIs for these operations, and custom APIs would need schemas that no client has. A report is a single
 config entry with a JSON value. A command is a single config change. Link and restore commands take their arguments as a
 JSON object.
 """
 
+import hashlib
 import json
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import asdict
@@ -32,8 +33,10 @@ from raylog.model.errors import CorruptError, InvalidError, NotFoundError, Retry
 from raylog.model.features import FEATURES_BY_VERSION, METADATA_VERSION
 from raylog.model.links import LINK_RESOURCE, Link, LinkDeletion, Promotion, Return, When
 from raylog.model.load import PRODUCER_RESOURCE
+from raylog.model.schemas_topic import LINEAGE_RESOURCE
 from raylog.model.tables import TABLE_RESOURCE
 from raylog.model.zone_prices import zone_prices
+from raylog.storage.identity import is_copy, location_of, read_identity
 from raylog.storage.marker_store import list_branches
 from raylog.storage.stores.branch_store import BranchStore, read_parent_link
 
@@ -77,6 +80,17 @@ async def _branches(context: RequestContext, name: str) -> object:
     return {"parent": parent, "branches": [{"url": url, "age_s": max(0, now_ms - ms) / 1000} for ms, url in found]}
 
 
+async def _lineage(context: RequestContext, name: str) -> object:
+    if name:  # a separate request, because it needs no access to the bucket
+        return {"is_changing_wal": name in context.table.topics and not context.table.topics[name].wal}
+    store = context.services.store
+    if not (bucket_id := (await read_identity(store)).bucket_id):
+        raise RetryError("No leader process has opened the bucket yet.")
+    # Other tools copy the bucket's id too, so its location is part of the fingerprint.
+    fingerprint = hashlib.sha256(f"{bucket_id} {location_of(store.url)}".encode()).hexdigest()[:32]
+    return {"bucket": fingerprint, "is_copy": await is_copy(store)}
+
+
 async def _nodes(context: RequestContext, name: str) -> object:
     if name == "brokers":  # for clients of a load-balanced listener, whose Metadata omits them
         return {"controller": context.table.controller_broker, "brokers": list(map(asdict, context.table.brokers))}
@@ -117,6 +131,9 @@ REPORTS: Final = {
         _balance,
     ),
     BRANCH_RESOURCE: _Report("Branches", "branches", "The bucket's branches: see 'raylog branch'.", _branches),
+    LINEAGE_RESOURCE: _Report(
+        "Lineage reports", "lineage", "Tells the schema registry whether it runs on a copy of a cluster.", _lineage
+    ),
     LINK_RESOURCE: _Report(
         "Links",
         "links",

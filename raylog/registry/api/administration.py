@@ -58,7 +58,8 @@ async def get_config(call: Call, name: str = "") -> Any:
 @handles("PUT", "/config", "/config/*")
 async def set_config(call: Call, name: str = "") -> Any:
     scope = _scope_to_change(call, name)
-    return await call.change(lambda state: (settings.change_config(state, scope, call.body), call.body))
+    await call.change(lambda state: (settings.change_config(state, scope, call.body), None))
+    return settings.as_stored(call.body)
 
 
 @handles("DELETE", "/config", "/config/*")

@@ -3,12 +3,13 @@
 from typing import Any
 
 from raylog.model.acls import Operation
-from raylog.registry import deletion
+from raylog.registry import deletion, ids
 from raylog.registry.call import Call, handles, integer
 from raylog.registry.contracts import property_of
 from raylog.registry.errors import Code, RegistryError
-from raylog.registry.records import Version
+from raylog.registry.records import Pair, Version
 from raylog.registry.schema import LATEST, NUMBER_MAX, Schema, is_descriptor
+from raylog.registry.state import RegistryState
 from raylog.registry.subjects import DEFAULT_CONTEXT, context_of, qualified
 
 
@@ -67,7 +68,14 @@ async def register(call: Call, name: str) -> Any:
     if (context := context_of(subject)) != DEFAULT_CONTEXT and context not in call.state.highest_ids:
         call.caller.require(Operation.ALTER_CONFIGS, "")  # the number of contexts is limited
     schema, schema_id, number = _schema(call, subject), max(_wanted(call, "id"), 0), _wanted(call, "version")
-    version = await call.log.change(lambda state: call.registrar(state, subject).register(schema, schema_id, number))
+
+    async def plan(state: RegistryState) -> tuple[list[Pair], Version]:
+        written, version = await call.registrar(state, subject).register(schema, schema_id, number)
+        if written and schema_id:
+            written += ids.after_import(state, context, schema_id, call.log.rng)
+        return written, version
+
+    version = await call.log.change(plan)
     # Confluent's Python client caches the response, and can read a Protobuf schema only as a base64 descriptor.
     return await call.described(version) | ({"schema": schema.text} if is_descriptor(schema.type, schema.text) else {})
 

@@ -11,10 +11,10 @@ from raylog.model.config import ClusterConfig
 from raylog.model.errors import InvalidError, NotFoundError, RetryError
 from raylog.model.limits import RegistryLimits
 from raylog.model.registry_settings import check_registry, registry_address
-from raylog.registry import deletion, records, settings
+from raylog.registry import deletion, ids, records, settings
 from raylog.registry.errors import RegistryError
 from raylog.registry.registration import Registrar
-from raylog.registry.schema import AVRO, Reference, Schema
+from raylog.registry.schema import AVRO, NUMBER_MAX, Reference, Schema
 from raylog.registry.sources import StoredSchemas
 from raylog.registry.state import RegistryState
 
@@ -53,6 +53,7 @@ def test_records_have_confluents_bytes():
         records.of_setting("MODE", "a", {"mode": "IMPORT"}),
         records.of_deleted_subject("a", 2),
         records.of_context(".c"),
+        records.of_lineage("l", {"": 5}),
         records.of_trailer("w", {".": 7}),
     ]
     assert [part.decode() for pair in written for part in pair] == [
@@ -67,6 +68,8 @@ def test_records_have_confluents_bytes():
         '{"subject":"a","version":2}',
         '{"keytype":"CONTEXT","tenant":"default","context":".c","magic":0}',
         '{"tenant":"default","context":".c"}',
+        '{"keytype": "NOOP",  "magic": 0}',
+        '{"lineage":"l","idFloors":{"":5}}',
         '{"keytype": "NOOP", "magic": 0}',
         '{"write":"w","highestIds":{".":7}}',
     ]
@@ -98,6 +101,31 @@ def test_a_guid_covers_references_metadata_and_rules():
 def test_a_permanent_deletion_has_a_tombstone_for_each_spelling_of_the_key():
     log = [foreign(1, 5, magic=0), foreign(1, 5)]
     assert deletion.delete_subject(replayed(log), "a", is_permanent=True)[0] == [(key, None) for key, _ in log]
+
+
+async def test_ids_last_for_many_lineages_and_then_end_instead_of_wrapping():
+    rng, state, issued = random.Random(1), RegistryState(), [0]
+
+    async def start_lineage_and_register(number):
+        state.apply(0, *ids.next_lineage(state, str(number), rng))
+        registrar = Registrar(state, AcceptingParser(), RegistryLimits(), f"s{number}", normalize=False)
+        (record,), version = await registrar.register(Schema(AVRO, str(number)), 0, 0)
+        state.apply(0, *record)
+        assert issued[-1] + ids.MARGIN < version.id <= NUMBER_MAX
+        issued.append(version.id)
+
+    with pytest.raises(RegistryError, match="use another context"):
+        for number in range(1000):
+            await start_lineage_and_register(number)
+    assert len(issued) > 200
+
+
+def test_an_import_skips_once_and_only_in_its_context():
+    rng, state = random.Random(1), replayed([ids.first_lineage("here")])
+    (record,) = ids.after_import(state, ".c", 7, rng)
+    state.apply(1, *record)
+    assert (state.lineage, state.last_id("."), ids.after_import(state, ".c", 8, rng)) == ("here", 0, [])
+    assert state.last_id(".c") > 8 + ids.MARGIN
 
 
 async def random_change(rng, state):

@@ -6,6 +6,7 @@ from uuid import UUID
 
 import pytest
 
+from raylog.registry.ids import MARGIN
 from tests.harness.built_in_registry import Api
 from tests.harness.schema_registry import record_type
 
@@ -118,7 +119,7 @@ def test_each_level_checks_its_direction_and_versions(registry, name, level, acc
     registry.put(f"/config/{name}", compatibility="NONE")
     for kind in ("int", "float", "long"):
         registry.register(name, {"type": kind})
-    assert registry.put(f"/config/{name}", compatibility=level) == {"compatibility": level}
+    assert registry.put(f"/config/{name}", compatibility=level) == {"compatibility": level.upper()}
     for kind in ("int", "long", "float", "double", "string"):
         found = registry.post(f"/compatibility/subjects/{name}/versions?verbose=true", {"type": kind})
         assert found["is_compatible"] == (kind in accepted) == (not found["messages"])
@@ -141,6 +142,19 @@ def test_deletion_is_soft_first_and_an_id_is_never_reused(registry, name):
     assert registry.delete(f"{subject}?permanent=true") == [1, 2]
     assert registry.get(f"/schemas/ids/{old}") == 40403
     assert registry.register(name, record_type(name, a="string")) == new + 1
+
+
+@pytest.mark.parametrize("paths", [[""], ["/versions/1", "/versions/2"]], ids=["subject", "versions"])
+def test_a_subject_keeps_its_settings_until_its_last_version_is_deleted_permanently(registry, name, paths):
+    for kind in ("int", "long"):
+        registry.register(name, record_type(name, a=kind))
+    assert registry.put(f"/config/{name}", compatibility="full") == {"compatibility": "FULL"}
+    registry.put(f"/mode/{name}", mode="READWRITE")
+    for path in (*paths, *(f"{each}?permanent=true" for each in paths)):
+        assert registry.get(f"/config/{name}") == {"compatibilityLevel": "FULL"}
+        assert registry.get(f"/mode/{name}") == {"mode": "READWRITE"}
+        registry.delete(f"/subjects/{name}{path}")
+    assert (registry.get(f"/config/{name}"), registry.get(f"/mode/{name}")) == (40408, 40409)
 
 
 def test_a_soft_deleted_schema_returns_with_its_id_as_a_new_version(registry, name):
@@ -224,7 +238,8 @@ def test_an_import_keeps_ids_versions_and_text(registry, name):
     assert registry.post(versions, '"string"', id=9, version=7) == 42207
     assert registry.post(versions, '"string"', id=9, version=2)["id"] == 9
     registry.put(f"{context}/mode", mode="READWRITE")
-    assert [registry.post(versions, schema)["id"] for schema in ('"int"', '"long"')] == [500, 501]
+    assert registry.post(versions, '"int"')["id"] == 500
+    assert registry.post(versions, '"long"')["id"] > 500 + MARGIN, "the source may have deleted higher ids"
     assert registry.get(versions) == [2, 7, 8]
     assert registry.put(f"{context}/mode", mode="IMPORT") == 42205
     assert registry.put(f"{context}/mode?force=true", mode="IMPORT") == {"mode": "IMPORT"}
