@@ -1,18 +1,14 @@
-"""Runs a real Kafka endpoint inside a test's process, without Docker, Java or Ray (docs/guides/testing.md).
+"""Gives a test a real Kafka endpoint, without Docker, Java or Ray (docs/guides/testing.md).
 
-pytest imports this module in every project that has Raylog installed, so the rest of Raylog is imported only when a
-cluster is first started.
+The clusters run in a child process, so that tools which patch the test's clock, threads or sockets do not affect them.
+pytest imports this module in every project that has Raylog installed, so it must not import the broker.
 """
 
-import gc
-import tempfile
+import os
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
-from pathlib import Path
-from typing import TYPE_CHECKING
 
-if TYPE_CHECKING:
-    from raylog.testing._embedded import EmbeddedCluster
+from raylog.testing._host_client import shared_host
 
 __all__ = ["KafkaCluster", "Settings", "kafka_cluster"]
 
@@ -30,13 +26,25 @@ _DEFAULTS: Settings = {
 class KafkaCluster:
     """A running cluster with one broker, as provided by ``kafka_cluster`` and the pytest fixtures."""
 
-    def __init__(self, cluster: "EmbeddedCluster") -> None:
-        self._cluster = cluster
+    def __init__(self) -> None:
+        self._host = shared_host()
+        self._id = os.urandom(8).hex()
+        self._addresses: dict[str, str] = {}
+        self._is_stopped = False
 
     @property
     def bootstrap_servers(self) -> str:
         """The value for a client's ``bootstrap.servers``, such as ``127.0.0.1:40123``."""
-        return self._cluster.bootstrap
+        return self._addresses["bootstrap_servers"]
+
+    @property
+    def schema_registry_url(self) -> str:
+        """The schema registry's URL, such as ``http://127.0.0.1:40125``. Raises RuntimeError if there is none."""
+        if not (url := self._addresses["schema_registry_url"]):
+            raise RuntimeError(
+                "This cluster has no schema registry: pass registry=True to kafka_cluster or to @pytest.mark.raylog."
+            )
+        return url
 
     def create_topic(self, name: str, partitions: int | None = None, *, settings: Settings | None = None) -> None:
         """Create a topic, and wait until it accepts records. ``partitions`` defaults to ``num.partitions``.
@@ -45,57 +53,40 @@ class KafkaCluster:
         """
         if not isinstance(name, str) or not isinstance(partitions, int | None):
             raise TypeError(f"Cannot create topic {name!r} with {partitions!r} partitions: pass a str and an int.")
-        result = self._cluster.create_topic(name, -1 if partitions is None else partitions, _as_text(settings or {}))
-        if result.error_code:
-            raise ValueError(f"Cannot create topic '{name}': {result.error_message}")
+        if self._is_stopped or not self._host.is_usable:
+            raise RuntimeError("The cluster is not running: use it only inside its 'with' block or fixture.")
+        topic = {"name": name, "partitions": -1 if partitions is None else partitions}
+        self._host.call("create_topic", {"cluster_id": self._id, **topic, "settings": _as_text(settings or {})})
+
+    def _start(self, settings: Settings, *, registry: bool) -> None:
+        options = {"settings": _as_text(settings), "registry": bool(registry), "directory": os.getcwd()}
+        self._addresses = self._host.call("start", {"cluster_id": self._id, **options})
+
+    def _stop(self) -> None:
+        self._is_stopped = True
+        if self._host.is_usable:
+            self._host.call("stop", {"cluster_id": self._id})
 
 
 @contextmanager
 def kafka_cluster(
-    *, topics: Mapping[str, int] | Iterable[str] = (), settings: Settings | None = None
+    *, topics: Mapping[str, int] | Iterable[str] = (), settings: Settings | None = None, registry: bool = False
 ) -> Iterator[KafkaCluster]:
     """Run a new cluster on a free loopback port. It keeps its records in memory, and discards them on exit.
 
     ``topics`` lists the topics to create, or maps their names to partition counts. ``settings`` are broker settings.
-    Raises ValueError if a topic or setting is invalid.
+    With ``registry``, the cluster also runs a schema registry. Raises ValueError if a topic or setting is invalid.
     """
     if isinstance(topics, str):
         raise TypeError(f"topics must be a list or a mapping: write topics=[{topics!r}].")
-    with _without_garbage_collection():
-        from raylog.model.errors import InvalidError
-        from raylog.testing._embedded import EmbeddedCluster
-
-    with tempfile.TemporaryDirectory(prefix="raylog-") as folder:
-        embedded = EmbeddedCluster(
-            Path(folder),
-            store_url="memory://",
-            wal={"object": "object:?interval_ms=1"},
-            default_wal="object",
-            leaders_per_class=1,
-            broker_configs=_as_text({**_DEFAULTS, **(settings or {})}),
-        )
-        try:
-            try:
-                cluster = KafkaCluster(embedded.start())
-            except InvalidError as error:
-                raise ValueError(str(error)) from None
-            for name in topics:
-                cluster.create_topic(name, topics[name] if isinstance(topics, Mapping) else None)
-            yield cluster
-        finally:
-            embedded.abort()
-
-
-@contextmanager
-def _without_garbage_collection() -> Iterator[None]:
-    """Disable Python's garbage collector in the block. This speeds up imports, which create many long-lived objects."""
-    was_enabled = gc.isenabled()
-    gc.disable()
+    cluster = KafkaCluster()
     try:
-        yield
+        cluster._start({**_DEFAULTS, **(settings or {})}, registry=registry)
+        for name in topics:
+            cluster.create_topic(name, topics[name] if isinstance(topics, Mapping) else None)
+        yield cluster
     finally:
-        if was_enabled:
-            gc.enable()
+        cluster._stop()
 
 
 def _as_text(settings: Settings) -> dict[str, str]:

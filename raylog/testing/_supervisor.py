@@ -252,17 +252,21 @@ class Supervisor:
             rng=options.rng,
             limits=options.limits,
             registry=self.gateway_registries[-1],
-            address=ClientAddress(
-                listen=HostPort(host="127.0.0.1", port=port),
-                advertised=HostPort(host="127.0.0.1", port=0),
-                is_shared=True,
-                listeners=named_listeners(options.broker_configs, options.security),
-                registry=self.registry_sockets(index) if options.has_schema_registry else None,
-            ),
+            address=self._client_address(index, port),
             place=GatewayPlace(node_id=f"node-{index}", rack=options.zones[index] if options.zones else None),
             object_wals=object_wals(options.wal, options.default_wal),
             usage=lambda: ProcessUsage(0.0, 0),
             security=options.security,
             connect=self._sockets(f"node-{index}"),
             other_nodes=OtherNodes(host="127.0.0.1", secret=self._secret, tls=self._tls),
+        )
+
+    def _client_address(self, index: int, port: int) -> ClientAddress:
+        options = self._options
+        return ClientAddress(
+            listen=HostPort(host="127.0.0.1", port=port),
+            advertised=HostPort(host="127.0.0.1", port=0),
+            is_shared=True,
+            listeners=named_listeners(options.broker_configs, options.security),
+            registry=self.registry_sockets(index) if options.has_schema_registry else None,
         )

@@ -13,7 +13,7 @@ from raylog.testing import KafkaCluster, kafka_cluster
 
 @pytest.fixture
 def raylog_kafka(request: pytest.FixtureRequest) -> Iterator[KafkaCluster]:
-    """A new Kafka cluster for this test. Configure it with ``@pytest.mark.raylog(topics=..., settings=...)``."""
+    """A new Kafka cluster for this test. ``@pytest.mark.raylog(...)`` takes the options of ``kafka_cluster``."""
     marker = request.node.get_closest_marker("raylog", pytest.mark.raylog.mark)
     with kafka_cluster(*marker.args, **marker.kwargs) as cluster:
         yield cluster
@@ -27,7 +27,7 @@ def raylog_kafka_session() -> Iterator[KafkaCluster]:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    config.addinivalue_line("markers", "raylog(topics, settings): the topics and broker settings of raylog_kafka")
+    config.addinivalue_line("markers", "raylog(topics, settings, registry): the options of raylog_kafka's cluster")
 
 
 def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
