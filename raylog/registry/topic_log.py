@@ -41,6 +41,7 @@ _PRODUCE, _CREATE_TOPICS, _ALTER_CONFIGS = (0, 9), (19, 5), (44, 1)
 _SET: Final = 0
 _TIMEOUT: Final = timedelta(seconds=10)
 _RETRY_S: Final = 0.1
+_LOCKED_PLAN_S_MAX: Final = 0.25
 _EXPIRATION: Final = "producer.id.expiration.ms"
 _EXPIRATION_MS_MIN: Final = 600_000
 """The partition forgets the sequence number after the expiration time, so no write may be in flight for that long."""
@@ -95,18 +96,10 @@ class TopicLog:
         if not written:
             return result
         try:
-            async with asyncio.timeout(self._limits.write_s_max), self._writing:
-                await self._retrying(self._prepare_topic)
-                await self._retrying(self.catch_up)
-                await self._retrying(self._identify_bucket)
-                while True:
-                    replay, sequence = self._replay, self._replay.next_sequence
-                    if start := self._lineage_start(replay):
-                        await self._append(replay, sequence, [start])
-                        continue
-                    written, result = await plan(replay.state)
-                    if not written or await self._append(replay, sequence, written):
-                        return result
+            async with asyncio.timeout(self._limits.write_s_max):
+                while (outcome := await self._write(plan)) is None:
+                    await plan(self.state)  # waits for the parser without the lock, and fills its cache
+                return outcome[1]
         except TimeoutError:
             raise RegistryError(
                 Code.TIMEOUT, f"Writing to {SCHEMAS_TOPIC} timed out, and may still take effect: repeat the request."
@@ -126,6 +119,26 @@ class TopicLog:
         await wait_and_discard(list(self._reads))
         self._reader.close()
         self._writer.close()
+
+    async def _write(self, plan: Plan[T]) -> tuple[list[Pair], T] | None:
+        """Plan a change on the current state and append it. Return the plan's records and result, or None if planning
+        takes so long that it would delay other changes."""
+        async with self._writing:
+            await self._retrying(self._prepare_topic)
+            await self._retrying(self.catch_up)
+            await self._retrying(self._identify_bucket)
+            while True:
+                replay, sequence = self._replay, self._replay.next_sequence
+                if start := self._lineage_start(replay):
+                    await self._append(replay, sequence, [start])
+                    continue
+                try:
+                    async with asyncio.timeout(_LOCKED_PLAN_S_MAX):
+                        written, result = await plan(replay.state)
+                except TimeoutError:
+                    return None
+                if not written or await self._append(replay, sequence, written):
+                    return written, result
 
     async def _read_to_end(self) -> None:
         async with self._reading:
