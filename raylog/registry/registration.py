@@ -12,9 +12,11 @@ from raylog.model.limits import RegistryLimits
 from raylog.registry import records
 from raylog.registry.contracts import VERSION_PROPERTY, merged_metadata, merged_rule_sets, property_of, without_version
 from raylog.registry.errors import Code, RegistryError
+from raylog.registry.formats.avro_text import without_comments
 from raylog.registry.parser import CachingParser
 from raylog.registry.records import CONTEXT, Pair, Version
 from raylog.registry.schema import (
+    AVRO,
     LATEST,
     NUMBER_MAX,
     Reference,
@@ -114,8 +116,9 @@ class Registrar:
     def _import(self, given: Schema, schema: Schema, wanted_id: int, wanted_number: int) -> tuple[list[Pair], Version]:
         if not wanted_id:
             raise RegistryError(Code.NOT_PERMITTED, f"Subject {self._subject} is in import mode: give the schema's id.")
-        # Keep the other registry's text, on which the GUID depends.
-        is_reprinted = self._normalize or is_descriptor(given.type, given.text)
+        # Keep the other registry's text, on which the GUID depends, unless some clients could not parse it.
+        has_comments = given.type == AVRO and without_comments(given.text) != given.text
+        is_reprinted = self._normalize or has_comments or is_descriptor(given.type, given.text)
         stored = schema if is_reprinted else schema._replace(text=given.text)
         for other in self._state.with_id(wanted_id, self._context):
             if other.schema not in (stored, schema):
