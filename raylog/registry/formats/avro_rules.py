@@ -79,8 +79,10 @@ class _Comparison:
                 yield _ambiguous(place, f"the writer's {_shown(writer)}", _name(first), _name(second))
 
     def _compare_named(self, reader: Any, writer: Any, place: str) -> Iterator[str]:
-        # Java renames a writer's type wherever it occurs, if any of the reader's types has its name as an alias.
-        rivals = [each for each in self._aliased.get(writer.fullname, ()) if each is not reader]
+        # Java renames a writer's type wherever it occurs, if any of the reader's types has its name as an alias. It
+        # may then apply the aliases again to the new name, as it does for fields.
+        names = (writer.fullname, reader.fullname)
+        rivals = [each for name in names for each in self._aliased.get(name, ()) if each is not reader]
         if reader.name != writer.name and writer.fullname not in _aliases(reader):
             yield f"NAME_MISMATCH at {place}: the reader has {_shown(reader)}, but the writer has {_shown(writer)}."
         elif rivals:
@@ -96,21 +98,20 @@ class _Comparison:
     def _compare_fields(self, reader: Any, writer: Any) -> Iterator[str]:
         written, record = writer.fields_dict, _name(reader)
         has_writers_name = writer.fullname in (reader.fullname, *_aliases(reader))
-        read_as: dict[str, str] = {}
+        aliased = {alias: each.name for each in reader.fields for alias in _aliases(each) if alias != each.name}
         for field in reader.fields:
             place = f"{record}.{field.name}"
             match [name for name in dict.fromkeys((field.name, *_aliases(field))) if name in written]:
                 case [] if not field.has_default:
                     yield f"READER_FIELD_MISSING_DEFAULT_VALUE at {place}: the writer lacks the field."
-                case [name] if name in read_as:
-                    yield _ambiguous(place, f"the writer's field {name}", read_as[name], field.name)
+                case [name] if (rival := aliased.get(field.name) or aliased.get(name, field.name)) != field.name:
+                    yield _ambiguous(place, f"the writer's field {name}", field.name, rival)
                 case [name] if name != field.name and not has_writers_name:
                     yield (
                         f"NAME_MISMATCH at {place}: Java ignores the field's alias, because the record has another "
                         f"namespace. Add the alias {_name(writer)} to the record."
                     )
                 case [name]:
-                    read_as[name] = field.name
                     self._pending.append((field.type, written[name].type, place))
                 case [first, second, *_]:
                     yield _ambiguous(place, "the reader's field", f"the writer's {first}", second)

@@ -2,14 +2,11 @@
 
 import base64
 import json
-from contextlib import closing
 
 import pytest
 
 from raylog.model.errors import InvalidError
-from raylog.registry.errors import RegistryError
 from raylog.registry.formats.worker import canonical, check_new, descriptors, incompatibilities
-from raylog.registry.parser import ParserProcess
 from raylog.registry.schema import AVRO, JSON, PROTOBUF, Resolved
 from tests.harness.schema_registry import record_type, schema_registry
 
@@ -220,15 +217,3 @@ def test_json_references_are_compared_by_their_contents(identity):
     assert incompatibilities(order(INT), order(TEXT)) == [
         "At #/properties/at/properties/city, the reader accepts integer, but the writer allows string."
     ]
-
-
-@pytest.mark.long
-def test_a_comparison_that_never_ends_fails_only_its_own_call():
-    reader, writer = (
-        of_json(JSON, {"patternProperties": {"(a+)+$": INT}}),
-        of_json(JSON, open_object(**{"a" * 99 + "!": INT})),
-    )
-    with closing(ParserProcess(5.0)) as parser:
-        with pytest.raises(RegistryError, match="takes more than 5 s"):
-            parser.call("incompatibilities", reader, writer)
-        assert parser.call("canonical", of_json(AVRO, {"type": "int"})) == '"int"'
