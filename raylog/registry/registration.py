@@ -184,6 +184,15 @@ class Registrar:
                 Code.INVALID_SCHEMA, f"The referenced subject '{subject}' has no version {number}: register it first."
             ) from None
 
+    def _check_reference_types(self, schema: Schema) -> None:
+        for _, subject, number in schema.references:
+            other = self._referenced(qualified(subject, self._context), number, with_deleted=True).schema
+            if other.type != schema.type:
+                raise RegistryError(
+                    Code.INVALID_SCHEMA,
+                    f"The referenced subject '{subject}' is {other.type}: reference only {schema.type} schemas.",
+                )
+
     def _with_inherited(self, schema: Schema) -> Schema:
         """Return the schema with the metadata and rule set that it inherits.
 
@@ -223,6 +232,7 @@ class Registrar:
         return None
 
     async def _incompatibilities(self, schema: Schema, versions: list[Version]) -> list[str]:
+        self._check_reference_types(schema)
         await self._parser.check_new(self.resolved(schema))
         level = self._config[LEVEL]
         direction, _, transitive = level.partition("_")

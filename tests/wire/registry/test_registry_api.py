@@ -194,6 +194,8 @@ def test_a_referenced_schema_is_resolved_and_cannot_be_deleted(registry, name):
     assert registry.post(f"/subjects/{name}2", record_type(at=place))["id"] == number
     assert registry.get(f"/subjects/{name}/versions/1/referencedby") == [number]
     assert registry.delete(f"/subjects/{name}") == registry.delete(f"/subjects/{name}/versions/1") == 42206
+    of_json = {"schemaType": "JSON", "references": references}
+    assert registry.post(f"/subjects/{name}3/versions", {"$ref": "Place"}, **of_json) == 42201, "Place is Avro"
     many = [{"name": f"n{at}", "subject": name, "version": 1} for at in range(101)]
     assert registry.post(f"/subjects/{name}3/versions", '"int"', references=many) == 42201
     assert registry.delete(f"/subjects/{name}2") == registry.delete(f"/subjects/{name}") == [1]
