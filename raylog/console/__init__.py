@@ -15,6 +15,6 @@ with any cluster, and users have the same permissions as on the Kafka listener.
    ``/groups/``, ``view.live`` repeats a request while the page is visible, and ``lib/`` provides elements, tables,
    charts, dialogs and formatting.
 
-Build elements only with ``h()``, which never parses text as HTML. Put styles in ``style.css``, because the content
-security policy forbids inline styles.
+Build elements and set their text only with ``h()`` and ``fill()``, which never parse text as HTML, and show control and
+direction characters as escapes. Put styles in ``style.css``, because the content security policy forbids inline styles.
 """

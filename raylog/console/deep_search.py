@@ -2,11 +2,14 @@
 
 Every search starts through the gateways, which check that the user may read the topic. Most searches finish there. Only
 long searches continue in the bucket.
+
+Tasks have no credentials for reading schemas. A task reports the schema ids that it could not resolve. If any of them
+exist, the console repeats the task with those schemas, and passes them to all later tasks.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from functools import cache
-from typing import Final
+from typing import Final, NamedTuple
 
 from raylog.actors.batch_tasks import BatchTasks
 from raylog.bucket.log_range import LogRange, Split, log_range, splits
@@ -14,9 +17,11 @@ from raylog.bucket.source import Source
 from raylog.bucket.split_reader import SplitReader
 from raylog.console.record_reader import Bounds, Looked, TopicReader, Wanted, records_in, scan
 from raylog.console.registry import Bucket
+from raylog.console.search_decoder import SchemaKey, SearchDecoder, TopicSchemas
 from raylog.model.clock import SystemClock, system_random
 from raylog.model.errors import NotFoundError
 from raylog.model.limits import LogLimits
+from raylog.registry.schema import Resolved
 from raylog.storage.stores.store_url import opened
 
 _DEEP_RECORDS: Final = 100_000
@@ -24,15 +29,34 @@ _DEEP_RECORDS: Final = 100_000
 _SPLIT_BYTES: Final = 16 << 20
 
 
-class DeepSearch:
-    """A text search in one topic, which scans large offset ranges directly in the bucket with Ray tasks."""
+class _Order(NamedTuple):
+    store: str
+    split: Split
+    wanted: Wanted
+    schemas: Mapping[SchemaKey, Resolved]
+    """The schemas that earlier tasks have needed."""
 
-    def __init__(self, gateway_reader: TopicReader, bucket: Bucket, topic: str, wanted: Wanted) -> None:
+
+class _Scanned(NamedTuple):
+    looked: Looked
+    split: Split
+    unresolved: set[SchemaKey]
+
+
+class DeepSearch:
+    """A search in one topic, which scans large offset ranges directly in the bucket with Ray tasks."""
+
+    def __init__(
+        self, gateway_reader: TopicReader, bucket: Bucket, topic: str, wanted: Wanted, schemas: TopicSchemas
+    ) -> None:
         self._gateway_reader = gateway_reader
         self._store = bucket.store
         self._tasks = _tasks(bucket.ray)
         self._topic = topic
         self._wanted = wanted
+        self._schemas = schemas
+        self._decoder = SearchDecoder(schemas.find)
+        self._known: dict[SchemaKey, Resolved] = {}
         self._ranges: dict[int, LogRange] | None = None
         """The range of each partition that is stored in the bucket."""
 
@@ -44,7 +68,7 @@ class DeepSearch:
         """
         count = sum(end - begin for begin, end in bounds.values())
         if count < _DEEP_RECORDS or not self._gateway_reader.may_read:
-            yield from scan(self._gateway_reader, bounds, self._wanted)
+            yield from scan(self._gateway_reader, bounds, self._wanted, self._decoder)
             return
         if self._ranges is None:
             for found in self._tasks.results(_ranges, [(self._store, self._topic)]):
@@ -53,15 +77,31 @@ class DeepSearch:
         found = {
             number: own.between(*bounds[number]) for number, own in (self._ranges or {}).items() if number in bounds
         }
-        orders = ((self._store, split, self._wanted) for split in splits(found.values(), _SPLIT_BYTES))
-        for result in self._tasks.results(_scan_split, orders):
-            yield result or Looked(0, [])
+        yield from self._scan_bucket(splits(found.values(), _SPLIT_BYTES))
         # Unflushed records are not in the bucket, so read them through the gateways.
         rest = {
             number: (found[number].end_offset if number in found else begin, end)
             for number, (begin, end) in bounds.items()
         }
-        yield from scan(self._gateway_reader, rest, self._wanted)
+        yield from scan(self._gateway_reader, rest, self._wanted, self._decoder)
+
+    def _scan_bucket(self, left: Iterable[Split]) -> Iterator[Looked]:
+        orders = (_Order(self._store, split, self._wanted, self._known) for split in left)
+        repeated: list[Split] = []
+        for result in self._tasks.results(_scan_split, orders):
+            if result is not None and self._resolve(result.unresolved):
+                repeated.append(result.split)
+                result = None
+            yield Looked(0, []) if result is None else result.looked
+        if repeated:
+            yield from self._scan_bucket(repeated)
+
+    def _resolve(self, keys: set[SchemaKey]) -> bool:
+        """Look up schemas for later tasks, and return whether any of them exist."""
+        for key in keys - self._known.keys():
+            if (schema := self._schemas.find(key)) is not None:
+                self._known[key] = schema
+        return not keys.isdisjoint(self._known)
 
 
 @cache
@@ -89,9 +129,18 @@ async def _ranges(order: tuple[str, str]) -> dict[int, LogRange]:
         }
 
 
-async def _scan_split(order: tuple[str, Split, Wanted]) -> Looked:
+async def _scan_split(order: _Order) -> _Scanned:
     """Search one task's share of the offset ranges (a split) for matching records. Runs as a Ray task."""
-    url, split, wanted = order
+    url, split, wanted, schemas = order
+    unresolved: set[SchemaKey] = set()
+
+    def find(key: SchemaKey) -> Resolved | None:
+        if key in schemas:
+            return schemas[key]
+        unresolved.add(key)
+        return None
+
+    decoder = SearchDecoder(find)
     clock, rng = SystemClock(), system_random()
     found = []
     async with opened(url, "the console", clock, rng) as store:
@@ -99,5 +148,6 @@ async def _scan_split(order: tuple[str, Split, Wanted]) -> Looked:
         async for at, runs in reader.batches(split):
             for run in runs:
                 number = at.piece.partition.partition
-                found += records_in(number, run, at.start_offset, at.end_offset, wanted.batch_filter)[0]
-    return wanted.select_matches(sum(at.end_offset - at.start_offset for at in split), found)
+                found += records_in(number, run, at.start_offset, at.end_offset, wanted.batch_filter(decoder))[0]
+    looked = wanted.select_matches(sum(at.end_offset - at.start_offset for at in split), found, decoder)
+    return _Scanned(looked, split, unresolved)

@@ -94,6 +94,17 @@ def verdict(group: Mapping[str, Any], pace: Pace | None) -> str:
     return f"The lag is steady: {rates}."
 
 
+def letters_verdict(letters: Mapping[str, Any] | None) -> str:
+    """Return a sentence about the result of ``pending_letters`` to append to the headline, or "" if none are
+    pending."""
+    if letters is None:
+        return ""
+    if pending := letters["count"]:
+        verb = "is" if pending == 1 else "are"
+        return f" {'' if letters['are_all'] else 'At least '}{count(pending, 'dead letter')} {verb} pending."
+    return "" if letters["are_all"] else " Its dead letters could not be counted."
+
+
 def reasons(group: Mapping[str, Any], pace: Pace | None) -> Iterator[str]:
     """Yield the likely causes of the group's lag, with suggested fixes."""
     rows = [row for row in group["offsets"] if row["lag"]]

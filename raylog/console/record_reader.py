@@ -10,15 +10,19 @@ import codecs
 import re
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from itertools import islice
 from typing import Any, Final, NamedTuple
 
 from confluent_kafka import KafkaError, KafkaException
 from confluent_kafka.admin import ClusterMetadata
+from kio.schema.errors import ErrorCode
 
 from raylog.client.cluster import Cluster, addresses_of
-from raylog.client.connection import ask_all, fetch_request
+from raylog.client.connection import ask_all, fetch_request, request_of
 from raylog.client.decoding import Part, may_have_schema_id, with_header_id
+from raylog.console.field_filter import Condition, document_of
+from raylog.console.search_decoder import SearchDecoder, may_have_schema_ids
 from raylog.model.errors import CorruptError, InvalidError, RetryError
 from raylog.protocol.batch import HEADER_BYTES, BatchHeader, read_header
 from raylog.protocol.compression import decompress
@@ -26,6 +30,9 @@ from raylog.protocol.records import MAX_UNCOMPRESSED_BYTES, Record, decode_recor
 
 _BYTES_MAX: Final = 8 << 20
 _PARTITION_BYTES_MAX: Final = 1 << 20
+_DESCRIBE_PRODUCERS: Final = 61
+_READ_COMMITTED: Final = 1
+_PARTS: Final[tuple[Part, ...]] = ("key", "value")
 
 Bounds = Mapping[int, tuple[int, int]]
 """The start offset (inclusive) and end offset (exclusive) of each partition."""
@@ -49,6 +56,7 @@ class Found(NamedTuple):
     record: Record
     is_broken: bool = False
     """Whether this record is a placeholder for a batch that cannot be decompressed."""
+    is_transactional: bool = False
 
 
 class Step(NamedTuple):
@@ -82,13 +90,7 @@ class TopicReader:
         """
         left = {partition: begin for partition, (begin, end) in bounds.items() if begin < end}
         while left:
-            by_broker: defaultdict[str, dict[int, int]] = defaultdict(dict)
-            for partition, offset in left.items():
-                leader = self._leaders.get(partition)
-                if leader is None:
-                    raise RetryError(f"Partition {partition} has no leader at the moment: try again.")
-                by_broker[leader][partition] = offset
-            for broker, offsets in by_broker.items():
+            for broker, offsets in self._by_broker(left).items():
                 found: list[Found] = []
                 count, is_empty = 0, True
                 for part in self._fetch(broker, offsets):
@@ -110,16 +112,56 @@ class TopicReader:
         """Return the record at an offset, if it exists. Raises RaylogError."""
         return next((found for step in self.read({partition: (offset, offset + 1)}) for found in step.found), None)
 
+    def fetch_batches(self, partition: int, offset: int) -> bytes:
+        """Return a partition's batches from an offset, including transaction markers. Raises RaylogError."""
+        (part,) = self._fetch(self._leader(partition), {partition: offset})
+        return bytes(part.records or b"")
+
+    def fetch_committed(self, offsets: Mapping[int, int], partition_bytes_max: int) -> Iterator[Any]:
+        """Fetch with ``read_committed`` from an offset in each partition, and yield each partition's response. If that
+        offset has been deleted, the response has an error code. Raises RaylogError for other errors."""
+        for broker, own in self._by_broker(offsets).items():
+            request = fetch_request(self._topic, own, _BYTES_MAX, partition_bytes_max)
+            request = replace(request, isolation_level=_READ_COMMITTED)
+            yield from self._ask(broker, request, tolerated=ErrorCode.offset_out_of_range)
+
+    def open_transactions(self, partition: int) -> dict[int, int]:
+        """Return the first offset of each open transaction in a partition, by producer id. Raises RaylogError."""
+        request = request_of(_DESCRIBE_PRODUCERS, 0, topics=[{"name": self._topic, "partition_indexes": [partition]}])
+        (response,) = ask_all(self._cluster, self._leader(partition), [request])
+        (part,) = response.topics[0].partitions
+        self._raise_for(part.error_code)
+        starts = {one.producer_id: one.current_txn_start_offset for one in part.active_producers}
+        return {producer: offset for producer, offset in starts.items() if offset >= 0}
+
+    def _leader(self, partition: int) -> str:
+        leader = self._leaders.get(partition)
+        if leader is None:
+            raise RetryError(f"Partition {partition} has no leader at the moment: try again.")
+        return leader
+
+    def _by_broker(self, offsets: Mapping[int, int]) -> dict[str, dict[int, int]]:
+        by_broker: defaultdict[str, dict[int, int]] = defaultdict(dict)
+        for partition, offset in offsets.items():
+            by_broker[self._leader(partition)][partition] = offset
+        return by_broker
+
     def _fetch(self, broker: str, offsets: Mapping[int, int]) -> list[Any]:
-        request = fetch_request(self._topic, offsets, _BYTES_MAX, _PARTITION_BYTES_MAX)
+        return self._ask(broker, fetch_request(self._topic, offsets, _BYTES_MAX, _PARTITION_BYTES_MAX))
+
+    def _ask(self, broker: str, request: Any, tolerated: ErrorCode = ErrorCode.none) -> list[Any]:
         (response,) = ask_all(self._cluster, broker, [request])
         parts_found = [part for topic in response.responses for part in topic.partitions]
         for part in parts_found:
-            if part.error_code:
-                error = KafkaException(KafkaError(int(part.error_code)))
-                raise self._cluster.translate_error(error.args[0], f"Topic '{self._topic}'") from error
+            if part.error_code is not tolerated:
+                self._raise_for(part.error_code)
         self.may_read = True
         return parts_found
+
+    def _raise_for(self, code: ErrorCode) -> None:
+        if code:
+            error = KafkaException(KafkaError(int(code)))
+            raise self._cluster.translate_error(error.args[0], f"Topic '{self._topic}'") from error
 
 
 def records_in(
@@ -145,10 +187,10 @@ def records_in(
         try:
             if may_have is not None and not may_have(_decompressed(batches, header)):
                 continue
-            records = [Found(partition, record) for record in decode_records(batches, header)]
+            records = [Found(partition, each, False, header.transactional) for each in decode_records(batches, header)]
         except CorruptError:
             broken = Record(timestamp_ms=header.max_timestamp_ms, offset=header.base_offset)
-            records = [Found(partition, broken, is_broken=True)]
+            records = [Found(partition, broken, is_broken=True, is_transactional=header.transactional)]
         found += [each for each in records if begin <= each.record.offset < end]
     return found, following
 
@@ -160,6 +202,8 @@ def _decompressed(batches: bytes, header: BatchHeader) -> bytes:
 
 def row_of(found: Found, bytes_max: int = SHORT_BYTES, *, keeps_encoded: bool = False) -> Row:
     """Convert a record to a dictionary for the browser, with its key, value and headers truncated to ``bytes_max``.
+
+    The state of a record's ``transaction`` is unknown until ``transaction_states`` has been consulted.
 
     ``keeps_encoded`` adds the raw bytes of a key or value that may have a schema id. The result is then
     JSON-serialisable only after a ``RowDecoder`` has decoded them.
@@ -173,6 +217,7 @@ def row_of(found: Found, bytes_max: int = SHORT_BYTES, *, keeps_encoded: bool = 
         "value": content(record.value, bytes_max),
         "headers": [[name, content(value, bytes_max)] for name, value in record.headers[:_HEADERS_MAX]],
         "is_broken": found.is_broken,
+        "transaction": "unknown" if found.is_transactional else None,
         **({"encoded": _encoded(record, max(bytes_max, _ENCODED_BYTES))} if keeps_encoded else {}),
     }
 
@@ -193,11 +238,17 @@ def content(data: bytes | None, bytes_max: int) -> dict[str, Any] | None:
         return None
     shown = data[:bytes_max]
     size_info = {"size": len(data), "is_cut": len(shown) < len(data)}
+    text = _as_text(shown, is_whole=len(shown) == len(data))
+    return {"hex": shown.hex(), **size_info} if text is None else {"text": text, **size_info}
+
+
+def _as_text(data: bytes, *, is_whole: bool) -> str | None:
+    """Decode UTF-8 text, or return None for binary data. Unless it ``is_whole``, it may end within a character."""
     try:
-        text = codecs.getincrementaldecoder("utf-8")().decode(shown, final=len(shown) == len(data))
+        text = codecs.getincrementaldecoder("utf-8")().decode(data, final=is_whole)
     except UnicodeDecodeError:
-        return {"hex": shown.hex(), **size_info}
-    return {"hex": shown.hex(), **size_info} if _CONTROL.search(text) else {"text": text, **size_info}
+        return None
+    return None if _CONTROL.search(text) else text
 
 
 class Looked(NamedTuple):
@@ -212,7 +263,10 @@ class Looked(NamedTuple):
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Wanted:
     text: str = ""
-    """The text to find in a record's key, value or headers. Matching is case-insensitive for ASCII letters."""
+    """The text to find in a record's key, value or headers, raw or decoded. Matching is case-insensitive for ASCII
+    letters."""
+    conditions: tuple[Condition, ...] = ()
+    """The conditions that the fields of the key and value must all satisfy."""
     is_newest_first: bool = True
     count: int = 50
     bytes_max: int = SHORT_BYTES
@@ -221,48 +275,57 @@ class Wanted:
     """Whether rows keep the raw keys and values that may have a schema id, for a ``RowDecoder`` to decode."""
 
     @property
-    def batch_filter(self) -> Filter | None:
-        """A filter that tests uncompressed bytes for the search text, or None if there is no search text."""
+    def is_search(self) -> bool:
+        return bool(self.text or self.conditions)
+
+    def batch_filter(self, decoder: SearchDecoder | None) -> Filter | None:
+        """Return a filter that rejects batches without the search text, or None if there is no search text."""
         if not self.text:
             return None
-        exact, small = self.text.encode(), self.text.lower().encode()
-        return lambda content: exact in content or small in content.lower()
+        return self._is_in if decoder is None else lambda plain: self._is_in(plain) or may_have_schema_ids(plain)
 
-    def select_matches(self, count: int, found: Iterable[Found]) -> Looked:
-        """Return display rows for the records in ``found`` that contain the search text.
+    def select_matches(self, count: int, found: Iterable[Found], decoder: SearchDecoder | None = None) -> Looked:
+        """Return display rows for the records in ``found`` that match. Without a ``decoder``, only raw bytes can match.
 
         Each partition contributes at most a full page of rows, plus one that marks where the next page starts.
         ``count`` is the number of records scanned, for the progress display.
         """
-        is_in = self.batch_filter
         own: defaultdict[int, list[Found]] = defaultdict(list)
         for each in found:
-            if is_in is None or _has(each, is_in):
-                own[each.partition].append(each)
+            own[each.partition].append(each)
         rows: list[Row] = []
         for records in own.values():
             records.sort(key=lambda each: each.record.offset, reverse=self.is_newest_first)
-            # The extra row marks the start of the next page.
-            rows += (
-                row_of(each, self.bytes_max, keeps_encoded=self.keeps_encoded) for each in records[: self.count + 1]
-            )
+            matches = islice((each for each in records if self._matches(each.record, decoder)), self.count + 1)
+            rows += (row_of(each, self.bytes_max, keeps_encoded=self.keeps_encoded) for each in matches)
         return Looked(count, rows)
 
+    def _matches(self, record: Record, decoder: SearchDecoder | None) -> bool:
+        decoded = {part: text for part in _PARTS if decoder and (text := decoder.json_of(record, part))}
+        if self.text:
+            contents = [record.key, record.value, *(text.encode() for text in decoded.values())]
+            for name, value in record.headers:
+                contents += [name.encode(), value]
+            if not any(each is not None and self._is_in(each) for each in contents):
+                return False
+        documents: dict[Part, object] = {}
+        for part in {condition.part for condition in self.conditions}:
+            data = getattr(record, part)
+            text = decoded.get(part) or ("null" if data is None else _as_text(data, is_whole=True))
+            if text is None:
+                return False
+            documents[part] = document_of(text)
+        return all(condition.holds_for(documents[condition.part]) for condition in self.conditions)
 
-def scan(reader: TopicReader, bounds: Bounds, wanted: Wanted) -> Iterator[Looked]:
+    def _is_in(self, data: bytes) -> bool:
+        return self.text.encode() in data or self.text.lower().encode() in data.lower()
+
+
+def scan(reader: TopicReader, bounds: Bounds, wanted: Wanted, decoder: SearchDecoder | None = None) -> Iterator[Looked]:
     """Search the offset ranges ``bounds`` by fetching them through the gateways. For each Fetch response, yield the
     matches and the number of records scanned. Raises RaylogError if a fetch fails."""
-    for step in reader.read(bounds, wanted.batch_filter):
-        yield wanted.select_matches(step.scanned, step.found)
-
-
-def _has(found: Found, is_in: Filter) -> bool:
-    """Return whether the search filter ``is_in`` matches the record's key, its value, or a header's name or value."""
-    record = found.record
-    parts = [record.key, record.value]
-    for name, value in record.headers:
-        parts += [name.encode(), value]
-    return any(part is not None and is_in(part) for part in parts)
+    for step in reader.read(bounds, wanted.batch_filter(decoder)):
+        yield wanted.select_matches(step.scanned, step.found, decoder)
 
 
 def pages(read: Callable[[Bounds], Iterable[Looked]], bounds: Bounds, wanted: Wanted) -> Iterator[dict[str, Any]]:
@@ -275,7 +338,7 @@ def pages(read: Callable[[Bounds], Iterable[Looked]], bounds: Bounds, wanted: Wa
     total = sum(end - begin for begin, end in left.values())
     done, count, growth = 0, wanted.count, 1
     while left and count:
-        window = max(1, growth * min(wanted.count if not wanted.text else _WINDOW_MAX, _WINDOW_MAX // len(left)))
+        window = max(1, growth * min(_WINDOW_MAX if wanted.is_search else wanted.count, _WINDOW_MAX // len(left)))
         ranges = {partition: _next_window(each, window, wanted) for partition, each in left.items()}
         found: defaultdict[int, list[Row]] = defaultdict(list)
         for result in read(ranges):

@@ -124,6 +124,18 @@ class ApiRequest:
             raise InvalidError(f"The request must include '{name}' as a non-empty string.")
         return value
 
+    def places(self, name: str) -> list[tuple[int, int]]:
+        """Return a field of the request body that lists records by partition and offset. Raises InvalidError if it is
+        malformed or empty."""
+        pairs = self.body.get(name)
+        if not isinstance(pairs, list) or not pairs or not all(map(_is_place, pairs)):
+            raise InvalidError(f"'{name}' must be a list of [partition, offset] pairs.")
+        return [(partition, offset) for partition, offset in pairs]
+
+
+def _is_place(pair: object) -> bool:
+    return isinstance(pair, list) and len(pair) == 2 and all(type(one) is int and 0 <= one < 1 << 63 for one in pair)
+
 
 Handler = Callable[[ApiRequest], Any]
 H = TypeVar("H", bound=Handler)

@@ -1,7 +1,6 @@
 """Decodes keys and values that carry a schema id, for display on the records page.
 
-Only the records that are displayed are decoded, and always in the console's process. So the Ray tasks that search the
-bucket need neither schemas nor the user's credentials.
+This always runs in the console's process, with the user's credentials, even for rows that Ray tasks have found.
 """
 
 from raylog.client.connection import Servers

@@ -3,6 +3,7 @@
 import asyncio
 import json
 import os
+import pickle
 import threading
 import urllib.error
 import urllib.request
@@ -12,9 +13,11 @@ from http.cookies import SimpleCookie
 from pathlib import Path
 from random import Random
 from typing import Any
+from unittest.mock import patch
 from urllib.parse import quote, urlencode
 
 from raylog.client.cluster import Cluster
+from raylog.console import deep_search, record_reader
 from raylog.console.door import reserve
 from raylog.console.registry import Bucket, ConsoleConfig
 from raylog.console.serving import serve
@@ -46,6 +49,27 @@ def running_console(
         loop.run_until_complete(loop.shutdown_default_executor())
         loop.close()
         bound.close()
+
+
+@contextmanager
+def searching_the_bucket() -> Iterator[list[dict[str, Any]]]:
+    """Make consoles with a ``store`` continue even short searches in the bucket, with tasks that run in this process.
+    Yield a list that collects the rows found there."""
+    rows: list[dict[str, Any]] = []
+
+    class LocalTasks:
+        def results(self, task: Any, orders: Any) -> Iterator[Any]:
+            for order in orders:
+                result = asyncio.run(task(pickle.loads(pickle.dumps(order))))
+                rows.extend(result.looked.rows if hasattr(result, "looked") else ())
+                yield pickle.loads(pickle.dumps(result))
+
+    with (
+        patch.object(deep_search, "_tasks", lambda _: LocalTasks()),
+        patch.object(deep_search, "_DEEP_RECORDS", 1),
+        patch.object(record_reader, "_WINDOW_MAX", 1),
+    ):
+        yield rows
 
 
 def sign_of_branch(bucket: Path, url: str, *, age_s: float) -> None:

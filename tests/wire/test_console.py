@@ -23,6 +23,7 @@ from raylog.model.clock import SystemClock
 from raylog.model.errors import InvalidError
 from raylog.model.security import ListenerSecurity
 from tests.harness.console import Browser, running_console
+from tests.harness.console_groups import share_group_with_letters
 
 
 @pytest.fixture(scope="module")
@@ -224,6 +225,16 @@ def test_a_late_group_is_explained_and_moved(shared_cluster: Any, browser: Brows
     assert "either 'to' (a position) or 'by'" in browser.ask("POST", f"{path}/offsets", {}, fails=400)
     browser.ask("DELETE", path)
     assert "There is no group" in browser.ask("GET", path, fails=400)
+
+
+@pytest.mark.long
+def test_a_groups_pending_dead_letters_are_counted(shared_cluster: Any, browser: Browser, new_topic: Any) -> None:
+    with share_group_with_letters(shared_cluster.bootstrap, "counted", new_topic(), "dlq.counted"):
+        assert browser.ask("GET", "/groups/counted")["verdict"].endswith(". 3 dead letters are pending.")
+        browser.ask("POST", "/groups/counted/letters", {"letters": [[0, 2]]})
+        assert browser.ask("GET", "/groups/counted")["letters"] == {"count": 2, "are_all": True, "error": None}
+        browser.ask("POST", "/groups/counted/letters", {})
+        assert "dead letter" not in browser.ask("GET", "/groups/counted")["verdict"]
 
 
 def test_users_get_rights_and_lose_them(make_cluster: Any) -> None:

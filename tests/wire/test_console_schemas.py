@@ -1,14 +1,11 @@
 """The console's API for schemas and decoded records."""
 
-import asyncio
 import json
-import pickle
 from uuid import UUID
 
 import pytest
 
-from raylog.console import deep_search, record_reader
-from tests.harness.console import Browser, running_console
+from tests.harness.console import Browser, running_console, searching_the_bucket
 from tests.harness.console_schemas import (
     MARKUP,
     NOTES,
@@ -86,27 +83,30 @@ def test_records_are_decoded_and_keep_their_bytes(browser):
     assert not any("decoded" in (row["value"] or {}) or "schema_error" in row for row in listed[6:])
 
 
-def test_rows_from_the_bucket_are_decoded(console, browser, monkeypatch):
-    from_bucket = []
+def test_decoded_records_are_found_through_gateways_and_in_the_bucket(console, browser):
+    searches = [
+        ({"text": "ann"}, [*range(10)]),
+        ({"text": '"NOTE": "'}, [*range(6)]),
+        ({"where": "note = proto and key = ann"}, [3]),
+        ({"where": "value.note contains large", "text": "note"}, [2, 5]),
+        ({"where": "value = null"}, [9]),
+    ]
+    expected = [rows(browser, **query) for query, _ in searches]
+    assert [[row["offset"] for row in own] for own in expected] == [offsets for _, offsets in searches]
+    with searching_the_bucket() as found, running_console(console[1].bootstrap, store=console[1].store_url) as address:
 
-    class LocalTasks:
-        def results(self, task, orders):
-            for order in orders:
-                result = asyncio.run(task(order))
-                from_bucket.extend(getattr(result, "rows", ()))
-                yield pickle.loads(pickle.dumps(result))
+        def is_in_the_bucket():
+            return rows(Browser(address), where="value = null") and found
 
-    expected = rows(browser, text="ann")
-    monkeypatch.setattr(deep_search, "_tasks", lambda _: LocalTasks())
-    monkeypatch.setattr(deep_search, "_DEEP_RECORDS", 1)
-    monkeypatch.setattr(record_reader, "_WINDOW_MAX", 1)
-    with running_console(console[1].bootstrap, store=console[1].store_url) as address:
+        until(is_in_the_bucket, "the last record is in the bucket")
+        assert [rows(Browser(address), **query) for query, _ in searches] == expected
 
-        def searches_the_bucket():
-            assert rows(Browser(address), text="ann") == expected
-            return bool(from_bucket)
 
-        until(searches_the_bucket, "the records are in the bucket")
+def test_the_topics_subjects_are_preselected(browser):
+    found = browser.ask("GET", "/records/orders/subjects")
+    assert (found["key"], found["value"]) == ("orders-key", "orders-value")
+    assert "sensor-54" in found["subjects"] and "sensor-55" not in found["subjects"]
+    assert browser.ask("GET", "/records/other/subjects")["value"] is None
 
 
 def test_without_permission_records_stay_raw(tmp_path):
@@ -119,3 +119,8 @@ def test_without_permission_records_stay_raw(tmp_path):
         assert row["value"] == {"hex": "00000000010261", "size": 7, "is_cut": False}
         assert "needs READ" in row["schema_error"]
         assert guest.ask("GET", "/records/orders/0/0") == row
+        (*_, last) = guest.ask("GET", "/records/orders", where="note = a")
+        assert "needs READ" in last["schema_error"]
+        assert "needs READ" in guest.ask("GET", "/records/orders/subjects", fails=400)
+        body = {"value": {"subject": "orders-value", "json": "{}"}}
+        assert "needs READ" in guest.ask("POST", "/records/orders", body, fails=400)

@@ -8,7 +8,16 @@ from typing import Any, Final
 
 from raylog.client.group_moves import move, planned_moves
 from raylog.client.groups import Group, by_name, delete_groups, description, rows_of
-from raylog.console.group_pace import SAMPLES_MAX, OffsetSample, keeps_up, pace_of, reasons, sample_offsets, verdict
+from raylog.console.group_pace import (
+    SAMPLES_MAX,
+    OffsetSample,
+    keeps_up,
+    letters_verdict,
+    pace_of,
+    reasons,
+    sample_offsets,
+    verdict,
+)
 from raylog.console.registry import ApiRequest, Page, handles
 from raylog.model.clock import SystemClock
 from raylog.model.errors import InvalidError
@@ -19,6 +28,7 @@ _CLOCK: Final = SystemClock()
 _CACHE_TTL_S: Final = 4.0
 _SAMPLE_INTERVAL_S: Final = 2.0
 _LETTERS: Final = 100
+_LETTERS_TTL_S: Final = 10.0
 
 
 @handles("GET", "/groups")
@@ -38,19 +48,27 @@ def groups(request: ApiRequest) -> Any:
 
 @handles("GET", "/groups/{group}")
 def group(request: ApiRequest) -> Any:
-    """Return a group's members and offsets, with a diagnosis of its lag."""
+    """Return a group's members and offsets, with a diagnosis of its lag and the count of its dead letters."""
     found, samples = request.cache.get(
         f"group {request.names['group']}", _SAMPLE_INTERVAL_S, lambda before: _describe_and_sample(request, before)
     )
     pace = pace_of(samples)
+    found = found | {"letters": _pending_letters(request) if found["protocol"] == "share" else None}
     return {
         **found,
-        "verdict": verdict(found, pace),
+        "verdict": verdict(found, pace) + letters_verdict(found["letters"]),
         "keeps_up": keeps_up(found),
         "reasons": list(reasons(found, pace)),
         "read_rate": None if pace is None else pace.read,
         "write_rate": None if pace is None else pace.written,
     }
+
+
+def _pending_letters(request: ApiRequest) -> dict[str, Any] | None:
+    from raylog.console.pending_letters import pending_letters
+
+    name = request.names["group"]
+    return request.cache.get(f"letters {name}", _LETTERS_TTL_S, lambda _: pending_letters(request.cluster, name))
 
 
 def _describe_and_sample(
@@ -128,19 +146,15 @@ def send_back(request: ApiRequest) -> Any:
     all."""
     from raylog.client.redrive.sender import outcome_json, send_back
 
-    chosen = request.body.get("letters")
-    if chosen is not None and not (isinstance(chosen, list) and chosen and all(map(_is_place, chosen))):
-        raise InvalidError("'letters' must be a list of [partition, offset] pairs. Omit it to resend all dead letters.")
+    name = request.names["group"]
+    only = None if request.body.get("letters") is None else request.places("letters")
     topic = _queue(request, request.body.get("from"))
-    only = None if chosen is None else [(partition, offset) for partition, offset in chosen]
-    return outcome_json(send_back(request.cluster, topic, request.names["group"], only=only), topic, done=True)
+    outcome = send_back(request.cluster, topic, name, only=only)
+    request.cache.invalidate(f"letters {name}")
+    return outcome_json(outcome, topic, done=True)
 
 
 def _queue(request: ApiRequest, topic: object) -> str:
     from raylog.client.redrive.queue import queue_of
 
     return str(topic) if topic else queue_of(request.cluster, request.names["group"])
-
-
-def _is_place(pair: object) -> bool:
-    return isinstance(pair, list) and len(pair) == 2 and all(type(number) is int and number >= 0 for number in pair)

@@ -12,12 +12,16 @@ from typing import TYPE_CHECKING, Any, Final
 from confluent_kafka import KafkaException, Message
 
 from raylog.client.cluster import check_partition
+from raylog.client.decoding import Part
 from raylog.client.offsets import begin_and_end, list_offsets
+from raylog.client.schemas import SchemasTopic
+from raylog.console.field_filter import parse_filter
 from raylog.console.registry import ApiRequest, Page, handles
 from raylog.model.errors import InvalidError
+from raylog.registry.settings import without_alias
 
 if TYPE_CHECKING:
-    from raylog.console.record_reader import Bounds, Looked, TopicReader
+    from raylog.console.record_reader import Bounds, Looked, Row, TopicReader, Wanted
 
 PAGE = Page(name="records", title="Records", order=30)
 
@@ -30,6 +34,8 @@ _ANY: Final = -1
 def records(request: ApiRequest) -> Iterator[Any]:
     """Stream one page of the topic's records that match the search, as they are found.
 
+    The ``text`` parameter is the text to find, and ``where`` is a filter on fields.
+
     To get the next page, the browser passes the previous page's cursor in the ``at`` parameter.
 
     The first page starts with an ``end`` cursor, which holds the current end offsets. To get only records produced
@@ -41,6 +47,7 @@ def records(request: ApiRequest) -> Iterator[Any]:
     reader = _reader(request)
     decoder = RowDecoder(request.cluster, request.names["topic"], reader, SHORT_BYTES)
     for part in _search(request, reader):
+        _add_transaction_states(reader, part["records"])
         if any(row["encoded"] for row in part["records"]):
             # Decoding can be slow, so send each row as soon as it is ready.
             yield from (part | {"records": [decoder.decode(row)]} for row in part["records"])
@@ -49,19 +56,34 @@ def records(request: ApiRequest) -> Iterator[Any]:
 
 
 def _search(request: ApiRequest, reader: "TopicReader") -> Iterator[dict[str, Any]]:
-    from raylog.console.record_reader import Wanted, decode_cursor, encode_cursor, pages, scan
+    from raylog.console.record_reader import Wanted, scan
+    from raylog.console.search_decoder import SearchDecoder, TopicSchemas
 
     wanted = Wanted(
         text=request.query.get("text", ""),
+        conditions=parse_filter(request.query.get("where", "")),
         is_newest_first=request.query.get("order", "newest") == "newest",
         count=request.number("count", 50, least=1, most=_RECORDS_MAX),
         keeps_encoded=True,
     )
-    read: Callable[[Bounds], Iterator[Looked]] = partial(scan, reader, wanted=wanted)
-    if wanted.text and request.bucket is not None:
+    topic = request.names["topic"]
+    schemas = TopicSchemas(request.cluster, topic)
+    read: Callable[[Bounds], Iterator[Looked]]
+    if wanted.is_search and request.bucket is not None:
         from raylog.console.deep_search import DeepSearch
 
-        read = DeepSearch(reader, request.bucket, request.names["topic"], wanted).read
+        read = DeepSearch(reader, request.bucket, topic, wanted, schemas).read
+    else:
+        read = partial(scan, reader, wanted=wanted, decoder=SearchDecoder(schemas.find) if wanted.is_search else None)
+    for part in _pages(request, reader, read, wanted):
+        yield part | {"schema_error": schemas.error} if schemas.error else part
+
+
+def _pages(
+    request: ApiRequest, reader: "TopicReader", read: "Callable[[Bounds], Iterator[Looked]]", wanted: "Wanted"
+) -> Iterator[dict[str, Any]]:
+    from raylog.console.record_reader import decode_cursor, encode_cursor, pages
+
     if at := request.query.get("at"):
         yield from pages(read, decode_cursor(at), wanted)
         return
@@ -73,6 +95,54 @@ def _search(request: ApiRequest, reader: "TopicReader") -> Iterator[dict[str, An
     end = encode_cursor({number: (end, end) for number, (_, end) in bounds.items()})
     yield {"read": 0, "total": 0, "records": [], "end": end}
     yield from pages(read, bounds, wanted)
+
+
+def _add_transaction_states(reader: "TopicReader", rows: "list[Row]") -> None:
+    from raylog.console.transaction_states import transaction_states
+
+    by_place = {(row["partition"], row["offset"]): row for row in rows if row["transaction"]}
+    for place, state in transaction_states(reader, by_place.keys()).items():
+        by_place[place]["transaction"] = state
+
+
+@handles("POST", "/records/{topic}/transactions")
+def transactions(request: ApiRequest) -> Any:
+    """Return the current state of the transaction of each of the ``records``, which are [partition, offset] pairs.
+
+    This changes nothing, but the list is too long for a URL.
+    """
+    from raylog.console.transaction_states import transaction_states
+
+    places = request.places("records")
+    if len(places) > _RECORDS_MAX:
+        raise InvalidError(f"'records' may list at most {_RECORDS_MAX} records.")
+    reader = _reader(request)
+    for partition, _ in places:
+        check_partition(request.names["topic"], partition, reader.partitions)
+    states = transaction_states(reader, places)
+    return [states[place] for place in places]
+
+
+@handles("GET", "/records/{topic}/subjects")
+def subjects(request: ApiRequest) -> Any:
+    """Return the subjects to choose from when producing, and the topic's own subjects for keys and values, if any."""
+    with SchemasTopic(request.cluster).open_state() as state:
+        names = {name for name, own in state.subjects.items() if not all(each.is_deleted for each in own.values())}
+        own = {
+            part: state.in_any_context(without_alias(state, f"{request.names['topic']}-{part}"))
+            for part in ("key", "value")
+        }
+    return {"subjects": sorted(names), **{part: name if name in names else None for part, name in own.items()}}
+
+
+@handles("GET", "/records/{topic}/subject")
+def subject(request: ApiRequest) -> Any:
+    """Describe the schema with which the ``subject`` would encode a ``part``, which is the key or the value."""
+    from raylog.console.schema_encoder import SubjectEncoder
+
+    part: Part = "key" if request.query.get("part") == "key" else "value"
+    encoder = SubjectEncoder(request.cluster, request.names["topic"], part, request.query.get("subject", ""))
+    return {"type": encoder.version.schema.type, "version": encoder.version.number, "messages": encoder.message_names()}
 
 
 @handles("GET", "/records/{topic}/partitions")
@@ -94,7 +164,9 @@ def record(request: ApiRequest) -> Any:
     reader = _reader(request)
     if found := reader.read_one(partition, offset):
         decoder = RowDecoder(request.cluster, request.names["topic"], reader, _WHOLE_BYTES)
-        return decoder.decode(row_of(found, _WHOLE_BYTES, keeps_encoded=True))
+        row = row_of(found, _WHOLE_BYTES, keeps_encoded=True)
+        _add_transaction_states(reader, [row])
+        return decoder.decode(row)
     raise InvalidError(f"There is no record at offset {offset} of partition {partition}: it may have been deleted.")
 
 
@@ -107,6 +179,7 @@ def write(request: ApiRequest) -> Any:
     headers = request.body.get("headers") or []
     if not isinstance(headers, list) or not all(isinstance(pair, list) and len(pair) == 2 for pair in headers):
         raise InvalidError("'headers' must be a list of [name, value] pairs.")
+    key, value = _content(request, "key"), _content(request, "value")
     deliveries: list[tuple[Any, Message]] = []
     producer = request.cluster.producer(
         {"enable.idempotence": True, "message.timeout.ms": int(request.cluster.timeout_s * 1000)}
@@ -114,8 +187,8 @@ def write(request: ApiRequest) -> Any:
     with request.cluster.errors(f"Topic '{topic}'"):
         producer.produce(
             topic,
-            key=_bytes(request.body.get("key")),
-            value=_bytes(request.body.get("value")),
+            key=key,
+            value=value,
             headers=[(str(name), _bytes(value)) for name, value in headers],
             partition=partition if isinstance(partition, int) else _ANY,
             on_delivery=lambda error, message: deliveries.append((error, message)),
@@ -127,6 +200,20 @@ def write(request: ApiRequest) -> Any:
     if error is not None:
         raise request.cluster.translate_error(error, f"Topic '{topic}'") from KafkaException(error)
     return {"partition": message.partition(), "offset": message.offset()}
+
+
+def _content(request: ApiRequest, part: Part) -> bytes | None:
+    """Return the key or value to produce. An object with a ``subject``, ``json`` text and optionally a Protobuf
+    ``message`` type is encoded with that subject's latest schema."""
+    given = request.body.get(part)
+    if not isinstance(given, dict) or "subject" not in given:
+        return _bytes(given)
+    from raylog.console.schema_encoder import SubjectEncoder
+
+    subject, text, message = given["subject"], given.get("json"), given.get("message") or ""
+    if not (isinstance(subject, str) and isinstance(text, str) and isinstance(message, str)):
+        raise InvalidError(f"The {part}'s 'subject', 'json' and 'message' must be strings.")
+    return SubjectEncoder(request.cluster, request.names["topic"], part, subject).encode(text, message)
 
 
 def _bytes(value: object) -> bytes | None:

@@ -99,7 +99,7 @@ function login() {
     try {
       showSession(await logIn(user.value, password.value));
     } catch (error) {
-      message.textContent = error.message;
+      fill(message, error.message);
       message.hidden = false;
       password.select();
     }

@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from raylog.console.group_pace import OffsetSample, pace_of, reasons, sample_offsets, verdict
+from raylog.console.group_pace import OffsetSample, letters_verdict, pace_of, reasons, sample_offsets, verdict
 
 
 def described(
@@ -90,3 +90,16 @@ def test_rates_need_samples_far_enough_apart() -> None:
     assert pace_of([sample_offsets(group, 1.0)]) is None
     assert pace_of([sample_offsets(group, 1.0), sample_offsets(group, 6.0)]) is None
     assert verdict(group, None).startswith("Measuring")
+
+
+@pytest.mark.parametrize(
+    ("pending", "are_all", "sentence"),
+    [
+        (0, True, ""),
+        (1, True, " 1 dead letter is pending."),
+        (10_000, False, " At least 10,000 dead letters are pending."),
+        (0, False, " Its dead letters could not be counted."),
+    ],
+)
+def test_pending_dead_letters_are_in_the_headline(pending: int, are_all: bool, sentence: str) -> None:
+    assert letters_verdict({"count": pending, "are_all": are_all}) == sentence

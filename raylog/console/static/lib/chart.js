@@ -29,9 +29,9 @@ export function lineChart({ title, series, floor = 0, base = 1000 }) {
 
   const updateFigures = () => {
     const values = cursor === null ? data.now : data.columns.map((column) => column[cursor]);
-    figures.forEach((figure, number) => (figure.value.textContent = series[number].format(values[number])));
+    figures.forEach((figure, number) => fill(figure.value, series[number].format(values[number])));
     const isShort = data.end_ms - data.begin_ms <= HOUR_MS;
-    when.textContent = cursor === null ? "now" : clockTime(data.at_ms[cursor], { seconds: isShort });
+    fill(when, cursor === null ? "now" : clockTime(data.at_ms[cursor], { seconds: isShort }));
   };
 
   const draw = () => {

@@ -1,4 +1,4 @@
-// Renders record keys, values and headers: JSON is pretty-printed, text is unchanged, and binary data is a hex dump.
+// Renders record keys, values and headers: JSON is pretty-printed, text is shown as it is, and binary data is a hex dump.
 
 import { h } from "./dom.js";
 import { number } from "./format.js";
@@ -12,7 +12,7 @@ export function preview(content) {
   const faint = (text) => h("span", { class: "faint" }, text);
   if (!content) return faint("null");
   if (content.text === undefined) return faint(`${number(content.size)} bytes: ${content.hex.slice(0, 48)}`);
-  return content.text === "" ? faint("empty") : content.text.slice(0, 400);
+  return content.text === "" ? faint("empty") : content.text.slice(0, 400).replace(/\r?\n|\t/g, " ");
 }
 
 /** Render the full content. Very long content is truncated until the user expands it. */

@@ -1,7 +1,7 @@
 // Confirmation dialogs and toast notifications.
 
 import { nameField } from "./controls.js";
-import { fill, h } from "./dom.js";
+import { fill, h, visible } from "./dom.js";
 
 /**
  * Show a form in a dialog. Submitting calls `send` and disables the button meanwhile. Errors appear in the dialog.
@@ -20,7 +20,7 @@ export function dialog({ title, body, action, danger = false, send }) {
         result = (await send()) ?? true;
         element.close();
       } catch (error) {
-        message.textContent = error.message;
+        fill(message, error.message);
         message.hidden = false;
       }
       button.disabled = false;
@@ -39,7 +39,7 @@ export function dialog({ title, body, action, danger = false, send }) {
 /** Confirm a deletion by making the user type the object's name. */
 export function confirmDeletion({ title, text, name, action, send }) {
   const input = nameField({ required: true });
-  const check = () => input.setCustomValidity(input.value === name ? "" : `Type ${name} to confirm.`);
+  const check = () => input.setCustomValidity(visible(input.value) === visible(name) ? "" : `Type ${visible(name)} to confirm.`);
   input.addEventListener("input", check);
   check();
   return dialog({ title, action, danger: true, send,

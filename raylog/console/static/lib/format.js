@@ -69,6 +69,11 @@ export function timestamp(milliseconds) {
   return Number.isNaN(at.getTime()) ? NONE : local.toISOString().slice(0, 23).replace("T", " ");
 }
 
+/** Return the heading for a column of timestamps, which names their time zone: Time (Europe/Berlin). */
+export function timeHeading() {
+  return `Time (${Intl.DateTimeFormat().resolvedOptions().timeZone})`;
+}
+
 /** Dim the text if the value is zero or missing. */
 export function dimIfZero(value, text) {
   return value ? text : h("span", { class: "faint" }, text);

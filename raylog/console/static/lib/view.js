@@ -1,7 +1,7 @@
 // The context passed to each page. Its requests and timers are cancelled when the user navigates away.
 
 import { request } from "./api.js";
-import { fill, h } from "./dom.js";
+import { fill, h, visible } from "./dom.js";
 
 export class View {
   #ended = new AbortController();
@@ -18,7 +18,7 @@ export class View {
 
   /** Render the page: its title, the elements beside and above the title, and its content. */
   show({ title, beside, above }, ...children) {
-    document.title = `${title} · Raylog`;
+    document.title = `${visible(title)} · Raylog`;
     const heading = h("h1", { tabindex: "-1" }, title);
     fill(this.main, h("header", { class: "page" }, h("div", {}, above, heading), beside && h("div", { class: "beside" }, beside)),
       this.trouble, ...children);
@@ -58,7 +58,7 @@ export class View {
     if (error) this.#errors.set(source, error.message);
     else this.#errors.delete(source);
     const [first] = this.#errors.values();
-    if (this.trouble.textContent !== (first ?? "")) this.trouble.textContent = first ?? "";
+    if (this.trouble.textContent !== visible(first ?? "")) fill(this.trouble, first);
     this.trouble.hidden = !first;
   }
 

@@ -4,7 +4,7 @@ import { stream } from "../lib/api.js";
 import { bytesOf, whole } from "../lib/content.js";
 import { saveInUrl, search } from "../lib/controls.js";
 import { fill, h } from "../lib/dom.js";
-import { number, timestamp } from "../lib/format.js";
+import { number, timeHeading, timestamp } from "../lib/format.js";
 import { table } from "../lib/table.js";
 
 const MISSING = "The audit log is disabled, or you may not read it. It needs the broker setting raylog.audit.enable, and Read permission on the topic __raylog_audit.";
@@ -59,7 +59,7 @@ export function show(view) {
 function eventTable(rows) {
   const twoLines = (first, second) => [h("span", { class: "breaks" }, first), h("div", { class: "soft" }, h("span", { class: "breaks" }, second))];
   return table({ label: "Audit log", rows, below: (row) => row.json, columns: [
-    { title: "Time", wide: true, cell: (row) => h("span", { class: "soft" }, timestamp(Date.parse(row.time))) },
+    { title: timeHeading(), wide: true, cell: (row) => h("span", { class: "soft" }, timestamp(Date.parse(row.time))) },
     { title: "Action", cell: (row) => twoLines(h("strong", {}, row.action), `${row.resource.type} ${row.resource.name}`) },
     { title: "Client", wide: true, cell: (row) => twoLines(row.principal ?? "–", row.client?.host ?? "") },
     { title: "Result", cell: result },

@@ -22,7 +22,7 @@ export function show(view) {
 
   const paint = (found) => {
     again.disabled = found.is_looking;
-    again.textContent = found.is_looking ? "Checking…" : "Check again";
+    fill(again, found.is_looking ? "Checking…" : "Check again");
     if (found.at_ms === null) {
       fill(state, h("p", { class: "waits" }, "Sampling the cluster twice, a few seconds apart."));
       return;

@@ -26,7 +26,7 @@ export function show(view) {
 
   const refresh = view.live(REFRESH_S, async () => {
     const found = await view.request("GET", "/groups", { query: chosen });
-    count.textContent = chosen.search ? `${counted(found.total, "group")} matching “${chosen.search}”` : counted(found.total, "group");
+    fill(count, chosen.search ? `${counted(found.total, "group")} matching “${chosen.search}”` : counted(found.total, "group"));
     fill(list, table({
       label: "Groups", rows: found.rows, sorted: { ...chosen, sort: (order, down) => change({ order, down, from: 0 }) },
       empty: chosen.search ? "No groups match your search." : "No groups yet. Start a consumer with a group.id to create one.",

@@ -21,7 +21,7 @@ export function show(view) {
 
   const refresh = view.live(REFRESH_S, async () => {
     const found = await view.request("GET", "/producers", { query: chosen });
-    count.textContent = `${counted(found.total, "producer")} active in the last few seconds. Each gateway reports its busiest producers.`;
+    fill(count, `${counted(found.total, "producer")} active in the last few seconds. Each gateway reports its busiest producers.`);
     fill(list, table({ label: "Producers", rows: found.rows, below: helps, empty: chosen.search ? "No client id or address matches your search." : "No records were produced in the last few seconds.", columns: [
       { title: "Client id", cell: (row) => [h("strong", { class: "breaks" }, row.client_id || "none"), h("div", { class: "soft" }, `${row.host}, ${software(row)}`)] },
       { title: "Writes to", wide: true, cell: (row) => row.topic && h("span", { class: "breaks" }, link(to("topics", row.topic), row.topic)) },

@@ -1,13 +1,13 @@
 // The records page: browse, search, tail and produce a topic's records.
 
-import { saveInUrl, search, segments } from "../lib/controls.js";
-import { fill, h, link, to } from "../lib/dom.js";
+import { nameField, saveInUrl, search, segments } from "../lib/controls.js";
+import { fill, h, link, to, unseen } from "../lib/dom.js";
 import { bytes, timestamp } from "../lib/format.js";
 import { table } from "../lib/table.js";
 import { RecordList } from "./records/list.js";
 import { write } from "./records/write.js";
 
-const FILTERS = ["text", "order", "partition", "since", "offset"];
+const FILTERS = ["text", "where", "order", "partition", "since", "offset"];
 const AGES = [["", "Any time"], ["10", "Last 10 minutes"], ["60", "Last hour"], ["1440", "Last day"], ["10080", "Last week"],
   ["time", "Since…"]];
 const MINUTE_MS = 60000;
@@ -24,7 +24,7 @@ export async function show(view) {
   };
   const { partition, offset } = positionFilters(filters, change);
   const live = h("button", { type: "button", class: "live", "aria-pressed": "false", hidden: filters.order === "oldest",
-    title: "Show records as they showCurrentPage", onclick: () => {
+    title: "Show records as they arrive", onclick: () => {
       records.follows = !records.follows;
       live.setAttribute("aria-pressed", String(records.follows));
     } }, "Live");
@@ -36,13 +36,22 @@ export async function show(view) {
     h("a", { class: "button", href: to("topics", topic) }, "Topic"),
     h("button", { type: "button", class: "primary", onclick: () => write(view, topic, () => records.begin()) }, "Produce a record"),
   ] },
-  h("div", { class: "tools" }, search("Search keys, values and headers", filters.text, (text) => change({ text })), order,
+  h("div", { class: "tools" }, search("Search keys, values and headers", filters.text, (text) => change({ text })),
+    fieldFilter(filters, change), order,
     partition, offset, timeFilter(filters, change), live),
   records.progress, records.element);
   records.begin();
   const partitions = await view.request("GET", to("records", topic, "partitions"));
   partition.append(...partitions.map((value) => h("option", { value }, `Partition ${value}`)));
   partition.value = filters.partition;
+}
+
+/** Create the filter on fields. It applies on Enter, because a half-typed filter is invalid. */
+function fieldFilter(filters, change) {
+  const input = nameField({ placeholder: "Filter by field: value.user.id = 42", value: filters.where,
+    title: "Compare fields with =, !=, <, <=, >, >= or contains, and join conditions with 'and'. Press Enter to apply.",
+    onchange: () => change({ where: input.value.trim() }) });
+  return h("label", { class: "search where" }, unseen("Filter by field"), input);
 }
 
 /** Create the partition and start offset filters. */

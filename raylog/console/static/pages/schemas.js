@@ -33,7 +33,7 @@ export function show(view) {
     }
     if (own !== chosen) return;  // a newer query has replaced this one
     if (own.from && !found.rows.length) return change({ from: 0 });
-    count.textContent = counted(found.total, "subject") + (own.search && ` matching “${own.search}”`);
+    fill(count, counted(found.total, "subject") + (own.search && ` matching “${own.search}”`));
     fill(list, subjectTable(found.rows, own.search),
       pager({ from: own.from, size: found.rows_max, total: found.total, go: (from) => change({ from }) }));
   });

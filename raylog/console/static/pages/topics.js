@@ -34,7 +34,7 @@ export function show(view) {
   ] }, h("div", { class: "row" }, count, h("label", { class: "check" }, internal, "Show internal topics")), list);
 
   const draw = (found) => {
-    count.textContent = counted(found.total, "topic") + (chosen.search && ` matching “${chosen.search}”`);
+    fill(count, counted(found.total, "topic") + (chosen.search && ` matching “${chosen.search}”`));
     const sort = (order, down) => change({ order, down: down || "", from: 0 });
     fill(list, topicTable(found.rows, { order: chosen.order, down: Boolean(chosen.down), sort }, chosen.search),
       pager({ from: chosen.from, size: found.rows_max, total: found.total, go: (from) => change({ from }) }));

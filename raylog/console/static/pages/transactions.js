@@ -27,7 +27,7 @@ export function show(view) {
 
   const refresh = view.live(REFRESH_S, async () => {
     const found = await view.request("GET", "/transactions", { query: { ...chosen, all: chosen.all || "" } });
-    count.textContent = chosen.all ? counted(found.total, "transactional id") : `${counted(found.total, "open transaction")}. Consumers with read_committed do not read past them.`;
+    fill(count, chosen.all ? counted(found.total, "transactional id") : `${counted(found.total, "open transaction")}. Consumers with read_committed do not read past them.`);
     fill(list, table({ label: "Transactions", rows: found.rows, empty: chosen.search ? "No transactional ids match your search." : "No transaction is open.", columns: [
       { title: "Transactional id", cell: (row) => h("strong", { class: "breaks" }, row.transactional_id) },
       { title: "State", wide: true, cell: (row) => h("span", { class: `tag ${row.open_s > LONG_S ? "bad" : ""}` }, STATES[row.state] ?? row.state) },

@@ -18,7 +18,7 @@ export function show(view) {
 
   const refresh = view.live(REFRESH_S, async () => {
     const found = await view.request("GET", "/users");
-    message.textContent = found.acls_error || `${counted(found.users.length, "user")}. Super users have full access regardless of these ACLs.`;
+    fill(message, found.acls_error || `${counted(found.users.length, "user")}. Super users have full access regardless of these ACLs.`);
     fill(list, table({ label: "Users", rows: found.users, empty: "There are no users yet.", columns: [
       { title: "User", cell: (row) => h("strong", { class: "breaks" }, row.user === "*" ? "all users" : row.user) },
       { title: "Credentials", wide: true, cell: (row) => h("span", { class: "soft" }, row.mechanisms.length ? "password" : "–") },

@@ -22,7 +22,7 @@ export function show(view) {
   const refresh = view.live(REFRESH_S, async () => {
     const found = await view.request("GET", "/zones", { query: chosen });
     const bound = found.rows.some(isGuess) ? "up to " : "";
-    total.textContent = `At the rate of the last minute, this traffic between zones costs ${bound}${dollars(found.dollars)} a month.`;
+    fill(total, `At the rate of the last minute, this traffic between zones costs ${bound}${dollars(found.dollars)} a month.`);
     fill(list, table({ label: "Traffic between zones", rows: found.rows, below: remedy, empty: chosen.search ? "No client id or topic matches." : "No records have crossed zones in the last minute.", columns: [
       { title: "Client id", cell: (row) => row.client_id === null ? h("span", { class: "soft" }, "other clients") : h("strong", { class: "breaks" }, row.client_id || "none") },
       { title: "Topic", cell: (row) => row.topic && h("span", { class: "breaks" }, link(to("topics", row.topic), row.topic)) },

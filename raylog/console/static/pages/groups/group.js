@@ -36,10 +36,12 @@ export function showGroup(view, name) {
   const draw = () => {
     const behind = found.offsets.reduce((sum, row) => sum + (row.lag ?? 0), 0);
     const oldest = Math.max(0, ...found.offsets.map((row) => row.lag_seconds ?? 0));
+    const reasons = [...found.reasons, found.letters?.error].filter(Boolean);
     fill(state, h("p", { class: health(found, behind) }, h("strong", {}, found.verdict)),
-      found.reasons.length > 0 && h("ul", { class: "advice" }, found.reasons.map((reason) => h("li", {}, reason))));
+      reasons.length > 0 && h("ul", { class: "advice" }, reasons.map((reason) => h("li", {}, reason))));
     fill(figures, figure(number(behind), "records behind"), figure(behind ? age(oldest) : "–", "time lag"),
-      figure(rate(found.read_rate), "read"), figure(rate(found.write_rate), "written"), figure(number(found.members.length), found.members.length === 1 ? "consumer" : "consumers"));
+      figure(rate(found.read_rate), "read"), figure(rate(found.write_rate), "written"), figure(number(found.members.length), found.members.length === 1 ? "consumer" : "consumers"),
+      found.letters && lettersFigure(name, found.letters));
     const readers = new Map(found.members.flatMap((member) => member.partitions.map((place) => [`${place.topic}:${place.partition}`, member])));
     const rows = found.offsets.toSorted((one, other) => (other.lag ?? 0) - (one.lag ?? 0));
     fill(partitions, head("Partitions by lag"), table({
@@ -66,7 +68,18 @@ export function showGroup(view, name) {
   });
 }
 
+function lettersFigure(name, { count, are_all }) {
+  const shown = are_all ? number(count) : count ? `${number(count)}+` : "–";
+  return figure(shown, link(to("groups", name, "letters"), are_all && count === 1 ? "pending dead letter" : "pending dead letters"));
+}
+
 function health(found, behind) {
+  if (found.letters?.count) return "bad";
+  const own = lagHealth(found, behind);
+  return own === "good" && found.letters?.are_all === false ? "waits" : own;
+}
+
+function lagHealth(found, behind) {
   if (!behind || found.keeps_up) return "good";
   if (!found.members.length) return "bad";
   if (found.read_rate === null) return "waits";

@@ -48,7 +48,7 @@ export function showLetters(view, name) {
             onchange: (event) => choose(`${row.partition}:${row.offset}`, event.target.checked) }) },
           { title: "Record", cell: (row) => h("span", { class: "breaks" }, link(to("records", row.topic), row.topic), h("span", { class: "faint" }, ` ${row.of.join(":")}`)) },
           { title: "Value", wide: true, cell: (row) => h("span", { class: "breaks" }, preview(row.value)) },
-          { title: "Reason", cell: (row) => h("span", { class: "breaks" }, row.reason) },
+          { title: "Reason", cell: (row) => h("span", { class: "breaks lines" }, row.reason) },
           { title: "Deliveries", number: true, wide: true, cell: (row) => number(row.deliveries) },
         ] }), !found.are_all && h("p", { class: "faint small" }, "The list is truncated. More dead letters are pending."));
     } catch (error) {

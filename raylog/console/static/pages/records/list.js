@@ -2,11 +2,12 @@
 
 import { stream } from "../../lib/api.js";
 import { fill, h } from "../../lib/dom.js";
-import { counted, number } from "../../lib/format.js";
-import { recordRow } from "./row.js";
+import { counted, number, timeHeading } from "../../lib/format.js";
+import { recordRow, showTransaction } from "./row.js";
 
 const PROGRESS_DELAY_MS = 400;
 const FOLLOW_EVERY_S = 1.5;
+const TRANSACTIONS_EVERY_S = 3;
 const FOLLOWED_MAX = 200;
 const ROWS_MAX = 500;
 
@@ -25,15 +26,19 @@ export class RecordList {
     this.view = view;
     this.path = path;
     this.filters = filters;
-    this.element = h("section", { class: "card list" }, this.#undecoded, this.#rows, this.#below);
+    this.element = h("section", { class: "card list" }, this.#undecoded,
+      h("div", { class: "record-headings" }, [timeHeading(), "Partition:offset", "Key", "Value"].map((title) => h("span", {}, title))),
+      this.#rows, this.#below);
     this.progress = h("div", { class: "progress", role: "status", hidden: true });
     view.live(FOLLOW_EVERY_S, () => this.#follow());
+    view.live(TRANSACTIONS_EVERY_S, () => this.#updateOpenTransactions());
   }
 
   /** Reload the list with the current filters. */
   begin() {
     this.#rows.replaceChildren();
     this.#undecoded.hidden = true;
+    this.#end = "";
     this.#read("");
   }
 
@@ -64,20 +69,21 @@ export class RecordList {
   async *#records(query, signal = this.view.signal) {
     const either = AbortSignal.any([signal, this.view.signal]);
     for await (const part of stream("GET", this.path, { query, signal: either })) {
-      const failed = part.records.find((record) => record.schema_error);
-      if (failed) fill(this.#undecoded, `Records are shown without decoding. ${failed.schema_error}`).hidden = false;
+      const failed = [part, ...part.records].find((each) => each.schema_error);
+      if (failed) fill(this.#undecoded, `Records are shown and searched without decoding. ${failed.schema_error}`).hidden = false;
       yield { ...part, rows: part.records.map((record) => recordRow(this.view, this.path, record)) };
     }
   }
 
   #more(next) {
-    const { text, order } = this.filters;
+    const { text, where, order } = this.filters;
+    const isSearch = text || where;
     if (next) {
-      const what = text ? "Continue searching" : order === "oldest" ? "Newer records" : "Older records";
+      const what = isSearch ? "Continue searching" : order === "oldest" ? "Newer records" : "Older records";
       return h("button", { type: "button", onclick: () => this.#read(next) }, what);
     }
     if (this.#rows.childElementCount) return null;
-    return h("p", { class: "soft" }, text ? "No records match your search." : "No records found.");
+    return h("p", { class: "soft" }, isSearch ? "No records match your search." : "No records found.");
   }
 
   #showProgress(part, own) {
@@ -86,6 +92,14 @@ export class RecordList {
       h("span", {}, `${number(part.read)} of ${counted(part.total, "record")} read, ${number(found)} found`),
       h("button", { type: "button", class: "small", onclick: () => own.abort() }, "Stop"));
     this.progress.hidden = false;
+  }
+
+  async #updateOpenTransactions() {
+    const rows = [...this.#rows.querySelectorAll('[data-transaction="open"]')].slice(0, ROWS_MAX);
+    if (!rows.length) return;
+    const records = rows.map((row) => row.dataset.place.split(":").map(Number));
+    const states = await this.view.request("POST", `${this.path}/transactions`, { body: { records } });
+    rows.forEach((row, index) => states[index] !== "open" && showTransaction(row, states[index]));
   }
 
   async #follow() {

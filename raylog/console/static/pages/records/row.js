@@ -8,9 +8,16 @@ import { bytes, timestamp, number } from "../../lib/format.js";
 import { SCHEMA_TYPES } from "../../lib/schemas.js";
 
 const KEPT_MS = 10000;
+/** The tag and the explanation for each state of a record's transaction. Committed records are not marked. */
+const TRANSACTIONS = new Map([
+  ["aborted", ["Aborted", "This record's transaction was aborted. Consumers with read_committed skip the record."]],
+  ["open", ["Open transaction", "This record's transaction is still open, and may be aborted. Consumers with read_committed wait for it."]],
+  ["unknown", ["Outcome unknown", "This record belongs to a transaction whose outcome could not be determined. Reload the page to try again."]],
+]);
 
 export function recordRow(view, path, record) {
   const body = h("div", { class: "body" });
+  const place = `${record.partition}:${record.offset}`;
   const open = async () => {
     if (!element.open || body.childElementCount) return;
     fill(body, h("p", { class: "soft" }, "Loading…"));
@@ -22,13 +29,23 @@ export function recordRow(view, path, record) {
       fill(body, h("p", { class: "trouble" }, error.message));
     }
   };
-  const element = h("details", { class: "record", ontoggle: open }, h("summary", {},
+  const element = h("details", { class: "record", "data-place": place, ontoggle: open }, h("summary", {},
     h("time", {}, timestamp(record.time)),
-    h("span", { class: "place", title: "Partition and offset" }, `${record.partition}:${record.offset}`),
+    h("span", { class: "place", title: "Partition and offset" }, place),
     h("span", { class: "key-text" }, preview(readable(record.key))),
-    h("span", { class: "value-text" }, schemaTag(record.value),
-      record.is_broken ? "Cannot be decompressed" : preview(readable(record.value)))), body);
+    h("span", { class: "value-text" }, h("span", { class: "transaction-tag" }), schemaTag(record.value),
+      record.is_broken ? "Cannot be decompressed" : preview(readable(record.value)))),
+  h("p", { class: "transaction-note" }), body);
+  showTransaction(element, record.transaction);
   return element;
+}
+
+/** Mark a row with the state of its record's transaction. */
+export function showTransaction(row, state) {
+  const [tag, explanation] = TRANSACTIONS.get(state) ?? [];
+  row.dataset.transaction = state ?? "";
+  fill(row.querySelector(".transaction-tag"), tag && h("span", { class: state === "aborted" ? "tag bad" : "tag pending", title: explanation }, tag));
+  fill(row.querySelector(".transaction-note"), explanation);
 }
 
 function readable(content) {
@@ -54,7 +71,7 @@ function all(record) {
     fill(text, whole(shown.value));
     fill(fields, schemas.map(([name, schema]) => [h("dt", {}, name), h("dd", {}, schemaName(schema))]),
       [["Key", shown.key], ...headers].map(([name, content]) =>
-        [h("dt", {}, name), h("dd", {}, h("code", {}, content ? plain(content) : "null"))]));
+        [h("dt", {}, name), h("dd", {}, h("code", { class: "lines" }, content ? plain(content) : "null"))]));
   };
   draw(true);
   return [

@@ -60,7 +60,7 @@ function changes({ lines, is_coarse, is_cut }, base, version) {
     is_coarse && h("p", { class: "soft" }, "These versions are too large to compare exactly, so unchanged lines may appear as changed."),
     is_cut && h("p", { class: "soft" }, `Only the first ${number(lines.length)} lines are shown.`),
     lines.length
-      ? h("pre", { class: "diff", tabindex: "0" }, lines.map((line) => h("span", { class: LINE_CLASSES[line[0]] }, line)))
+      ? h("pre", { class: "diff", tabindex: "0" }, lines.map((line) => h("span", { class: `lines ${LINE_CLASSES[line[0]] ?? ""}` }, line)))
       : h("p", { class: "empty" }, "No differences."),
   ];
 }

@@ -25,7 +25,7 @@ export function partitionsCard(view, path) {
   const leader = (row) => (row.leader === null ? h("span", { class: "tag bad" }, "no leader") : `${row.leader}`);
   const draw = () => fill(element, head("Partitions"), table({
     label: "Partitions", rows: rows.slice(from, from + ROWS),
-    below: (row) => reasons.has(row.partition) && h("p", { class: "reason" }, reasons.get(row.partition)),
+    below: (row) => reasons.has(row.partition) && h("p", { class: "reason lines" }, reasons.get(row.partition)),
     columns: [
       { title: "Partition", cell: (row) => `${row.partition}` },
       { title: "Node", cell: leader },

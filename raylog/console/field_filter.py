@@ -1,0 +1,128 @@
+"""Parses and applies filters on the fields of keys and values, such as ``value.total > 10 and key = ann``.
+
+A filter is only ever compared with records, never evaluated as code. Numbers are compared as decimals, so 64-bit
+integers are exact.
+"""
+
+import json
+import operator
+import re
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from decimal import Decimal
+from typing import Any, Final, NamedTuple
+
+from raylog.client.decoding import Part
+from raylog.model.errors import InvalidError
+
+_QUOTED: Final = r'"(?:[^"\\]|\\.)*"'
+_NAME: Final = rf'(?:{_QUOTED}|[^\s."\[\]=!<>]+)'
+_STEP: Final = re.compile(rf"\[(\d{{1,9}})\]|({_NAME})")
+_CONDITION: Final = re.compile(
+    rf"(?P<path>{_NAME}(?:\.{_NAME}|\[\d{{1,9}}\])*)(?P<operator>\s*(?:[=!<>]=|[=<>])\s*|\s+contains\s+)"
+    rf"""(?P<literal>{_QUOTED}|[^\s"'=!<>][^\s"]*)(?:\s+and\s+|\Z)""",
+    re.IGNORECASE,
+)
+_NUMBER: Final = re.compile(r"-?(?:0|[1-9][0-9]*)(?:\.[0-9]+)?(?:[eE][+-]?[0-9]{1,9})?")
+_CONSTANTS: Final = {"true": True, "false": False, "null": None}
+_COMPARISONS: Final[Mapping[str, Callable[[Any, Any], bool]]] = {
+    "=": operator.eq,
+    "==": operator.eq,
+    "<": operator.lt,
+    "<=": operator.le,
+    ">": operator.gt,
+    ">=": operator.ge,
+}
+_JSON: Final = json.JSONDecoder(parse_int=Decimal, parse_float=Decimal)
+
+
+class Condition(NamedTuple):
+    """A comparison of one field with a literal."""
+
+    part: Part
+    path: tuple[str | int, ...]
+    """The field names and list indexes that lead to the field."""
+    operator: str
+    literal: str
+    is_quoted: bool
+
+    def holds_for(self, document: object) -> bool:
+        """Return whether the condition holds for a key or value that ``document_of`` has parsed.
+
+        A list satisfies it if any item does, and a missing field counts as null. ``!=`` is the negation of ``=``.
+        """
+        fields = _fields_at(document, self.path)
+        if self.operator == "!=":
+            return not any(self._compares("=", field) for field in fields)
+        return any(self._compares(self.operator, field) for field in fields)
+
+    def _compares(self, name: str, field: object) -> bool:
+        if name == "contains":
+            return isinstance(field, str | Decimal) and self.literal.lower() in str(field).lower()
+        compare = _COMPARISONS[name]
+        if not self.is_quoted and self.literal in _CONSTANTS:
+            return compare is operator.eq and field is _CONSTANTS[self.literal]
+        is_number = _NUMBER.fullmatch(self.literal) is not None
+        if isinstance(field, Decimal):
+            return is_number and compare(field, Decimal(self.literal))
+        if not isinstance(field, str):
+            return False
+        if is_number and not self.is_quoted:  # Protobuf's 64-bit integers and Avro's decimals are decoded as strings
+            return _NUMBER.fullmatch(field) is not None and compare(Decimal(field), Decimal(self.literal))
+        return compare(field, self.literal)
+
+
+def parse_filter(text: str) -> tuple[Condition, ...]:
+    """Parse conditions that are joined by ``and``. Raises InvalidError if the filter is malformed."""
+    conditions: list[Condition] = []
+    rest = text.strip()
+    while rest:
+        found = _CONDITION.match(rest)
+        if found is None:
+            raise InvalidError(
+                f"The filter is invalid at '{rest}': write conditions such as value.user.id = 42 or key = \"a b\", "
+                "with =, !=, <, <=, >, >= or contains, and join them with 'and'."
+            )
+        path: list[str | int] = [int(index) if index else _text(name) for index, name in _STEP.findall(found["path"])]
+        conditions.append(
+            Condition(
+                part="key" if path[0] == "key" else "value",
+                path=tuple(path[1:] if path[0] in ("key", "value") else path),
+                operator=found["operator"].strip().lower(),
+                literal=_text(found["literal"]),
+                is_quoted=found["literal"].startswith('"'),
+            )
+        )
+        rest = rest[found.end() :]
+    return tuple(conditions)
+
+
+def document_of(text: str) -> object:
+    """Parse a key or value for ``Condition.holds_for``. Text that is not JSON counts as one string."""
+    with suppress(ValueError, ArithmeticError, RecursionError):
+        return _JSON.decode(text)
+    return text
+
+
+def _text(token: str) -> str:
+    try:
+        return str(json.loads(token)) if token.startswith('"') else token
+    except ValueError:
+        raise InvalidError(f"The filter is invalid at '{token}': use JSON's escapes in quoted text.") from None
+
+
+def _fields_at(document: object, path: tuple[str | int, ...]) -> list[object]:
+    """Return the values at a path. A list stands for all of its items, unless the path selects one by index."""
+    fields = [document]
+    for step in path:
+        if isinstance(step, int):
+            fields = [each[step] if isinstance(each, list) and step < len(each) else None for each in fields]
+        else:
+            fields = [each.get(step) if isinstance(each, dict) else None for each in _items(fields)]
+    return _items(fields)
+
+
+def _items(values: list[object]) -> list[object]:
+    while any(isinstance(each, list) for each in values):
+        values = [item for each in values for item in (each if isinstance(each, list) else [each])]
+    return values

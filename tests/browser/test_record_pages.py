@@ -1,0 +1,147 @@
+"""Transaction marks, field filters, producing with a schema, escapes and pending dead letters."""
+
+import json
+from urllib.parse import quote
+
+import pytest
+
+from tests.browser.chromium import DESKTOP, PHONE, started
+from tests.browser.test_console_pages import NAMELESS, _press, _type
+from tests.browser.test_schema_pages import shows
+from tests.harness.built_in_registry import running_registry
+from tests.harness.console import Browser, running_console
+from tests.harness.console_groups import share_group_with_letters
+from tests.harness.transactions import transactional
+
+ID = 4611686018427387914
+ODD, ESCAPED = "a\u202eb\x1b[31m\n", r"a\u202eb\u001b[31m\u000a"
+FIELDS = [{"name": "id", "type": "long"}, {"name": "note", "type": "string"}]
+TAGS = "[...document.querySelectorAll('.transaction-tag')].map((tag) => tag.textContent).join()"
+
+
+@pytest.fixture(scope="module")
+def console(tmp_path_factory):
+    with (
+        running_registry(tmp_path_factory.mktemp("cluster")) as registry,
+        running_console(registry.cluster.bootstrap) as address,
+    ):
+        registry.register("orders-value", {"type": "record", "name": "Order", "fields": FIELDS})
+        registry.register("proto", 'syntax = "proto3"; message A {} message B { int64 id = 1; }', schemaType="PROTOBUF")
+        browser = Browser(address)
+        browser.session()
+        for name in ("orders", "output"):
+            browser.ask("POST", "/topics", {"name": name, "partitions": 1})
+        yield address, registry.cluster.bootstrap
+
+
+@pytest.fixture
+def check(request):
+    async def check_page(page, name):
+        if folder := request.config.getoption("--screenshots"):
+            (folder / f"records-{name}.png").write_bytes(await page.picture(is_whole=False))
+        assert await page.run("document.documentElement.scrollWidth - innerWidth") <= 0
+        assert "\u202e" not in await page.run("document.title + document.body.innerText")
+        assert await page.run(NAMELESS) == []
+        assert [error for error in page.errors if "400 (Bad Request)" not in error] == []
+
+    return check_page
+
+
+async def submit(page):
+    await page.run("document.querySelector('dialog form').requestSubmit()")
+
+
+async def test_records_are_produced_with_a_schema_filtered_and_copied(console, tmp_path, check):
+    value = {"id": ID, "note": ODD}
+    async with started(tmp_path / "browser") as browser:
+        page = await browser.open(f"{console[0]}/records/orders")
+        await shows(page, ".below", "No records found.")
+        await _press(page, "Produce a record")
+        await shows(page, "dialog", "encoded with version 1 (Avro)")
+        await _type(page, "dialog textarea", '{"id": "x", "note": ""}')
+        await submit(page)
+        await shows(page, "dialog .trouble", "the field 'id' must be a 64-bit integer.")
+        await check(page, "produce")
+        await _type(page, "dialog textarea", json.dumps(value))
+        await submit(page)
+        await shows(page, ".records", r'"note": "a\u202eb')
+
+        await _press(page, "Produce a record")
+        await shows(page, "dialog", "(Avro)")
+        subject = "document.querySelector('[name=value-subject]')"
+        await page.run(f"{subject}.value = 'proto'; {subject}.dispatchEvent(new Event('change'))")
+        await shows(page, "dialog", "(Protobuf)")
+        await page.run("document.querySelector('[name=value-message]').value = 'B'")
+        await _type(page, "dialog textarea", f'{{"id": {ID + 1}}}')
+        await check(page, "produce-protobuf")
+        await submit(page)
+        await shows(page, ".records", f'Protobuf{{"id": "{ID + 1}"}}')
+
+        await _type(page, ".where input", f"value.id = {ID}")
+        await page.run("document.querySelector('.where input').blur()")
+        await page.wait_for(
+            "[...document.querySelectorAll('.value-text .tag')].map((tag) => tag.textContent) == 'Avro'"
+        )
+        await page.run("document.querySelector('.record summary').click()")
+        await shows(page, ".record pre", f'{{\n  "id": {ID},')
+        await check(page, "filtered")
+        await page.run("navigator.clipboard.writeText = (text) => { window.copied = text; }")
+        await _press(page, "Copy")
+        assert "\u202e" in await page.run("copied")
+        assert json.loads(await page.run("copied")) == value
+
+
+async def test_marks_follow_transactions_to_their_end(console, tmp_path, check):
+    address, bootstrap = console
+    producer = transactional(bootstrap, **{"transaction.timeout.ms": 600_000})
+
+    def begin(value):
+        producer.begin_transaction()
+        producer.produce("output", value, key="key")
+        assert producer.flush(30) == 0
+
+    for value, end in (("first try", producer.abort_transaction), ("second try", producer.commit_transaction)):
+        begin(value)
+        end(30)
+    async with started(tmp_path / "browser") as browser:
+        page = await browser.open(f"{address}/records/output", size=DESKTOP)
+        await page.wait_for(f"document.querySelector('.record') && {TAGS} === ',Aborted'")
+        await _press(page, "Live")
+        begin("in progress")
+        await page.wait_for(f"{TAGS} === 'Open transaction,,Aborted'")
+        await page.run("document.querySelectorAll('.record summary')[2].click()")
+        await shows(page, ".record[open] pre", "first try")
+        await check(page, "transactions")
+        producer.abort_transaction(30)
+        await page.wait_for(f"{TAGS} === 'Aborted,,Aborted'")
+
+        page = await browser.open("about:blank", size=PHONE)
+        await page.ask("Emulation.setTimezoneOverride", timezoneId="Asia/Tokyo")
+        await page.ask("Page.navigate", url=f"{address}/records/output")
+        await shows(page, ".records", "first try")
+        await shows(page, ".record-headings", "Time (Asia/Tokyo)Partition:offsetKeyValue")
+        await check(page, "phone")
+
+
+@pytest.fixture
+def odd_group(console):
+    with share_group_with_letters(console[1], ODD, "output", "dlq.output"):
+        yield
+
+
+@pytest.mark.usefixtures("odd_group")
+async def test_a_groups_name_is_escaped_and_its_dead_letters_are_counted(console, tmp_path, check):
+    async with started(tmp_path / "browser") as browser:
+        page = await browser.open(f"{console[0]}/groups")
+        await shows(page, "tbody", ESCAPED)
+        await page.run("document.querySelector('tbody a').click()")
+        await shows(page, ".state p.bad", "3 dead letters are pending.")
+        await shows(page, ".figures", "3pending dead letters")
+        assert await page.run("[location.pathname, document.querySelector('h1').textContent]") == [
+            f"/groups/{quote(ODD)}",
+            ESCAPED,
+        ]
+        await check(page, "group")
+        await _press(page, "Delete")
+        await _type(page, "dialog input", ESCAPED)
+        assert await page.run("document.querySelector('dialog form').checkValidity()")

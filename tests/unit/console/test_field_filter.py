@@ -1,0 +1,78 @@
+"""Filters on the fields of keys and values."""
+
+import pytest
+
+from raylog.console.field_filter import parse_filter
+from raylog.console.record_reader import Found, Wanted, records_in
+from raylog.console.search_decoder import SearchDecoder
+from raylog.model.errors import InvalidError
+from raylog.protocol.records import Record, encode_batch
+from raylog.registry.schema import AVRO, Resolved
+
+VALUE = b"""{"id": 4611686018427387914, "proto_id": "4611686018427387914", "price": 0.10, "paid": true, "none": null,
+"user": {"name": "Ann and Bo", "a.b": 1}, "items": [{"sku": "a"}, {"sku": "b"}], "tags": [], "key": 7, "zip": "01"}"""
+
+
+def matches(where: str, value: bytes | None = VALUE) -> bool:
+    found = [Found(0, Record(key=b"ann", value=value))]
+    return bool(Wanted(conditions=parse_filter(where)).select_matches(1, found).rows)
+
+
+@pytest.mark.parametrize(
+    ("holds", "fails"),
+    [
+        ("id = 4611686018427387914", "id = 4611686018427387915"),
+        ("value.id>4611686018427387913", "value.id>4611686018427387914"),
+        ("proto_id <= 4611686018427387914", "proto_id <= 4611686018427387913"),
+        ('proto_id == "4611686018427387914"', "proto_id > 5e18"),
+        ("price = 0.1", "price != 0.1"),
+        ("paid = true", "paid = 1"),
+        ("none = null", 'none = "null"'),
+        ("missing.inner = null", "missing < 1"),
+        ('user.name = "Ann and Bo" AND key = ann', 'user.name = "Ann and Bo" and key = Ann'),
+        ("user.name contains BO", "user contains Bo"),
+        ('user."a.b" = 1', "user.a.b = 1"),
+        ("items.sku = b", "items.sku != b"),
+        ("items[1].sku = b", "items[0].sku = b"),
+        ("tags != a", "items[2].sku = b"),
+        ("value.key = 7", "key = 7"),
+        ("zip = 01", "zip = 1"),
+        ("user.name < B", "id < B"),
+        ("id != __import__('os')", "__class__.__name__ = dict"),
+    ],
+)
+def test_conditions(holds: str, fails: str) -> None:
+    assert matches(holds)
+    assert not matches(fails)
+
+
+def test_values_that_are_not_json_objects() -> None:
+    assert matches("value = null", None)
+    assert matches("value contains 1e9", b"1e99999999999999999999999")
+    assert matches("a = null", b"[" * 100_000)
+    assert not matches("a != 1", b"\xff")
+
+
+@pytest.mark.parametrize(
+    "where",
+    ["id", "id =", "= 1", "a..b = 1", "a = b c", "a = 1 and", "a = 1 or b = 2", 'a = "b', r'a = "\x"', "a = 'b'"],
+)
+def test_a_malformed_filter_is_explained(where: str) -> None:
+    with pytest.raises(InvalidError, match="The filter is invalid at"):
+        parse_filter(where)
+
+
+@pytest.mark.parametrize(
+    "encoded",
+    [
+        Record(key=b"\0\0\0\0\1\xf6\x01"),
+        Record(key=b"k" * 200, value=b"\0\0\0\0\1\xf6\x01", timestamp_ms=1 << 40),
+        Record(value=b"\xf6\x01", headers=(("__value_schema_id", b"\0\0\0\0\1"),)),
+    ],
+)
+def test_a_search_skips_only_batches_without_schema_ids(encoded: Record) -> None:
+    wanted, decoder = Wanted(text="123"), SearchDecoder(lambda _: Resolved(AVRO, '"long"'))
+    plain = [Record(key=b"", value=b"hay" * 50), Record()]
+    assert records_in(0, encode_batch(plain), 0, 9, wanted.batch_filter(decoder))[0] == []
+    found, _ = records_in(0, encode_batch([*plain, encoded]), 0, 9, wanted.batch_filter(decoder))
+    assert len(wanted.select_matches(3, found, decoder).rows) == 1
