@@ -85,7 +85,7 @@ class GatewayMetrics:
         self.connections = gauge("raylog_gateway_connections", "Open client connections.")
         self.waiting_producers = gauge(
             "raylog_gateway_waiting_producers",
-            "Producers whose throughput is limited by their own settings: see docs/clients.md.",
+            "Producers whose throughput is limited by their own settings. 'raylog doctor' names the settings.",
         )
         self.producer_wait_s = counter(
             "raylog_gateway_producer_wait_seconds",

@@ -56,7 +56,11 @@ def load_build(folder: Path) -> Manifest:
     UnavailableError if the build is missing, has failed, cannot be loaded or does not match the current source
     files."""
     if not os.path.exists(folder / MANIFEST):
-        raise UnavailableError("no modules were compiled for this Python; see docs/getting-started/installation.md")
+        raise UnavailableError(
+            "no modules were compiled for this Python; run 'make compile' in a checkout, or "
+            "'HATCH_BUILD_HOOKS_ENABLE=1 pip install --force-reinstall --no-deps --no-cache-dir SOURCE' with Raylog's "
+            "folder or Git URL"
+        )
     try:
         fields = json.loads((folder / MANIFEST).read_bytes())
         if "failure" in fields:

@@ -14,11 +14,12 @@ from raylog.bucket.source import Source
 from raylog.controller.metadata.state import MetadataState
 from raylog.model.clock import Clock, Random
 from raylog.model.errors import CorruptError, InvalidError, RetryError
-from raylog.model.ids import LeaderId
+from raylog.model.ids import LeaderId, LogEpoch
 from raylog.model.limits import LogLimits
 from raylog.model.logs import role_logger
 from raylog.storage.identity import BucketRef, Identity, ensure_identity, read_identity
 from raylog.storage.in_parallel import in_parallel
+from raylog.storage.keys import slot_key
 from raylog.storage.stores.object_store import ObjectStore
 from raylog.storage.stores.store_url import local_folder
 from raylog.storage.wals.wal_class import (
@@ -30,7 +31,7 @@ from raylog.storage.wals.wal_class import (
     parse_wal_class,
 )
 from raylog.storage.wals.wal_disk import FENCE_NAME, PosixDisk
-from raylog.storage.wals.wal_locations import BucketLocation, DiskLocation, known_leaders
+from raylog.storage.wals.wal_locations import BucketLocation, DiskLocation, epoch_prefix, known_leaders
 from raylog.storage.wals.wal_owner import Claimant, ForeignWalError, Ownership, WalLocation, WalOwner
 
 T = TypeVar("T")
@@ -111,10 +112,11 @@ def _refuse_foreign(findings: Collection[_Finding], needed: Collection[LeaderId]
 
 def _missing(wal_class: WalClass, leader_id: LeaderId) -> InvalidError:
     if wal_class.mount is None:
+        first_slot = slot_key(epoch_prefix(leader_id, LogEpoch(0)), 0)
         return InvalidError(
             f"Most buckets of WAL class '{wal_class.name}' have no data for leader {leader_id}, which has written to "
-            "that WAL: specify the correct buckets, or discard its unflushed records as described in "
-            "docs/guides/wal-recovery.md."
+            "that WAL: specify the correct buckets, or give up its unflushed records by creating the empty object "
+            f"{first_slot} in most of them."
         )
     folder = wal_class.mount / leader_folder(leader_id)
     return InvalidError(

@@ -19,6 +19,7 @@ from raylog.model.config import ClusterConfig, HostPort
 from raylog.model.errors import InvalidError
 from raylog.model.hosts import is_loopback
 from raylog.model.listener_settings import listeners_of
+from raylog.model.paths import expand_home
 
 if TYPE_CHECKING:
     from socket import socket
@@ -94,8 +95,8 @@ def console(
         cluster=cluster,
         needs_login=needs_login,
         metrics=metrics or [METRICS],
-        certificate=tls_certificate or "",
-        key=tls_key or "",
+        certificate=expand_home(tls_certificate or ""),
+        key=expand_home(tls_key or ""),
     )
     scheme = "https" if tls_certificate else "http"
     note(f"console  {scheme}://{HostPort(host=bound.getsockname()[0], port=bound.getsockname()[1])}  (Ctrl-C stops it)")

@@ -73,10 +73,13 @@ def _read_toml(path: Path, what: str) -> dict[str, Any]:
     try:
         return tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:
-        hint = " Put text values in quotes or, if this is Kafka's own file, end its name with .properties."
-        raise InvalidError(
-            f"{what} is not valid TOML: {error}.{hint if _UNQUOTED_PROPERTY.search(text) else ''}"
-        ) from error
+        raise InvalidError(f"{what} is not valid TOML: {error}.{_syntax_hint(text)}") from error
+
+
+def _syntax_hint(text: str) -> str:
+    if _UNQUOTED_PROPERTY.search(text):
+        return " Put text values in quotes or, if this is Kafka's own file, end its name with .properties."
+    return " It contains no-break spaces: replace them with ordinary ones." if "\N{NO-BREAK SPACE}" in text else ""
 
 
 def _read_kafkas(path: Path, what: str) -> dict[str, str]:

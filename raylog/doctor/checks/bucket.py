@@ -57,7 +57,7 @@ def unsafe_writes(bucket: BucketFacts) -> Iterator[Finding]:
         yield Finding(
             what="Records are not safe in this bucket: two leaders could acknowledge conflicting writes.",
             evidence=f"The store {bucket.write_fault}.",
-            advice="Use Amazon S3 or another store that enforces conditional writes (see docs/configuration.md).",
+            advice="Use Amazon S3 or another store that enforces conditional writes.",
         )
 
 
@@ -68,9 +68,10 @@ def missing_objects(bucket: BucketFacts) -> Iterator[Finding]:
         yield Finding(
             what=f"{count(len(bucket.missing), 'object')} missing or corrupt, so some records cannot be read.",
             evidence=f"{some(bucket.missing)}.",
-            advice="Stop the cluster. If the bucket keeps deleted objects, restore them (docs/guides/backup.md):"
+            advice="Stop the cluster. If the bucket keeps deleted objects, restore them (a script in deploy/ "
+            "needs a checkout of Raylog):"
             if undelete
-            else "Stop the cluster, then restore the objects or switch to a backup (docs/guides/backup.md).",
+            else "Stop the cluster, then restore the objects, or start Raylog with a backup as its --store.",
             command=undelete,
         )
 
@@ -167,7 +168,7 @@ def soft_deletion(bucket: BucketFacts) -> Iterator[Finding]:
             what=f"Soft deletion keeps deleted objects for {count(round(days), 'day')}, and you pay for their storage.",
             evidence="Raylog eventually deletes every object that it writes, so this costs "
             f"{_price_of_keeping(bucket, days)}.",
-            advice="Unless you need to undelete objects (docs/guides/backup.md), turn it off:",
+            advice="Unless you need to undelete objects after a mistake, turn it off:",
             command=_switch_off(bucket, _SOFT_DELETION_OFF),
         )
 

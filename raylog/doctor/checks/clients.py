@@ -111,7 +111,7 @@ def _finding(producers: Sequence[Producer], helps: str) -> Finding:
         evidence=f"{client} always has {count(first.connections * first.under_way, 'request')} of "
         f"{size(first.request_bytes)} in flight, and a response takes {1000 * first.latency_s:.0f} ms, which "
         f"limits it to {first.bytes_per_s / 1e6:.1f} MB/s.",
-        advice=f"{helps}. See docs/clients.md.",
+        advice=f"{helps}.",
         about=("producers", first.client_id),
     )
 
@@ -148,8 +148,8 @@ def nobody_has_to_log_in(cluster: ClusterFacts) -> Iterator[Finding]:
             what="This listener does not require authentication: anyone who can reach it can read, write and delete "
             "all data, unless ACLs restrict User:ANONYMOUS.",
             evidence=f"The cluster advertises {exposed[0]}, which is not a loopback address.",
-            advice="If it is an internal listener, allow only trusted networks to reach it (docs/guides/listeners.md). "
-            "Otherwise, restart the cluster with authentication and TLS (docs/guides/security.md):",
+            advice="If it is an internal listener, allow only trusted networks to reach it. "
+            "Otherwise, restart the cluster with authentication and TLS:",
             command=f"RAYLOG_ADMIN=admin:PASSWORD {cluster.start} --sasl --tls-certificate FILE …",
         )
 

@@ -28,11 +28,20 @@ _LOOPS: Final = {
     "raylog_leader_event_loop_lag_seconds": "leaders",
 }
 _LIMIT_ERRORS: Final[Mapping[str, tuple[str, str]]] = {
-    "group_max_size_reached": ("Consumers cannot join a group that has group.max.size members", "group.max.size"),
-    "share_session_limit_reached": ("Share group members cannot open a share session", "gateway.share_sessions_max"),
-    "message_too_large": ("Producers are sending batches that exceed a topic's size limit", "max.message.bytes"),
+    "group_max_size_reached": (
+        "Consumers cannot join a group that has group.max.size members",
+        "the broker setting group.max.size",
+    ),
+    "share_session_limit_reached": (
+        "Share group members cannot open a share session",
+        "gateway.share_sessions_max under [limits] in the configuration file",
+    ),
+    "message_too_large": (
+        "Producers are sending batches that exceed a topic's size limit",
+        "max.message.bytes with 'raylog topics configs'",
+    ),
 }
-"""The Kafka errors that indicate a limit, each with an explanation and the limit's name."""
+"""The Kafka errors that indicate a limit, each with an explanation and the setting to raise."""
 _CLOCK_SKEW_S_MAX: Final = 1.0
 """The tolerated clock skew. NTP keeps clocks within milliseconds, and backups need them accurate to a second."""
 
@@ -172,7 +181,7 @@ def answers_that_name_a_limit(cluster: ClusterFacts) -> Iterator[Finding]:
                     what=f"{meaning}.",
                     evidence=f"{node.address} sent {count(round(number), 'response')} with {error.upper()} in "
                     f"{node.seconds:.0f} s.",
-                    advice=f"Raise {limit} (docs/limits.md, docs/compatibility.md), or change those clients.",
+                    advice=f"Raise {limit}, or change those clients.",
                 )
 
 
@@ -200,7 +209,7 @@ def missing_nodes(cluster: ClusterFacts) -> Iterator[Finding]:
             "have taken over.",
             evidence="A missing node is not responding to the controller, or has left the Ray cluster and not been "
             "restarted.",
-            advice="If the machine is healthy, restart Ray on it (docs/guides/own-ray-cluster.md):",
+            advice="If the machine is healthy, restart Ray on it:",
             command="raylog ray start --address HEAD:6379 --block",
         )
 
@@ -236,5 +245,6 @@ def versions_that_differ(cluster: ClusterFacts) -> Iterator[Finding]:
             evidence="; ".join(
                 f"{version} on {', '.join(sorted(nodes))}" for version, nodes in sorted(versions.items())
             ),
-            advice="Complete the upgrade (docs/guides/upgrade.md).",
+            advice="Drain each node that runs the old version, and restart it with the new one. Then run 'raylog "
+            "upgrade finish'.",
         )

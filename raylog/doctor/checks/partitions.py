@@ -59,8 +59,7 @@ def full_leaders(cluster: ClusterFacts) -> Iterator[Finding]:
             yield Finding(
                 what=f"The load on WAL class {', '.join(pool['wal'])} exceeds the combined capacity of its leaders.",
                 evidence=f"{count(len(pool['leaders']), 'leader')} at {percent(pool['use'])} on average.",
-                advice="Add nodes. Each runs more leaders, and partitions move to them automatically "
-                "(docs/guides/scaling.md).",
+                advice="Add nodes. Each runs more leaders, and partitions move to them automatically.",
             )
 
 

@@ -21,7 +21,7 @@ async def self_test(store: ObjectStore, *, rng: Random) -> None:
     if fault := await write_fault(store, rng=rng):
         raise InvalidError(
             f"The store {store.url} {fault}, so Raylog's data would not be safe there: use Amazon S3 or another store "
-            "that supports conditional writes (see docs/configuration.md)."
+            "that supports conditional writes."
         )
 
 

@@ -107,6 +107,10 @@ def wal_prefix(leader_id: LeaderId) -> str:
     return f"{leader_prefix(leader_id)}wal/"
 
 
+def epoch_prefix(leader_id: LeaderId, epoch: LogEpoch) -> str:
+    return f"{wal_prefix(leader_id)}{epoch:020d}/"
+
+
 def epoch_of_key(key: str) -> LogEpoch:
     return LogEpoch(int(key.split("/")[-3]))
 

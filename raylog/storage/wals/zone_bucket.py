@@ -33,7 +33,7 @@ from raylog.storage.keys import number_of, slot_key
 from raylog.storage.log_store import LogStore
 from raylog.storage.slot_format import RECORD_BYTES, WRITER_ID_BYTES, SlotKind, SlotRecord, record_of
 from raylog.storage.stores.object_store import ObjectMeta, ObjectStore, Priority, first_object
-from raylog.storage.wals.wal_locations import BucketLocation, epoch_of_key, is_written, wal_prefix
+from raylog.storage.wals.wal_locations import BucketLocation, epoch_of_key, epoch_prefix, is_written, wal_prefix
 from raylog.storage.wals.wal_owner import Claimant, Ownership
 from raylog.storage.wals.zone_format import GroupMeta
 
@@ -107,7 +107,7 @@ class ZoneBucket:
         the claim."""
 
     def folder(self, epoch: LogEpoch) -> str:
-        return f"{self._prefix}{epoch:020d}/"
+        return epoch_prefix(self._leader_id, epoch)
 
     def guard(self, claimant: Claimant) -> None:
         """Enable ownership checks: later calls write to this WAL bucket only if it belongs to ``claimant``'s cluster or

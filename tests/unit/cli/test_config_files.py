@@ -282,6 +282,7 @@ def test_a_cluster_in_a_folder_named_tilde_is_not_left_behind(toml: Load) -> Non
         ("registry_port = 8082", "registry_port has no effect without the registry"),
         ('[broker]\nsasl.oauthbearer.expected.issuer = ["a", "b"]', "takes one value, not a list"),
         ("[broker]\nprocess.roles=broker", "end its name with .properties"),
+        ("leaders =\N{NO-BREAK SPACE}2", "contains no-break spaces"),
         ('leeders = 1\nspares = "2"\n[broker]\nnum.partitions = 0', "3 settings cannot be used"),
     ],
 )

@@ -54,6 +54,22 @@ def test_the_pages_that_code_names_are_there() -> None:
     assert not missing
 
 
+@pytest.mark.long
+def test_no_message_names_a_page() -> None:
+    """An installed package has no manual, so a message must contain the remedy itself."""
+    found = []
+    for source in (
+        path for folder in ("raylog", "gateway", "controller", "actors") for path in (ROOT / folder).rglob("*.py")
+    ):
+        if not _PAGE.search(text := source.read_text(encoding="utf-8")):
+            continue
+        nodes = list(ast.walk(ast.parse(text)))
+        docstrings = {node.value for node in nodes if isinstance(node, ast.Expr)}
+        strings = [str(node.value) for node in nodes if isinstance(node, ast.Constant) and node not in docstrings]
+        found += [f"{source.relative_to(ROOT)}: {string}" for string in strings if _PAGE.search(string)]
+    assert not found
+
+
 def test_the_modules_that_a_folder_names_are_there() -> None:
     """The docstring of a folder leads readers through its modules, which are joined and split now and then."""
     missing = []

@@ -238,7 +238,7 @@ CASES: list[tuple[str, Any, str, Any]] = [
     (
         "producers-that-their-settings-slow-down",
         producer(is_on_bucket=False, bytes_per_s=3e7, latency_s=0.01, is_compressed=True),
-        "Set batch.size=1048576 and linger.ms=100: about 80 MB/s. See",
+        "Set batch.size=1048576 and linger.ms=100: about 80 MB/s.",
         producer(is_on_bucket=False, bytes_per_s=8e7, latency_s=0.005),
     ),
     (
