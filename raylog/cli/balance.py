@@ -7,7 +7,7 @@ from typing import Annotated, Any, Final
 import typer
 
 from raylog.cli.options import Json, on_cluster, seconds_option
-from raylog.cli.output import note, print_json, print_rows, print_table
+from raylog.cli.output import note, print_json, print_rows, print_table, say
 from raylog.client.balance_text import explain_placement, percent, reason, shortage, verdict
 from raylog.client.cluster import Cluster
 from raylog.client.controller import balance_of, move_now
@@ -94,7 +94,7 @@ def balance(
     if json:
         print_json(report)
     elif partition is not None:
-        print(explain_placement(report))
+        say(explain_placement(report))
     else:
         _print(report, explain=explain)
 
@@ -102,16 +102,16 @@ def balance(
 def _print(report: dict[str, Any], *, explain: bool) -> None:
     print_rows(map(_leader_row, report["leaders"]), empty="There are no leaders yet: create a topic to start them.")
     if "moved" in report:
-        print(f"{len(report['moved'])} partitions are moving. Run 'raylog status' to see the moves in progress.")
+        say(f"{len(report['moved'])} partitions are moving. Run 'raylog status' to see the moves in progress.")
     else:
         print_rows((_move_row(row, report) for row in report["moves"]), empty="Nothing would move.")
     if explain or not report["moves"]:
         for pool in report["pools"]:
-            print(verdict(pool, report))
+            say(verdict(pool, report))
     for short in report["shortages"]:
-        print(shortage(short))
+        say(shortage(short))
     if explain or report["size"] is not None:
-        print(explain_node_count(report["size"]))
+        say(explain_node_count(report["size"]))
     if not report["enabled"]:
         note("raylog: automatic balancing is off (auto.leader.rebalance.enable is false); use --now to balance.")
 

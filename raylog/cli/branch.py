@@ -1,8 +1,11 @@
 """``raylog branch``: manages branches, which are zero-copy clones of a cluster at a point in time."""
 
 import asyncio
+import os
 import shlex
+from contextlib import suppress
 from dataclasses import asdict
+from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 import typer
@@ -323,13 +326,23 @@ async def _attach(url: str, parent_url: str) -> int:
 async def _delete(url: str) -> str:
     from raylog.branches.manage import check_stopped, delete_branch
     from raylog.bucket.wal_owners import removing_default_wal
-    from raylog.storage.stores.store_url import opened
+    from raylog.storage.stores.store_url import local_folder, opened
 
     clock, rng = SystemClock(), system_random()
     async with opened(url, "BRANCH (without --of)", clock, rng) as store:
         await check_stopped(store, clock, note)
         async with removing_default_wal(store, clock=clock, rng=rng, note=note):
-            return await delete_branch(store)
+            remark = await delete_branch(store)
+    if (folder := local_folder(url)) is not None:
+        _remove_empty_folders(folder)
+    return remark
+
+
+def _remove_empty_folders(root: Path) -> None:
+    """Remove ``root`` and the folders below it, except for those that still contain a file."""
+    for folder, _, _ in os.walk(root, topdown=False):
+        with suppress(OSError):
+            os.rmdir(folder)
 
 
 async def _release(url: str, parent_url: str) -> None:

@@ -1,22 +1,25 @@
 """``raylog consume``: prints records to standard output, using a kcat-style format string or one JSON object per line.
 
 Without a consumer group, the options determine the start offsets and nothing is committed. With a group, an offset is
-committed only after its record has been printed.
+committed only after its record has been printed. Records of aborted and open transactions are printed too, unless the
+user asks for committed records, and their number is reported on standard error.
 """
 
 import base64
 import json
 import re
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
+from contextlib import ExitStack, closing, suppress
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Annotated, cast, get_args
+from typing import TYPE_CHECKING, Annotated, TypeAlias, cast, get_args
 
 import typer
 
 from raylog.cli.options import on_cluster, seconds_option
-from raylog.cli.output import note
+from raylog.cli.output import note, visible
+from raylog.cli.uncommitted_report import UncommittedReport
 from raylog.client.cluster import Cluster, check_partition, is_transient_error, or_raise
 from raylog.client.decoding import Decoded, Part, RecordDecoder
 from raylog.client.offsets import begin_and_end
@@ -24,7 +27,12 @@ from raylog.model.clock import SystemClock
 from raylog.model.errors import InvalidError, RaylogError
 
 if TYPE_CHECKING:
-    from confluent_kafka import Consumer, Message, TopicPartition
+    import confluent_kafka
+    from confluent_kafka import Consumer, TopicPartition
+
+    from raylog.client.groupless_consumer import FetchedMessage, GrouplessConsumer
+
+    Message: TypeAlias = confluent_kafka.Message | FetchedMessage
 
 
 ConsumeTimeout = Annotated[
@@ -59,10 +67,13 @@ _POLL_RECORDS = 1000
 class RecordFormat:
     """A parsed format string: a sequence of literal bytes and record fields."""
 
-    def __init__(self, text: str, decoder: RecordDecoder | None = None) -> None:
+    def __init__(self, text: str, decoder: RecordDecoder | None = None, *, for_terminal: bool = False) -> None:
+        """With ``for_terminal``, control and direction characters in a record are rendered as escapes."""
         fields = dict(_FIELDS)
         if decoder is not None:
             fields |= {"%k": partial(_readable, decoder, "key"), "%s": partial(_readable, decoder, "value")}
+        if for_terminal:
+            fields = {sign: partial(_escaped, field) for sign, field in fields.items()}
         self._parts: list[bytes | Callable[[Message], bytes]] = []
         for part in filter(None, _TOKEN.split(text)):
             known = fields.get(part) or _ESCAPES.get(part)
@@ -81,6 +92,10 @@ def _decoded(decoder: RecordDecoder, part: Part, message: "Message") -> Decoded 
 def _readable(decoder: RecordDecoder, part: Part, message: "Message") -> bytes:
     found = _decoded(decoder, part, message)
     return _FIELDS["%k" if part == "key" else "%s"](message) if found is None else found.json.encode()
+
+
+def _escaped(field: "Callable[[Message], bytes]", message: "Message") -> bytes:
+    return visible(field(message).decode(errors="backslashreplace"), keep="\n\t").encode()
 
 
 def _length(content: bytes | None) -> bytes:
@@ -132,8 +147,8 @@ def consume(
             "-g",
             metavar="GROUP",
             help="Join this consumer group, resume from its committed offsets, and commit the offsets of printed "
-            "records. By default, no group is joined and nothing is committed. This option cannot be combined "
-            "with --offset, --partition or --exit.",
+            "records. By default, no group is joined, nothing is committed, and READ on the topic is enough. This "
+            "option cannot be combined with --offset, --partition or --exit.",
         ),
     ] = None,
     from_beginning: Annotated[
@@ -195,7 +210,8 @@ def consume(
         typer.Option(
             "--read-committed",
             help="Skip records of aborted transactions, and wait for open transactions to end "
-            "(isolation.level=read_committed). By default, uncommitted records are printed too.",
+            "(isolation.level=read_committed). By default, uncommitted records are printed too, and their number is "
+            "reported on standard error at the end.",
         ),
     ] = False,
     output_format: Annotated[
@@ -224,7 +240,8 @@ def consume(
 ) -> None:
     """Print a topic's records as they arrive.
 
-    By default, starts at the end of each partition and runs until Ctrl-C.
+    By default, starts at the end of each partition and runs until Ctrl-C. On a terminal, control and direction
+    characters in records appear as escapes. A pipe or a file receives them unchanged.
     """
     if group is not None and (offset is not None or partition or exit_at_end):
         raise InvalidError(
@@ -238,34 +255,63 @@ def consume(
     decoder = None
     if decode or (decode is None and (json or sys.stdout.isatty())):  # by default, a pipe gets the exact bytes
         decoder = RecordDecoder(cluster, topic, on_failure=or_raise if decode else _note_undecoded)
-    render = partial(json_line, decoder=decoder) if json else RecordFormat(output_format, decoder).render
-    consumer = cluster.consumer(
+    if json:
+        render: Callable[[Message], bytes] = partial(json_line, decoder=decoder)
+    else:
+        render = RecordFormat(output_format, decoder, for_terminal=sys.stdout.isatty()).render
+    level = "read_committed" if read_committed else "read_uncommitted"
+    level = cluster.properties.get("isolation.level", level).lower()
+    with ExitStack() as stack:
+        report = None if level == "read_committed" else stack.enter_context(closing(UncommittedReport(cluster, topic)))
+        with suppress(KeyboardInterrupt):  # Ctrl-C is the normal way to stop a consumer.
+            # A temporary copy of the cluster disconnects its admin client before consuming starts.
+            numbers = replace(cluster).metadata(topic).topics[topic].partitions
+            if group is not None:
+                member = stack.enter_context(closing(_librdkafka_consumer(cluster, group, level, from_beginning)))
+                reading = ConsumeSession(cluster, member, topic, member=member, report=report, decoder=decoder)
+                with cluster.errors():
+                    member.subscribe([topic], on_assign=reading.assigned)
+            else:
+                for number in partition or ():
+                    check_partition(topic, number, numbers)
+                consumer = stack.enter_context(closing(_groupless(cluster, topic, level, from_beginning, report)))
+                reading = ConsumeSession(cluster, consumer, topic, member=None, report=report, decoder=decoder)
+                reading.assign(sorted(set(partition or numbers)), from_beginning, offset, exit_at_end)
+            reading.run(render, max_records, idle)
+        if report is not None:
+            sys.stdout.buffer.flush()
+            report.finish()
+
+
+def _groupless(
+    cluster: Cluster, topic: str, level: str, from_beginning: bool, report: UncommittedReport | None
+) -> "Consumer | GrouplessConsumer":
+    from raylog.client.groupless_consumer import GrouplessConsumer
+
+    if not cluster.can_connect_directly:
+        return _librdkafka_consumer(cluster, None, level, from_beginning)
+    return GrouplessConsumer(
+        cluster,
+        topic,
+        read_committed=level == "read_committed",
+        resets_to_earliest=from_beginning,
+        on_fetch=None if report is None else report.scan,
+    )
+
+
+def _librdkafka_consumer(cluster: Cluster, group: str | None, level: str, from_beginning: bool) -> "Consumer":
+    return cluster.consumer(
         {
             # librdkafka requires a group id. The placeholder is never used to join or commit.
             "group.id": group or "raylog-cli-none",
             "auto.offset.reset": "earliest" if from_beginning else "latest",
             "enable.auto.offset.store": False,
             "enable.auto.commit": group is not None,
-            "isolation.level": "read_committed" if read_committed else "read_uncommitted",
+            "isolation.level": level,
             "enable.partition.eof": True,
             "allow.auto.create.topics": False,
         }
     )
-    try:
-        numbers = cluster.metadata(topic, client=consumer).topics[topic].partitions
-        reading = ConsumeSession(cluster, consumer, topic, is_member=group is not None, decoder=decoder)
-        if group is not None:
-            with cluster.errors():
-                consumer.subscribe([topic], on_assign=reading.assigned)
-        else:
-            for number in partition or ():
-                check_partition(topic, number, numbers)
-            reading.assign(sorted(set(partition or numbers)), from_beginning, offset, exit_at_end)
-        reading.run(render, max_records, idle)
-    except KeyboardInterrupt:
-        pass  # Ctrl-C is the normal way to stop a consumer.
-    finally:
-        consumer.close()
 
 
 def _note_undecoded(error: RaylogError) -> None:
@@ -278,24 +324,27 @@ class ConsumeSession:
     def __init__(
         self,
         cluster: Cluster,
-        consumer: "Consumer",
+        consumer: "Consumer | GrouplessConsumer",
         topic: str,
         *,
-        is_member: bool,
+        member: "Consumer | None",
+        report: UncommittedReport | None,
         decoder: RecordDecoder | None = None,
     ) -> None:
         self._decoder = decoder
         self._cluster = cluster
         self._consumer = consumer
         self._topic = topic
-        self._is_member = is_member
+        self._member = member
+        """The consumer, if it is a member of a group."""
+        self._report = report
         self._clock = SystemClock()
         # While a member waits for its first assignment it is not idle.
-        self._idle_since = None if is_member else self._clock.monotonic()
+        self._idle_since = None if member is not None else self._clock.monotonic()
         self._ends: dict[int, int] | None = None
         """With --exit: the end offsets of the partitions that have not been read to their end yet."""
 
-    def assign(self, numbers: list[int], from_beginning: bool, offset: int | None, exit_at_end: bool) -> None:
+    def assign(self, numbers: Iterable[int], from_beginning: bool, offset: int | None, exit_at_end: bool) -> None:
         from confluent_kafka import TopicPartition
 
         ends = {}
@@ -326,19 +375,25 @@ class ConsumeSession:
         left = max_records
         while left != 0 and self._ends != {}:
             with self._cluster.errors():
-                batch = self._consumer.consume(_POLL_RECORDS if left is None else min(left, _POLL_RECORDS), _POLL_S)
+                wanted = _POLL_RECORDS if left is None else min(left, _POLL_RECORDS)
+                batch: Iterable[Message] = self._consumer.consume(wanted, _POLL_S)
             if self._decoder is not None:
                 self._decoder.expect_new_schemas()
             following: dict[int, int] = {}
             for message in filter(self._is_record, batch):
                 sys.stdout.buffer.write(render(message))
-                following[message.partition() or 0] = (message.offset() or 0) + 1
+                number, offset = message.partition() or 0, message.offset() or 0
+                following[number] = offset + 1
+                if self._report is not None:
+                    self._report.printed(number, offset)
                 if left is not None:
                     left -= 1
             if following:
                 self._idle_since = self._clock.monotonic()
                 sys.stdout.buffer.flush()
                 self._store(following)
+                if self._report is not None:
+                    self._report.catch_up()
             elif idle_s is not None and self._idle_s() >= idle_s:
                 note(f"No record has arrived for {idle_s:g} s.")
                 return
@@ -373,6 +428,6 @@ class ConsumeSession:
     def _store(self, following: dict[int, int]) -> None:
         from confluent_kafka import TopicPartition
 
-        if self._is_member:
+        if self._member is not None:
             with self._cluster.errors():
-                self._consumer.store_offsets(offsets=[TopicPartition(self._topic, *at) for at in following.items()])
+                self._member.store_offsets(offsets=[TopicPartition(self._topic, *at) for at in following.items()])

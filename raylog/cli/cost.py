@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 import typer
 
 from raylog.cli.options import Cloud, CloudRegion, Json, Prices, on_cluster, seconds_of
-from raylog.cli.output import note, print_json, print_rows, print_table
+from raylog.cli.output import note, print_json, print_rows, print_table, say
 from raylog.client.brokers import broker_count
 from raylog.client.cluster import Cluster
 from raylog.client.controller import tables_of
@@ -253,10 +253,10 @@ def _print_reasons(bills: list[Bill]) -> None:
         [(bill.need.system, line.cause, line.basis) for bill in bills for line in bill.lines if line.dollars != 0],
     )
     for bill in bills:
-        print(f"{bill.need.system}:")
+        say(f"{bill.need.system}:")
         for assumption in bill.need.assumptions:
-            print(f"- {assumption}")
-    print()
+            say(f"- {assumption}")
+    say()
 
 
 def _difference(bill: Bill, published: int | None) -> str:
@@ -412,7 +412,7 @@ def _print(found: Running) -> None:
     ]
     print_rows(topics, empty="There are no topics yet.")
     for advice in found.advice:
-        print(f"- {advice}")
+        say(f"- {advice}")
 
 
 def _cluster_json(found: Running) -> dict[str, Any]:

@@ -11,7 +11,7 @@ from typing import Annotated, Final
 import typer
 
 from raylog.cli.options import Json, on_cluster, seconds_option
-from raylog.cli.output import note, print_json
+from raylog.cli.output import note, print_json, say, visible
 from raylog.client.cluster import Cluster
 from raylog.client.connection import DEFAULT_BOOTSTRAP_SERVER
 from raylog.doctor.checks.branches import described, is_forgotten
@@ -110,7 +110,7 @@ def doctor(
     else:
         for each in probes:
             if each.failed_step is None:
-                print(f"The probe wrote and read back {count(each.partitions, 'record')} with {each.wal_name}.")
+                say(f"The probe wrote and read back {count(each.partitions, 'record')} with {each.wal_name}.")
         _print(findings, facts.unseen)
         for branch in facts.branches:
             if not is_forgotten(branch):  # forgotten branches already appear in a finding
@@ -136,16 +136,16 @@ def _print(findings: Sequence[Finding], unseen: Sequence[str]) -> None:
         if shown[finding.check] <= _FINDINGS_PER_CHECK_MAX:
             colour = typer.colors.RED if finding.severity == "fault" else typer.colors.YELLOW
             typer.secho(f"{finding.severity}: ", fg=colour, bold=True, nl=False)
-            typer.secho(finding.what, bold=True)
+            typer.secho(visible(finding.what), bold=True)
             for line in (finding.evidence, finding.advice, finding.command and f"$ {finding.command}"):
                 if line:
-                    print(f"  {line}")
-            print()
+                    say(f"  {line}")
+            say()
     more = sum(number - _FINDINGS_PER_CHECK_MAX for number in shown.values() if number > _FINDINGS_PER_CHECK_MAX)
     if more:
-        print(f"{more:,} more similar findings are not shown: use --json to see them all.")
+        say(f"{more:,} more similar findings are not shown: use --json to see them all.")
     if not findings:
-        print("Nothing that was checked needs attention." if unseen else "Nothing needs attention.")
+        say("Nothing that was checked needs attention." if unseen else "Nothing needs attention.")
     sys.stdout.flush()
     for sentence in unseen:
         note(f"Not checked: {sentence}")

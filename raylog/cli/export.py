@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 import typer
 
 from raylog.cli.options import on_cluster, seconds_option
-from raylog.cli.output import bytes_progress, note, print_json, print_table
+from raylog.cli.output import bytes_progress, note, print_json, print_table, say
 from raylog.client.cluster import Cluster
 from raylog.client.offsets import LATEST, bucket_url, list_offsets
 from raylog.client.topics import settings_of
@@ -180,7 +180,7 @@ def _print_plan(exporter: "Exporter", speed: float | None, *, json: bool) -> Non
         seconds = round(size / speed, 1) if speed else 0
         return print_json({"to": str(exporter.folder.path), "bytes": size, "seconds": seconds, "topics": topics})
     print_table(("topic", "partitions", "bytes"), [tuple(topic.values()) for topic in topics])
-    typer.echo(_plan(exporter, speed))
+    say(_plan(exporter, speed))
 
 
 def _plan(exporter: "Exporter", speed: float | None) -> str:
@@ -213,7 +213,7 @@ def _print_finished(exporter: "Exporter", finished: "Finished", *, follow: bool,
         names = ", ".join(finished.open_transactions)
         note(f"Kafka will end these open transactions: {names}. Their pending offset commits are not exported.")
     what = "the cluster" if follow else "the bucket"
-    typer.echo(
+    say(
         f"{path} is complete as of {as_of}: the end offsets of all {len(exporter.logs):,} partitions match {what}. "
         f"Start Apache Kafka with {path / SERVER_PROPERTIES}."
     )

@@ -1,15 +1,16 @@
-"""``raylog groups``: lists, describes and deletes groups of all types, resets their offsets, and redrives their dead
-letters. It works with any Kafka cluster."""
+"""``raylog groups``: lists, describes, configures and deletes groups of all types, resets their offsets, and redrives
+their dead letters. It works with any Kafka cluster."""
 
 from functools import partial
 from typing import Annotated
 
 import typer
 
-from raylog.cli.options import TIME_HELP, Json, Yes, confirm, on_cluster
-from raylog.cli.output import note, print_json, print_rows, print_table, progress
+from raylog.cli.options import TIME_HELP, Json, Yes, confirm, on_cluster, settings_to_change
+from raylog.cli.output import note, print_json, print_rows, print_settings, print_table, progress
 from raylog.client.cluster import Cluster
 from raylog.client.group_moves import move, planned_moves
+from raylog.client.group_settings import alter_group_settings, group_settings
 from raylog.client.groups import Group, by_name, delete_groups, description, no_group, rows_of
 from raylog.client.redrive import ROUNDS_MAX
 from raylog.doctor.findings import age
@@ -83,6 +84,46 @@ def delete(cluster: Cluster, names: Names, yes: Yes = False, json: Json = False)
     if json:
         return print_json([{"group": name, "deleted": True} for name in names])
     note(f"Deleted {shown}.")
+
+
+@groups.command()
+@on_cluster(10, any_kafka=True)
+def configs(
+    cluster: Cluster,
+    name: Name,
+    changes: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--set",
+            "-s",
+            metavar="NAME=VALUE",
+            help="Change one of the group's settings, such as share.delivery.count.limit=3. Repeatable.",
+        ),
+    ] = None,
+    unset: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--unset",
+            "-u",
+            metavar="NAME",
+            help="Remove the group's own value for this setting, so that the cluster's default applies. Repeatable.",
+        ),
+    ] = None,
+    show_all: Annotated[
+        bool,
+        typer.Option(
+            "--all",
+            "-a",
+            help="Show all of the group's settings. By default, only those set on the group itself are shown.",
+        ),
+    ] = False,
+    json: Json = False,
+) -> None:
+    """Show or change a group's settings. A group can be configured before its first member joins."""
+    wanted = settings_to_change(changes, unset)
+    if wanted or unset:
+        alter_group_settings(cluster, name, wanted, unset or [])
+    print_settings(name, [each for each in group_settings(cluster, name) if show_all or not each.is_default], json=json)
 
 
 @groups.command("reset-offsets")

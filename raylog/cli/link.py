@@ -10,9 +10,10 @@ import typer
 
 from raylog.cli.follower_text import replication_lines
 from raylog.cli.options import TIME_HELP, Json, confirm, on_cluster, seconds_option, time_of
-from raylog.cli.output import note, note_until_done, print_json, print_table
-from raylog.client.cluster import Cluster, pairs_of
+from raylog.cli.output import note, note_until_done, print_json, print_table, say
+from raylog.client.cluster import Cluster
 from raylog.client.controller import links_of, order_link
+from raylog.client.properties import PROPERTIES_VARIABLE, properties_of
 from raylog.model.errors import InvalidError, RetryError
 from raylog.model.parent import PARENT
 
@@ -34,7 +35,7 @@ OwnProperties = Annotated[
     typer.Option(
         "--property",
         metavar="NAME=VALUE",
-        envvar="RAYLOG_PROPERTIES",
+        envvar=PROPERTIES_VARIABLE,
         help="A librdkafka property for this command's connection to the Raylog cluster, not to the source "
         "cluster. Repeatable.",
     ),
@@ -117,7 +118,7 @@ def create(
     """
     details = {
         "bootstrap": source,
-        "settings": pairs_of(source_properties, "--source-property"),
+        "settings": properties_of(source_properties or (), "--source-property"),
         "topics": topics or [".*"],
         "start_ms": _start_ms(start),
         "bytes_per_s": _rate(rate),
@@ -191,7 +192,7 @@ def alter(
     [present] = links_of(cluster, name)
     details = {
         "bootstrap": source or present["source"],
-        "settings": pairs_of(source_properties, "--source-property") if source_properties else present["settings"],
+        "settings": properties_of(source_properties, "--source-property") if source_properties else present["settings"],
         "topics": topics or present["patterns"],
         "ignored": [topic for topic in present["ignored"] if topic not in (again or ())],
         "bytes_per_s": present["bytes_per_s"] if rate is None else _rate(rate),
@@ -230,7 +231,8 @@ def promote(
         bool,
         typer.Option(
             "--dry-run",
-            help="Show which topics are ready for promotion and what blocks the others, without changing anything.",
+            help="Show which topics are ready for promotion and what blocks the others, without changing anything. "
+            "With --cancel, show which promotions would be cancelled.",
         ),
     ] = False,
     when_ready: Annotated[
@@ -286,13 +288,20 @@ def promote(
         raise InvalidError("--when-ready, --cancel and --force are mutually exclusive: choose one.")
     if keep_source and (cancel or force):
         raise InvalidError("--keep-source cannot be combined with --cancel or --force: choose one.")
+    if dry_run and cancel:
+        return _show_cancellation(_named_topics(cluster, name, topics), json=json)
     if dry_run:
         found = [
             (topic, topic["in_the_way"] + (topic.get("against_keeping_source", []) if keep_source else []))
             for topic in _named_topics(cluster, name, topics)
             if topic["state"] != "promoted"
         ]
-        return _show_plan("promoted", found, force=force, json=json)
+        _show_plan("promoted", found, force=force, json=json)
+        if when_ready and any(blockers for _, blockers in found):
+            note("With --when-ready, each blocked topic would be promoted later, once its blockers are gone.")
+        elif not force and any(blockers for _, blockers in found):
+            note("While any of these topics is blocked, none would be promoted: use --topic or --when-ready.")
+        return None
     if force:
         confirm(
             f"Promote topics of '{name}' despite any blockers? Records not yet replicated will be missing from this "
@@ -430,6 +439,18 @@ def _show_plan(what: str, topics: list[tuple[dict[str, Any], list[str]]], *, for
     )
 
 
+def _show_cancellation(topics: list[dict[str, Any]], *, json: bool) -> None:
+    """Print the dry run of ``promote --cancel``: the topics whose pending promotion would be cancelled."""
+    pending = [topic["topic"] for topic in topics if topic["when_ready"] and topic["state"] != "promoted"]
+    if json:
+        return print_json([{"topic": topic, "cancelled": True} for topic in pending])
+    print_table(
+        ("topic", "promotion would be cancelled"),
+        [(topic, True) for topic in pending],
+        empty="No promotion is pending, so there is nothing to cancel.",
+    )
+
+
 def _named_topics(cluster: Cluster, name: str, topics: list[str] | None) -> list[dict[str, Any]]:
     """Return the status of each of ``topics`` in the link ``name``, or of all the link's topics if none are given.
     Raises InvalidError for a topic that the link does not have."""
@@ -530,25 +551,23 @@ def _print(link: dict[str, Any]) -> None:
     if link["groups"]:
         print_table(("group", "location", "move blockers"), [_group(group) for group in link["groups"]])
     if follows:
-        print(*replication_lines(link), sep="\n")
+        say(*replication_lines(link))
     elif link["fault"]:
-        print(f"Cannot replicate from the source cluster: {link['fault']}")
+        say(f"Cannot replicate from the source cluster: {link['fault']}")
     for topic in link["topics"]:
         if count := topic.get("offsets_missing"):
-            print(
-                f"Topic '{topic['topic']}' lacks {count} offsets: the source deleted them before they were replicated."
-            )
+            say(f"Topic '{topic['topic']}' lacks {count} offsets: the source deleted them before they were replicated.")
     for topic in link["topics"]:
         for partition in topic["partitions"]:
             if why := partition.get("fault"):
-                print(
+                say(
                     f"Cannot replicate partition {partition['partition']} of '{topic['topic']}' back to the source: "
                     f"{why}"
                 )
     for topic, why in link["not_linked"].items():
-        print(f"Topic '{topic}' is not linked: {why.rstrip('.')}.")
+        say(f"Topic '{topic}' is not linked: {why.rstrip('.')}.")
     for sentence in link["notes"]:
-        print(sentence)
+        say(sentence)
 
 
 def _topic(topic: dict[str, Any]) -> tuple[object, ...]:

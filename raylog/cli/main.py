@@ -23,6 +23,7 @@ from raylog.cli.groups import groups
 from raylog.cli.help_layout import RootGroup
 from raylog.cli.lab import lab
 from raylog.cli.link import link
+from raylog.cli.output import note
 from raylog.cli.produce import produce
 from raylog.cli.schemas import schemas
 from raylog.cli.serve import serve
@@ -104,10 +105,10 @@ def run(arguments: Sequence[str]) -> int:
     except _USAGE_ERROR as error:
         return _usage(error)
     except typer.Abort:
-        print("Nothing was changed.", file=sys.stderr)
+        note("Nothing was changed.")
         return EXIT_FAILED
     except RaylogError as error:
-        print(f"raylog: {error}", file=sys.stderr)
+        note(f"raylog: {error}")
         return EXIT_FAILED
     except KeyboardInterrupt:
         return EXIT_INTERRUPTED
@@ -122,7 +123,7 @@ def _usage(error: Exception) -> int:
         return EXIT_USAGE  # Typer has already printed the help.
     path = context.command_path if context is not None else "raylog"
     sentence = message if message.endswith((".", "?", "!")) else f"{message}."
-    print(f"raylog: {sentence} Run '{path} --help' for usage.", file=sys.stderr)
+    note(f"raylog: {sentence} Run '{path} --help' for usage.")
     return EXIT_USAGE
 
 

@@ -11,8 +11,11 @@ from typing import Annotated, Any, Final
 
 import typer
 
-from raylog.client.cluster import Cluster
+from raylog.cli.output import note, visible
+from raylog.client.cluster import Cluster, pairs_of
 from raylog.client.connection import DEFAULT_BOOTSTRAP_SERVER
+from raylog.client.properties import PROPERTIES_VARIABLE, environment_properties, properties_of
+from raylog.client.properties_file import read_properties_file
 from raylog.client.times import EXAMPLES, LOCAL, parse_time_ms
 from raylog.model.clock import SystemClock
 from raylog.model.errors import InvalidError
@@ -41,9 +44,19 @@ Properties = Annotated[
         "--property",
         "-X",
         metavar="NAME=VALUE",
-        envvar="RAYLOG_PROPERTIES",
+        envvar=PROPERTIES_VARIABLE,
         help="A librdkafka property for the Kafka client that connects to --bootstrap-server, such as "
         "security.protocol=sasl_ssl. Repeatable.",
+    ),
+]
+CommandConfig = Annotated[
+    Path | None,
+    typer.Option(
+        "--command-config",
+        "-F",
+        metavar="FILE",
+        help="Read client properties from this file, which may be written for Kafka's Java tools or for librdkafka. "
+        "The command line takes precedence over the file, and RAYLOG_PROPERTIES is not used.",
     ),
 ]
 seconds_option = partial(typer.Option, min=0.1, metavar="SECONDS")
@@ -114,23 +127,58 @@ def with_options(
 def on_cluster(
     timeout_s: float, properties: object = Properties, *, timeout_option: object = Timeout, any_kafka: bool = False
 ) -> Callable[[Command], Command]:
-    """Return a decorator that adds ``--bootstrap-server``, ``--property`` and ``--timeout`` to a command. The command
-    receives the resulting ``Cluster`` as its first argument.
+    """Return a decorator that adds ``--bootstrap-server``, ``--property``, ``--command-config`` and ``--timeout`` to a
+    command. The command receives the resulting ``Cluster`` as its first argument.
 
     ``timeout_s`` is the default of ``--timeout``. ``properties`` and ``timeout_option`` are the annotated types that
     declare ``--property`` and ``--timeout``. Set ``any_kafka`` if the command also works with clusters other than
     Raylog, so that its help says so.
     """
 
-    def make(bootstrap_server: str, properties: list[str] | None, timeout: float) -> Cluster:
-        return Cluster.of(bootstrap_server, timeout, properties)
+    def make(
+        context: typer.Context,
+        bootstrap_server: str,
+        properties: list[str] | None,
+        command_config: Path | None,
+        timeout: float,
+    ) -> Cluster:
+        in_file, chosen = client_settings(context, properties, command_config)
+        bootstrap = in_file if in_file and not _is_on_command_line(context, "bootstrap_server") else bootstrap_server
+        return Cluster(bootstrap=bootstrap, timeout_s=timeout, properties=chosen)
 
     options = {
         "bootstrap_server": (Bootstrap if any_kafka else RaylogBootstrap, DEFAULT_BOOTSTRAP_SERVER),
-        "properties": (properties, None),
+        **client_options(properties),
         "timeout": (timeout_option, timeout_s),
     }
     return with_options(options, make)
+
+
+def client_options(properties: object) -> dict[str, tuple[object, object]]:
+    """Return the options whose values ``client_settings`` takes. ``properties`` declares ``--property``."""
+    return {"context": (typer.Context, None), "properties": (properties, None), "command_config": (CommandConfig, None)}
+
+
+def client_settings(
+    context: typer.Context, properties: list[str] | None, command_config: Path | None
+) -> tuple[str, dict[str, str]]:
+    """Return the bootstrap servers in the properties file, which may be empty, and the client properties to use.
+
+    The environment is only a fallback, so that its credentials never mix with those that the user has chosen.
+    """
+    # Typer splits the environment variable without regard for quotes, so its result is not used.
+    given = properties_of(properties or (), "--property") if _is_on_command_line(context, "properties") else {}
+    if command_config is None:
+        return "", given or environment_properties()
+    file = read_properties_file(command_config)
+    if file.ignored:
+        note(f"These settings in {command_config} do not apply and are ignored: {', '.join(file.ignored)}.")
+    return file.bootstrap, file.properties | given
+
+
+def _is_on_command_line(context: typer.Context, parameter: str) -> bool:
+    source = context.get_parameter_source(parameter)
+    return source is not None and source.name == "COMMANDLINE"
 
 
 def time_of(text: str, option: str) -> int:
@@ -160,6 +208,14 @@ def seconds_of(text: str, option: str) -> int:
     return int(found[1]) * _SECONDS[found[2]]
 
 
+def settings_to_change(changes: list[str] | None, unset: list[str] | None) -> dict[str, str]:
+    """Parse the values of ``--set``, and check that ``--unset`` names none of them."""
+    wanted = pairs_of(changes, "--set")
+    if both := wanted.keys() & set(unset or ()):
+        raise InvalidError(f"The setting '{min(both)}' is both set and unset: choose one.")
+    return wanted
+
+
 def confirm(question: str, *, yes: bool) -> None:
     """Ask the user to confirm a destructive action, unless ``yes`` is set. Raises ``typer.Abort`` if the user declines,
     and InvalidError if there is no terminal to ask on."""
@@ -167,4 +223,4 @@ def confirm(question: str, *, yes: bool) -> None:
         return
     if sys.stdin is None or not sys.stdin.isatty():
         raise InvalidError(f"{question} Add --yes to confirm, as standard input is not a terminal.")
-    typer.confirm(question, abort=True, err=True)
+    typer.confirm(visible(question), abort=True, err=True)

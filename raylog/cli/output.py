@@ -1,6 +1,10 @@
-"""Prints command output. Tables and JSON go to standard output; progress and notes go to standard error."""
+"""Prints command output. Tables and JSON go to standard output; progress and notes go to standard error.
+
+Names and values come from the cluster's clients, so text for people shows control and direction characters as escapes.
+"""
 
 import json
+import re
 import sys
 import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -12,6 +16,18 @@ from raylog.model.clock import SystemClock
 from raylog.model.errors import RetryError
 
 _POLL_INTERVAL_S = 0.2
+_INVISIBLE = re.compile(r"[\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ud800-\udfff]")
+"""Control characters, the characters that change the direction of text or separate lines, and lone surrogates."""
+
+
+def visible(text: str, *, keep: str = "") -> str:
+    """Replace control and direction characters with escapes, except for those in ``keep``."""
+    return _INVISIBLE.sub(lambda found: found[0] if found[0] in keep else ascii(found[0])[1:-1], text)
+
+
+def say(*lines: str) -> None:
+    """Print lines of text on standard output."""
+    print(*(visible(line, keep="\n\t") for line in lines), sep="\n")
 
 
 def print_json(value: object) -> None:
@@ -30,14 +46,15 @@ def print_table(columns: Sequence[str], rows: Sequence[Sequence[object]], *, tit
 
     console = Console(highlight=False, soft_wrap=not sys.stdout.isatty())
     if not rows and empty:
-        print(empty, file=sys.stderr)
+        note(visible(empty))
         return
-    table = Table(title=title or None, title_justify="left", title_style="bold", box=box.SIMPLE_HEAD, pad_edge=False)
+    heading = Text(visible(title), style="bold") if title else None  # Rich would parse a string as markup
+    table = Table(title=heading, title_justify="left", box=box.SIMPLE_HEAD, pad_edge=False)
     for number, column in enumerate(columns):
         is_number = all(isinstance(row[number], int | float) for row in rows)
         table.add_column(column, justify="right" if is_number else "left", overflow="fold", no_wrap=False)
     for row in rows:
-        table.add_row(*(Text(_shown(value)) for value in row))
+        table.add_row(*(Text(visible(_shown(value))) for value in row))
     if not sys.stdout.isatty():
         console.width = 10_000
     console.print(table)
@@ -49,9 +66,20 @@ def print_rows(rows: Iterable[Mapping[str, object]], *, title: str = "", empty: 
     print_table(list(found[0]) if found else (), [list(row.values()) for row in found], title=title, empty=empty)
 
 
+def print_settings(owner: str, settings: Sequence[tuple[str, str | None, bool]], *, json: bool) -> None:
+    """Print the settings of a topic or group: each one's name and value, and whether the value is the default."""
+    if json:
+        return print_json([{"name": name, "value": value, "default": default} for name, value, default in settings])
+    print_table(
+        ("setting", "value", "default"),
+        settings,
+        empty=f"All settings of '{owner}' are the defaults; --all shows them.",
+    )
+
+
 def note(text: str) -> None:
     """Print a message on standard error, to keep it out of the output that scripts parse."""
-    print(text, file=sys.stderr)
+    print(visible(text, keep="\n\t"), file=sys.stderr)
 
 
 def note_until_done(left: Callable[[], list[str]], timeout_s: float, *, sentences_max: int) -> list[str]:
@@ -85,10 +113,10 @@ def progress() -> Iterator[Callable[[str, int, int | None], None]]:
     from rich.console import Console
     from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn
 
-    columns = (TextColumn("{task.description}"), BarColumn(), MofNCompleteColumn())
+    columns = (TextColumn("{task.description}", markup=False), BarColumn(), MofNCompleteColumn())
     with Progress(*columns, console=Console(stderr=True), transient=True) as progress:
         task = progress.add_task("", total=None)
-        yield lambda what, done, total: progress.update(task, description=what, completed=done, total=total)
+        yield lambda what, done, total: progress.update(task, description=visible(what), completed=done, total=total)
 
 
 @contextmanager

@@ -4,16 +4,16 @@ command waits for all acknowledgements before it exits."""
 import sys
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, BinaryIO
 
 import typer
 
-from raylog.cli.options import Bootstrap, Properties
+from raylog.cli.options import on_cluster, seconds_option
 from raylog.cli.output import bytes_progress, note, print_json
 from raylog.cli.produce_input import InputFormat, Line, LineError
 from raylog.client.cluster import Cluster, check_partition, no_topic, pairs_of
-from raylog.client.connection import DEFAULT_BOOTSTRAP_SERVER
 from raylog.client.controller import explain_refusal
 from raylog.doctor.findings import count
 from raylog.model.clock import SystemClock
@@ -22,13 +22,21 @@ from raylog.model.errors import InvalidError
 if TYPE_CHECKING:
     from confluent_kafka import KafkaError, Message, Producer
 
+ProduceTimeout = Annotated[
+    float,
+    seconds_option(
+        help="How many seconds a record may take to be acknowledged, including retries, before the command fails."
+    ),
+]
 _CONNECT_S = 10.0
 """The cluster is considered unavailable if it does not respond within this time."""
 _QUEUE_FULL_POLL_S = 0.1
 _PROGRESS_EVERY_BYTES = 1 << 20
 
 
+@on_cluster(60, timeout_option=ProduceTimeout, any_kafka=True)
 def produce(
+    cluster: Cluster,
     topic: Annotated[str, typer.Argument(metavar="TOPIC", help="The topic to write to.")],
     file: Annotated[
         Path | None,
@@ -78,16 +86,6 @@ def produce(
     compression: Annotated[
         str, typer.Option(metavar="CODEC", help="The compression codec: none, gzip, snappy, lz4 or zstd.")
     ] = "none",
-    bootstrap_server: Bootstrap = DEFAULT_BOOTSTRAP_SERVER,
-    properties: Properties = None,
-    timeout: Annotated[
-        float,
-        typer.Option(
-            min=0.1,
-            metavar="SECONDS",
-            help="How many seconds a record may take to be acknowledged, including retries, before the command fails.",
-        ),
-    ] = 60,
     json: Annotated[
         bool,
         typer.Option(
@@ -111,7 +109,8 @@ def produce(
     options: dict[str, Any] = {"headers": headers} if headers else {}
     if partition is not None:
         options["partition"] = partition
-    cluster = Cluster.of(bootstrap_server, min(timeout, _CONNECT_S), properties)
+    timeout = cluster.timeout_s
+    cluster = replace(cluster, timeout_s=min(timeout, _CONNECT_S))
     producer = cluster.producer(
         {
             "enable.idempotence": True,

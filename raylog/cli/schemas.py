@@ -1,13 +1,16 @@
 """``raylog schemas``: lists, shows, registers and checks schemas through a registry's REST API."""
 
+import sys
+from dataclasses import replace
+from json import loads
 from pathlib import Path
-from typing import Annotated, Final
+from typing import Annotated, Any, Final
 
 import typer
 
-from raylog.cli.options import Json, seconds_option, with_options
-from raylog.cli.output import print_json, print_rows
-from raylog.client.cluster import pairs_of
+from raylog.cli.options import Json, client_options, client_settings, seconds_option, with_options
+from raylog.cli.output import print_json, print_rows, say
+from raylog.client.properties import PROPERTIES_VARIABLE
 from raylog.client.tokens import new_token, uses_token
 from raylog.model.errors import InvalidError, NotFoundError
 from raylog.model.text_files import read_text
@@ -18,6 +21,7 @@ from raylog.source.settings import tls_context
 schemas = typer.Typer(help="List, show, register and check the schemas in a schema registry.", no_args_is_help=True)
 
 _TYPES_BY_SUFFIX: Final = {".avsc": AVRO, ".proto": PROTOBUF, ".json": JSON}
+_AVRO_ONLY_TYPES: Final = ("record", "error", "enum", "fixed", "map", "int", "long", "float", "double", "bytes")
 
 Url = Annotated[
     str,
@@ -35,7 +39,7 @@ Credentials = Annotated[
         "--property",
         "-X",
         metavar="NAME=VALUE",
-        envvar="RAYLOG_PROPERTIES",
+        envvar=PROPERTIES_VARIABLE,
         help="A credential or TLS setting for connecting to the registry, under its librdkafka name, such as "
         "sasl.username or ssl.ca.location. Repeatable.",
     ),
@@ -53,7 +57,13 @@ Subject = Annotated[
         help="The subject: the name under which a schema's versions are registered, such as orders-value.",
     ),
 ]
-SchemaFile = Annotated[Path, typer.Argument(metavar="FILE", help="The file that contains the schema.")]
+SchemaFile = Annotated[
+    Path,
+    typer.Argument(
+        metavar="FILE",
+        help='The file that contains the schema, alone or in the JSON object of the REST API: {"schema": …}.',
+    ),
+]
 SchemaType = Annotated[
     str | None,
     typer.Option(
@@ -82,8 +92,11 @@ Normalize = Annotated[
 ]
 
 
-def _connect(registry: str, properties: list[str] | None, timeout: float) -> HttpRegistry:
-    given, authorization = pairs_of(properties, "--property"), ""
+def _connect(
+    context: typer.Context, registry: str, properties: list[str] | None, command_config: Path | None, timeout: float
+) -> HttpRegistry:
+    _, given = client_settings(context, properties, command_config)
+    authorization = ""
     if uses_token(given):
         authorization = f"Bearer {new_token(given)}"
     elif "sasl.username" in given:
@@ -93,7 +106,7 @@ def _connect(registry: str, properties: list[str] | None, timeout: float) -> Htt
 
 
 on_registry = with_options(
-    {"registry": (Url, "http://127.0.0.1:8081"), "properties": (Credentials, None), "timeout": (Timeout, 40)}, _connect
+    {"registry": (Url, "http://127.0.0.1:8081"), **client_options(Credentials), "timeout": (Timeout, 40)}, _connect
 )
 
 
@@ -136,7 +149,8 @@ def show(
     if json:
         print_json(found)
     else:
-        print(Schema.from_json(found).indented_text())
+        text = Schema.from_json(found).indented_text()
+        (say if sys.stdout.isatty() else print)(text)  # a pipe gets the exact text
 
 
 @schemas.command()
@@ -156,7 +170,7 @@ def register(
     if json:
         print_json(found)
     else:
-        print(f"The schema is registered under '{subject}' with the id {found['id']}.")
+        say(f"The schema is registered under '{subject}' with the id {found['id']}.")
 
 
 @schemas.command()
@@ -179,15 +193,43 @@ def check(
         print_json(found)
     else:
         verdict = f"The schema is {'' if found['is_compatible'] else 'not '}compatible with '{subject}'."
-        print(verdict, *found.get("messages", ()), sep="\n")
+        say(verdict, *found.get("messages", ()))
     return 0 if found["is_compatible"] else 1
 
 
 def _read_schema(file: Path, schema_type: str | None, references: list[str] | None) -> Schema:
-    type_ = schema_type.upper() if schema_type else _TYPES_BY_SUFFIX.get(file.suffix.lower(), "")
-    if type_ not in TYPES:
+    text = read_text(file, f"The schema file {file}")
+    chosen = schema_type.upper() if schema_type else None
+    document = _json_in(text)
+    if isinstance(document, dict) and isinstance(document.get("schema"), str) and "type" not in document:
+        schema = Schema.from_json({"schemaType": chosen} | document)  # a request or response of the REST API
+        if chosen not in (None, schema.type):
+            raise InvalidError(f"The schemaType in {file} contradicts --type: omit the option.")
+        document = _json_in(schema.text)
+    else:
+        schema = Schema(chosen or _TYPES_BY_SUFFIX.get(file.suffix.lower(), ""), text, ())
+    if schema.type not in TYPES:
         raise InvalidError(f"The type of the schema in {file} is unknown: pass --type avro, protobuf or json.")
-    return Schema(type_, read_text(file, f"The schema file {file}"), tuple(map(_reference, references or ())))
+    if schema.type == JSON and _is_avro(document):
+        raise InvalidError(f"The file {file} contains an Avro schema, not a JSON Schema: pass --type avro.")
+    return replace(schema, references=tuple(map(_reference, references))) if references else schema
+
+
+def _json_in(text: str) -> Any:
+    """Return the JSON value in a text, or None if it is not JSON."""
+    try:
+        return loads(text)
+    except (ValueError, RecursionError):
+        return None
+
+
+def _is_avro(document: Any) -> bool:
+    """Return whether a JSON value can only be an Avro schema: a type's name, a union, or a type that JSON lacks."""
+    if isinstance(document, dict):
+        return document.get("type") in _AVRO_ONLY_TYPES or (
+            document.get("type") == "array" and isinstance(document.get("items"), str)
+        )
+    return isinstance(document, str | list)
 
 
 def _reference(text: str) -> Reference:

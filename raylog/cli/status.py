@@ -12,7 +12,7 @@ from raylog.cli.balance import explain_node_count
 from raylog.cli.cluster_options import joined
 from raylog.cli.follower_text import replication_lines
 from raylog.cli.options import Json, on_cluster
-from raylog.cli.output import note, print_json, print_table
+from raylog.cli.output import note, print_json, print_table, say
 from raylog.client.brokers import describe_real_cluster
 from raylog.client.cluster import Cluster
 from raylog.client.controller import balance_of, followed_source
@@ -110,10 +110,9 @@ def _follows(cluster: Cluster) -> dict[str, Any] | None:
 
 def _print_follows(link: dict[str, Any] | None) -> None:
     if link is not None:
-        print(
+        say(
             f"This cluster is a read-only standby of {link['source']}. See 'raylog standby status'.",
             *replication_lines(link),
-            sep="\n",
         )
 
 
@@ -162,7 +161,7 @@ def show_nodes(address: str, *, json: bool) -> None:
         [(row["leader_id"], row["wal"], row["node"], row["partitions"], _state(row)) for row in report["leaders"]],
         empty="There are no leaders yet.",
     )
-    print(explain_node_count(report["size"]))
+    say(explain_node_count(report["size"]))
     if report["zone_bytes"]:
         print_table(
             ("link", "gateway zone", "peer zone", "crosses", "bytes sent", "bytes received"),
@@ -172,7 +171,7 @@ def show_nodes(address: str, *, json: bool) -> None:
 
 def _print_missing(nodes: Sequence[str]) -> None:
     if nodes:
-        print(f"missing: {', '.join(nodes)}  (run 'raylog doctor' for advice)")
+        say(f"missing: {', '.join(nodes)}  (run 'raylog doctor' for advice)")
 
 
 def _node(node: dict[str, Any], broker: dict[str, Any] | None, leaders: list[dict[str, Any]]) -> tuple[object, ...]:

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from raylog.cli.options import TIME_HELP, Json, Yes, confirm, time_of
-from raylog.cli.output import note, print_json, print_table, progress, time_text
+from raylog.cli.output import note, print_json, print_table, progress, say, time_text
 from raylog.doctor.findings import count
 from raylog.model.clock import SystemClock, system_random
 from raylog.model.errors import InvalidError
@@ -229,7 +229,7 @@ def _print(report: "Report") -> None:
     if report.has_more_loose:
         note(f"Only the first {len(loose):,} unreferenced objects are shown: 'raylog store check --json' lists all.")
     for problem in report.problems:
-        typer.echo(f"{problem.key}: {problem.message}")
+        say(f"{problem.key}: {problem.message}")
     verified = "every checksum was verified" if report.verified else "record checksums were not verified (use --verify)"
     verdict = count(len(report.problems), "problem") if report.problems else "nothing is missing"
-    typer.echo(f"{verdict}; {verified}.")
+    say(f"{verdict}; {verified}.")

@@ -6,8 +6,18 @@ from typing import Annotated
 
 import typer
 
-from raylog.cli.options import TIME_HELP, Json, Topic, Topics, Yes, confirm, on_cluster, whole_second_of
-from raylog.cli.output import note, print_json, print_table, time_text
+from raylog.cli.options import (
+    TIME_HELP,
+    Json,
+    Topic,
+    Topics,
+    Yes,
+    confirm,
+    on_cluster,
+    settings_to_change,
+    whole_second_of,
+)
+from raylog.cli.output import note, print_json, print_settings, print_table, time_text
 from raylog.cli.store import warn_unflushed
 from raylog.client.cluster import Cluster, no_topic, pairs_of
 from raylog.client.controller import explain_refusal, restore_topic, restore_window_s
@@ -224,22 +234,13 @@ def configs(
     json: Json = False,
 ) -> None:
     """Show or change a topic's settings."""
-    wanted = pairs_of(changes, "--set")
-    both = sorted(wanted.keys() & set(unset or ()))
-    if both:
-        raise InvalidError(f"The setting '{both[0]}' is both set and unset: choose one.")
+    wanted = settings_to_change(changes, unset)
     cluster.metadata(name)
     if wanted or unset:
         alter_settings(cluster, name, wanted, unset or [])
     entries = sorted(settings_of(cluster, [name])[name].values(), key=lambda entry: str(entry.name))
     shown = [entry for entry in entries if show_all or is_override(entry)]
-    if json:
-        return print_json([{"name": e.name, "value": e.value, "default": not is_override(e)} for e in shown])
-    print_table(
-        ("setting", "value", "default"),
-        [(entry.name, entry.value, not is_override(entry)) for entry in shown],
-        empty=f"All settings of '{name}' are the defaults; --all shows them.",
-    )
+    print_settings(name, [(each.name, each.value, not is_override(each)) for each in shown], json=json)
 
 
 @topics.command()

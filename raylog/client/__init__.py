@@ -10,6 +10,10 @@ that use Raylog's controller, partition moves, metrics or bucket do not.
 - ``recent_records`` samples a topic. ``schemas`` reads the registered schemas, with which ``decoding`` turns keys and
   values into JSON.
 - ``share_member`` consumes in a share group, and ``transactional_producer`` commits whole transactions.
+- ``properties``, ``properties_file`` and ``key_stores`` read the client properties.
+- ``group_settings`` configures groups.
+- ``topic_fetcher`` fetches a topic's batches, for ``groupless_consumer`` and for ``uncommitted``, which counts the
+  records of aborted transactions.
 - ``times`` parses points in time.
 - ``tokens`` obtains OAuth tokens for authentication.
 - ``facts`` gathers the input for the checks in ``raylog.doctor``.

@@ -13,11 +13,14 @@ from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
-from raylog.client.connection import ClosedError, Servers, check_connection
+from raylog.client.connection import CLIENT_ID, ClosedError, Servers, check_connection
+from raylog.client.properties import properties_of, without_values
 from raylog.client.tokens import librdkafka_obtains_tokens, token_and_expiry, uses_token
+from raylog.model.audit import AUDIT_TOPIC
 from raylog.model.config import HostPort
 from raylog.model.errors import InvalidError, RaylogError, RetryError
 from raylog.model.ids import BALANCER_BROKER_ID
+from raylog.model.schemas_topic import SCHEMAS_TOPIC
 from raylog.source.login import TOKEN_URL
 
 if TYPE_CHECKING:
@@ -40,6 +43,18 @@ _REMEDIES: Mapping[str, str] = {
     "CLUSTER_AUTHORIZATION_FAILED": "This requires administrator permissions.",
     "MSG_SIZE_TOO_LARGE": "Raise the topic's max.message.bytes and pass --property message.max.bytes=….",
 }
+_AUDIT_IS_PROTECTED: Final = (
+    "The audit log is protected: clients cannot write to this topic, delete it or add partitions."
+)
+_PROTECTIONS: Final = {
+    (f"Topic '{AUDIT_TOPIC}'", "TOPIC_EXCEPTION"): _AUDIT_IS_PROTECTED,
+    (f"Topic '{AUDIT_TOPIC}'", "INVALID_REQUEST"): _AUDIT_IS_PROTECTED,
+    (f"Topic '{SCHEMAS_TOPIC}'", "TOPIC_AUTHORIZATION_FAILED"): (
+        "The schema registry protects this topic: while the cluster runs with --registry, no client can change or "
+        "delete it. Other access depends on the ACLs."
+    ),
+}
+"""Explanations that replace the remedy, by resource and Kafka error name. The responses carry only the code."""
 _PAUSE_S: Final = 0.2
 _DIAGNOSIS_S_MAX: Final = 3
 """The timeout for diagnosing why a client received no response."""
@@ -91,7 +106,7 @@ class Cluster(Servers):
 
     @classmethod
     def of(cls, bootstrap: str, timeout_s: float, properties: list[str] | None) -> "Cluster":
-        return cls(bootstrap=bootstrap, timeout_s=timeout_s, properties=pairs_of(properties, "--property"))
+        return cls(bootstrap=bootstrap, timeout_s=timeout_s, properties=properties_of(properties or (), "--property"))
 
     @property
     def attempt_s(self) -> float:
@@ -209,8 +224,10 @@ class Cluster(Servers):
         ):
             return self._diagnose_no_response()
         if error.code() == KafkaError._INVALID_ARG:
-            return InvalidError(f"Invalid client property: {_sentence_end(error.str())}")
-        remedy = self.remedies.get(error.name(), "")
+            return InvalidError(
+                f"Invalid client property: {_sentence_end(without_values(error.str(), self.properties))}"
+            )
+        remedy = _PROTECTIONS.get((what, error.name())) or self.remedies.get(error.name(), "")
         said = _sentence_end(error.str())
         subject = "" if not what or what.lower() in said.lower() else f"{what}: "
         text = f"{subject}{said}{f' {remedy}' if remedy else ''}"
@@ -246,7 +263,7 @@ class Cluster(Servers):
             properties["oauth_cb"] = lambda _: token_and_expiry(given)
         return {
             "bootstrap.servers": self.bootstrap,
-            "client.id": "raylog-cli",
+            "client.id": CLIENT_ID,
             # The commands report errors themselves.
             "log_level": 0,
             "socket.timeout.ms": max(1000, int(self.timeout_s * 1000)),
@@ -290,8 +307,10 @@ def addresses_of(metadata: "ClusterMetadata") -> dict[int, str]:
 
 
 def no_topic(topic: str) -> InvalidError:
+    """Return the error for a topic that the cluster does not list. It lists only those that the user may describe."""
     return InvalidError(
-        f"There is no topic '{topic}': create it with 'raylog topics create {topic}', or see 'raylog topics list'."
+        f"There is no topic '{topic}', or you are not authorised to see it: create it with 'raylog topics create "
+        f"{topic}', or see 'raylog topics list'."
     )
 
 

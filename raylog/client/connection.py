@@ -4,6 +4,8 @@ The connection takes librdkafka's TLS and SASL properties, so users need only on
 """
 
 import math
+import os
+import re
 import socket
 import ssl
 import time
@@ -20,8 +22,9 @@ from raylog.source.login import EXTENSIONS, OAUTHBEARER, sasl_exchange
 from raylog.source.settings import tls_context
 
 DEFAULT_BOOTSTRAP_SERVER: Final = "127.0.0.1:9092"
+CLIENT_ID: Final = "raylog-cli"
 
-_CLIENT_ID = "raylog-cli"
+_DEFAULT_PORT = 9092
 _SIZE_BYTES = 4
 _FETCH, _HANDSHAKE, _API_VERSIONS, _DESCRIBE_CONFIGS, _AUTHENTICATE = 1, 17, 18, 32, 36
 
@@ -31,6 +34,15 @@ over the port."""
 _PAUSE_S = 0.2
 _RENEW_AT_FRACTION = 0.8
 """The fraction of the SASL session lifetime after which a connection re-authenticates."""
+_OF_THE_CONNECTION: Final = re.compile(
+    r"(enable\.)?(sasl|ssl|https|plugin)\..*|bootstrap\.servers|metadata\.broker\.list"
+)
+_APPLIED: Final = re.compile(
+    r"sasl\.(mechanisms?|username|password|kerberos\..*)|enable\.ssl\.certificate\.verification|https\.ca\.location"
+    r"|sasl\.oauthbearer\.(method|client\.(id|secret)|scope|extensions|token\.endpoint\.url)"
+    r"|ssl\.((ca|certificate|key)\.(location|pem)|key\.password|keystore\..*|endpoint\.identification\.algorithm)"
+)
+"""The properties among those of the connection that a direct connection applies, or has no use for."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -47,11 +59,34 @@ class Servers:
         """The timeout, truncated to whole milliseconds for use in a request field."""
         return timedelta(milliseconds=int(self.timeout_s * 1000))
 
+    @property
+    def servers(self) -> list[str]:
+        """The bootstrap servers as ``HOST:PORT``."""
+        return addresses_in(self.bootstrap)
+
+    @property
+    def can_connect_directly(self) -> bool:
+        """Whether a direct connection can do all that the properties ask for. Only librdkafka has Kerberos, for one."""
+        properties = self.properties
+        uses_sasl = properties.get("security.protocol", "").upper().startswith("SASL")
+        return (
+            all(_APPLIED.fullmatch(name) for name in properties if _OF_THE_CONNECTION.fullmatch(name))
+            and not (uses_sasl and mechanism_of(properties) in ("", "GSSAPI"))
+            and ("ssl.ca.location" not in properties or os.path.isfile(properties["ssl.ca.location"]))
+        )
+
     def unavailable_error(self) -> RetryError:
         return RetryError(
             f"No Kafka broker responded at {self.bootstrap} within {self.timeout_s:g} s: start one with 'raylog "
             "serve', or specify another with --bootstrap-server."
         )
+
+
+def addresses_in(servers: str) -> list[str]:
+    """Split a list of servers into ``HOST:PORT`` strings. As in librdkafka, each may have a protocol in front, and may
+    omit the port."""
+    addresses = (server.rpartition("://")[2] for server in servers.replace(",", " ").split())
+    return [each if ":" in each.rpartition("]")[2] else f"{each}:{_DEFAULT_PORT}" for each in addresses]
 
 
 class UnreachableError(RetryError):
@@ -101,7 +136,7 @@ def _ask_any(servers: Servers, request: Any, wait_s: float) -> Any:
     """
     give_up_s = time.monotonic() + wait_s
     while True:
-        for broker in servers.bootstrap.split(","):
+        for broker in servers.servers or [servers.bootstrap]:
             try:
                 return ask_all(servers, broker, [request])[0]
             except UnreachableError as error:
@@ -158,7 +193,7 @@ class Connection:
     Close the connection after an error.
     """
 
-    def __init__(self, servers: Servers, broker: str, client_id: str = _CLIENT_ID) -> None:
+    def __init__(self, servers: Servers, broker: str, client_id: str = CLIENT_ID) -> None:
         self._servers = servers
         self._broker = broker
         self._client_id = client_id
@@ -221,7 +256,7 @@ def _authenticate(connection: socket.socket, properties: Mapping[str, str]) -> f
     response = _ask(connection, _HANDSHAKE, 1, mechanism=mechanism)
     if response.error_code:
         raise InvalidError(
-            f"sasl.mechanism is '{mechanism}', but the cluster supports only: {', '.join(response.mechanisms)}."
+            f"The cluster does not offer this sasl.mechanism. It supports only: {', '.join(response.mechanisms)}."
         )
     secret = new_token(properties) if mechanism == OAUTHBEARER else properties.get("sasl.password", "")
     login = sasl_exchange(mechanism, properties.get("sasl.username", ""), secret, properties.get(EXTENSIONS, ""))
@@ -239,7 +274,7 @@ def _ask(connection: socket.socket, api_key: int, api_version: int, **values: An
     return _ask_all(connection, [request_of(api_key, api_version, **values)])[0]
 
 
-def _ask_all(connection: socket.socket, requests: Sequence[Any], client_id: str = _CLIENT_ID) -> list[Any]:
+def _ask_all(connection: socket.socket, requests: Sequence[Any], client_id: str = CLIENT_ID) -> list[Any]:
     from raylog.protocol.wire import decode_response, encode_request
 
     frames = (encode_request(request, correlation_id=1, client_id=client_id) for request in requests)

@@ -242,7 +242,7 @@ def delete_groups(cluster: Cluster, names: Iterable[str]) -> None:
 
 
 def no_group(name: str) -> InvalidError:
-    return InvalidError(f"There is no group '{name}': see 'raylog groups list'.")
+    return InvalidError(f"There is no group '{name}', or you are not authorised to see it: see 'raylog groups list'.")
 
 
 # Requests to coordinators

@@ -4,12 +4,12 @@ import os
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-from raylog.client.cluster import Cluster, pairs_of
+from raylog.client.cluster import Cluster
 from raylog.client.connection import DEFAULT_BOOTSTRAP_SERVER
+from raylog.client.properties import PROPERTIES_VARIABLE, environment_properties
 from raylog.model.errors import RetryError
 
 BOOTSTRAP_VARIABLE = "RAYLOG_BOOTSTRAP_SERVER"
-PROPERTIES_VARIABLE = "RAYLOG_PROPERTIES"
 _TIMEOUT_S = 30.0
 
 
@@ -40,5 +40,5 @@ def cluster_of(
     elif not isinstance(bootstrap_servers, str):
         bootstrap_servers = ",".join(bootstrap_servers)
     if client_config is None:
-        client_config = pairs_of(os.environ.get(PROPERTIES_VARIABLE, "").split(), PROPERTIES_VARIABLE)
+        client_config = environment_properties()
     return DataCluster(bootstrap=bootstrap_servers, timeout_s=timeout_s, properties=dict(client_config))

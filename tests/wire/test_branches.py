@@ -384,7 +384,7 @@ def test_a_branch_is_not_deleted_under_its_cluster_nor_created_in_memory(make_cl
     assert read_all(branch.bootstrap, "old") == written
     branch.stop()
     assert run(["branch", "delete", branch.store_url, "--yes"]) == 0
-    assert not [path for path in (tmp_path / "branch").glob("[!.]*/**/*") if path.is_file()]
+    assert not (tmp_path / "branch").exists()
 
 
 @pytest.mark.long

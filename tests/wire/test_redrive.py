@@ -91,7 +91,7 @@ def test_records_go_back_as_they_were_and_once(cluster: Any, new_topic: Any, red
     assert planned["sent"] == {topic: 2}
     assert [(each["offset"], each["reason"]) for each in planned["left"]] == [
         (5, "The dead letter contains no copy of the original record, which has been deleted."),
-        (6, "There is no topic 'gone'."),
+        (6, "There is no topic 'gone', or you are not authorised to see it."),
     ]
     assert redrive("workers", queue) == {**planned, "done": True}
     assert read(cluster, topic, 1) == [Record(value=b"only named"), back(RECORD), back(Record(value=b"only named"))]

@@ -23,6 +23,7 @@ from raylog.client.connection import describe_resource
 from raylog.client.groups import by_name, no_group
 from raylog.client.topic_identity import TopicIdentity
 from raylog.model.clock import SystemClock
+from raylog.model.config_key import ResourceType
 from raylog.model.errors import InvalidError, RetryError
 from raylog.protocol.dead_letters import DeadLetter, read_letter
 from raylog.protocol.records import Record
@@ -37,7 +38,6 @@ _SPRINGS_RETRIES: Final = "kafka_"
 _RETRIES_OWN: Final = ("kafka_original-", "kafka_exception-", "kafka_dlt-", "retry_topic-")
 
 Headers = Mapping[str, bytes]
-_GROUP: Final = 32
 _QUEUE: Final = "errors.deadletterqueue.topic.name"
 _RECORDS: Final = 500
 _POLL_S: Final = 0.5
@@ -190,7 +190,7 @@ class Letter:
 
 def configured_queue(cluster: Cluster, group: str) -> str:
     """Return the dead-letter topic in a group's settings, or "" if there is none or the user may not see them."""
-    configs = describe_resource(cluster, _GROUP, group).configs or ()
+    configs = describe_resource(cluster, ResourceType.GROUP, group).configs or ()
     return str({config.name: (config.value or "").strip() for config in configs}.get(_QUEUE, ""))
 
 

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from confluent_kafka import TopicPartition
 
-from raylog.client.cluster import Cluster
+from raylog.client.cluster import Cluster, no_topic
 from raylog.client.redrive import ROUNDS_MAX
 from raylog.client.redrive.queue import Letter, LetterQueue, Origin, Place, Settled
 from raylog.client.transactional_producer import TransactionalProducer
@@ -56,7 +56,7 @@ class Sender:
         unavailable.
         """
         if to is not None and to not in queue.partitions:
-            raise InvalidError(f"There is no topic '{to}': create it first.")
+            raise no_topic(to)
         self.outcome = Outcome()
         self._queue = queue
         self._to = to
@@ -117,7 +117,7 @@ class Sender:
         said = letter.said
         topic = said.topic if self._to is None else self._to
         if topic not in self._queue.partitions:
-            return f"There is no topic '{topic}'."
+            return f"There is no topic '{topic}', or you are not authorised to see it."
         record = said.record or originals.get((said.topic, said.partition, said.offset))
         if record is None:
             return "The dead letter contains no copy of the original record, which has been deleted."

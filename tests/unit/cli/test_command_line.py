@@ -39,7 +39,7 @@ def test_a_wrong_command_line_is_told_where_help_is(cli: Any, arguments: list[st
             "'retention' is not a value for --config: write it as NAME=VALUE.",
         ),
         (["topics", "configs", "t", "--set", "a=1", "--unset", "a"], "'a' is both set and unset"),
-        (["topics", "list", "-X", "sasl"], "'sasl' is not a value for --property"),
+        (["topics", "list", "-X", "sasl"], "Entry 1 of --property is not a property"),
         (["topics", "list", "-X", "no.such.setting=1"], "Invalid client property: No such configuration property"),
         (["produce", "t", "--key", "k", "--key-separator", ":"], "choose one"),
         (["produce", "t", "--key-separator", ""], "The key separator is empty"),

@@ -80,3 +80,9 @@ def test_json_has_everything() -> None:
         "value_base64": "/wA=",
         "headers": [{"name": "h", "value": "ä"}, {"name": "n", "value": None}],
     }
+
+
+def test_only_a_terminal_gets_escapes() -> None:
+    record = Record(raw_value="é\u202e\x1b[0m\n".encode() + b"\xff")
+    assert RecordFormat(r"%s\0").render(record) == record.raw_value + b"\0"
+    assert RecordFormat(r"%s\0", for_terminal=True).render(record) == "é\\u202e\\x1b[0m\n\\xff\0".encode()

@@ -173,7 +173,7 @@ def test_a_topic_that_is_not_there_is_not_made_by_reading(cli: Any, mock_kafka: 
     for _ in range(2):
         outcome = cli("consume", "never-made", "-b", mock_kafka)
         assert outcome.code == 1
-        assert "There is no topic 'never-made': create it with 'raylog topics create never-made'" in outcome.err
+        assert "There is no topic 'never-made', or you are not authorised to see it: create it" in outcome.err
 
 
 def test_a_reader_that_has_seen_enough_ends_the_command_quietly(cli: Any, mock_kafka: str) -> None:

@@ -154,6 +154,14 @@ def test_topics_are_promoted_unless_somebody_writes_to_the_source(
             lambda: json.loads(cli("link", "promote", orders, "--dry-run", "--json")),
             lambda plan: {"orders", "orders-quiet"} <= {row["topic"] for row in plan if row["promoted"]},
         )
+        cancel = ("link", "promote", orders, "--cancel")
+        assert json.loads(cli(*cancel, "--dry-run", "--json")) == []
+        cli("link", "promote", orders, "--when-ready", "-t", "orders-noisy", "--timeout", "1", fails=True)
+        until(lambda: linked(cli, orders)["orders-noisy"]["when_ready"], "the promotion is pending")
+        assert json.loads(cli(*cancel, "--dry-run", "--json")) == [{"topic": "orders-noisy", "cancelled": True}]
+        assert linked(cli, orders)["orders-noisy"]["when_ready"]
+        cli(*cancel)
+        assert not linked(cli, orders)["orders-noisy"]["when_ready"]
         assert "cannot be combined with --cancel or --force" in cli(
             "link", "promote", orders, "--keep-source", "--force", fails=True
         )

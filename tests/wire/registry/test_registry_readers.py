@@ -127,6 +127,8 @@ def test_the_command_registers_checks_shows_and_lists(registry, name, tmp_path, 
     (tmp_path / "bad.proto").write_text(PLACE_PROTO.replace("string", "int32"))
     (tmp_path / "order.txt").write_text(ORDER_PROTO % "")
     number = json.loads(schemas("register", f"{name}/p", "place.proto", "--json"))["id"]
+    deletion = ("topics", "delete", "_schemas", "--yes", "-b", registry.cluster.bootstrap)
+    assert "The schema registry protects this topic" in run_command(capfd, *deletion, fails=True)
     assert "pass --type" in schemas("register", name, "order.txt", fails=True)
     assert "place.proto" in schemas("register", name, "order.txt", "--type", "protobuf", fails=True)
     schemas("register", name, "order.txt", "--type", "protobuf", "--reference", f"place.proto={name}/p:1")

@@ -1,0 +1,135 @@
+"""A consumer of assigned partitions that needs only READ on the topic.
+
+librdkafka's consumer looks up a group's coordinator even if it never joins or commits, which a cluster with ACLs
+denies. This one has the same ``assign``, ``consume`` and ``close`` methods, and its messages have the same accessors.
+"""
+
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import replace
+from itertools import islice
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from raylog.client.cluster import Cluster
+from raylog.client.offsets import EARLIEST, LATEST, list_offsets
+from raylog.client.topic_fetcher import Fetched, TopicFetcher
+from raylog.protocol.batch import BatchHeader
+from raylog.protocol.records import Record, RecordHeader, decode_records
+
+if TYPE_CHECKING:
+    from confluent_kafka import KafkaError, TopicPartition
+
+_CREATE_TIME: Final = 1
+
+
+class FetchedMessage(NamedTuple):
+    """A record, or the event that a partition has been read to its end."""
+
+    topic_name: str
+    number: int
+    record: Record
+    event: "KafkaError | None" = None
+
+    def topic(self) -> str:
+        return self.topic_name
+
+    def partition(self) -> int:
+        return self.number
+
+    def offset(self) -> int:
+        return self.record.offset
+
+    def timestamp(self) -> tuple[int, int]:
+        return _CREATE_TIME, self.record.timestamp_ms
+
+    def key(self) -> bytes | None:
+        return self.record.key
+
+    def value(self) -> bytes | None:
+        return self.record.value
+
+    def headers(self) -> list[RecordHeader]:
+        return list(self.record.headers)
+
+    def error(self) -> "KafkaError | None":
+        return self.event
+
+
+class GrouplessConsumer:
+    def __init__(
+        self,
+        cluster: Cluster,
+        topic: str,
+        *,
+        read_committed: bool,
+        resets_to_earliest: bool,
+        on_fetch: Callable[[int, Fetched], object] | None = None,
+    ) -> None:
+        """``resets_to_earliest`` says where to resume if an offset has been deleted. ``on_fetch`` is called with each
+        partition's number and batches, before their records are returned."""
+        self._cluster = cluster
+        self._topic = topic
+        self._fetcher = TopicFetcher(cluster, topic, read_committed=read_committed)
+        self._reset_to = EARLIEST if resets_to_earliest else LATEST
+        self._on_fetch = on_fetch
+        self._offsets: dict[int, int] = {}
+        self._waiting: deque[Iterator[FetchedMessage]] = deque()
+        self._is_caught_up = False
+
+    def assign(self, partitions: "Iterable[TopicPartition]") -> None:
+        self._offsets = {each.partition: each.offset for each in partitions}
+
+    def consume(self, count: int, timeout_s: float) -> list[FetchedMessage]:
+        """Return up to ``count`` messages, waiting about ``timeout_s`` if there are none. Raises RaylogError."""
+        if not self._waiting:
+            self._fetch(timeout_s)
+        messages: list[FetchedMessage] = []
+        while self._waiting and len(messages) < count:
+            messages += islice(self._waiting[0], count - len(messages))
+            if len(messages) < count:
+                self._waiting.popleft()
+        return messages
+
+    def close(self) -> None:
+        self._fetcher.close()
+
+    def _fetch(self, timeout_s: float) -> None:
+        # Waiting for an idle leader would slow down the reading of the others.
+        found = self._fetcher.fetch(self._offsets, timeout_s if self._is_caught_up else 0.0)
+        self._is_caught_up = not any(fetched.headers for fetched in found.values())
+        for number, fetched in found.items():
+            begin = self._offsets[number]
+            if fetched.is_out_of_range:
+                place = (self._topic, number)
+                reset = list_offsets(replace(self._cluster), [place], self._reset_to, only_known=True)
+                self._offsets[number] = reset.get(place, begin)
+                continue
+            if fetched.headers:
+                # The partition moves to the back, because a broker fills a response in the order of the request.
+                self._offsets[number] = max(self._offsets.pop(number), fetched.headers[-1].last_offset + 1)
+                if self._on_fetch is not None:
+                    self._on_fetch(number, fetched)
+            self._waiting.append(self._messages(number, fetched, begin, self._offsets[number]))
+
+    def _messages(self, number: int, fetched: Fetched, begin: int, end: int) -> Iterator[FetchedMessage]:
+        from confluent_kafka import KafkaError
+
+        for header in _data_batches(fetched):
+            for record in decode_records(fetched.data, header):
+                if record.offset >= begin:
+                    yield FetchedMessage(self._topic, number, record)
+        if 0 <= fetched.end_offset <= end:
+            yield FetchedMessage(self._topic, number, Record(offset=end), KafkaError(KafkaError._PARTITION_EOF))
+
+
+def _data_batches(fetched: Fetched) -> Iterator[BatchHeader]:
+    """Yield the batches that hold records, except those of the aborted transactions that the response lists."""
+    ahead = sorted(fetched.aborted, reverse=True)
+    aborting: set[int] = set()
+    for header in fetched.headers:
+        while ahead and ahead[-1][0] <= header.last_offset:
+            aborting.add(ahead.pop()[1])
+        if header.control:
+            aborting.discard(header.producer_id)
+        elif header.record_count and not (header.transactional and header.producer_id in aborting):
+            yield header
