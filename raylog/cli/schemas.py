@@ -1,7 +1,6 @@
 """``raylog schemas``: lists, shows, registers and checks schemas through a registry's REST API."""
 
 import sys
-from dataclasses import replace
 from json import loads
 from pathlib import Path
 from typing import Annotated, Any, Final
@@ -212,7 +211,7 @@ def _read_schema(file: Path, schema_type: str | None, references: list[str] | No
         raise InvalidError(f"The type of the schema in {file} is unknown: pass --type avro, protobuf or json.")
     if schema.type == JSON and _is_avro(document):
         raise InvalidError(f"The file {file} contains an Avro schema, not a JSON Schema: pass --type avro.")
-    return replace(schema, references=tuple(map(_reference, references))) if references else schema
+    return schema._replace(references=tuple(map(_reference, references))) if references else schema
 
 
 def _json_in(text: str) -> Any:
