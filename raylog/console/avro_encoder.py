@@ -17,6 +17,7 @@ from typing import Any, Final
 import fastavro
 
 from raylog.model.errors import InvalidError
+from raylog.registry.formats.avro_text import without_comments
 from raylog.registry.schema import Resolved
 
 _NAMED: Final = ("record", "error", "enum", "fixed")
@@ -59,9 +60,9 @@ def encode_avro(schema: Resolved, value: object) -> bytes:
     named: dict[str, Any] = {}
     try:
         for _, text in schema.imports:
-            fastavro.parse_schema(json.loads(text), named_schemas=named)
+            fastavro.parse_schema(json.loads(without_comments(text)), named_schemas=named)
         # Only a record keeps its named types in fastavro. A record with one field is encoded like that field.
-        fields = [{"name": "value", "type": json.loads(schema.text)}]
+        fields = [{"name": "value", "type": json.loads(without_comments(schema.text))}]
         wrapper: Any = fastavro.parse_schema({"type": "record", "name": "RaylogValue", "fields": fields}, named)
     except Exception as error:  # fastavro's errors have no common base class
         raise InvalidError(f"the schema cannot be used ({error})") from error
