@@ -4,6 +4,9 @@ pip install --constraint constraints.txt --editable '.[examples]'
 raylog topics create texts embeddings
 echo 'A cat sleeps on the sofa.' | raylog produce texts
 python examples/embeddings.py [--until-caught-up]
+raylog consume embeddings --from-beginning --exit --read-committed
+
+Readers need isolation.level=read_committed. Without it, they also receive the aborted output of a job that crashed.
 """
 
 import sys

@@ -10,6 +10,7 @@ duplicating any output.
 
 import asyncio
 import inspect
+import logging
 import threading
 from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -19,6 +20,7 @@ from typing import Any, Final
 
 import pyarrow as pa
 import ray
+from ray.data import Dataset
 from ray.data.block import BlockAccessor
 
 from raylog.actors.nice_task import begin_in_thread
@@ -33,6 +35,8 @@ _WINDOWS_IN_FLIGHT: Final = 2
 _CALLS_PER_ACTOR: Final = 2
 """An actor's next batch is transferred while it computes the current one."""
 _BATCH_FORMATS: Final = ("numpy", "pandas", "pyarrow")
+_READER_NAME: Final = "raylog-windows"
+"""The name of the reader thread and of its datasets, by which their log lines are recognised."""
 
 _Window = tuple[Offsets, list[Future[list[pa.Table]]]]
 """A window's end offsets, and the output records of each of its batches."""
@@ -145,7 +149,7 @@ class _WindowReader:
         self._windows: SimpleQueue[_Window | None] = SimpleQueue()
 
     def __iter__(self) -> Iterator[_Window]:
-        reading = begin_in_thread(self._read, "raylog-windows")
+        reading = begin_in_thread(self._read, _READER_NAME)
         reading.add_done_callback(lambda _: self._windows.put(None))
         while (window := self._windows.get()) is not None:
             yield window
@@ -169,5 +173,21 @@ class _WindowReader:
                 continue
             ends, dataset = found
             dataset.context.execution_options.preserve_order = True
+            _silence_progress(dataset)
             batches = dataset.iter_batches(batch_size=self._batch_size, batch_format="pyarrow")
             self._windows.put((ends, [self._pool.submit(batch) for batch in batches]))
+
+
+def _silence_progress(dataset: Dataset) -> None:
+    """Keep Ray Data from reporting the progress of a window's read. Other datasets are not affected, because each has
+    its own copy of the context. Some lines have no switch in the context, so a log filter drops them."""
+    dataset.set_name(_READER_NAME)
+    dataset.context.enable_progress_bars = False
+    for handler in logging.getLogger("ray.data").handlers:
+        handler.addFilter(_is_not_progress)
+
+
+def _is_not_progress(record: logging.LogRecord) -> bool:
+    message = str(record.msg)
+    is_progress = record.levelno == logging.INFO or message.startswith("Progress bars disabled")
+    return not (is_progress and _READER_NAME in f"{record.threadName} {message}")

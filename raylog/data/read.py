@@ -39,7 +39,8 @@ def read_topic(
 
     - ``start`` and ``end``: ``"earliest"``, ``"latest"``, a time, one offset for all partitions, or ``{topic:
       {partition: offset}}``. As for Kafka consumers, a time selects the first record at or after that time. It can be a
-      string such as ``"2026-12-01"``, a date or a datetime, and is in UTC unless it has a time zone.
+      string such as ``"2026-12-01"`` or ``"10 minutes ago"``, a date or a datetime, and is in UTC unless it has a time
+      zone. One negative offset counts back from the end of each partition.
     - ``values``: how to decode record values. Pass ``"bytes"``, ``"text"``, ``"json"`` for Python objects, an Arrow
       schema for JSON objects, or an Avro schema (JSON or a ``dict``) for Avro values. A schema's fields become columns
       that replace ``value``. With ``"registry"``, each record carries the id of an Avro, Protobuf or JSON schema.
@@ -76,5 +77,11 @@ def read_topic(
 
 
 def offsets_of(dataset: Dataset) -> ReadOffsets:
-    """Return the start and end offsets of a dataset from ``read_topic``. Derived datasets do not carry offsets."""
-    return dataset._raylog_offsets  # type: ignore[attr-defined,no-any-return]
+    """Return the start and end offsets of a dataset from ``read_topic``. Raises InvalidError for a derived dataset."""
+    offsets: ReadOffsets | None = getattr(dataset, "_raylog_offsets", None)
+    if offsets is None:
+        raise InvalidError(
+            "This dataset carries no offsets: pass offsets_of the dataset that read_topic returned, or a window's "
+            "dataset, not one derived from it."
+        )
+    return offsets

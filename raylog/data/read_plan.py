@@ -18,6 +18,7 @@ from raylog.bucket.log_range import LogRange, log_range
 from raylog.bucket.source import Source
 from raylog.client.cluster import Cluster, no_topic
 from raylog.client.offsets import EARLIEST, LATEST, Partition, bucket_url, list_offsets
+from raylog.client.times import EXAMPLES, parse_time_ms, unix_ms
 from raylog.client.topic_identity import TopicIdentity
 from raylog.model.clock import SystemClock, system_random
 from raylog.model.errors import InvalidError
@@ -29,7 +30,8 @@ Offsets = Mapping[str, Mapping[int, int]]
 """Offsets by topic name and partition number."""
 Bound = str | int | date | Offsets
 """The start or end of a read: ``earliest``, ``latest``, a time, one offset for all partitions, or an offset for each. A
-time is an ISO 8601 string, a date or a datetime, and is in UTC unless it has a time zone."""
+negative offset for all partitions counts back from their ends. A time is a date, a datetime or a string that
+``parse_time_ms`` accepts, and is in UTC unless it has a time zone."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -88,7 +90,7 @@ def _offsets(
     if bound == "latest":
         return newest
     if isinstance(bound, int):
-        return dict.fromkeys(newest, bound)
+        return {place: bound if bound >= 0 else end + bound for place, end in newest.items()}
     if isinstance(bound, Mapping):
         return _explicit_offsets(bound, name, newest)
     found = listed(_time_ms(bound, name))
@@ -104,24 +106,28 @@ def _explicit_offsets(bound: Offsets, name: str, partitions: Mapping[Partition, 
     found = {(topic, number): int(offset) for topic, offsets in bound.items() for number, offset in offsets.items()}
     for topic, number in found.keys() - partitions:
         raise InvalidError(f"{name} names partition {number!r} of topic {topic!r}, which is not part of this read.")
+    for (topic, number), offset in found.items():
+        # Kafka clients report "no offset" as -1 or -1001. Counting back from the end would silently skip records.
+        if offset < 0:
+            raise InvalidError(
+                f"{name} has the negative offset {offset} for partition {number} of topic {topic!r}: omit the "
+                f"partition, or count back from the end of all partitions, as in {name}=-10."
+            )
     return found
 
 
 def _time_ms(bound: str | date, name: str) -> int:
     if isinstance(bound, str):
-        try:
-            bound = datetime.fromisoformat(bound)
-        except ValueError:
-            raise InvalidError(
-                f"'{bound}' is not a valid {name}: use 'earliest', 'latest', or a time such as '2026-12-01T08:00'."
-            ) from None
+        if (time_ms := parse_time_ms(bound, now_ms=SystemClock().wall_ms(), default_zone=UTC)) is None:
+            raise InvalidError(f"'{bound}' is not a valid {name}: use 'earliest', 'latest', or a time: {EXAMPLES}.")
+        return time_ms
     if not isinstance(bound, date):
         raise InvalidError(
             f"{name}= does not take a {type(bound).__name__} object: pass 'earliest', 'latest', a time or offsets."
         )
     if not isinstance(bound, datetime):
         bound = datetime.combine(bound, time())
-    return int((bound if bound.tzinfo else bound.replace(tzinfo=UTC)).timestamp() * 1000)
+    return unix_ms(bound, default_zone=UTC)
 
 
 def _readable_topics(cluster: Cluster, topics: Sequence[str]) -> list[TopicDescription]:
@@ -143,7 +149,7 @@ def _readable_topics(cluster: Cluster, topics: Sequence[str]) -> list[TopicDescr
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Tail:
-    """A partition's unflushed records, from ``start_offset`` up to ``end_offset`` (exclusive)."""
+    """A partition's records to fetch from the brokers, from ``start_offset`` up to ``end_offset`` (exclusive)."""
 
     topic: TopicIdentity
     partition: int
@@ -173,6 +179,14 @@ def plan_read(cluster: Cluster, offsets: ResolvedOffsets, bucket: str | None, *,
             f"The cluster at {cluster.bootstrap} does not report its bucket to this user: pass "
             "bucket='s3://BUCKET/PREFIX'."
         )
+    if url.startswith("memory://"):  # as in raylog.testing: only the cluster's own process can read the bucket
+        tails = [
+            Tail(topic=offsets.topics[name], partition=number, start_offset=start, end_offset=offsets.end[name][number])
+            for name, starts in offsets.start.items()
+            for number, start in starts.items()
+            if start < offsets.end[name][number]
+        ]
+        return ReadPlan(bucket=url, ranges=(), tails=tails)
     # Use a separate thread, because a notebook already runs an event loop in this one.
     plan: ReadPlan = run_nicely(
         lambda: _plan(cluster, cluster_id, offsets, url, read_committed=read_committed), "raylog-plan"

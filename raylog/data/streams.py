@@ -57,6 +57,11 @@ class Progress:
         """
         if window_records < 1:
             raise InvalidError(f"A window cannot have {window_records} records: set window_records to 1 or more.")
+        if bounds := {"start", "end"}.intersection(read_args):
+            raise InvalidError(
+                f"A stream does not take {max(bounds)}=, because it resumes at its group's offsets: set them with "
+                "'raylog groups reset-offsets', or read a fixed range with read_topic."
+            )
         self._window_records = window_records
         self._window_s = window_s
         self._read_args = read_args

@@ -39,8 +39,9 @@ def write_topic(
 ) -> None:
     """Write a dataset to a topic in one transaction, preserving the order of rows with the same key.
 
-    Each row becomes a JSON object, except that a binary ``value`` column is written unchanged. ``key`` names the column
-    that supplies the record key. ``client_config`` holds librdkafka settings, including credentials.
+    A binary ``value`` column is written unchanged, with the ``headers`` and ``timestamp`` columns. So is a text
+    ``value`` column beside only the columns that ``read_topic`` returns. Any other row becomes a JSON object. ``key``
+    names the column that supplies the record key. ``client_config`` holds librdkafka settings, including credentials.
 
     Raises RetryError, InvalidError or any error from computing the dataset. After an error nothing has been committed,
     unless the message says that the outcome is unknown.

@@ -2,24 +2,27 @@
 
 Serialisation runs in Ray Data tasks, so the writer only has to forward bytes.
 
-- A binary ``value`` column becomes the record value unchanged. Otherwise the value is the row as a JSON object.
+- A row *is a record* if its ``value`` column is binary, or is text beside only the columns that ``read_topic`` returns.
+  Its value, ``headers`` and ``timestamp`` are then copied. Any other row becomes a JSON object, with the current time.
 - If the caller names a key column, that column also stays in the JSON object. Otherwise a column called ``key``
   supplies the key and is omitted from the object.
-- ``headers`` are copied only with a binary ``value``, and have the format that ``read_topic`` returns.
 """
 
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
 from decimal import Decimal
 from typing import Any, Final
 
 import orjson
 import pyarrow as pa
+import pyarrow.compute as pc
 from confluent_kafka import TopicPartition
 
 from raylog.client.cluster import Cluster
 from raylog.client.topic_identity import TopicIdentity
 from raylog.client.transactional_producer import STEP_S, TIMEOUT_MS_MAX, TransactionalProducer
 from raylog.model.errors import InvalidError
+from raylog.values.column_types import is_list
 
 Records = Iterable[tuple[str, pa.Table]]
 """Pairs of a topic and a table of records to produce, with the columns of ``write_rows.SCHEMA``."""
@@ -31,10 +34,12 @@ SCHEMA: Final = pa.schema(
         ("key", pa.binary()),
         ("value", pa.binary()),
         ("headers", pa.list_(pa.struct([("key", pa.string()), ("value", pa.binary())]))),
+        ("timestamp", pa.int64()),
     ]
 )
-_RECORD_COLUMNS: Final = frozenset({*SCHEMA.names, "topic", "partition", "offset", "timestamp"})
-"""The columns that ``read_topic`` returns. The last four describe the original record and are not copied."""
+"""The columns of serialised records. ``timestamp`` is in Unix milliseconds, or null for the time of the write."""
+_RECORD_COLUMNS: Final = frozenset({*SCHEMA.names, "topic", "partition", "offset"})
+"""The columns that ``read_topic`` returns. The last three locate the original record and are not copied."""
 
 
 class TransactionWriter(TransactionalProducer):
@@ -65,11 +70,11 @@ class TransactionWriter(TransactionalProducer):
     def _send(self, topic: str, table: pa.Table) -> None:
         produce, poll = self._producer.produce, self._producer.poll
         for batch in table.to_batches(_ROWS_PER_CHUNK):
-            for key, value, headers in zip(*(column.to_pylist() for column in batch.columns), strict=True):
+            for key, value, headers, time_ms in zip(*(column.to_pylist() for column in batch.columns), strict=True):
                 pairs = headers and [(each["key"], each["value"]) for each in headers]
                 while True:
                     try:
-                        produce(topic, value, key, headers=pairs)
+                        produce(topic, value, key, headers=pairs, timestamp=time_ms or 0)  # 0 means now
                         break
                     except BufferError:
                         poll(STEP_S)
@@ -77,7 +82,7 @@ class TransactionWriter(TransactionalProducer):
 
 
 def records_of(table: pa.Table, key: str | None = None) -> pa.Table:
-    """Serialise a dataset's rows into a table of Kafka records, with the columns key, value and headers.
+    """Serialise a dataset's rows into a table of Kafka records, with the columns of ``SCHEMA``.
 
     ``key`` names the column that supplies the record keys. Raises InvalidError if the rows cannot be serialised.
     """
@@ -87,29 +92,77 @@ def records_of(table: pa.Table, key: str | None = None) -> pa.Table:
     key_name = key or "key"
     nothing = [None] * len(table)
     keys = [to_bytes(each) for each in table[key_name].to_pylist()] if key_name in names else nothing
-    if _has_bytes(table):
+    if _has_records(records := _with_arrow_headers(table)):
         if others := set(names) - _RECORD_COLUMNS - {key_name}:
             raise InvalidError(
                 f"Column '{min(others)}' cannot be written together with a binary 'value' column: drop one of the two."
             )
-        values, headers = table["value"], table["headers"] if "headers" in names else nothing
+        values, headers = table["value"], records["headers"] if "headers" in names else nothing
+        times_ms = _times_ms(table["timestamp"]) if "timestamp" in names else nothing
     else:
         fields = table.drop_columns("key") if key is None and "key" in names else table
-        values, headers = [_json(row) for row in fields.to_pylist()], nothing
-    return pa.table({"key": keys, "value": values, "headers": headers}, schema=SCHEMA)
+        values, headers, times_ms = [_json(row) for row in fields.to_pylist()], nothing, nothing
+    return pa.table({"key": keys, "value": values, "headers": headers, "timestamp": times_ms}, schema=SCHEMA)
 
 
-def _has_bytes(table: pa.Table) -> bool:
-    """Return whether the table has a binary ``value`` column, which is produced unchanged instead of as JSON.
+def _with_arrow_headers(table: pa.Table) -> pa.Table:
+    """Restore the Arrow type of a ``headers`` column. After a NumPy batch, Ray stores it as Python objects."""
+    index = table.schema.get_field_index("headers")
+    if index >= 0 and isinstance(table.field(index).type, pa.BaseExtensionType):
+        with suppress(TypeError, ValueError):  # the column holds something else
+            lists = [None if each is None else list(each) for each in table[index].to_pylist()]
+            return table.set_column(index, "headers", pa.array(lists))
+    return table
 
-    If all rows are tombstones, Ray gives that column the null type. This counts as binary, provided that the table has
-    only the standard record columns.
+
+def _has_records(table: pa.Table) -> bool:
+    """Return whether the rows are Kafka records, whose ``value`` column is produced unchanged instead of as JSON.
+
+    If all rows are tombstones, Ray gives that column the null type, and the other columns decide.
     """
-    if "value" not in table.column_names:
+    types = {field.name: field.type for field in table.schema}
+    if (value := types.pop("value", None)) is None:
         return False
-    type_ = table.schema.field("value").type
-    is_unknown = pa.types.is_null(type_) and _RECORD_COLUMNS.issuperset(table.column_names)
-    return bool(pa.types.is_binary(type_) or pa.types.is_large_binary(type_) or is_unknown)
+    if pa.types.is_binary(value) or pa.types.is_large_binary(value):
+        return True
+    if pa.types.is_null(value) and pa.types.is_integer(types.get("timestamp", value)):
+        del types["timestamp"]  # binary values may have such timestamps
+    return (_is_text(value) or pa.types.is_null(value)) and all(map(_is_record_column, types, types.values()))
+
+
+def _is_record_column(name: str, type_: pa.DataType) -> bool:
+    """Return whether ``read_topic`` could have returned the column. Users' own columns can have the same names."""
+    if pa.types.is_null(type_):
+        return name in _RECORD_COLUMNS
+    match name:
+        case "topic":
+            return _is_text(type_)
+        case "partition" | "offset":
+            return bool(pa.types.is_integer(type_))
+        case "timestamp":
+            return bool(pa.types.is_timestamp(type_))
+        case "headers":
+            return is_list(type_) and (pa.types.is_struct(type_.value_type) or pa.types.is_null(type_.value_type))
+    return name == "key"
+
+
+def _is_text(type_: pa.DataType) -> bool:
+    return bool(pa.types.is_string(type_) or pa.types.is_large_string(type_))
+
+
+def _times_ms(times: pa.ChunkedArray) -> pa.ChunkedArray:
+    """Convert a ``timestamp`` column into Unix milliseconds. A time without a zone is in UTC."""
+    if pa.types.is_timestamp(times.type) or pa.types.is_date(times.type):
+        times = times.cast(pa.timestamp("ms"), safe=False)
+    elif not pa.types.is_integer(times.type) and not pa.types.is_null(times.type):
+        raise InvalidError(
+            f"Column 'timestamp' has the type {times.type}, so it cannot supply the records' timestamps: convert it to "
+            "a timestamp type or to whole Unix milliseconds, or drop it."
+        )
+    times_ms = times.cast(pa.int64(), safe=False)
+    if pc.any(pc.less(times_ms, 0)).as_py():
+        raise InvalidError("Column 'timestamp' has a time before 1970, which Kafka cannot store: replace it with null.")
+    return times_ms
 
 
 def to_bytes(value: Any) -> bytes | None:

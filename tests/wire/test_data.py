@@ -9,13 +9,14 @@ from uuid import UUID
 
 import numpy as np
 import pytest
-from confluent_kafka import Consumer, Producer, TopicPartition
+from confluent_kafka import OFFSET_INVALID, Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from raylog.bucket.record_table import SCHEMA
 from raylog.cli.main import run
 from raylog.data.login import cluster_of
 from raylog.data.read_plan import Bound, ReadOffsets, plan_read, resolve
+from raylog.data.streams import stream
 from raylog.data.topic_datasource import TopicDatasource
 from raylog.data.values import Registered, Values
 from raylog.model.errors import InvalidError
@@ -138,7 +139,12 @@ def test_bounds_are_times_or_offsets_and_say_what_was_read(shared_cluster, new_t
         (at_three.isoformat(), at_three.replace(tzinfo=None) + timedelta(seconds=4), 3, 7),
         ("2023-11-14", date(2023, 11, 15), 0, 10),
         ("2023-11-15", "latest", 10, 10),
+        ("10 minutes ago", "latest", 10, 10),
+        ("9000 weeks ago", "PT1M", 0, 10),
+        (date(1969, 12, 31), "latest", 0, 10),
         (2, 4, 2, 4),
+        (-3, "latest", 7, 10),
+        (-99, -2, 0, 8),
         ({topic: {0: 5}}, {topic: {0: 99}}, 5, 10),
         ({topic: {0: np.int64(5)}}, {topic: {0: np.int64(10)}}, 5, 10),
     ):
@@ -162,6 +168,24 @@ def test_bounds_are_times_or_offsets_and_say_what_was_read(shared_cluster, new_t
 def test_a_wrong_bound_is_one_sentence(shared_cluster, new_topic, start: Any, message: str) -> None:
     with pytest.raises(InvalidError, match=message):
         Reads(shared_cluster, new_topic()).source(start)
+
+
+def test_a_clients_marker_for_no_offset_skips_no_records(shared_cluster, new_topic) -> None:
+    topic = new_topic()
+    with pytest.raises(InvalidError, match="negative offset -1001 for partition 0"):
+        Reads(shared_cluster, topic).source({topic: {0: OFFSET_INVALID}})
+
+
+def test_a_stream_rejects_a_start_immediately(shared_cluster, new_topic) -> None:
+    with pytest.raises(InvalidError, match=r"does not take start=.*reset-offsets"):
+        stream(new_topic(), group="scorer", start=-10, bootstrap_servers=shared_cluster.bootstrap, client_config={})
+
+
+def test_a_bucket_in_memory_is_read_through_the_brokers(make_cluster, make_topic) -> None:
+    cluster = make_cluster(store_url="memory://", wal={"object": "object:?interval_ms=1"}, default_wal="object")
+    topic = make_topic(cluster)(2)
+    write(cluster, topic, [b"a", b"b", b"c"])
+    assert [row["value"] for row in rows(Reads(cluster, topic).source(1))] == [b"b", b"c"]
 
 
 def test_only_wanted_columns_are_read(shared_cluster, new_topic) -> None:

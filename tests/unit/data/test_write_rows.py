@@ -1,6 +1,7 @@
 """Rows become the records that a reader would expect, or an error that names the remedy."""
 
-from datetime import UTC, datetime
+import json
+from datetime import UTC, date, datetime, timedelta, timezone
 from decimal import Decimal
 from typing import Any
 
@@ -46,14 +47,71 @@ def test_records_are_copied_as_they_are() -> None:
     header = [{"key": "trace", "value": b"1"}]
     read = {"topic": "a", "partition": 1, "offset": 5, "timestamp": 7, "key": None, "value": b"\xff", "headers": header}
     (record,) = records_of(pa.Table.from_pylist([read], schema=None)).to_pylist()
-    assert record == {"key": None, "value": b"\xff", "headers": header}
+    assert record == {"key": None, "value": b"\xff", "headers": header, "timestamp": 7}
     assert written(
         [{"value": None, "user": "a"}], "user", pa.schema([("value", pa.binary()), ("user", pa.string())])
     ) == [(b"a", None)]
 
 
+@pytest.mark.parametrize(
+    ("timestamp", "expected_ms"),
+    [
+        (datetime(1970, 1, 2, microsecond=1999, tzinfo=UTC), 86_400_001),
+        (datetime(1970, 1, 2, 1, tzinfo=timezone(timedelta(hours=1))), 86_400_000),
+        (datetime(1970, 1, 2), 86_400_000),
+        (date(1970, 1, 2), 86_400_000),
+        (None, None),
+    ],
+)
+def test_a_timestamp_column_supplies_the_records_timestamp(timestamp: Any, expected_ms: int | None) -> None:
+    assert records_of(pa.table({"value": [b""], "timestamp": [timestamp]}))["timestamp"].to_pylist() == [expected_ms]
+
+
+def test_text_beside_record_columns_is_written_as_text() -> None:
+    place = {"topic": "a", "partition": 1, "offset": 5, "timestamp": datetime(1970, 1, 2, tzinfo=UTC)}
+    record = {"key": b"k", "value": "ä", "headers": [{"key": "trace", "value": b"1"}]}
+    expected = {**record, "value": "ä".encode(), "timestamp": 86_400_000}
+    assert records_of(pa.Table.from_pylist([place | record])).to_pylist() == [expected]
+    assert written([{"value": "a"}, {"value": None}]) == [(None, b"a"), (None, None)]
+
+
+@pytest.mark.filterwarnings("ignore::DeprecationWarning")  # of Ray, about its own settings
+@pytest.mark.parametrize("value", [b"a", "a", None])
+@pytest.mark.parametrize("headers", [[], [{"key": "trace", "value": b"1"}]])
+def test_records_that_a_model_passes_through_are_copied(value: bytes | str | None, headers: list) -> None:
+    from raylog.data.model_stream import ModelActor
+
+    class Identity:
+        def __call__(self, batch: Any) -> Any:
+            return batch
+
+    record = {"key": b"k", "value": value, "headers": headers, "timestamp": datetime(1970, 1, 2, tzinfo=UTC)}
+    rows = pa.Table.from_pylist([record]).set_column(1, "value", pa.array([value], None if value else pa.binary()))
+    actor = ModelActor(Identity, {}, "numpy", None)
+    with actor._runner:
+        (output,) = actor.apply(rows)
+    assert output.to_pylist() == [{**record, "value": value and b"a", "timestamp": 86_400_000}]
+
+
+@pytest.mark.parametrize(
+    "row",
+    [
+        {"value": "on", "sensor": "a"},
+        {"value": "on", "timestamp": 1_700_000_000},
+        {"value": "on", "timestamp": "2026-12-01"},
+        {"value": None, "timestamp": "2026-12-01"},
+        {"value": "on", "offset": 0.5},
+        {"value": "on", "headers": ["Accept"]},
+        {"value": 1.5, "timestamp": datetime(2026, 12, 1)},
+    ],
+)
+def test_a_users_own_columns_stay_json_with_the_time_of_the_write(row: dict[str, Any]) -> None:
+    (record,) = records_of(pa.Table.from_pylist([row])).to_pylist()
+    assert (json.loads(record["value"]).keys(), record["timestamp"]) == (row.keys(), None)
+
+
 def test_a_block_without_any_value_has_deleted_keys_only_if_it_looks_like_records() -> None:
-    assert written([{"key": b"a", "value": None, "offset": 7}]) == [(b"a", None)]
+    assert written([{"key": b"a", "value": None, "offset": 7, "timestamp": 7}]) == [(b"a", None)]
     assert written([{"user": "a", "value": None}], "user") == [(b"a", b'{"user":"a","value":null}')]
 
 
@@ -62,6 +120,8 @@ def test_a_block_without_any_value_has_deleted_keys_only_if_it_looks_like_record
     [
         ({"user": 1}, "usr", "There is no column 'usr' to use as the key: choose from user."),
         ({"value": b"", "score": 1}, None, "'score' cannot be written together with a binary 'value'"),
+        ({"value": b"", "timestamp": "noon"}, None, "'timestamp' has the type string"),
+        ({"value": b"", "timestamp": -1}, None, "before 1970"),
         ({"image": b"\xff"}, None, "cannot be written as JSON: .*bytes"),
     ],
 )

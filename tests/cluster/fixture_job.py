@@ -1,0 +1,72 @@
+"""Runs each function of ``raylog.data`` against a cluster of ``raylog.testing``, on a private Ray instance.
+
+python -m tests.cluster.fixture_job
+"""
+
+import os
+import sys
+
+import pytest
+import ray
+from confluent_kafka import Producer
+from confluent_kafka.schema_registry import SchemaRegistryClient
+from confluent_kafka.schema_registry.avro import AvroSerializer
+from confluent_kafka.serialization import MessageField, SerializationContext
+
+import raylog.data as rd
+from raylog.actors.ray_start import start_ray
+from raylog.model.errors import InvalidError
+from raylog.testing import kafka_cluster
+
+ORDER = '{"type": "record", "name": "Order", "fields": [{"name": "amount", "type": "long"}]}'
+PHASE = "--- next phase ---"
+
+
+class Identity:
+    def __call__(self, batch):
+        return batch
+
+
+def records(topic):
+    return rd.read_topic(topic, columns=["key", "value", "headers", "timestamp"]).take_all()
+
+
+def check_copies(producer):
+    producer.produce("orders", b"tea", b"ann", headers={"trace": b"1"}, timestamp=1_700_000_000_123)
+    producer.produce("orders", None, b"bob", timestamp=1_700_000_000_456)
+    assert producer.flush(30) == 0
+    orders = rd.read_topic("orders")
+    with pytest.raises(InvalidError, match="the dataset that read_topic returned"):
+        rd.offsets_of(orders.limit(1))
+    rd.write_topic(orders, "written")
+    window = next(rd.stream("orders", group="stream", values="text"))
+    window.commit(streamed=window.dataset)
+
+    print(PHASE, file=sys.stderr, flush=True)
+    rd.map_stream("orders", Identity, group="model", output_topic="mapped", values="text", until_caught_up=True)
+    print(PHASE, file=sys.stderr, flush=True)
+
+    assert ray.data.DataContext.get_current().enable_progress_bars
+    expected = records("orders")
+    assert len(expected) == 2
+    for topic in "written", "streamed", "mapped":
+        assert records(topic) == expected, topic
+
+
+def check_registry(producer, url):
+    serialise = AvroSerializer(SchemaRegistryClient({"url": url}), ORDER)
+    producer.produce("payments", serialise({"amount": 5}, SerializationContext("payments", MessageField.VALUE)))
+    assert producer.flush(30) == 0
+    for registry in None, url:
+        payments = rd.read_topic("payments", columns=["value"], values="registry", schema_registry=registry)
+        assert payments.take_all() == [{"amount": 5}]
+
+
+if __name__ == "__main__":
+    start_ray(cpus=2)
+    topics = "orders", "written", "streamed", "mapped", "payments"
+    with kafka_cluster(topics=topics, settings={"log.retention.ms": -1}, registry=True) as kafka:
+        os.environ["RAYLOG_BOOTSTRAP_SERVER"] = kafka.bootstrap_servers
+        producer = Producer({"bootstrap.servers": kafka.bootstrap_servers})
+        check_copies(producer)
+        check_registry(producer, kafka.schema_registry_url)
