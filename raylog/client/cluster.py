@@ -42,6 +42,7 @@ _REMEDIES: Mapping[str, str] = {
     "TRANSACTIONAL_ID_AUTHORIZATION_FAILED": "An administrator can grant access with 'raylog acls allow'.",
     "CLUSTER_AUTHORIZATION_FAILED": "This requires administrator permissions.",
     "MSG_SIZE_TOO_LARGE": "Raise the topic's max.message.bytes and pass --property message.max.bytes=….",
+    "INVALID_TIMESTAMP": "Use Unix milliseconds, within the topic's message.timestamp.{before,after}.max.ms.",
 }
 _AUDIT_IS_PROTECTED: Final = (
     "The audit log is protected: clients cannot write to this topic, delete it or add partitions."
