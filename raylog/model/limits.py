@@ -136,15 +136,18 @@ class GatewayLimits:
     close_s_max: float = 5.0
     """How long a gateway that is shutting down waits for in-flight requests to complete."""
     audit_queue_bytes_max: int = 16 * MIB
-    """Maximum size of the audit records that wait to be written. Above a quarter of this, the gateway drops
-    rate-limited records and counts them. Above half, it rejects administrative changes."""
+    """Maximum size of the audit records of administrative changes that wait to be written. Above half of this, the
+    gateway rejects further changes."""
+    audit_category_bytes_max: int = 4 * MIB
+    """Maximum size of the waiting audit records in each other category, such as denials, and of each category's table
+    of repeated events. The busiest source's records are dropped and counted first."""
     audit_wait_s_max: float = 10.0
     """How long an administrative change waits for its audit record to become durable before the gateway rejects it."""
     audit_interval_s: float = 60.0
     """The interval over which repeated events, such as denials, are combined into one audit record."""
     audit_kinds_max: int = 200
-    """Maximum number of distinct rate-limited audit events per category and interval. Further events are only
-    counted."""
+    """Maximum number of distinct denials, and of distinct authentication failures, that are recorded per principal and
+    interval. Further events are only counted."""
     straggler_s_max: float = 4.0
     """How long one leader process may hold up the responses of others to the same client. The gateway then pings it.
     Reads fail with a retriable error, and so do an idempotent producer's batches if the leader misses the ping."""

@@ -4,7 +4,7 @@ import asyncio
 import json
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from itertools import count, takewhile
 from unittest.mock import patch
 
@@ -317,10 +317,43 @@ def test_repeated_denials_are_counted(make_cluster):
     cluster = with_users(make_cluster(limits=limits, **SECURED))
     send(cluster, "DeleteGroups", {"groups_names": ["same"]}, "eve", times=500)
     send(cluster, "DeleteGroups", {"groups_names": [f"g{number}" for number in range(100)]}, "eve")
+    cluster.add_user("bob", PASSWORD)
+    until(lambda: ("bob", "SCRAM-SHA-256") in routes(cluster).table.scram_credentials, "the gateway has the user")
+    send(cluster, "DeleteGroups", {"groups_names": ["other"]}, "bob")
     end_interval(cluster)
     found = [(name_of(one), one.get("suppressed")) for one in read(cluster, "DeleteGroups")]
-    assert found == [("same", None), ("g0", None), ("g1", None), ("same", 499)]
-    assert [one["details"]["count"] for one in read(cluster, "AuditSuppressed")] == [98]
+    assert found == [("same", None), ("g0", None), ("g1", None), ("other", None), ("same", 499)]
+    counts = [one["details"] for one in read(cluster, "AuditSuppressed")]
+    assert counts == [{"category": "Denials", "principal": "User:eve", "count": 98}]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_queue_full", [False, True])
+def test_consumers_that_assign_their_partitions_do_not_hide_an_offset_reset(make_cluster, is_queue_full):
+    sizes = {"audit_category_bytes_max": 120_000} if is_queue_full else {}
+    cluster = make_cluster(broker_configs=ENABLED, limits=Limits(gateway=GatewayLimits(audit_interval_s=3600, **sizes)))
+    create(cluster, "t")
+    with ExitStack() as stack:
+        # The consumers have the same user, host and client id as the operator's tool.
+        consumers = [Consumer(settings(cluster) | {"group.id": f"app-{number}"}) for number in range(220)]
+        pool = stack.enter_context(ThreadPoolExecutor(len(consumers)))
+        stack.callback(lambda: list(pool.map(Consumer.close, consumers)))
+        if is_queue_full:
+            stack.enter_context(outage())
+
+        def commit(offset):
+            offsets = [TopicPartition("t", 0, offset)]
+            list(pool.map(lambda consumer: consumer.commit(offsets=offsets, asynchronous=False), consumers))
+
+        commit(1)
+        end_interval(cluster)
+        commit(2)
+        reset = ConsumerGroupTopicPartitions("app-7", [TopicPartition("t", 0, 0)])
+        administer(cluster, "alter_consumer_group_offsets", [reset])
+        commit(3)
+        end_interval(cluster)
+    assert {"offsets": {"t": {"0": 0}}} in [one["details"] for one in read(cluster, "OffsetCommit", "app-7")]
+    assert bool(read(cluster, "AuditDropped")) == is_queue_full
 
 
 @pytest.mark.long
