@@ -101,6 +101,7 @@ async def test_a_search_and_a_new_record(address: str, tmp_path: Path) -> None:
         await page.wait_for("document.querySelector('.record pre')")
         assert HOSTILE in await page.run("document.querySelector('.record pre').textContent")
         await _press(page, "Produce a record")
+        await page.wait_for("document.querySelector('dialog')")
         await _type(page, "dialog input", "new")
         await _type(page, "dialog textarea", "from the page")
         await page.run("document.querySelector('dialog form').requestSubmit()")

@@ -4,6 +4,7 @@ from confluent_kafka import Producer
 
 from raylog.client.node_metrics import read_samples
 from raylog.lab.ports import free_port
+from tests.harness.built_in_registry import Api
 from tests.harness.console import Browser
 from tests.harness.serve import ServeProcess
 
@@ -34,4 +35,27 @@ def test_an_old_record_is_found_past_the_gateways(start_serve) -> None:
     assert [row["value"]["text"] for part in parts for row in part["records"]] == ["a NEEDLE here"]
     assert parts[-1] == {"read": _RECORDS, "total": _RECORDS, "records": [], "next": None}
     assert _answered_bytes(server) - before < _RECORDS * len(_VALUE) / 2
+    assert server.stop() == 0
+
+
+def test_old_records_are_found_by_their_decoded_fields(start_serve) -> None:
+    port, registry_port, id_ = free_port(), free_port(), 4611686018427387914
+    server = start_serve(None, "--console", f"127.0.0.1:{port}", "--registry", "--registry-port", str(registry_port))
+    registry, browser = Api(f"http://127.0.0.1:{registry_port}"), Browser(f"http://127.0.0.1:{port}")
+    registry.register("avro", {"type": "record", "name": "A", "fields": [{"name": "id", "type": "long"}]})
+    registry.register("proto", 'syntax = "proto3"; message P { int64 id = 1; }', schemaType="PROTOBUF")
+    browser.session()
+    browser.ask("POST", "/topics", {"name": "old", "partitions": 1})
+    for subject in ("avro", "proto"):
+        for number in (id_, id_ + 1):
+            browser.ask("POST", "/records/old", {"value": {"subject": subject, "json": f'{{"id": {number}}}'}})
+    producer = Producer({"bootstrap.servers": server.bootstrap, "queue.buffering.max.messages": _RECORDS})
+    for _ in range(_RECORDS):
+        producer.produce("old", _VALUE)
+    assert producer.flush(60) == 0
+    for query in ({"text": id_}, {"where": f"value.id = {id_}"}):
+        before = _answered_bytes(server)
+        parts = browser.ask("GET", "/records/old", **query)
+        assert [row["offset"] for part in parts for row in part["records"]] == [2, 0]
+        assert _answered_bytes(server) - before < _RECORDS * len(_VALUE) / 2
     assert server.stop() == 0

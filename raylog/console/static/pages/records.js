@@ -34,7 +34,12 @@ export async function show(view) {
   });
   view.show({ title: topic, above: link("/records", "Records"), beside: [
     h("a", { class: "button", href: to("topics", topic) }, "Topic"),
-    h("button", { type: "button", class: "primary", onclick: () => write(view, topic, () => records.begin()) }, "Produce a record"),
+    h("button", { type: "button", class: "primary", onclick: async ({ currentTarget: button }) => {
+      button.disabled = true;  // the dialog opens only once the subjects have been loaded
+      await write(view, topic, () => records.begin());
+      button.disabled = false;
+      button.focus();
+    } }, "Produce a record"),
   ] },
   h("div", { class: "tools" }, search("Search keys, values and headers", filters.text, (text) => change({ text })),
     fieldFilter(filters, change), order,

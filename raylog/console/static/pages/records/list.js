@@ -48,6 +48,7 @@ export class RecordList {
     const own = (this.#reading = new AbortController());
     const begun = performance.now();
     let next = null;
+    let hasFailed = false;
     this.view.showError(null);
     fill(this.#below, !at && h("p", { class: "soft" }, "Loading…"));
     try {
@@ -60,10 +61,11 @@ export class RecordList {
       }
     } catch (error) {
       if (this.view.signal.aborted || own !== this.#reading) return;
-      if (error.name !== "AbortError") this.view.showError(error);
+      hasFailed = error.name !== "AbortError";
+      if (hasFailed) this.view.showError(error);
     }
     this.progress.hidden = true;
-    fill(this.#below, own.signal.aborted ? h("p", { class: "soft" }, "Stopped.") : this.#more(next));
+    fill(this.#below, own.signal.aborted ? h("p", { class: "soft" }, "Stopped.") : !hasFailed && this.#more(next));
   }
 
   async *#records(query, signal = this.view.signal) {
