@@ -349,7 +349,10 @@ def return_topics(
     """
     if dry_run:
         followed = [topic for topic in _named_topics(cluster, name, topics) if topic.get("source_follows")]
-        return _show_plan("returned", [(topic, topic["in_the_way_of_return"]) for topic in followed], json=json)
+        _show_plan("returned", [(topic, topic["in_the_way_of_return"]) for topic in followed], json=json)
+        if any(topic["in_the_way_of_return"] for topic in followed):
+            note("While any of these topics is blocked, none would be returned: select the others with --topic.")
+        return None
     order_link(cluster, name, "return", {"topics": topics or []})
     _until_groups_left(cluster, name, ("returning",), "to the source")
     _show(links_of(cluster, name), json=json)

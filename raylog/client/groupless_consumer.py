@@ -6,15 +6,16 @@ denies. This one has the same ``assign``, ``consume`` and ``close`` methods, and
 
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import replace
+from dataclasses import dataclass, replace
+from functools import cached_property
 from itertools import islice
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final
 
 from raylog.client.cluster import Cluster
 from raylog.client.offsets import EARLIEST, LATEST, list_offsets
 from raylog.client.topic_fetcher import Fetched, TopicFetcher
 from raylog.protocol.batch import BatchHeader
-from raylog.protocol.records import Record, RecordHeader, decode_records
+from raylog.protocol.records import Record, RecordHeader, decode_records, read_pairs
 
 if TYPE_CHECKING:
     from confluent_kafka import KafkaError, TopicPartition
@@ -22,40 +23,58 @@ if TYPE_CHECKING:
 _CREATE_TIME: Final = 1
 
 
-class FetchedMessage(NamedTuple):
+@dataclass
+class _Batch:
+    topic: str
+    partition: int
+    data: bytes = b""
+    header: BatchHeader | None = None
+
+    @cached_property
+    def records(self) -> list[Record]:
+        """The records with their timestamps and headers, which are slow to decode and seldom printed."""
+        return decode_records(self.data, self.header)
+
+
+@dataclass(slots=True)
+class FetchedMessage:
     """A record, or the event that a partition has been read to its end."""
 
-    topic_name: str
-    number: int
-    record: Record
-    event: "KafkaError | None" = None
+    _batch: _Batch
+    _index: int
+    _offset: int
+    _key: bytes | None = None
+    _value: bytes | None = None
+    _event: "KafkaError | None" = None
 
     def topic(self) -> str:
-        return self.topic_name
+        return self._batch.topic
 
     def partition(self) -> int:
-        return self.number
+        return self._batch.partition
 
     def offset(self) -> int:
-        return self.record.offset
+        return self._offset
 
     def timestamp(self) -> tuple[int, int]:
-        return _CREATE_TIME, self.record.timestamp_ms
+        return _CREATE_TIME, self._batch.records[self._index].timestamp_ms
 
     def key(self) -> bytes | None:
-        return self.record.key
+        return self._key
 
     def value(self) -> bytes | None:
-        return self.record.value
+        return self._value
 
     def headers(self) -> list[RecordHeader]:
-        return list(self.record.headers)
+        return list(self._batch.records[self._index].headers)
 
     def error(self) -> "KafkaError | None":
-        return self.event
+        return self._event
 
 
 class GrouplessConsumer:
+    """Reads one topic from the assigned offsets, and commits nothing."""
+
     def __init__(
         self,
         cluster: Cluster,
@@ -115,11 +134,12 @@ class GrouplessConsumer:
         from confluent_kafka import KafkaError
 
         for header in _data_batches(fetched):
-            for record in decode_records(fetched.data, header):
-                if record.offset >= begin:
-                    yield FetchedMessage(self._topic, number, record)
+            batch = _Batch(self._topic, number, fetched.data, header)
+            for index, (offset, key, value) in enumerate(read_pairs(fetched.data, header)):
+                if offset >= begin:
+                    yield FetchedMessage(batch, index, offset, key, value)
         if 0 <= fetched.end_offset <= end:
-            yield FetchedMessage(self._topic, number, Record(offset=end), KafkaError(KafkaError._PARTITION_EOF))
+            yield FetchedMessage(_Batch(self._topic, number), 0, end, _event=KafkaError(KafkaError._PARTITION_EOF))
 
 
 def _data_batches(fetched: Fetched) -> Iterator[BatchHeader]:

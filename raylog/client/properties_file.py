@@ -22,6 +22,7 @@ _HOST_CHECK: Final = "ssl.endpoint.identification.algorithm"
 
 _NAME: Final = re.compile(r"acks|debug|partitioner|retries|log_level|[a-z]+(\.[a-z0-9_]+)+")
 """The form of a setting's name. Anything else may be a stray part of a secret."""
+_ADDRESS: Final = re.compile(r"[\w.:%\[\]-]+:\d+")
 _LIBRDKAFKA_LINE: Final = re.compile(
     r"^\s*(sasl\.(username|password|mechanisms|oauthbearer\.method)|ssl\.(ca|certificate|key)\.(location|pem))\s*=",
     re.MULTILINE,
@@ -118,7 +119,9 @@ def _translated(settings: dict[str, str]) -> PropertiesFile:
     if _PROTOCOL not in settings:
         for name in (name for name in settings if name.endswith(f".{_PROTOCOL}")):
             raise InvalidError(f"the connection would not be secured by {name}. Write the settings without a prefix")
-    bootstrap = ",".join(addresses_in(settings.pop("bootstrap.servers", "")))
+    servers = addresses_in(settings.pop("bootstrap.servers", ""))
+    if not all(map(_ADDRESS.fullmatch, servers)):
+        raise _invalid_value("bootstrap.servers")
     properties = _login_properties(settings.pop(_JAAS)) if _JAAS in settings else {}
     properties |= store_properties(settings)
     ignored = []
@@ -129,7 +132,7 @@ def _translated(settings: dict[str, str]) -> PropertiesFile:
             ignored.append(name)
     if CLIENT_ID in properties and TOKEN_URL in properties:
         properties.setdefault("sasl.oauthbearer.method", "oidc")  # Java infers it
-    return PropertiesFile(bootstrap=bootstrap, properties=properties, ignored=ignored)
+    return PropertiesFile(bootstrap=",".join(servers), properties=properties, ignored=ignored)
 
 
 def _is_applied(name: str, value: str) -> bool:
@@ -140,7 +143,7 @@ def _is_applied(name: str, value: str) -> bool:
     if not complaint and name not in _TLS_RESTRICTIONS:
         return True
     if f'property "{name}"' in complaint or f'value for "{name}"' in complaint:
-        raise InvalidError(f"the value of {name} is not valid. Correct it, or remove the setting")
+        raise _invalid_value(name)
     is_satisfied = name in _SATISFIED_BY and _SATISFIED_BY[name].fullmatch(value)
     if _SECURITY.fullmatch(name) and not (_HARMLESS.fullmatch(name) or is_satisfied):
         raise InvalidError(
@@ -148,6 +151,10 @@ def _is_applied(name: str, value: str) -> bool:
             "it if the connection does not need it"
         )
     return False
+
+
+def _invalid_value(name: str) -> InvalidError:
+    return InvalidError(f"the value of {name} is not valid. Correct it, and write it without quotes or a comment")
 
 
 def _librdkafka_complaint(name: str, value: str) -> str:

@@ -29,6 +29,7 @@ def test_the_envelope_of_the_rest_api_is_unwrapped(register):
     assert register({"schema": AVRO, "id": 7}) == {"schemaType": "AVRO", "schema": AVRO}
     protobuf = {"schemaType": "PROTOBUF", "schema": 'syntax = "proto3";', "references": REFERENCES}
     assert register(protobuf) == protobuf
+    assert register(protobuf, "--reference", "a.proto=a:2")["references"] == [REFERENCES[0] | {"version": 2}]
     assert "contradicts --type" in register(protobuf, "--type", "avro")
     assert register(OBJECT) == {"schemaType": "JSON", "schema": OBJECT}
 

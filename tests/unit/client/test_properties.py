@@ -128,6 +128,7 @@ def test_stores_become_pem_properties(read, tmp_path, kind):
         ("ssl.enabled.protocols=TLSv1.3", "cannot apply ssl.enabled.protocols"),
         ("sasl.client.callback.handler.class=hunter2", "cannot apply sasl.client"),
         ("consumer.security.protocol=SSL", "without a prefix"),
+        ("bootstrap.servers=one:9092 # hunter2", "without quotes or a comment"),
         ("SECURITY_PROTOCOL=SSL", "entry 1 is not a setting"),
         ("security.protocol=hunter2", "value of security.protocol is not valid"),
         ("ssl.endpoint.identification.algorithm=hunter2", "is not valid"),

@@ -157,7 +157,7 @@ def test_topics_are_promoted_unless_somebody_writes_to_the_source(
         cancel = ("link", "promote", orders, "--cancel")
         assert json.loads(cli(*cancel, "--dry-run", "--json")) == []
         cli("link", "promote", orders, "--when-ready", "-t", "orders-noisy", "--timeout", "1", fails=True)
-        until(lambda: linked(cli, orders)["orders-noisy"]["when_ready"], "the promotion is pending")
+        until(lambda: linked(cli, orders)["orders-noisy"]["when_ready"], bool)
         assert json.loads(cli(*cancel, "--dry-run", "--json")) == [{"topic": "orders-noisy", "cancelled": True}]
         assert linked(cli, orders)["orders-noisy"]["when_ready"]
         cli(*cancel)
