@@ -4,7 +4,7 @@ Transaction markers are not deliverable, nor are aborted records under ``read_co
 offset gaps inside a batch, which must then be decoded to find them.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from itertools import groupby
 from typing import Final, NamedTuple
@@ -28,6 +28,7 @@ from raylog.protocol.kafka.records import (
     FetchRequest,
     FetchTopic,
 )
+from raylog.protocol.markers import hidden_batches
 from raylog.protocol.records import decode_records
 from raylog.protocol.values import i8, i32, i64, ms
 
@@ -153,14 +154,14 @@ def scan(records: Buffer, offset: int, aborted: Iterable[AbortedTransaction], wa
     after ``wanted.records_max`` records. Unless ``wanted.is_strict`` is set, also include the rest of the last batch.
     """
     view = memoryview(records)
-    is_aborted = _aborted(aborted)
+    is_hidden = hidden_batches(aborted)
     runs: list[Offsets] = []
     batches: list[_Batch] = []
     end, left = offset, wanted.records_max
     for header in headers(records):
         if left <= 0:
             break
-        if is_aborted(header) or header.last_offset < offset:
+        if is_hidden(header) or header.last_offset < offset:
             end = max(end, header.last_offset + 1)
             continue
         end = header.last_offset + 1
@@ -180,25 +181,6 @@ def scan(records: Buffer, offset: int, aborted: Iterable[AbortedTransaction], wa
                 break
         batches.append(_Batch(header.base_offset, header.last_offset, view[header.position : header.end]))
     return SharedRecords(scan=Scan(offset, end - 1, tuple(runs)) if end > offset else None, batches=tuple(batches))
-
-
-def _aborted(transactions: Iterable[AbortedTransaction]) -> Callable[[BatchHeader], bool]:
-    """Return a function that tells whether a batch is a transaction marker or part of the aborted ``transactions``.
-
-    The function keeps state, so call it on every batch, in offset order.
-    """
-    to_come = sorted(transactions, key=lambda one: one.first_offset, reverse=True)
-    open_producers: set[int] = set()
-
-    def is_aborted(header: BatchHeader) -> bool:
-        while to_come and to_come[-1].first_offset <= header.last_offset:
-            open_producers.add(to_come.pop().producer_id)
-        if header.control:
-            open_producers.discard(header.producer_id)
-            return True
-        return header.transactional and header.producer_id in open_producers
-
-    return is_aborted
 
 
 def _runs(records: Buffer, header: BatchHeader) -> Iterator[Offsets]:

@@ -15,6 +15,7 @@ from raylog.client.cluster import Cluster
 from raylog.client.offsets import EARLIEST, LATEST, list_offsets
 from raylog.client.topic_fetcher import Fetched, TopicFetcher
 from raylog.protocol.batch import BatchHeader
+from raylog.protocol.markers import hidden_batches
 from raylog.protocol.records import Record, RecordHeader, decode_records, read_pairs
 
 if TYPE_CHECKING:
@@ -143,13 +144,6 @@ class GrouplessConsumer:
 
 
 def _data_batches(fetched: Fetched) -> Iterator[BatchHeader]:
-    """Yield the batches that hold records, except those of the aborted transactions that the response lists."""
-    ahead = sorted(fetched.aborted, reverse=True)
-    aborting: set[int] = set()
-    for header in fetched.headers:
-        while ahead and ahead[-1][0] <= header.last_offset:
-            aborting.add(ahead.pop()[1])
-        if header.control:
-            aborting.discard(header.producer_id)
-        elif header.record_count and not (header.transactional and header.producer_id in aborting):
-            yield header
+    """Return the batches that hold records, except those of the aborted transactions that the response lists."""
+    is_hidden = hidden_batches(fetched.aborted)
+    return (header for header in fetched.headers if not is_hidden(header) and header.record_count)

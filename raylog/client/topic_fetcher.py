@@ -2,7 +2,7 @@
 
 import time
 from collections import defaultdict
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from datetime import timedelta
@@ -32,8 +32,8 @@ class Fetched(NamedTuple):
     """The headers of the complete batches in ``data``."""
     end_offset: int
     """The high watermark, or the last stable offset for a read of committed records."""
-    aborted: list[tuple[int, int]]
-    """For a read of committed records, the first offset and the producer id of each aborted transaction."""
+    aborted: Sequence[Any]
+    """For a read of committed records, the aborted transactions."""
     is_out_of_range: bool = False
 
 
@@ -150,8 +150,7 @@ class TopicFetcher:
             return None
         data = bytes(part.records or b"")
         end = part.last_stable_offset if self._read_committed else part.high_watermark
-        aborted = [(one.first_offset, one.producer_id) for one in part.aborted_transactions or ()]
-        return Fetched(data, self._complete_batches(data), end, aborted)
+        return Fetched(data, self._complete_batches(data), end, part.aborted_transactions or ())
 
     def _complete_batches(self, data: bytes) -> list[BatchHeader]:
         """Return the headers of the batches in ``data``, except for a last one that the broker has truncated."""

@@ -13,7 +13,7 @@ from typing import Any, Final, Literal
 from raylog.console.record_reader import TopicReader
 from raylog.model.errors import CorruptError
 from raylog.protocol.batch import BatchHeader, headers
-from raylog.protocol.markers import decode_marker
+from raylog.protocol.markers import decode_marker, hidden_batches
 
 State = Literal["committed", "aborted", "open", "unknown"]
 Place = tuple[int, int]
@@ -53,16 +53,11 @@ def transaction_states(reader: TopicReader, places: Collection[Place]) -> dict[P
 
 def _stable_states(part: Any, offsets: Collection[int]) -> Iterator[tuple[int, State]]:
     """Yield the state of each of ``offsets`` that a partition's ``read_committed`` Fetch response includes."""
-    ahead = sorted(((one.first_offset, one.producer_id) for one in part.aborted_transactions or ()), reverse=True)
-    aborting: set[int] = set()
+    is_hidden = hidden_batches(part.aborted_transactions or ())
     for header in _whole_batches(part.records or b""):
-        while ahead and ahead[-1][0] <= header.last_offset:
-            aborting.add(ahead.pop()[1])
-        if header.control:
-            aborting.discard(header.producer_id)
-            continue
-        for offset in _within(header, offsets):
-            yield offset, "aborted" if header.transactional and header.producer_id in aborting else "committed"
+        state: State = "aborted" if is_hidden(header) else "committed"
+        if not header.control:
+            yield from ((offset, state) for offset in _within(header, offsets))
 
 
 def _unstable_states(reader: TopicReader, partition: int, offsets: Collection[int]) -> dict[int, State]:

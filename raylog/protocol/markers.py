@@ -5,7 +5,8 @@ A marker has one record. Its key is a version (i16) and a type (i16: 0 for abort
 """
 
 import struct
-from typing import Final, NamedTuple
+from collections.abc import Callable, Iterable
+from typing import Any, Final, NamedTuple
 
 from raylog.model.buffers import Buffer
 from raylog.model.errors import CorruptError
@@ -66,3 +67,23 @@ def decode_marker(batch: Buffer, header: BatchHeader) -> EndMarker:
     if kind not in (_ABORT, _COMMIT):
         raise CorruptError(f"The control batch at offset {header.base_offset} has the unsupported type {kind}.")
     return EndMarker(header.producer_id, header.producer_epoch, coordinator_epoch, kind == _COMMIT)
+
+
+def hidden_batches(aborted: Iterable[Any]) -> Callable[[BatchHeader], bool]:
+    """Return a function that tells whether a batch is a marker, or belongs to one of the ``aborted`` transactions that
+    a Fetch response lists.
+
+    The function keeps state, so call it on every batch, in offset order.
+    """
+    to_come = sorted(aborted, key=lambda one: one.first_offset, reverse=True)
+    open_producers: set[int] = set()
+
+    def is_hidden(header: BatchHeader) -> bool:
+        while to_come and to_come[-1].first_offset <= header.last_offset:
+            open_producers.add(to_come.pop().producer_id)
+        if header.control:
+            open_producers.discard(header.producer_id)
+            return True
+        return header.transactional and header.producer_id in open_producers
+
+    return is_hidden
