@@ -1,6 +1,6 @@
 """Measures how long ``raylog.testing`` takes to start, and to deliver a consumer group's first record.
 
-The first start includes the imports, so this module does not use ``bench.frame``, which imports parts of Raylog.
+The first start includes that of the process which hosts the clusters.
 """
 
 import time
@@ -14,9 +14,9 @@ from raylog.testing import kafka_cluster
 
 @contextmanager
 def _timed(name: str) -> Iterator[None]:
-    began_s, cpu_s = time.monotonic(), time.process_time()
+    began_s = time.monotonic()
     yield
-    print(f"{name}: {time.monotonic() - began_s:.3f} s ({time.process_time() - cpu_s:.3f} s of CPU)")
+    print(f"{name}: {time.monotonic() - began_s:.3f} s")
 
 
 def _measure(name: str, protocol: str) -> None:

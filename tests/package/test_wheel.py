@@ -31,7 +31,7 @@ def _run_the_readmes_test(python: Path, folder: Path) -> None:
     """``raylog.testing`` works without pytest. With it, the fixture is found, and the engine is not recompiled."""
     run(python, "-c", "from raylog.testing import kafka_cluster\nwith kafka_cluster(topics=['a']): pass", cwd=folder)
     run(python, *PIP, "install", "--constraint", ROOT / "constraints.txt", "pytest", cwd=folder)
-    (folder / "test_orders.py").write_text(example_of("README.md"))
+    (folder / "test_orders.py").write_text("import raylog.leader.leader\n" + example_of("README.md"))
     run(python, "-m", "pytest", "-Werror", "test_orders.py", cwd=folder, PYTHONDONTWRITEBYTECODE="")
     assert not list(folder.glob("venv/lib/*/site-packages/raylog/leader/__pycache__/*pytest*"))
 
