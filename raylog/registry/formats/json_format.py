@@ -51,14 +51,19 @@ def bundled(schema: Resolved) -> dict[str, Any]:
 
     A subschema is repeated for each dynamic scope in which it is used, so dynamic references become static.
     """
-    root = json_text.parse(schema.text)
+    root, base, registry = documents_of(schema, json_text.parse)
+    return _Bundler(_draft(root, "")).bundle(root, registry.resolver(base))
+
+
+def documents_of(schema: Resolved, parse: Callable[[str], Any]) -> tuple[Any, str, Any]:
+    """Return the parsed schema, its URI, and a ``referencing`` registry that has it and the schemas it references."""
+    root = parse(schema.text)
     draft = _draft(root, "")
-    base = urljoin(_BASE, (isinstance(root, dict) and _dialect(draft).id_of(root)) or "")
-    documents = [(name, _resource(json_text.parse(text), draft)) for name, text in schema.imports]
+    base = urljoin(_BASE, (isinstance(root, dict) and _dialect(draft).id_of(root)) or "").removesuffix("#")
+    documents = [(name, _resource(parse(text), draft)) for name, text in schema.imports]
     bases = {base, *(urljoin(base, document.id() or "") for _, document in documents)}
     named = [(urljoin(each, name), document) for each in sorted(bases) for name, document in documents]
-    registry: Any = Registry().with_resources([*named, (base, _resource(root, draft))])
-    return _Bundler(draft).bundle(root, registry.resolver(base.removesuffix("#")))
+    return root, base, Registry().with_resources([*named, (base, _resource(root, draft))])
 
 
 def _draft(schema: Any, default: str) -> str:
