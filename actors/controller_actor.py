@@ -92,7 +92,7 @@ class ControllerActor:
                 node_probe=None if is_alone else RayNodeProbe(nodes),
                 autoscaler=None if is_alone else RayAutoscaler(setup.config, nodes),
                 past=RayPast(setup.config, nodes),
-                open_parent=setup.open_parent,
+                open_primary=setup.open_primary,
             ),
             store=store,
             clock=setup.clock,

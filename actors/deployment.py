@@ -278,9 +278,9 @@ def check_store(config: ClusterConfig, *, is_alone: bool = False) -> None:
             await check_buckets(config.wal, clock, rng)
             await check_wals(store, config.wal, sees_every_mount=is_alone, clock=clock, rng=rng)
             if config.follow:
-                from raylog.bucket.follower import check_follower
+                from raylog.bucket.standby import check_standby
 
-                await check_follower(store, config.follow, clock=clock, rng=rng, limits=limits)
+                await check_standby(store, config.follow, clock=clock, rng=rng, limits=limits)
             await repair_backup(store, clock=clock, rng=rng, limits=limits.log)
 
     asyncio.run(check())

@@ -111,7 +111,7 @@ class LeaderActor:
             registry=setup.registry,
             other_nodes=self._other_nodes(),
             compactor=RayCompactor(setup.config, self._leader_id),
-            open_parent=setup.open_parent,
+            open_primary=setup.open_primary,
         )
         try:
             await self._leader.start()

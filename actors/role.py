@@ -25,7 +25,7 @@ from raylog.model.unexpected import watch_exceptions
 if TYPE_CHECKING:
     from prometheus_client import CollectorRegistry
 
-    from raylog.bucket.parent import ParentBucket
+    from raylog.bucket.primary import PrimaryBucket
     from raylog.model.limits import Limits
     from raylog.model.security import ListenerSecurity
     from raylog.protocol.handshake import ClusterSecret
@@ -76,11 +76,11 @@ class RoleSetup:
             is_proven=is_proven,
         )
 
-    def open_parent(self, url: str, cluster_id: str) -> "ParentBucket":
+    def open_primary(self, url: str, cluster_id: str) -> "PrimaryBucket":
         """Open the bucket of this standby cluster's primary."""
-        from raylog.bucket.parent import ParentBucket
+        from raylog.bucket.primary import PrimaryBucket
 
-        return ParentBucket(url, cluster_id, clock=self.clock, rng=self.rng, limits=self.limits.log)
+        return PrimaryBucket(url, cluster_id, clock=self.clock, rng=self.rng, limits=self.limits.log)
 
 
 def metrics_dir(config: ClusterConfig) -> Path:

@@ -36,7 +36,7 @@ class Context:
     has_earlier_roles: bool = False
     """Whether Raylog 0.1 started this deployment, so that some roles may still run that version."""
     follow: str = ""
-    """The primary's bucket, if this cluster is configured as a standby (``links.parent``)."""
+    """The primary's bucket, if this cluster is configured as a standby (``links.standby``)."""
 
     @property
     def nodes(self) -> tuple[Node, ...]:

@@ -26,7 +26,7 @@ from raylog.controller.gateway_reports import GatewayReports
 from raylog.controller.leaders.leader_keeper import LeaderKeeper
 from raylog.controller.leaders.leader_service import LeaderService
 from raylog.controller.links.links import Links
-from raylog.controller.links.parent import first_records
+from raylog.controller.links.standby import first_records
 from raylog.controller.metadata.deployments import reason_to_end
 from raylog.controller.metadata.metadata_log import open_metadata_log
 from raylog.controller.metadata.new_ids import new_cluster_id, new_producer_ids, new_topic_id
@@ -120,7 +120,7 @@ class Parts:
             *watch,
             self.balancer.run(),
             self.links.run(),
-            self.links.parent.run(),
+            self.links.standby.run(),
             *([] if self.scaler is None else [self.scaler.run()]),
         ]
 
@@ -333,7 +333,7 @@ class Controller:
             "missing_nodes": parts.nodes.missing,
             "size": _size(parts),
             "tables": self.tables.describe(),
-            "follows": parts.links.parent.summary(),
+            "follows": parts.links.standby.summary(),
         }
 
     def led_partitions(self) -> frozenset[TopicPartition]:

@@ -11,8 +11,8 @@ from typing import NamedTuple, Protocol
 
 from raylog.controller.metadata.state import MetadataState
 from raylog.model.ids import LeaderId, TopicId, TopicPartition
-from raylog.model.parent import OpenTransaction
 from raylog.model.replicated import Positions
+from raylog.model.standby import OpenTransaction
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -152,7 +152,7 @@ class LastRecords:
     """Transactions that are committed, though they may lack their markers."""
 
 
-class ParentBucket(Protocol):
+class PrimaryBucket(Protocol):
     """A standby cluster's reader for its primary's bucket. Calls may raise any RaylogError."""
 
     async def metadata(self) -> tuple[int, MetadataState]:
@@ -185,5 +185,5 @@ class Ports:
     """If None, autoscaling is unavailable."""
     past: Past | None = None
     """If None, topics cannot be restored."""
-    open_parent: Callable[[str, str], ParentBucket] | None = None
+    open_primary: Callable[[str, str], PrimaryBucket] | None = None
     """Opens a primary's bucket, given its URL and cluster id. If None, this cluster cannot be a standby."""

@@ -30,7 +30,7 @@ from raylog.model.config_key import DELETE, ResourceType
 from raylog.model.errors import InvalidError
 from raylog.model.ids import BALANCER_BROKER_ID, BrokerId, broker_named
 from raylog.model.links import LINK
-from raylog.model.parent import PARENT, READ_ONLY
+from raylog.model.standby import PRIMARY_LINK, READ_ONLY
 from raylog.model.topic_config import WAL
 
 _OPERATIONS = range(4)
@@ -197,7 +197,7 @@ def _is_own(topic: TopicState, defaults: Mapping[str, str], change: ConfigChange
 
 def _linked_topic_error(topic: TopicState, advice: str) -> Refused:
     linked = f"Topic '{topic.name}' is linked to another cluster ('{topic.link}'): {advice}."
-    return Refused(ErrorCode.policy_violation, READ_ONLY if topic.link == PARENT else linked)
+    return Refused(ErrorCode.policy_violation, READ_ONLY if topic.link == PRIMARY_LINK else linked)
 
 
 def topic_defaults(state: MetadataState, rules: ClusterRules) -> dict[str, str]:

@@ -32,8 +32,8 @@ from raylog.model.broker_config_keys import BROKER_CONFIGS
 from raylog.model.errors import InvalidError
 from raylog.model.ids import BrokerId, TopicId
 from raylog.model.links import LINK
-from raylog.model.parent import PARENT, READ_ONLY
 from raylog.model.routing import COORDINATED_TOPICS, REPLICAS_SHOWN_MAX, GroupsTopic, TransactionsTopic
+from raylog.model.standby import PRIMARY_LINK, READ_ONLY
 from raylog.model.topic_config import WAL, topic_name_fault
 
 Replicas = tuple[BrokerId, ...]
@@ -258,7 +258,7 @@ def _topic_named(state: MetadataState, name: str) -> TopicState:
 
 def check_writable(state: MetadataState) -> None:
     """Raise Refused on a standby cluster, whose topics mirror the primary's."""
-    if PARENT in state.links:
+    if PRIMARY_LINK in state.links:
         raise Refused(ErrorCode.policy_violation, READ_ONLY)
 
 

@@ -20,7 +20,7 @@ from raylog.model.errors import RetryError
 from raylog.model.features import INDEX_PAGES_SINCE
 from raylog.model.ids import LeaderId
 from raylog.model.logs import fields
-from raylog.model.parent import PARENT, Parent, Stage
+from raylog.model.standby import PRIMARY_LINK, Primary, Stage
 from raylog.model.tasks import gather
 from raylog.storage.keys import DELETIONS_PREFIX
 from raylog.storage.stores.object_store import first_object
@@ -283,8 +283,8 @@ def _replicates(state: MetadataState, leader_id: LeaderId) -> bool:
 
 def _is_being_promoted(state: MetadataState) -> bool:
     """Return whether this standby cluster's promotion has begun, which waits for a report from each coordinator."""
-    link = state.links.get(PARENT)
-    return link is not None and Parent.of(link).stage is not Stage.FOLLOWING
+    link = state.links.get(PRIMARY_LINK)
+    return link is not None and Primary.of(link).stage is not Stage.FOLLOWING
 
 
 def _is_settled(state: MetadataState, leader_id: LeaderId) -> bool:

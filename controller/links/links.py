@@ -12,8 +12,6 @@ from raylog.controller.admin.past_topics import before_deletion
 from raylog.controller.context import Context
 from raylog.controller.leaders.leader_service import registration
 from raylog.controller.links.copies import Copies, LinkedGroups
-from raylog.controller.links.follower import Follower
-from raylog.controller.links.parent import ParentFollower
 from raylog.controller.links.promotions import Promotions
 from raylog.controller.links.report import (
     describe,
@@ -23,7 +21,9 @@ from raylog.controller.links.report import (
     reports_of,
     unknown_lag_reasons,
 )
+from raylog.controller.links.source_poller import SourcePoller
 from raylog.controller.links.source_view import SourceView
+from raylog.controller.links.standby import Standby
 from raylog.controller.metadata.entities import TopicState
 from raylog.controller.metadata.records import (
     LeaderPlaced,
@@ -37,8 +37,8 @@ from raylog.controller.metadata.records import (
 from raylog.model.errors import InvalidError, RetryError
 from raylog.model.ids import LeaderId, LogEpoch
 from raylog.model.links import Copied, Link, LinkDeletion, LinkedGroup, Promotion, Return, When
-from raylog.model.parent import PARENT, READ_ONLY
 from raylog.model.routing import GroupsTopic
+from raylog.model.standby import PRIMARY_LINK, READ_ONLY
 from raylog.model.urls import redact
 from raylog.source import settings
 
@@ -60,17 +60,17 @@ class Links:
         self._context = context
         self._metadata = context.metadata
         self.copies = Copies()
-        self.parent = ParentFollower(context, self.copies)
+        self.standby = Standby(context, self.copies)
         self._groups = LinkedGroups()
         self._promotions = Promotions(context, self.copies, self._obstacles_of)
-        self._followers: dict[str, Follower] = {}
+        self._pollers: dict[str, SourcePoller] = {}
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self._changed = asyncio.Event()
         self._returned_at = -1
         """The metadata log slot of the most recent failback."""
 
     async def create_link(self, link: Link) -> None:
-        if PARENT in self._metadata.planned.links:
+        if PRIMARY_LINK in self._metadata.planned.links:
             raise InvalidError(READ_ONLY)
         if self._is_known(link):
             return
@@ -78,10 +78,10 @@ class Links:
         if self._is_known(link):
             return
         link = replace(link, cluster_id=view.cluster_id)
-        follower = self._followers[link.name] = self._follower(link)
+        poller = self._pollers[link.name] = self._poller(link)
         self._metadata.submit([LinkConfigured.of(link)])
         with suppress(RetryError, InvalidError):  # if the source is unavailable, the next poll retries
-            await follower.follow(view)
+            await poller.follow(view)
         await self._metadata.settled()
         await self._metadata.wait_until(lambda: self._is_adopted(link.name), _ADOPTED_S_MAX)
         await self._metadata.wait_until(lambda: self._is_measured(link.name), self._context.limits.links.report_s)
@@ -100,11 +100,11 @@ class Links:
         state = self._metadata.durable
         shown = []
         for link in [self._shown_link(name)] if name else state.links.values():
-            follower = self.parent if link.name == PARENT else self._followers.get(link.name)
+            poller = self.standby if link.name == PRIMARY_LINK else self._pollers.get(link.name)
             groups = self._groups.of(link.name)
             shown.append(
                 describe(
-                    state, link, follower, self.copies, groups, self._reported_obstacles, self._keep_source_obstacles
+                    state, link, poller, self.copies, groups, self._reported_obstacles, self._keep_source_obstacles
                 )
             )
         return shown
@@ -207,10 +207,10 @@ class Links:
         """Check whether topics that a client is about to create already exist in a link's source cluster. Any that do,
         and that match the link's patterns, become linked topics instead of independent local ones."""
         new = [name for name in names if name not in self._metadata.planned.topic_ids]
-        for follower in list(self._followers.values()):
-            wanted = [name for name in new if follower.wants(name)]
-            if wanted and not follower.fault:
-                await follower.catch_up(wanted)
+        for poller in list(self._pollers.values()):
+            wanted = [name for name in new if poller.wants(name)]
+            if wanted and not poller.fault:
+                await poller.catch_up(wanted)
 
     def committed(self, slot: int, records: Sequence[Record]) -> None:
         """React to metadata records that have just become durable: track promotions, have the polling tasks updated if
@@ -240,24 +240,24 @@ class Links:
                     await self._follow_all(group)
                     await self._changed.wait()
         finally:
-            for follower in self._followers.values():
-                await follower.close()
+            for poller in self._pollers.values():
+                await poller.close()
 
     async def _follow_all(self, group: asyncio.TaskGroup) -> None:
         """Start and stop polling tasks so that each link has one with its current configuration."""
-        links = {name: link for name, link in self._metadata.durable.links.items() if name != PARENT}
+        links = {name: link for name, link in self._metadata.durable.links.items() if name != PRIMARY_LINK}
         for name, task in list(self._tasks.items()):
-            if name not in links or _user_fields(self._followers[name].link) != _user_fields(links[name]):
+            if name not in links or _user_fields(self._pollers[name].link) != _user_fields(links[name]):
                 task.cancel()
                 del self._tasks[name]
-                await self._followers.pop(name).close()
+                await self._pollers.pop(name).close()
         for name, link in links.items():
             if name not in self._tasks:
-                follower = self._followers[name] = self._followers.get(name) or self._follower(link)
-                self._tasks[name] = group.create_task(follower.run())
+                poller = self._pollers[name] = self._pollers.get(name) or self._poller(link)
+                self._tasks[name] = group.create_task(poller.run())
 
-    def _follower(self, link: Link) -> Follower:
-        return Follower(self._context, link, self._direct_producers)
+    def _poller(self, link: Link) -> SourcePoller:
+        return SourcePoller(self._context, link, self._direct_producers)
 
     async def _checked_view(self, link: Link) -> SourceView:
         """Validate a link and return its source cluster's topics. Raises InvalidError if the link's settings are
@@ -269,16 +269,16 @@ class Links:
         if not link.topics or link.bytes_per_s < 0 or link.start_ms < -2:
             raise InvalidError("A link needs a topic pattern, a rate of at least 0, and a valid start time.")
         settings.check(link.bootstrap, link.settings)
-        follower = self._follower(link)
+        poller = self._poller(link)
         try:
-            view = await follower.ask()
+            view = await poller.ask()
         except RetryError as error:
             raise InvalidError(
                 f"{error} Specify brokers that every node of this cluster can reach, and pass any TLS or "
                 "authentication settings with --source-property."
             ) from None
         finally:
-            await follower.close()
+            await poller.close()
         if view.cluster_id == self._metadata.planned.cluster_id:
             raise InvalidError(
                 f"The brokers at {link.bootstrap} belong to this cluster: specify the brokers of another cluster."
@@ -302,7 +302,7 @@ class Links:
         """Look up a link that the caller wants to modify. Raises InvalidError if the link does not exist, or if it is a
         standby's read-only link to its primary."""
         link = self._shown_link(name)
-        if name == PARENT:
+        if name == PRIMARY_LINK:
             raise InvalidError(READ_ONLY)
         return link
 
@@ -340,11 +340,11 @@ class Links:
                     raise InvalidError(f"Topic '{topic.name}': {sentence} Nothing was promoted.")
 
     def _keep_source_obstacles(self, topic: TopicState) -> tuple[str, ...]:
-        follower = self._followers.get(topic.link)
+        poller = self._pollers.get(topic.link)
         return keep_source_obstacles(
             topic.configs,
             self._context.rules.merged_broker_configs(self._metadata.planned),
-            may_write=follower is None or topic.name not in follower.unwritable,
+            may_write=poller is None or topic.name not in poller.unwritable,
         )
 
     def _is_adopted(self, name: str) -> bool:
@@ -362,15 +362,15 @@ class Links:
         promoted, return the problems that prevent its failback. Empty if there are none."""
         if not topic.link:
             return failback_obstacles(reports_of(topic, self.copies))
-        if topic.link == PARENT:
+        if topic.link == PRIMARY_LINK:
             return unknown_lag_reasons(reports_of(topic, self.copies), "the copy")
-        follower = self._followers.get(topic.link)
+        poller = self._pollers.get(topic.link)
         return obstacles(
             reports_of(topic, self.copies),
             now_ms=self._context.clock.wall_ms(),
             quiet_ms=round(self._context.limits.links.quiet_s * 1000),
-            transactional_ids={} if follower is None else follower.transactional_ids,
-            is_in_source=follower is None or follower.is_in_source(topic.name),
+            transactional_ids={} if poller is None else poller.transactional_ids,
+            is_in_source=poller is None or poller.is_in_source(topic.name),
             groups=self._groups.using(topic.link, topic.name),
         )
 

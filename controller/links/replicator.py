@@ -16,7 +16,7 @@ from raylog.model.errors import CorruptError, RetryError
 from raylog.model.ids import TopicPartition
 from raylog.model.logs import fields
 from raylog.model.replicated import GroupOffset, Positions, ReplicatedState
-from raylog.storage.follower_objects import (
+from raylog.storage.standby_objects import (
     put_replicated_state,
     read_replicated_state,
     replicated_state_key,

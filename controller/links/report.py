@@ -8,8 +8,8 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Final
 
 from raylog.controller.links.copies import Copies
-from raylog.controller.links.follower import Follower
-from raylog.controller.links.parent import ParentFollower
+from raylog.controller.links.source_poller import SourcePoller
+from raylog.controller.links.standby import Standby
 from raylog.controller.metadata.entities import TopicState
 from raylog.controller.metadata.state import MetadataState
 from raylog.model.ids import TopicPartition
@@ -132,7 +132,7 @@ def reports_of(topic: TopicState, copies: Copies) -> list[Copied | None]:
 def describe(
     state: MetadataState,
     link: Link,
-    follower: Follower | ParentFollower | None,
+    poller: SourcePoller | Standby | None,
     copies: Copies,
     groups: Sequence[LinkedGroup],
     obstacles_of: Callable[[TopicState], Sequence[str]],
@@ -147,7 +147,7 @@ def describe(
     def shown(topic: TopicState) -> dict[str, object]:
         if topic.link:
             row = _linked(topic, link, reports_of(topic, copies), obstacles_of(topic), keep_source_obstacles_of(topic))
-            is_lag_unknown = isinstance(follower, ParentFollower) and follower.fault
+            is_lag_unknown = isinstance(poller, Standby) and poller.fault
             return row | {"records_behind": None, "seconds_behind": None} if is_lag_unknown else row
         if topic.followed_by:
             return _followed(topic, link, reports_of(topic, copies), obstacles_of(topic))
@@ -163,12 +163,12 @@ def describe(
         "ignored": list(link.ignored),
         "start_ms": link.start_ms,
         "bytes_per_s": link.bytes_per_s,
-        "fault": "" if follower is None else follower.fault,
+        "fault": "" if poller is None else poller.fault,
         "topics": list(map(shown, topics)),
         "groups": [_group(group, linked) for group in groups],
-        "not_linked": {} if follower is None else dict(follower.not_linked),
-        "notes": [] if follower is None else list(follower.notes),
-        **(follower.describe() if isinstance(follower, ParentFollower) else {}),
+        "not_linked": {} if poller is None else dict(poller.not_linked),
+        "notes": [] if poller is None else list(poller.notes),
+        **(poller.describe() if isinstance(poller, Standby) else {}),
     }
 
 

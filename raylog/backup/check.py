@@ -33,7 +33,6 @@ from raylog.model.limits import Limits
 from raylog.protocol.batch import has_valid_crc, headers
 from raylog.storage.checkpoint import decode_checkpoint, latest_checkpoint
 from raylog.storage.data_object import SlotMeta, decode_meta
-from raylog.storage.follower_objects import verify_follower_object
 from raylog.storage.handover import decode_handover
 from raylog.storage.identity import CopyRecord, Identity
 from raylog.storage.index_page import verify_pages
@@ -62,6 +61,7 @@ from raylog.storage.slot_format import (
     decode_header,
     meta_from_tail,
 )
+from raylog.storage.standby_objects import verify_standby_object
 from raylog.storage.stores.object_store import ObjectMeta, ObjectStore, Priority, first_object
 
 _KINDS: Final = {
@@ -101,8 +101,8 @@ async def verify_object(store: ObjectStore, found: ObjectMeta) -> None:
     if name.kind is ObjectKind.BRANCH:
         decode_marker(data, found.key)
         return
-    if name.kind is ObjectKind.FOLLOWER:
-        verify_follower_object(data, found.key)
+    if name.kind is ObjectKind.STANDBY:
+        verify_standby_object(data, found.key)
         return
     if name.kind is ObjectKind.HANDOVER:
         decode_checkpoint_state(decode_handover(data, found.key))
@@ -520,7 +520,7 @@ def _found(
         state = State.IDENTITY
     elif name.kind is ObjectKind.UNKNOWN:
         state = State.FOREIGN
-    elif name.kind is ObjectKind.FOLLOWER:
+    elif name.kind is ObjectKind.STANDBY:
         state = State.DATA
     elif name.kind in (ObjectKind.BRANCH, ObjectKind.MOMENT):
         state = State.BRANCH

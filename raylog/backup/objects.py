@@ -39,7 +39,7 @@ _LEFT_OUT = (
     ObjectKind.UNKNOWN,
     ObjectKind.SELF_TEST,
     ObjectKind.BRANCH,
-    ObjectKind.FOLLOWER,
+    ObjectKind.STANDBY,
     ObjectKind.MOMENT,
     ObjectKind.IDENTITY,
 )

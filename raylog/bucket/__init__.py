@@ -6,7 +6,7 @@ These modules only read:
 - ``source`` replays the logs into the state of each partition, and ``coordinator_logs`` into groups and transactions.
 - ``log_range`` maps offset ranges to objects and divides them into splits. ``split_reader`` reads a split, and
   ``record_table`` decodes its records into Arrow columns.
-- ``parent`` reads the primary's bucket for a standby cluster.
+- ``primary`` reads the primary's bucket for a standby cluster.
 - ``parent_link`` checks that a branch can still use its parent.
 
 These modules also write:
@@ -14,6 +14,6 @@ These modules also write:
 - ``present`` asks the leader processes, through the bucket, to flush for a consistent snapshot.
 - ``snapshot`` reads the logs at a point in time, and writes the first checkpoints of a branch or backup.
 - ``open_transactions`` ends the transactions that a snapshot leaves open.
-- ``follower`` validates a standby cluster's bucket and requests its promotion.
+- ``standby`` validates a standby cluster's bucket and requests its promotion.
 - ``wal_owners`` checks and transfers the ownership of WALs, and removes a deleted branch's default WAL.
 """

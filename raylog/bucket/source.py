@@ -26,7 +26,7 @@ from raylog.partition.partition import Partition
 from raylog.storage.checkpoint import Checkpoint
 from raylog.storage.in_parallel import in_parallel
 from raylog.storage.keys import METADATA_PREFIX
-from raylog.storage.log_replay import LogFollower
+from raylog.storage.log_replay import LogReplayer
 from raylog.storage.log_store import LogStore
 from raylog.storage.slot_format import Slot
 from raylog.storage.stores.object_store import ObjectStore, first_object
@@ -58,11 +58,11 @@ class Source:
         self._handed: dict[TopicPartition, Partition] = {}
         """The moving partitions that have been released but not yet adopted, as read from their handovers."""
         log = LogStore(store, METADATA_PREFIX, clock, rng, replace(limits, hedges=0))
-        self._metadata_log = LogFollower(log, self._begin, self._apply)
+        self._metadata_log = LogReplayer(log, self._begin, self._apply)
         self._newest = b""
 
     @property
-    def metadata_log(self) -> LogFollower:
+    def metadata_log(self) -> LogReplayer:
         """The reader of the metadata log, which knows how far the log has been read."""
         return self._metadata_log
 

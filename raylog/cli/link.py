@@ -8,14 +8,14 @@ from typing import Annotated, Any
 
 import typer
 
-from raylog.cli.follower_text import replication_lines
 from raylog.cli.options import TIME_HELP, Json, confirm, on_cluster, seconds_option, time_of
 from raylog.cli.output import note, note_until_done, print_json, print_table, say
+from raylog.cli.standby_text import replication_lines
 from raylog.client.cluster import Cluster
 from raylog.client.controller import links_of, order_link
 from raylog.client.properties import PROPERTIES_VARIABLE, properties_of
 from raylog.model.errors import InvalidError, RetryError
-from raylog.model.parent import PARENT
+from raylog.model.standby import PRIMARY_LINK
 
 link = typer.Typer(help="Migrate topics from another Kafka cluster while clients keep running.", no_args_is_help=True)
 Name = Annotated[str, typer.Argument(metavar="NAME", help="The link's name.")]
@@ -531,7 +531,7 @@ def print_links(links: Sequence[dict[str, Any]]) -> None:
 
 
 def _print(link: dict[str, Any]) -> None:
-    follows = link["name"] == PARENT
+    follows = link["name"] == PRIMARY_LINK
     print_table(
         (
             "topic",

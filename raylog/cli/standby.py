@@ -9,10 +9,10 @@ from typing import Annotated
 
 import typer
 
-from raylog.cli.follower_text import promotion_report_lines
 from raylog.cli.link import print_links
 from raylog.cli.options import Json, on_cluster
 from raylog.cli.output import note, print_json
+from raylog.cli.standby_text import promotion_report_lines
 from raylog.client.cluster import Cluster
 from raylog.client.controller import primary_link
 from raylog.model.clock import SystemClock, system_random
@@ -81,17 +81,17 @@ async def promote_if_standby(url: str, argument: str, *, is_forced: bool) -> boo
     catching up with the primary. ``argument`` is the name of the command-line argument that gave ``url``, for error
     messages.
     """
-    from raylog.bucket.follower import detach_follower
-    from raylog.storage.follower_objects import read_detach_report
+    from raylog.bucket.standby import promote_standby
+    from raylog.storage.standby_objects import read_promotion_report
     from raylog.storage.stores.store_url import opened
 
     clock, rng = SystemClock(), system_random()
     async with opened(url, argument, clock, rng) as store:
-        primary = await detach_follower(
+        primary = await promote_standby(
             store, is_forced=is_forced, patience_s=_STAGE_S_MAX, clock=clock, rng=rng, step=note
         )
         if primary is None:
             return False
         note(f"{url} no longer follows {primary}: it is now independent and takes writes.")
-        note("\n".join(promotion_report_lines(await read_detach_report(store))))
+        note("\n".join(promotion_report_lines(await read_promotion_report(store))))
     return True

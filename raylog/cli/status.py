@@ -10,9 +10,9 @@ import typer
 
 from raylog.cli.balance import explain_node_count
 from raylog.cli.cluster_options import joined
-from raylog.cli.follower_text import replication_lines
 from raylog.cli.options import Json, on_cluster
 from raylog.cli.output import note, print_json, print_table, say
+from raylog.cli.standby_text import replication_lines
 from raylog.client.brokers import describe_real_cluster
 from raylog.client.cluster import Cluster
 from raylog.client.controller import balance_of, followed_source
@@ -22,7 +22,7 @@ from raylog.client.offsets import begin_and_end, led_partitions
 from raylog.model.errors import RaylogError
 
 _ZONE_COLUMNS = ("link", "zone", "peer_zone", "crosses", "sent_bytes", "received_bytes")
-_FOLLOWER_KEYS = ("source", "fault", "source_seen_s_ago", "offsets_age_s", "replication_fault")
+_STANDBY_KEYS = ("source", "fault", "source_seen_s_ago", "offsets_age_s", "replication_fault")
 
 
 @on_cluster(10, any_kafka=True)
@@ -105,7 +105,7 @@ def _missing_nodes(cluster: Cluster) -> list[str]:
 
 def _follows(cluster: Cluster) -> dict[str, Any] | None:
     link = followed_source(cluster)
-    return None if link is None else {key: link[key] for key in _FOLLOWER_KEYS if key in link}
+    return None if link is None else {key: link[key] for key in _STANDBY_KEYS if key in link}
 
 
 def _print_follows(link: dict[str, Any] | None) -> None:

@@ -16,8 +16,8 @@ from raylog.model.crossings import ZONE_TRAFFIC_RESOURCE, Crossing
 from raylog.model.errors import InvalidError, RaylogError, RetryError
 from raylog.model.links import LINK_RESOURCE
 from raylog.model.load import PRODUCER_RESOURCE, Producer, by_client
-from raylog.model.parent import PARENT, READ_ONLY
 from raylog.model.routing import BrokerEndpoint
+from raylog.model.standby import PRIMARY_LINK, READ_ONLY
 from raylog.model.tables import TABLE_RESOURCE
 
 _ELECT_LEADERS: Final = 43
@@ -110,7 +110,7 @@ def links_of(cluster: Cluster, name: str = "") -> list[dict[str, Any]]:
 
 def primary_link(cluster: Cluster) -> dict[str, Any] | None:
     """Return the status of a standby's link to its primary, or None if the cluster is not a standby."""
-    return next((link for link in links_of(cluster) if link["name"] == PARENT), None)
+    return next((link for link in links_of(cluster) if link["name"] == PRIMARY_LINK), None)
 
 
 def followed_source(cluster: Cluster) -> dict[str, Any] | None:

@@ -8,7 +8,7 @@ from pathlib import Path
 from prometheus_client import CollectorRegistry
 
 from raylog.leader.environment import Environment
-from raylog.leader.links.parent import OpenParent
+from raylog.leader.links.primary_copier import OpenPrimary
 from raylog.leader.log.recovery import recover
 from raylog.leader.maintenance.compactor import Compactor, StoreCompactor
 from raylog.leader.maintenance.lost_wal.repair import LostWalRepair
@@ -56,7 +56,7 @@ class Leader:
         compactor: Compactor | None = None,
         usage: Callable[[], ProcessUsage] = process_usage,
         open_source: OpenSource | None = None,
-        open_parent: OpenParent | None = None,
+        open_primary: OpenPrimary | None = None,
     ) -> None:
         """Create a leader. This must be called on the event loop that will run it.
 
@@ -65,7 +65,7 @@ class Leader:
         - ``compactor`` runs large compaction jobs. If it is None, they run in this process.
         - ``usage`` returns the resource usage of this process.
         - ``open_source`` creates the client for a link's source cluster. The default is a real network client.
-        - ``open_parent`` opens the primary's bucket, if this cluster is a standby.
+        - ``open_primary`` opens the primary's bucket, if this cluster is a standby.
         """
         self._environment = Environment(
             leader_id=leader_id,
@@ -91,7 +91,7 @@ class Leader:
             compactor=StoreCompactor(store, limits, large=compactor),
             usage=usage,
             open_source=open_source or partial(SourceCluster, clock=clock, limits=limits.links),
-            open_parent=open_parent,
+            open_primary=open_primary,
             on_broker_configs=self._configure,
         )
         self._tasks = Tasks(self.fail)

@@ -12,7 +12,7 @@ from raylog.leader.handlers import served_apis
 from raylog.leader.handlers.transaction_markers import append_markers
 from raylog.leader.leadership.leadership import Leadership
 from raylog.leader.links.links import Links
-from raylog.leader.links.parent import OpenParent
+from raylog.leader.links.primary_copier import OpenPrimary
 from raylog.leader.log.checkpoints import Checkpoints
 from raylog.leader.log.recovery import Recovered
 from raylog.leader.maintenance.compactor import Compactor
@@ -48,7 +48,7 @@ class LeaderParts:
         compactor: Compactor,
         usage: Callable[[], ProcessUsage],
         open_source: OpenSource,
-        open_parent: OpenParent | None,
+        open_primary: OpenPrimary | None,
         on_broker_configs: Callable[[Mapping[str, str]], None],
     ) -> None:
         self.environment = environment
@@ -81,7 +81,7 @@ class LeaderParts:
             coordinators=self.coordinators,
             peers=peers,
             reader=self.read.batches,
-            open_parent=open_parent,
+            open_primary=open_primary,
         )
         self.loads = LoadMeter(
             partitions,

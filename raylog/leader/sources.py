@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterable
 
 from raylog.model.ids import TopicId, are_in_same_range
 from raylog.model.links import Link
-from raylog.model.parent import PARENT, Parent
+from raylog.model.standby import PRIMARY_LINK, Primary
 from raylog.source.cluster import SourceCluster
 from raylog.source.settings import addresses
 
@@ -15,7 +15,7 @@ OpenSource = Callable[[Link], SourceCluster]
 class Sources:
     """The cluster's links, as last received from the controller, with a Kafka client for each link's source cluster.
 
-    On a standby cluster, the primary is kept separately in ``parent``, because it is read through its bucket and needs
+    On a standby cluster, the primary is kept separately in ``primary``, because it is read through its bucket and needs
     no Kafka client.
     """
 
@@ -30,7 +30,7 @@ class Sources:
         self.version = -1
         """The version of the assignments that carried the links. Progress reports include it
         (``ControllerClient.report_copied``)."""
-        self.parent: Parent | None = None
+        self.primary: Primary | None = None
         """This standby cluster's primary, or None if the cluster is not a standby."""
         self._next_producer_id = 0
 
@@ -45,7 +45,7 @@ class Sources:
         self._next_producer_id = next_producer_id
         self.version = version
         self._links = {link.name: link for link in links}
-        self.parent = Parent.of(self._links.pop(PARENT)) if PARENT in self._links else None
+        self.primary = Primary.of(self._links.pop(PRIMARY_LINK)) if PRIMARY_LINK in self._links else None
         for name, cluster in list(self._clusters.items()):
             link = self._links.get(name)
             if link is None or _connection(link) != _connection(cluster.link):
@@ -64,7 +64,7 @@ class Sources:
         """Return whether the producer id was allocated by a source cluster instead of this one."""
         return not are_in_same_range(producer_id, self._next_producer_id)
 
-    def follower_of(self, topic_id: TopicId) -> str | None:
+    def failback_link(self, topic_id: TopicId) -> str | None:
         """Return the link through which this promoted topic is replicated back to its source, or None."""
         return next((each.name for each in self.links() if topic_id in each.kept and topic_id in each.promoted), None)
 

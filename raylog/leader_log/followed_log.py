@@ -13,7 +13,7 @@ from raylog.model.limits import LogLimits
 from raylog.storage.checkpoint import Checkpoint
 from raylog.storage.data_object import SlotMeta, decode_meta
 from raylog.storage.keys import handover_key, leader_prefix
-from raylog.storage.log_replay import LogFollower
+from raylog.storage.log_replay import LogReplayer
 from raylog.storage.log_store import LogStore
 from raylog.storage.slot_events import TakeOver
 from raylog.storage.slot_format import Slot, SlotKind
@@ -46,17 +46,17 @@ class FollowedLog:
         self._prefix = leader_prefix(leader_id)
         self._reader = HandoverReader(store)
         log_store = LogStore(store, self._prefix, clock, rng, replace(limits, hedges=0))  # this read is not urgent
-        self._follower = LogFollower(log_store, self._begin, self._apply)
+        self._replayer = LogReplayer(log_store, self._begin, self._apply)
 
     @property
     def next_slot(self) -> int:
         """The number of the next slot to read. After ``catch_up``, this is the first unused number, and any objects
         with higher numbers are not part of the log."""
-        return self._follower.next_slot
+        return self._replayer.next_slot
 
     @property
     def epoch(self) -> LogEpoch:
-        return self._follower.epoch
+        return self._replayer.epoch
 
     @property
     def released_handovers(self) -> list[str]:
@@ -67,7 +67,7 @@ class FollowedLog:
         """Read up to the current end of the log. Raises CorruptError or RetryError."""
         self._reader = HandoverReader(self._store)  # reset its cache, which would otherwise grow without bound
         with reading(f"The log '{self._prefix}'"):
-            await self._follower.catch_up()
+            await self._replayer.catch_up()
 
     async def pass_over(self, found: ObjectMeta) -> SlotMeta:
         """Read the log's next slot, and return its metadata. This advances the read position, but does not apply the
@@ -78,7 +78,7 @@ class FollowedLog:
 
         Raises CorruptError if the slot is damaged, and RetryError if it cannot be read now.
         """
-        slot = await self._follower.pass_over(found)
+        slot = await self._replayer.pass_over(found)
         with reading(f"'{found.key}'"):
             return decode_meta(slot.meta) if slot is not None and slot.kind is SlotKind.APPEND else SlotMeta()
 
@@ -100,4 +100,4 @@ class FollowedLog:
         }
         handed = await self._reader.handed_to(self._prefix, slot.number, self.state.taken_over(meta))
         self.state.apply(slot.number, meta, handed)
-        self.last_append = Append(slot.number, slot.epoch, self._follower.writer_id)
+        self.last_append = Append(slot.number, slot.epoch, self._replayer.writer_id)

@@ -1,7 +1,7 @@
 """Defines what a standby cluster replicates from its primary besides topics and records: group offsets, transaction
-status, users, ACLs and settings. Also defines the report of a standby's promotion, which the code calls a detach.
+status, users, ACLs and settings. Also defines the report of a standby's promotion.
 
-This replicated state has no effect until the promotion activates it. ``raylog.storage.follower_objects`` stores it.
+This replicated state has no effect until the promotion activates it. ``raylog.storage.standby_objects`` stores it.
 """
 
 from collections.abc import Mapping
@@ -10,7 +10,7 @@ from itertools import chain
 from typing import NamedTuple
 
 from raylog.model.ids import TopicPartition
-from raylog.model.parent import OpenTransaction
+from raylog.model.standby import OpenTransaction
 
 
 class GroupOffset(NamedTuple):
@@ -89,7 +89,7 @@ class CutTransaction(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class DetachReport:
+class PromotionReport:
     is_forced: bool
     detached_ms: int
     settings_ms: int | None

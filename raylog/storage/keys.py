@@ -35,11 +35,11 @@
 ``parent/{1:020d}``
     A ``ParentLink``, written into a branch by its creator and deleted when the branch is detached.
 ``parent/{2:020d}``, ``parent/{3:020d}``
-    A ``DetachOrder``, written into a standby cluster by the operator: detach after catching up (2), or immediately (3).
+    A ``PromotionOrder``, written into a standby by the operator: promote after catching up (2), or immediately (3).
 ``parent/{4:020d}``
     ``InheritedSlots``, written into a branch when a detach starts. Immutable.
 ``follower/state/{number:020d}``, ``follower/ended/{number:020d}``, ``follower/report/{1:020d}``
-    The state of a standby cluster (``follower_objects``). Its controller writes the replicated state, deletes the
+    The state of a standby cluster (``standby_objects``). Its controller writes the replicated state, deletes the
     previous version, and writes the promotion report. Its leaders record the transactions that they end. Promotion
     deletes everything except the report.
 ``moment/asked``, ``moment/kept/{leader:020d}``
@@ -82,12 +82,12 @@ DELETIONS_PREFIX = f"{BRANCHES_PREFIX}deleted/"
 DOOMED_PREFIX = "doomed/"
 PARENT_PREFIX = "parent/"
 PARENT_KEY = "parent/00000000000000000001"
-DETACH_KEY = "parent/00000000000000000002"
-FORCED_DETACH_KEY = "parent/00000000000000000003"
+PROMOTION_KEY = "parent/00000000000000000002"
+FORCED_PROMOTION_KEY = "parent/00000000000000000003"
 INHERITED_SLOTS_KEY = "parent/00000000000000000004"
 REPLICATED_STATE_PREFIX = "follower/state/"
 ENDED_TRANSACTIONS_PREFIX = "follower/ended/"
-DETACH_REPORT_KEY = "follower/report/00000000000000000001"
+PROMOTION_REPORT_KEY = "follower/report/00000000000000000001"
 MOMENT_PREFIX = "moment/"
 MOMENT_ASKED_KEY = f"{MOMENT_PREFIX}asked"
 IDENTITY_KEY = "identity/own"
@@ -101,7 +101,7 @@ _CHECKPOINT = "checkpoint/"
 _HANDOVER = "handover/"
 _NUMBER_DIGITS = 20
 _BRANCH_OBJECT = re.compile(r"(branches/(begun|needed|history|deleted)|doomed|parent)/([0-9]{20})", re.ASCII)
-_FOLLOWER_OBJECT = re.compile(r"follower/(state|ended|report)/([0-9]{20})", re.ASCII)
+_STANDBY_OBJECT = re.compile(r"follower/(state|ended|report)/([0-9]{20})", re.ASCII)
 _SHARED_OBJECT = re.compile(r"(segments|uploads)/([0-9]{20})", re.ASCII)
 _LOG_OBJECT = re.compile(r"(metadata/|leaders/([0-9]{6,})/)(log|checkpoint|handover)/([0-9]{20})", re.ASCII)
 
@@ -113,7 +113,7 @@ class ObjectKind(StrEnum):
     UPLOAD = "upload"
     HANDOVER = "handover"
     BRANCH = "branch"
-    FOLLOWER = "follower"
+    STANDBY = "follower"
     MOMENT = "moment"
     IDENTITY = "identity"
     SELF_TEST = "self-test"
@@ -224,8 +224,8 @@ def object_name(key: str) -> ObjectName:
         return ObjectName(kind=kind, number=int(shared[2]))
     if (branch := _BRANCH_OBJECT.fullmatch(key)) is not None:
         return ObjectName(kind=ObjectKind.BRANCH, number=int(branch[3]))
-    if (follower := _FOLLOWER_OBJECT.fullmatch(key)) is not None:
-        return ObjectName(kind=ObjectKind.FOLLOWER, number=int(follower[2]))
+    if (standby := _STANDBY_OBJECT.fullmatch(key)) is not None:
+        return ObjectName(kind=ObjectKind.STANDBY, number=int(standby[2]))
     found = _LOG_OBJECT.fullmatch(key)
     if found is None:
         return ObjectName(kind=ObjectKind.UNKNOWN)

@@ -142,7 +142,7 @@ Apply = Callable[[Slot], Awaitable[None]]
 """Called with each slot in log order. A callback that raises or is cancelled must leave its state unchanged."""
 
 
-class LogFollower:
+class LogReplayer:
     """Tails a fenced log without fencing its writer."""
 
     def __init__(self, store: LogStore, begin: Begin, apply: Apply) -> None:

@@ -6,10 +6,10 @@ import contextlib
 from raylog.model.clock import Random
 from raylog.model.errors import AlreadyExistsError, NotFoundError
 from raylog.storage.keys import (
-    DETACH_KEY,
-    FORCED_DETACH_KEY,
+    FORCED_PROMOTION_KEY,
     HISTORY_PREFIX,
     NEEDED_BY_BRANCHES_PREFIX,
+    PROMOTION_KEY,
 )
 from raylog.storage.markers import (
     NUMBER_BITS,
@@ -55,10 +55,10 @@ async def announce_deletion(store: ObjectStore, rng: Random) -> None:
         await put_marker(store, TopicDeletionNotice(number=rng.getrandbits(NUMBER_BITS)), rng)
 
 
-async def detach_orders(store: ObjectStore) -> set[str]:
+async def promotion_orders(store: ObjectStore) -> set[str]:
     """Return the keys of the marker objects that order this standby's promotion, or an empty set if none does."""
     found = set()
-    for key in (DETACH_KEY, FORCED_DETACH_KEY):
+    for key in (PROMOTION_KEY, FORCED_PROMOTION_KEY):
         with contextlib.suppress(NotFoundError):
             found.add((await store.head(key)).key)
     return found

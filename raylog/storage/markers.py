@@ -22,12 +22,12 @@ from raylog.model.ids import LogEpoch
 from raylog.storage.key_set import KeySet
 from raylog.storage.keys import (
     DELETIONS_PREFIX,
-    DETACH_KEY,
     DOOMED_PREFIX,
-    FORCED_DETACH_KEY,
+    FORCED_PROMOTION_KEY,
     HISTORY_PREFIX,
     INHERITED_SLOTS_KEY,
     PARENT_KEY,
+    PROMOTION_KEY,
     begun_branch_key,
     needed_by_branch_key,
     number_of,
@@ -191,7 +191,7 @@ class InheritedSlots:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class DetachOrder:
+class PromotionOrder:
     """A marker object in a standby cluster's bucket, which orders its promotion."""
 
     url: str
@@ -201,11 +201,11 @@ class DetachOrder:
 
     @classmethod
     def decode(cls, data: bytes, key: str) -> Self:
-        return cls(url=decode_marker(data, key).url, is_forced=key == FORCED_DETACH_KEY)
+        return cls(url=decode_marker(data, key).url, is_forced=key == FORCED_PROMOTION_KEY)
 
     @property
     def key(self) -> str:
-        return FORCED_DETACH_KEY if self.is_forced else DETACH_KEY
+        return FORCED_PROMOTION_KEY if self.is_forced else PROMOTION_KEY
 
     @property
     def content(self) -> Content:
@@ -220,7 +220,7 @@ Marker = (
     | DeletionIntent
     | ParentLink
     | InheritedSlots
-    | DetachOrder
+    | PromotionOrder
 )
 
 

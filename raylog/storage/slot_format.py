@@ -51,8 +51,8 @@ class SlotKind(IntEnum):
     """A marker object (``markers``)."""
     WAL = 8
     """An object of a zones WAL (``raylog.storage.wals.zone_format``)."""
-    FOLLOWER = 9
-    """State that a standby cluster keeps for its promotion (``follower_objects``)."""
+    STANDBY = 9
+    """State that a standby cluster keeps for its promotion (``standby_objects``)."""
     INDEX = 10
     """A segment that holds index pages instead of batches (``index_page``)."""
 

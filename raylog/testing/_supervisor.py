@@ -14,7 +14,7 @@ from prometheus_client import CollectorRegistry
 
 from raylog.backup.first_start import repair_backup
 from raylog.branches.restore import find_topic
-from raylog.bucket.parent import ParentBucket
+from raylog.bucket.primary import PrimaryBucket
 from raylog.bucket.wal_owners import check_wals
 from raylog.controller.context import Context
 from raylog.controller.controller import Controller
@@ -183,7 +183,7 @@ class Supervisor:
                 leaders_per_class=options.leaders_per_class,
                 broker_configs=options.broker_configs,
             ),
-            ports=Ports(launcher=self, leader_ender=self, past=self, open_parent=self._open_parent),
+            ports=Ports(launcher=self, leader_ender=self, past=self, open_primary=self._open_primary),
             store=self._store,
             clock=options.clock,
             rng=options.rng,
@@ -226,12 +226,12 @@ class Supervisor:
             registry=CollectorRegistry(),
             other_nodes=OtherNodes(host="127.0.0.1", secret=self._secret, tls=self._tls),
             usage=lambda: ProcessUsage(0.0, 0),  # all roles share this process
-            open_parent=self._open_parent,
+            open_primary=self._open_primary,
         )
 
-    def _open_parent(self, url: str, cluster_id: str) -> ParentBucket:
+    def _open_primary(self, url: str, cluster_id: str) -> PrimaryBucket:
         options = self._options
-        return ParentBucket(url, cluster_id, clock=options.clock, rng=options.rng, limits=options.limits.log)
+        return PrimaryBucket(url, cluster_id, clock=options.clock, rng=options.rng, limits=options.limits.log)
 
     def _sockets(self, node_id: str) -> LeaderSockets:
         return LeaderSockets(node_id, self._secret, is_encrypted=self._tls is not None)

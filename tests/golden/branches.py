@@ -6,7 +6,7 @@ from uuid import UUID
 from raylog.controller.metadata.records import LinkConfigured, decode_records, encode_records
 from raylog.controller.metadata.state import MetadataState
 from raylog.model.ids import TopicId, TopicPartition
-from raylog.model.parent import Parent, Stage
+from raylog.model.standby import Primary, Stage
 from raylog.storage.key_set import KeySet
 from raylog.storage.keys import PARENT_KEY, number_of
 from raylog.storage.markers import ParentLink, encode_content
@@ -31,7 +31,7 @@ def _read(data: bytes) -> ParentLink:
     return ParentLink.decode(data, PARENT_KEY)
 
 
-PARENT = Parent(
+PRIMARY_LINK = Primary(
     url="s3://prod/raylog?region=eu-west-1",
     cluster_id="MkU3OEVBNTcwNTJENDM2Qk",
     slot=4711,
@@ -40,11 +40,11 @@ PARENT = Parent(
 )
 
 
-def _read_parent(data: bytes) -> Parent:
+def _read_parent(data: bytes) -> Primary:
     state = MetadataState()
     for record in decode_records(data):
         state.apply(record)
-    return Parent.of(state.links["@parent"])
+    return Primary.of(state.links["@parent"])
 
 
 _NEWER: dict[str, Callable[[bytes], bytes]] = {"slot": newer_slot, "meta": with_meta(newer_envelope, PARENT_KEY)}
@@ -62,8 +62,8 @@ BRANCHES = [
         file="metadata-parent-v10.bin",
         section="Metadata records",
         read=_read_parent,
-        value=PARENT,
-        write=lambda: encode_records([LinkConfigured.of(PARENT.link)], 10),
+        value=PRIMARY_LINK,
+        write=lambda: encode_records([LinkConfigured.of(PRIMARY_LINK.link)], 10),
         newer={"records": lambda data: data.replace(b'"version":10', b'"version":9999')},
     ),
 ]

@@ -3,13 +3,13 @@
 from tests.golden.between_roles import BETWEEN_ROLES
 from tests.golden.branches import BRANCHES
 from tests.golden.consumer_groups import CONSUMER_GROUPS
-from tests.golden.followers import FOLLOWERS
 from tests.golden.identity import IDENTITIES
 from tests.golden.index_pages import INDEX_PAGES
 from tests.golden.kafka import KAFKA
 from tests.golden.metadata import METADATA
 from tests.golden.objects import OBJECTS
 from tests.golden.share_groups import SHARE_GROUPS
+from tests.golden.standby import FOLLOWERS
 from tests.golden.streams_groups import STREAMS_GROUPS
 from tests.golden.wal import FILE_WAL, ZONE_WAL
 

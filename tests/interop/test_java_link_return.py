@@ -11,7 +11,7 @@ from raylog.model.links import Link
 from tests.harness.cluster import running
 from tests.harness.load import until
 from tests.harness.steady_producer import SteadyProducer
-from tests.wire.links.test_following import expect_same, keep_source
+from tests.wire.links.test_failback import expect_same, keep_source
 from tests.wire.links.test_groups import PARTITIONS, Reads, produce, reader, reported, until_shared
 from tests.wire.links.test_returning import give_back
 

@@ -9,7 +9,7 @@ from tests.harness.cluster import running
 from tests.harness.source_transactions import try_transactions
 from tests.harness.transactions import transactional
 from tests.wire.links.conftest import link_topics
-from tests.wire.links.test_following import expect_same, keep_source
+from tests.wire.links.test_failback import expect_same, keep_source
 
 
 def create(bootstrap, *topics):

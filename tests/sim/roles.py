@@ -10,7 +10,7 @@ from typing import Any
 
 from prometheus_client import CollectorRegistry
 
-from raylog.bucket.parent import ParentBucket
+from raylog.bucket.primary import PrimaryBucket
 from raylog.controller.context import Context
 from raylog.controller.controller import Controller
 from raylog.controller.metrics import ControllerMetrics
@@ -101,7 +101,7 @@ class Roles:
                 node_launcher=launcher if shape.has_nodes else None,
                 node_probe=launcher if shape.has_nodes else None,
                 past=launcher,
-                open_parent=self.parent_opener(process),
+                open_primary=self.primary_opener(process),
             ),
             store=self.store(process),
             clock=self.clock(process),
@@ -161,10 +161,10 @@ class Roles:
             registry=CollectorRegistry(),
             other_nodes=OtherNodes(host=f"host-{leader_id}", secret=self._settings.secret),
             usage=lambda: ProcessUsage(0.0, 0),
-            open_parent=self.parent_opener(process),
+            open_primary=self.primary_opener(process),
         )
 
-    def parent_opener(self, process: Process) -> Callable[[str, str], ParentBucket] | None:
+    def primary_opener(self, process: Process) -> Callable[[str, str], PrimaryBucket] | None:
         """Return the opener for a primary's bucket. A run with a single cluster has no primary."""
         return None
 

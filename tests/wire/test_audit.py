@@ -31,8 +31,8 @@ from raylog.protocol.refusals import response_with
 from raylog.protocol.schema import shapes
 from raylog.protocol.wire import request_schema
 from tests.harness.cluster import PATIENCE_S, running
-from tests.harness.following import OFTEN, detach
 from tests.harness.load import assert_eventually, until
+from tests.harness.standby import OFTEN, promote
 
 ENABLED = {"raylog.audit.enable": "true"}
 SECURED = {
@@ -489,7 +489,7 @@ def test_a_branch_inherits_the_log_and_a_standby_has_its_own(make_cluster, tmp_p
     create(branch, "trial")
     standby = make_cluster(tmp_path / "standby", follow=primary.store_url, limits=OFTEN, seed=3, **options)
     assert send(standby, "CreateTopics", new_topic("early")) == {"POLICY_VIOLATION"}
-    assert detach(standby) == 0
+    assert promote(standby) == 0
     create(standby, "late")
     names = [set(map(name_of, read(cluster, "CreateTopics"))) for cluster in (primary, branch, standby)]
     assert names == [{"orders"}, {"orders", "trial"}, {"early", "late"}]

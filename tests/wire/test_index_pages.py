@@ -22,9 +22,9 @@ from raylog.model.limits import CompactionLimits, GarbageLimits, IndexLimits, Le
 from raylog.model.logs import role_logger
 from raylog.storage.keys import SEGMENTS_PREFIX, segment_key
 from tests.harness.cluster import PATIENCE_S
-from tests.harness.following import OFTEN, done, ends
 from tests.harness.load import assert_eventually, until
 from tests.harness.log_reader import whole_log
+from tests.harness.standby import OFTEN, done, ends
 from tests.harness.transactions import transactional, wait_for_markers
 from tests.unit.export.samples import offsets
 

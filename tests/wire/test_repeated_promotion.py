@@ -7,10 +7,10 @@ import pytest
 from raylog.cli import standby as standby_command
 from raylog.cli.main import run
 from raylog.controller.links.catch_up import CatchUp
-from raylog.leader.links.parent import ParentCopier
+from raylog.leader.links.primary_copier import PrimaryCopier
 from tests.harness.cluster import PATIENCE_S
-from tests.harness.following import OFTEN, ends, fill
 from tests.harness.load import until
+from tests.harness.standby import OFTEN, ends, fill
 from tests.harness.steady_producer import PARTITIONS, commit, committed_offsets, read_all
 
 pytestmark = pytest.mark.long
@@ -34,7 +34,7 @@ def test_a_repeated_promotion_has_the_last_offsets_and_records(
         return see(*args)
 
     with monkeypatch.context() as patch:
-        patch.setattr(ParentCopier, "_copy", copy_nothing)
+        patch.setattr(PrimaryCopier, "_copy", copy_nothing)
         patch.setattr(CatchUp, "see", see_and_signal)
         patch.setattr(standby_command, "_STAGE_S_MAX", 0.1)
         standby = make_cluster(tmp_path / "standby", follow=primary.store_url, limits=OFTEN, seed=2)

@@ -9,8 +9,8 @@ from confluent_kafka.admin import ConfigResource
 from raylog.cli.main import run
 from raylog.model.features import RETENTION_DEFAULTS_SINCE
 from tests.harness.cluster import PATIENCE_S
-from tests.harness.following import OFTEN, done, ends, status
 from tests.harness.load import assert_eventually, until
+from tests.harness.standby import OFTEN, done, ends, status
 
 pytestmark = pytest.mark.long
 

@@ -5,7 +5,7 @@ from typing import Final
 
 from raylog.doctor.facts import ClusterFacts, Topic
 from raylog.doctor.findings import Finding, Severity, age, checks, count, quoted, some
-from raylog.model.parent import PARENT
+from raylog.model.standby import PRIMARY_LINK
 
 _LATE_S: Final = 300.0
 """How far a table may lag beyond its configured delay. A write round takes half a minute, and files are merged
@@ -19,8 +19,8 @@ _RETENTION_SETTINGS: Final = ("retention.ms", "retention.bytes")
 def faults_of_links(cluster: ClusterFacts) -> Iterator[Finding]:
     for link in cluster.links:
         name = quoted(link["name"])
-        if link["name"] == PARENT:
-            continue  # see raylog.doctor.checks.followers
+        if link["name"] == PRIMARY_LINK:
+            continue  # see raylog.doctor.checks.standby
         faults = [(f"The link {name} cannot replicate from its source {link['source']}.", link["fault"])]
         faults += [
             (

@@ -17,7 +17,7 @@ from raylog.leader.requests.registry import handles
 from raylog.leader.sources import Sources
 from raylog.model.errors import InvalidError, RetryError
 from raylog.model.links import LINK
-from raylog.model.parent import PARENT, READ_ONLY
+from raylog.model.standby import PRIMARY_LINK, READ_ONLY
 from raylog.model.tasks import gather
 from raylog.partition.outcomes import OffsetRejected
 from raylog.protocol.kafka.records import (
@@ -39,7 +39,7 @@ async def delete_in_source(
     """Delete a linked partition's records in its source cluster, and return the source's new log start offset or an
     error."""
     name, number = hosted.topic_name, hosted.partition.partition
-    if hosted.configs[LINK] == PARENT:
+    if hosted.configs[LINK] == PRIMARY_LINK:
         return OffsetRejected(ErrorCode.policy_violation, READ_ONLY)
     if sources.link(hosted.configs[LINK]) is None:
         return _SOURCE_UNAVAILABLE

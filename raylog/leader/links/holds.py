@@ -29,7 +29,7 @@ from kio.schema.errors import ErrorCode
 
 from raylog.coordination.effects import Place
 from raylog.leader.environment import Environment
-from raylog.leader.links.following.following import FollowedPartition
+from raylog.leader.links.failback.record_sync import SyncedPartition
 from raylog.leader.links.partition_writes import Hold, OwnershipPause, PartitionWrites
 from raylog.leader.peers import Peers
 from raylog.leader.sources import Sources
@@ -63,7 +63,7 @@ class Holds:
         self._peers = peers
         self._on_ready = on_ready
         self._promoted: defaultdict[tuple[str, str], list[tuple[PartitionWrites, Hold]]] = defaultdict(list)
-        self._returned: defaultdict[str, list[tuple[FollowedPartition, OwnershipPause]]] = defaultdict(list)
+        self._returned: defaultdict[str, list[tuple[SyncedPartition, OwnershipPause]]] = defaultdict(list)
         """The partitions whose writes were paused in this event loop iteration, by topic."""
         self._tasks = Tasks(environment.fail)
 
@@ -76,7 +76,7 @@ class Holds:
         self._begin_soon()
         self._promoted[writes.linked.link, writes.linked.hosted.topic_name].append((writes, hold))
 
-    def fail_back(self, followed: FollowedPartition, hold: OwnershipPause) -> None:
+    def fail_back(self, followed: SyncedPartition, hold: OwnershipPause) -> None:
         """Start preparing a partition for failback. Its writes must already be paused.
 
         A background task marks the partition as ready once the source cluster has all of its records.
@@ -121,7 +121,7 @@ class Holds:
                     self._on_ready()
             await self._clock.sleep(_PAUSE_S)
 
-    async def _return(self, topic: str, held: Sequence[tuple[FollowedPartition, OwnershipPause]]) -> None:
+    async def _return(self, topic: str, held: Sequence[tuple[SyncedPartition, OwnershipPause]]) -> None:
         begun: frozenset[tuple[int, int]] | None = None
         while begun is None or begun:
             await self._clock.sleep(_POLL_S)
@@ -134,7 +134,7 @@ class Holds:
                     hold.let_transactions_end(begun)
         await gather(*(self._complete(*each) for each in held))
 
-    async def _complete(self, followed: FollowedPartition, hold: OwnershipPause) -> None:
+    async def _complete(self, followed: SyncedPartition, hold: OwnershipPause) -> None:
         core = followed.hosted.core
         while not hold.is_over:
             is_stable = core.last_stable_offset == core.log_end_offset

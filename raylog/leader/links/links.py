@@ -13,13 +13,13 @@ from typing import Any
 from raylog.leader.coordinators.leader_coordinators import LeaderCoordinators
 from raylog.leader.environment import Environment
 from raylog.leader.links.copier import Copier
-from raylog.leader.links.following.following import Following
-from raylog.leader.links.following.group_offsets import GroupOffsetSync
+from raylog.leader.links.failback.group_offsets import GroupOffsetSync
+from raylog.leader.links.failback.record_sync import RecordSync
 from raylog.leader.links.groups.group_sync import GroupSync
 from raylog.leader.links.groups.groups import LinkedGroups
 from raylog.leader.links.holds import Holds
 from raylog.leader.links.linked import LinkedPartition
-from raylog.leader.links.parent import OpenParent, ParentCopier
+from raylog.leader.links.primary_copier import OpenPrimary, PrimaryCopier
 from raylog.leader.links.produce import LinkedProduce
 from raylog.leader.links.transactions import CoordinatedTransactions, LinkedTransactions
 from raylog.leader.partitions.hosted import HostedPartition, HostedPartitions
@@ -31,7 +31,7 @@ from raylog.model.admin import ControllerClient, LeaderAssignments
 from raylog.model.errors import RetryError
 from raylog.model.ids import LogEpoch, TopicPartition
 from raylog.model.links import LINK, Copied
-from raylog.model.parent import PARENT
+from raylog.model.standby import PRIMARY_LINK
 
 _Copies = tuple[str, bool]
 """A link name and a direction of replication: from the source (False) or back to it (True)."""
@@ -50,7 +50,7 @@ class Links:
         coordinators: LeaderCoordinators,
         peers: Peers,
         reader: BatchReader,
-        open_parent: OpenParent | None,
+        open_primary: OpenPrimary | None,
     ) -> None:
         self._environment = environment
         self._controller = controller
@@ -64,11 +64,11 @@ class Links:
         self.partitions: dict[TopicPartition, LinkedPartition] = {}
         self.transactions = LinkedTransactions(peers)
         self._copier = Copier(environment, sources, write)
-        self._following = Following(environment, sources, reader)
+        self._record_sync = RecordSync(environment, sources, reader)
         self._holds = Holds(environment, sources, peers, on_ready=self._report_due.set)
         self.produce = LinkedProduce(environment, sources, write, self.transactions, self._holds)
         self.groups = LinkedGroups(environment, coordinators.groups, sources, peers, self.transactions)
-        self._parent = ParentCopier(environment, write, self.groups, open_parent, self._report_due.set)
+        self._primary = PrimaryCopier(environment, write, self.groups, open_primary, self._report_due.set)
         self.coordinated = CoordinatedTransactions(
             sources, coordinators.transactions, environment.clock, decides=self.groups.topics.may_be_linked
         )
@@ -79,13 +79,13 @@ class Links:
     @property
     def has_work(self) -> bool:
         """Whether this leader replicates any partition from or to a source cluster."""
-        return bool(self.partitions or self._following.partitions)
+        return bool(self.partitions or self._record_sync.partitions)
 
     def background(self) -> Iterator[Coroutine[Any, Any, None]]:
         """Yield the background tasks that run for the leader's lifetime."""
         yield self._report()
         yield self._group_sync.run()
-        yield self._following.run()
+        yield self._record_sync.run()
         yield self._offset_sync.run()
 
     def configure(self, assignments: LeaderAssignments) -> None:
@@ -94,9 +94,9 @@ class Links:
         links = assignments.links
         has_news = not self.sources.has_received_links or links != self.sources.links()
         self.sources.configure(links, assignments.version, assignments.next_producer_id)
-        self._parent.configure(self.sources.parent)
+        self._primary.configure(self.sources.primary)
         # Skip the scan of all partitions if no link is involved.
-        if links or self.produce.has_partitions or self._following.partitions:
+        if links or self.produce.has_partitions or self._record_sync.partitions:
             for hosted in self._hosted:
                 if hosted.is_serving:
                     self._follow(hosted)
@@ -112,7 +112,7 @@ class Links:
         if linked is not None:
             linked.end()
         self.produce.close(hosted)
-        self._following.close(hosted)
+        self._record_sync.close(hosted)
 
     async def finish(self, leaving: Iterable[HostedPartition]) -> None:
         """Before partitions leave this leader, wait briefly for the writes that were forwarded to their source cluster
@@ -124,14 +124,14 @@ class Links:
         self.produce.stop()
         self._holds.stop()
         self._copier.stop()
-        self._parent.stop()
-        self._following.stop()
+        self._primary.stop()
+        self._record_sync.stop()
         self._group_sync.stop()
         self.sources.stop()
 
     async def close(self) -> None:
         """Wait until all resources are released. Call this after ``stop``."""
-        await self._parent.close()
+        await self._primary.close()
 
     async def _report(self) -> None:
         """Report replication progress to the controller, until cancelled. Raises FencedError if this leader has been
@@ -147,10 +147,10 @@ class Links:
             found: defaultdict[_Copies, list[Copied]] = defaultdict(list)
             for linked in self.partitions.values():
                 found[linked.link, False].append(linked.report(now_ms))
-            for followed in self._following.partitions.values():
+            for followed in self._record_sync.partitions.values():
                 found[followed.link, True].append(followed.report(now_ms))
             self._measure(found)
-            if copied := [each for reports in (*found.values(), self._parent.settled()) for each in reports]:
+            if copied := [each for reports in (*found.values(), self._primary.settled()) for each in reports]:
                 with suppress(RetryError):  # the next report repeats everything
                     version = self.sources.version
                     await self._controller.report_copied(environment.leader_id, self._log_epoch, version, copied)
@@ -182,7 +182,7 @@ class Links:
             linked = None
         if name is not None and linked is None and self.sources.has_received_links:  # until then, ``name`` may be stale
             linked = self.partitions[hosted.partition] = LinkedPartition(hosted, name)
-            (self._parent if name == PARENT else self._copier).add(linked)
+            (self._primary if name == PRIMARY_LINK else self._copier).add(linked)
             self._report_due.set()
         hold = None
         if name is not None:
@@ -192,9 +192,9 @@ class Links:
             hold = self.produce.keep(hosted)
         else:
             self.produce.release(hosted)
-        if self._following.follow(hosted):
+        if self._record_sync.follow(hosted):
             self._report_due.set()
-        followed = self._following.partitions.get(hosted.partition)
+        followed = self._record_sync.partitions.get(hosted.partition)
         if followed is not None and followed.hold is not hold:
             followed.hold, followed.is_ready = hold, False
             if hold is not None:

@@ -53,7 +53,7 @@ from raylog.leader.write.write_path import WritePath
 from raylog.model.buffers import Buffer
 from raylog.model.errors import CorruptError
 from raylog.model.ids import TopicPartition
-from raylog.model.parent import PARENT, READ_ONLY, Stage
+from raylog.model.standby import PRIMARY_LINK, READ_ONLY, Stage
 from raylog.partition.outcomes import NO_TIMESTAMP_MS, AppendOutcome, Duplicate, Rejected
 from raylog.protocol.batch import BatchHeader, read_header, with_producer
 from raylog.protocol.kafka.records import PartitionProduceResponse, ProduceRequest, TopicKey, topic_key
@@ -363,9 +363,9 @@ class LinkedProduce:
                 return _Action.APPEND
             return _Action.WAIT_BRIEFLY if found.was_linked else _Action.WAIT
         linked, hold = found.linked, found.hold
-        if linked.link == PARENT:
-            parent = self._sources.parent  # in the last stage, other leaders may already know of the promotion
-            return _Action.REJECT if parent is not None and parent.stage is not Stage.ENDING else _Action.WAIT
+        if linked.link == PRIMARY_LINK:
+            primary = self._sources.primary  # in the last stage, other leaders may already know of the promotion
+            return _Action.REJECT if primary is not None and primary.stage is not Stage.ENDING else _Action.WAIT
         if self._sources.link(linked.link) is None or not linked.caught_up.done() or linked.fault:
             return _Action.WAIT_BRIEFLY
         if batch.transactional_id is None:

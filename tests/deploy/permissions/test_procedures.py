@@ -33,8 +33,8 @@ from tests.deploy.manifests import DEPLOY, REPOSITORY
 from tests.deploy.permissions.clouds import BACKUPS, BUCKET, FOLLOWER, SANDBOX, ZONE_BUCKETS
 from tests.harness.cluster import PATIENCE_S
 from tests.harness.command import run_command
-from tests.harness.following import OFTEN
 from tests.harness.load import until
+from tests.harness.standby import OFTEN
 from tests.wire.test_compaction import LIMITS, NO_GRACE, compact_and_collect
 from tests.wire.test_data import Reads, rows
 

@@ -4,11 +4,11 @@ import asyncio
 import math
 from contextlib import suppress
 
-from raylog.bucket.follower import detach_follower
+from raylog.bucket.standby import promote_standby
 from raylog.controller.metadata.state import MetadataState
 from raylog.model.errors import InvalidError, RetryError
 from raylog.model.links import Link, Promotion
-from raylog.model.parent import PARENT, Parent, Stage
+from raylog.model.standby import PRIMARY_LINK, Primary, Stage
 from tests.sim.combined.branches import no_progress
 from tests.sim.combined.estate import Estate
 from tests.sim.combined.lineage import Fork
@@ -45,7 +45,7 @@ async def fail_over_too_early(estate: Estate, site: Site) -> None:
     await site.mirror_topics()
     requested_s = env.now_s
     with suppress(RetryError):
-        await detach_follower(
+        await promote_standby(
             await env.open(site.bucket), **env.tools, is_forced=False, patience_s=0.0, step=no_progress
         )
     with suppress(TimeoutError):
@@ -61,8 +61,8 @@ async def fail_over_too_early(estate: Estate, site: Site) -> None:
 
 
 def _stage(state: MetadataState) -> Stage | None:
-    link = state.links.get(PARENT)
-    return None if link is None else Parent.of(link).stage
+    link = state.links.get(PRIMARY_LINK)
+    return None if link is None else Primary.of(link).stage
 
 
 async def _promote_standby(site: Site, since_s: float, *, is_primary_stopped: bool) -> None:
@@ -70,7 +70,7 @@ async def _promote_standby(site: Site, since_s: float, *, is_primary_stopped: bo
     env, parent, fork = site.env, site.parent, site.fork
     is_forced = env.chance(0.25)
     options = {"is_forced": is_forced, "patience_s": 20.0, "step": no_progress}
-    await env.command(lambda store: detach_follower(store, **env.tools, **options), site.bucket)
+    await env.command(lambda store: promote_standby(store, **env.tools, **options), site.bucket)
     fork.acknowledged_before_s = -math.inf if is_forced else parent.flushed_before_s(since_s)
     fork.is_atomic = is_primary_stopped and not is_forced and parent.shape.wal_classes == ("object",)
     _stand_alone(site, "failed-over")

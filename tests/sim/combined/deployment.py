@@ -6,7 +6,7 @@ from contextlib import contextmanager
 from functools import partial
 from typing import Any
 
-from raylog.bucket.parent import ParentBucket
+from raylog.bucket.primary import PrimaryBucket
 from raylog.controller.metadata.state import MetadataState
 from raylog.model.errors import RetryError
 from raylog.model.ids import LeaderId
@@ -29,8 +29,8 @@ class _BranchAwareRoles(Roles):
         open_parent = partial(open_store, clock=self.clock(process), rng=self.rng(process), limits=self._shape.limits)
         return BranchStore(own, open_parent)
 
-    def parent_opener(self, process: Process) -> Callable[[str, str], ParentBucket]:
-        return partial(ParentBucket, clock=self.clock(process), rng=self.rng(process), limits=self._shape.limits.log)
+    def primary_opener(self, process: Process) -> Callable[[str, str], PrimaryBucket]:
+        return partial(PrimaryBucket, clock=self.clock(process), rng=self.rng(process), limits=self._shape.limits.log)
 
     def report_silence(self, process: Process, store: Any) -> Coroutine[Any, Any, None]:
         return super().report_silence(process, store.own)

@@ -186,7 +186,7 @@ def a_branch_keeps_its_parents_retention() -> Iterator[None]:
 
 @mutation(anomaly=r"group \S+ resumes", combined=True, directed="combined/early_failover")
 def a_repeated_promotion_has_the_last_offsets() -> Iterator[None]:
-    yield from _patched((parent.ParentFollower, "_defers_offsets", _returns(False)))
+    yield from _patched((parent.Standby, "_defers_offsets", _returns(False)))
 
 
 @mutation(anomaly="is aborted", combined=True, directed="combined/lost_wal")

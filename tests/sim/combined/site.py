@@ -11,8 +11,8 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
-from raylog.bucket.follower import check_follower
 from raylog.bucket.parent_link import check_parent_link
+from raylog.bucket.standby import check_standby
 from raylog.controller.metadata.deployments import new_deployment_id
 from raylog.model.errors import InvalidError, RetryError
 from raylog.storage.stores.branch_store import BranchStore
@@ -145,7 +145,7 @@ class Site:
         await check_parent_link(store, env.clock, env.rng)
         if self.bond is Bond.FOLLOWER:
             try:
-                await check_follower(store, self.parent.bucket.url, **env.tools, limits=env.limits)
+                await check_standby(store, self.parent.bucket.url, **env.tools, limits=env.limits)
             except InvalidError as error:
                 if has_faults and "does not respond" in str(error):
                     raise RetryError(str(error)) from error

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from tests.harness.following import OFTEN, ends, objects
 from tests.harness.load import until
+from tests.harness.standby import OFTEN, ends, objects
 
 
 @pytest.fixture

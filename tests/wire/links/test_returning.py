@@ -10,7 +10,7 @@ from raylog.cli.main import run
 from tests.harness.load import assert_eventually, until
 from tests.harness.steady_producer import SteadyProducer
 from tests.harness.transactions import transactional
-from tests.wire.links.test_following import committed, expect_same, keep_source
+from tests.wire.links.test_failback import committed, expect_same, keep_source
 from tests.wire.links.test_groups import (
     PARTITIONS,
     Reads,

@@ -16,9 +16,9 @@ from raylog.cli.main import run
 from raylog.registry.ids import MARGIN
 from tests.harness.built_in_registry import RunningRegistry, running_registry
 from tests.harness.cluster import PATIENCE_S, running
-from tests.harness.following import OFTEN
 from tests.harness.load import assert_eventually, until
 from tests.harness.schema_registry import record_type
+from tests.harness.standby import OFTEN
 
 pytestmark = pytest.mark.long
 

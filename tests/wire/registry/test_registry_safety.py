@@ -17,10 +17,10 @@ from raylog.registry.ids import MARGIN
 from tests.harness.built_in_registry import RunningRegistry, running_registry
 from tests.harness.cluster import PATIENCE_S, running
 from tests.harness.command import run_command
-from tests.harness.following import OFTEN, fill
 from tests.harness.load import assert_eventually, until
 from tests.harness.log_reader import whole_log
 from tests.harness.schema_registry import record_type
+from tests.harness.standby import OFTEN, fill
 
 pytestmark = pytest.mark.long
 

@@ -9,7 +9,7 @@ from raylog.model.admin import ConfigAlteration, ConfigChange, Move, NewTopic
 from raylog.model.errors import RetryError
 from raylog.model.ids import LeaderId, LogEpoch
 from raylog.model.load import LoadReport
-from raylog.model.parent import PARENT, Parent, Stage
+from raylog.model.standby import PRIMARY_LINK, Primary, Stage
 
 CONFIGS = {
     "offsets.topic.num.partitions": "2",
@@ -160,7 +160,7 @@ async def test_a_leader_that_replicates_is_not_stopped_on_an_outdated_report(wor
 
 @pytest.mark.parametrize("stage", list(Stage))
 async def test_no_leader_is_stopped_during_a_standbys_promotion(world, stage):
-    world.controller._parts.metadata.durable.links[PARENT] = Parent(url="s3://primary", stage=stage).link
+    world.controller._parts.metadata.durable.links[PRIMARY_LINK] = Primary(url="s3://primary", stage=stage).link
     await world.suspend(1, 2)
     assert bool(world.ender.ended) == (stage is Stage.FOLLOWING)
 

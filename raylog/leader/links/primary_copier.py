@@ -1,7 +1,7 @@
-"""In a standby cluster, copies this leader's partitions from the bucket of the primary (the *parent*, see
-``raylog.model.parent``).
+"""In a standby cluster, copies this leader's partitions from the bucket of the primary
+(``raylog.model.standby``).
 
-This module also performs the leader's steps when the standby is promoted (``raylog.controller.links.parent``).
+This module also performs the leader's steps when the standby is promoted (``raylog.controller.links.standby``).
 
 A single task does all the work, in rounds. Each partition resumes at its own log end offset, so no progress has to be
 stored. If the primary's bucket is behind that offset, as a replicated bucket can be, the partition waits.
@@ -15,7 +15,7 @@ from kio.schema.errors import ErrorCode
 
 from raylog.leader.environment import Environment
 from raylog.leader.links.groups.groups import LinkedGroups
-from raylog.leader.links.groups.parent_offsets import ParentOffsets
+from raylog.leader.links.groups.primary_offsets import PrimaryOffsets
 from raylog.leader.links.linked import LinkedPartition
 from raylog.leader.links.partition_copy import PartitionCopy
 from raylog.leader.tasks import Tasks
@@ -24,24 +24,24 @@ from raylog.model.errors import CorruptError, FencedError, NotFoundError, Raylog
 from raylog.model.ids import TopicPartition
 from raylog.model.links import FROM_START, Copied
 from raylog.model.logs import fields
-from raylog.model.parent import Parent, Stage
 from raylog.model.replicated import EndedTransaction, GroupOffset
+from raylog.model.standby import Primary, Stage
 from raylog.partition.compaction import Piece
 from raylog.partition.offset_index import IndexEntry
 from raylog.partition.partition import Partition
 from raylog.protocol.batch import headers
 from raylog.protocol.markers import EndMarker
 from raylog.source.records import Fetched
-from raylog.storage.follower_objects import put_ended_transactions, read_replicated_state
 from raylog.storage.in_parallel import in_parallel
+from raylog.storage.standby_objects import put_ended_transactions, read_replicated_state
 
 _PARTITION_BYTES_MIN: Final = 1024 * 1024
 """The lower bound for a partition's read size in one round."""
 _SEPARATE_READS_MAX: Final = 8
 
 
-class ParentBucket(Protocol):
-    """Read access to the primary's bucket, implemented by ``raylog.bucket.parent``. Async methods raise RaylogError if
+class PrimaryBucket(Protocol):
+    """Read access to the primary's bucket, implemented by ``raylog.bucket.primary``. Async methods raise RaylogError if
     the bucket cannot be read, and can then be retried."""
 
     async def refresh(self, partitions: Collection[TopicPartition] | None = None) -> None:
@@ -69,7 +69,7 @@ class ParentBucket(Protocol):
     async def close(self) -> None: ...
 
 
-OpenParent = Callable[[str, str], ParentBucket]
+OpenPrimary = Callable[[str, str], PrimaryBucket]
 """Opens the primary's bucket, given its URL and cluster id."""
 
 
@@ -80,13 +80,13 @@ class _Wanted(NamedTuple):
     piece: Piece
 
 
-class ParentCopier:
+class PrimaryCopier:
     def __init__(
         self,
         environment: Environment,
         write: WritePath,
         groups: LinkedGroups,
-        open_parent: OpenParent | None,
+        open_primary: OpenPrimary | None,
         report: Callable[[], None],
     ) -> None:
         """Create the component that copies a standby's partitions from the primary's bucket.
@@ -96,13 +96,13 @@ class ParentCopier:
         self._environment = environment
         self._limits = environment.limits.links
         self._write = write
-        self._offsets = ParentOffsets(groups)
-        self._open_parent = open_parent
+        self._offsets = PrimaryOffsets(groups)
+        self._open_primary = open_primary
         self._report = report
         self._copies: dict[PartitionCopy, None] = {}
         """The partitions to copy, least recently served first."""
-        self._parent: Parent | None = None
-        self._bucket: ParentBucket | None = None
+        self._primary: Primary | None = None
+        self._bucket: PrimaryBucket | None = None
         self._tasks = Tasks(environment.fail)
         self._logged = ""
 
@@ -110,11 +110,11 @@ class ParentCopier:
         """Copy the partition until the standby is promoted or the partition leaves this leader."""
         self._copies[PartitionCopy(linked, self._write, self._environment.clock)] = None
 
-    def configure(self, parent: Parent | None) -> None:
-        """Start, restart or stop the task that copies from the primary, to match ``parent``. That is None if this
+    def configure(self, primary: Primary | None) -> None:
+        """Start, restart or stop the task that copies from the primary, to match ``primary``. That is None if this
         cluster is not a standby."""
-        before, self._parent = self._parent, parent
-        if _restart_key(before) != _restart_key(parent):
+        before, self._primary = self._primary, primary
+        if _restart_key(before) != _restart_key(primary):
             self._tasks.cancel()
             self._offsets.reset()
             self._tasks.begin(self._follow())
@@ -144,14 +144,14 @@ class ParentCopier:
 
     async def _follow(self) -> None:
         await self._close_bucket()
-        while (parent := self._parent) is not None:
-            assert self._open_parent is not None
-            self._bucket = self._bucket or self._open_parent(parent.url, parent.cluster_id)
-            if not await self._round(parent, self._bucket):
+        while (primary := self._primary) is not None:
+            assert self._open_primary is not None
+            self._bucket = self._bucket or self._open_primary(primary.url, primary.cluster_id)
+            if not await self._round(primary, self._bucket):
                 await self._environment.clock.sleep(self._limits.parent_look_s)
         self._copies.clear()
 
-    async def _round(self, parent: Parent, bucket: ParentBucket) -> bool:
+    async def _round(self, primary: Primary, bucket: PrimaryBucket) -> bool:
         """Copy the next records from the primary's bucket, and perform any step of this standby's promotion that is
         due.
 
@@ -161,18 +161,18 @@ class ParentCopier:
         self._copies = {copy: None for copy in self._copies if not copy.is_over}
         copies = list(self._copies)
         try:
-            if parent.stage is Stage.ENDING:
-                await self._end_transactions(parent, [copy.linked for copy in copies if not copy.linked.is_ready])
-                if parent.activates_offsets:
+            if primary.stage is Stage.ENDING:
+                await self._end_transactions(primary, [copy.linked for copy in copies if not copy.linked.is_ready])
+                if primary.activates_offsets:
                     await self._activate_offsets()
                 return False
-            if not copies and parent.stage is Stage.FOLLOWING:
+            if not copies and primary.stage is Stage.FOLLOWING:
                 return False
             own = [copy.linked.hosted.partition for copy in copies]
-            await bucket.refresh(own if parent.stage is Stage.FOLLOWING else None)
+            await bucket.refresh(own if primary.stage is Stage.FOLLOWING else None)
             has_more = await self._copy(bucket, copies)
-            if parent.stage is Stage.GROUPS:
-                await self._take_groups(parent, bucket)
+            if primary.stage is Stage.GROUPS:
+                await self._take_groups(primary, bucket)
                 self._report()
         except FencedError:
             raise
@@ -181,7 +181,7 @@ class ParentCopier:
             return False
         return has_more
 
-    async def _copy(self, bucket: ParentBucket, copies: Sequence[PartitionCopy]) -> bool:
+    async def _copy(self, bucket: PrimaryBucket, copies: Sequence[PartitionCopy]) -> bool:
         room = self._limits.copy_bytes_max // 2  # half for the data read, half for the data appended
         share = max(_PARTITION_BYTES_MIN, room // max(1, len(copies)))
         wanted = []
@@ -199,7 +199,7 @@ class ParentCopier:
         await self._write.acks.wait(self._write.appender.last_lsn, 0)
         return any(taken) or (room <= 0 and bool(found))
 
-    async def _wanted(self, copy: PartitionCopy, bucket: ParentBucket, size_bytes: int) -> _Wanted | None:
+    async def _wanted(self, copy: PartitionCopy, bucket: PrimaryBucket, size_bytes: int) -> _Wanted | None:
         own = copy.linked.hosted.core
         there = bucket.partition(own.partition)
         if there is None:
@@ -219,14 +219,14 @@ class ParentCopier:
             return None
         return _Wanted(copy, there, offset, Piece(partition=own.partition, rows=tuple(rows)))
 
-    async def _read_separately(self, bucket: ParentBucket, wanted: _Wanted) -> dict[IndexEntry, bytes]:
+    async def _read_separately(self, bucket: PrimaryBucket, wanted: _Wanted) -> dict[IndexEntry, bytes]:
         try:
             return await bucket.read([wanted.piece])
         except (NotFoundError, CorruptError) as error:
             self._fault([wanted.copy], error)
             return {}
 
-    async def _take(self, bucket: ParentBucket, wanted: _Wanted, found: Mapping[IndexEntry, bytes]) -> bool:
+    async def _take(self, bucket: PrimaryBucket, wanted: _Wanted, found: Mapping[IndexEntry, bytes]) -> bool:
         """Append batches read from the primary's bucket to one of the standby's partitions, and return whether the
         primary has more for it.
 
@@ -257,11 +257,11 @@ class ParentCopier:
                 self._logged = copy.linked.fault
                 self._environment.logger.warning("cannot copy records from the primary", extra=fields(error=error))
 
-    async def _take_groups(self, parent: Parent, bucket: ParentBucket) -> None:
+    async def _take_groups(self, primary: Primary, bucket: PrimaryBucket) -> None:
         """Store the current group offsets from the primary's bucket in the local coordinators. If the controller
         defers that to the end of the promotion, only mark the coordinators as ready."""
         if due := await self._offsets.due():
-            offsets = [] if parent.defers_offsets else await bucket.group_offsets()
+            offsets = [] if primary.defers_offsets else await bucket.group_offsets()
             found = {one.partition: bucket.partition(one.partition) for one in offsets}
             ends = {partition: there.high_watermark for partition, there in found.items() if there is not None}
             await self._offsets.take(due, offsets, ends)
@@ -276,48 +276,48 @@ class ParentCopier:
             await self._offsets.take(due, state.positions.offsets, state.final_ends, are_ends_final=True)
         self._report()
 
-    async def _end_transactions(self, parent: Parent, partitions: Sequence[LinkedPartition]) -> None:
+    async def _end_transactions(self, primary: Primary, partitions: Sequence[LinkedPartition]) -> None:
         if not partitions:
             return
         # Store the list first, because a leader that restarts after writing the markers cannot tell which ones it
         # wrote.
-        if ended := [one for linked in partitions for one, _ in _endings(parent, linked.hosted.core)]:
+        if ended := [one for linked in partitions for one, _ in _endings(primary, linked.hosted.core)]:
             await put_ended_transactions(self._environment.store, ended, self._environment.rng)
         for linked in partitions:
             if linked.hosted.is_serving:
-                for _, marker in _endings(parent, linked.hosted.core):
+                for _, marker in _endings(primary, linked.hosted.core):
                     self._write.appender.end_transaction(linked.hosted, marker)
         await self._write.acks.wait(self._write.appender.last_lsn, 0)
         for linked in partitions:
-            linked.is_ready = not _endings(parent, linked.hosted.core)
+            linked.is_ready = not _endings(primary, linked.hosted.core)
         self._report()
 
 
-def _endings(parent: Parent, core: Partition) -> list[tuple[EndedTransaction, EndMarker]]:
+def _endings(primary: Primary, core: Partition) -> list[tuple[EndedTransaction, EndMarker]]:
     """Return the partition's open transactions, each with the transaction marker that ends it when the standby is
     promoted. A transaction is committed if the primary had already decided to commit it, and is otherwise aborted."""
     found = []
     for one in core.producers():
         if (first_offset := one.transaction_first_offset) >= 0:
-            is_commit = (core.partition, first_offset) in parent.committed
+            is_commit = (core.partition, first_offset) in primary.committed
             marker = EndMarker(one.producer_id, one.producer_epoch, max(0, one.coordinator_epoch), is_commit)
             found.append((EndedTransaction(core.partition, first_offset, one.producer_id, is_commit), marker))
     return found
 
 
-async def _read_again(bucket: ParentBucket, there: Partition, offset: int) -> bytes:
+async def _read_again(bucket: PrimaryBucket, there: Partition, offset: int) -> bytes:
     """Read the primary's batches at any offset, outside the normal copy sequence."""
     rows = tuple(await bucket.rows(there, offset, _PARTITION_BYTES_MIN))
     found = await bucket.read([Piece(partition=there.partition, rows=rows)])
     return b"".join(found[row] for row in rows)
 
 
-def _restart_key(parent: Parent | None) -> tuple[str, str, bool, bool] | None:
+def _restart_key(primary: Primary | None) -> tuple[str, str, bool, bool] | None:
     """Return the values whose change must restart the standby's copy task, or None if there is no primary.
 
     They are the primary's URL and cluster id, and two flags for the promotion's progress. Without a restart, a task
     that hangs on an unreachable bucket would never notice the change.
     """
-    if parent is None:
+    if primary is None:
         return None
-    return parent.url, parent.cluster_id, parent.stage is Stage.ENDING, parent.activates_offsets
+    return primary.url, primary.cluster_id, primary.stage is Stage.ENDING, primary.activates_offsets

@@ -1,5 +1,5 @@
 """Replicates promoted topics back to their link's source cluster, so that it stays ready for a failback.
 
 This applies after a promotion with ``--keep-source``. The source is then said to *follow* this cluster. The
-``following`` module has the rules.
+``record_sync`` module has the rules.
 """

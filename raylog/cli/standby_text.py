@@ -6,7 +6,7 @@ from typing import Any
 
 from raylog.cli.output import time_text
 from raylog.doctor.findings import age, count, quoted, some
-from raylog.model.replicated import DetachReport
+from raylog.model.replicated import PromotionReport
 
 
 def replication_lines(link: Mapping[str, Any]) -> Iterator[str]:
@@ -29,7 +29,7 @@ def replication_lines(link: Mapping[str, Any]) -> Iterator[str]:
         yield f"The last attempt to replicate offsets and users failed: {link['replication_fault']}"
 
 
-def promotion_report_lines(report: DetachReport | None) -> Iterator[str]:
+def promotion_report_lines(report: PromotionReport | None) -> Iterator[str]:
     """Describe the data that the standby was missing when it was promoted."""
     if report is None:
         yield "There is no report of missing data, because an earlier version of Raylog promoted this standby."
@@ -40,7 +40,7 @@ def promotion_report_lines(report: DetachReport | None) -> Iterator[str]:
     yield from _transactions(report)
 
 
-def _records(report: DetachReport) -> Iterator[str]:
+def _records(report: PromotionReport) -> Iterator[str]:
     behind = report.offsets_behind
     yield f"Records: it was {count(sum(behind.values()), 'record')} behind the primary's last known end offsets."
     for topic, offsets in sorted(behind.items()):
@@ -54,7 +54,7 @@ def _records(report: DetachReport) -> Iterator[str]:
     yield "  Records that never reached the primary's bucket (unflushed in a file or zones WAL) cannot be counted."
 
 
-def _replicated(report: DetachReport) -> Iterator[str]:
+def _replicated(report: PromotionReport) -> Iterator[str]:
     if report.positions_ms is None:
         yield "Group offsets: none had been replicated, so groups may start at their auto.offset.reset."
     else:
@@ -72,7 +72,7 @@ def _replicated(report: DetachReport) -> Iterator[str]:
         yield f"Users, ACLs, quotas and settings: replicated {_before(report, report.settings_ms)}."
 
 
-def _transactions(report: DetachReport) -> Iterator[str]:
+def _transactions(report: PromotionReport) -> Iterator[str]:
     places: defaultdict[str, list[str]] = defaultdict(list)
     for one in report.cut:
         producer = quoted(one.transactional_id) if one.transactional_id else f"producer {one.producer_id}"
@@ -93,6 +93,6 @@ def _transactions(report: DetachReport) -> Iterator[str]:
         yield f"  Check {quoted(recent.transactional_id)}, last seen active at {time_text(recent.active_ms)}."
 
 
-def _before(report: DetachReport, read_ms: int) -> str:
+def _before(report: PromotionReport, read_ms: int) -> str:
     seconds = -((read_ms - report.detached_ms) // 1000)  # rounded up
     return f"at most {age(max(1, seconds))} before promotion"

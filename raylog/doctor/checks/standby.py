@@ -5,7 +5,7 @@ from typing import Final
 
 from raylog.doctor.facts import ClusterFacts
 from raylog.doctor.findings import Finding, age, checks
-from raylog.model.parent import PARENT
+from raylog.model.standby import PRIMARY_LINK
 
 _STALE_S: Final = 120.0
 """The age at which a standby's replicated group offsets count as stale. It allows for the default 5 s interval,
@@ -15,7 +15,7 @@ attempts that take 30 s, and brief interruptions by partition moves."""
 @checks(ClusterFacts)
 def followers_without_their_source(cluster: ClusterFacts) -> Iterator[Finding]:
     for link in cluster.links:
-        if link["name"] == PARENT and link["fault"]:
+        if link["name"] == PRIMARY_LINK and link["fault"]:
             seen_s = link.get("source_seen_s_ago")
             yield Finding(
                 what=f"This standby cannot replicate from its primary {link['source']}.",

@@ -2,7 +2,7 @@
 
 - This cluster assigns the offsets and acknowledges producers without waiting for the source, so a slow or unavailable
   source does not affect them.
-- Durable records are read back and sent to the source in order (``FollowedPartition``).
+- Durable records are read back and sent to the source in order (``SyncedPartition``).
 - Only records below the last stable offset are sent, so the source's consumers see a transaction only after it has
   ended.
 - If another client writes directly to the source, the two logs diverge. This is detected and reported as a fault, and
@@ -18,7 +18,7 @@ from typing import Any, Final, TypeVar
 from kio.schema.errors import ErrorCode
 
 from raylog.leader.environment import Environment
-from raylog.leader.links.following.steps import (
+from raylog.leader.links.failback.steps import (
     JOINED_BYTES_MAX,
     Hidden,
     Visible,
@@ -121,7 +121,7 @@ _OUT_OF_SEQUENCE: Final = frozenset(
 )
 
 
-class FollowedPartition:
+class SyncedPartition:
     """Replicates one partition back to its source cluster, so that every record gets the same offset there.
 
     The source's end offset is always the next offset to send, so no progress has to be stored for a restart or a
@@ -375,12 +375,12 @@ _SLEEP_FACTOR: Final = 20
 """Sleep for at least this multiple of a poll's duration, which bounds the CPU cost with many partitions."""
 
 
-class Following:
+class RecordSync:
     def __init__(self, environment: Environment, sources: Sources, reader: BatchReader) -> None:
         self._environment = environment
         self._sources = sources
         self._reader = reader
-        self.partitions: dict[TopicPartition, FollowedPartition] = {}
+        self.partitions: dict[TopicPartition, SyncedPartition] = {}
         """The replicated partitions, least recently served first."""
         self._tasks = Tasks(environment.fail)
         self._turns: defaultdict[str, dict[TopicPartition, asyncio.Task[None]]] = defaultdict(dict)
@@ -394,7 +394,7 @@ class Following:
 
         Returns True only if this call started the replication.
         """
-        link = None if hosted.is_linked else self._sources.follower_of(hosted.partition.topic_id)
+        link = None if hosted.is_linked else self._sources.failback_link(hosted.partition.topic_id)
         followed = self.partitions.get(hosted.partition)
         if followed is not None and (
             followed.link != link or followed.source is not self._sources.cluster(followed.link)
@@ -403,7 +403,7 @@ class Following:
         if link is None or hosted.partition in self.partitions:
             return False
         source = self._sources.cluster(link)
-        self.partitions[hosted.partition] = FollowedPartition(hosted, source, self._reader, self._environment)
+        self.partitions[hosted.partition] = SyncedPartition(hosted, source, self._reader, self._environment)
         self._has_work.set()
         return True
 

@@ -5,14 +5,14 @@ import contextlib
 from collections.abc import Callable
 from typing import Final
 
-from raylog.bucket.parent import ParentBucket
+from raylog.bucket.primary import PrimaryBucket
 from raylog.bucket.source import Source
 from raylog.model.clock import Clock, Random
 from raylog.model.errors import AlreadyExistsError, InvalidError, RetryError
 from raylog.model.limits import Limits, LogLimits
-from raylog.model.parent import PARENT, Parent, Stage
-from raylog.storage.marker_store import detach_orders, put_marker
-from raylog.storage.markers import DetachOrder
+from raylog.model.standby import PRIMARY_LINK, Primary, Stage
+from raylog.storage.marker_store import promotion_orders, put_marker
+from raylog.storage.markers import PromotionOrder
 from raylog.storage.stores.object_store import ObjectStore
 
 _POLL_INTERVAL_S: Final = 0.2
@@ -23,7 +23,7 @@ _STEPS: Final = {
 }
 
 
-async def check_follower(store: ObjectStore, url: str, *, clock: Clock, rng: Random, limits: Limits) -> None:
+async def check_standby(store: ObjectStore, url: str, *, clock: Clock, rng: Random, limits: Limits) -> None:
     """Check that the cluster in ``store`` may start as a standby of the primary whose bucket is at ``url``. Raises
     InvalidError if not. A standby that has already been promoted passes the check.
 
@@ -31,17 +31,17 @@ async def check_follower(store: ObjectStore, url: str, *, clock: Clock, rng: Ran
     lost.
     """
     own = Source(store, clock=clock, rng=rng, limits=limits.log)
-    parent = await _parent(own)
-    if parent is None and own.metadata.cluster_id:
-        if await detach_orders(store):
+    primary = await _primary(own)
+    if primary is None and own.metadata.cluster_id:
+        if await promotion_orders(store):
             return
         raise InvalidError(
             f"{store.url} holds a cluster that is not a standby: specify an empty bucket with --store, or omit "
             "--follow."
         )
-    if parent is not None and parent.url == url:
+    if primary is not None and primary.url == url:
         return
-    bucket = ParentBucket(url, "" if parent is None else parent.cluster_id, clock=clock, rng=rng, limits=limits.log)
+    bucket = PrimaryBucket(url, "" if primary is None else primary.cluster_id, clock=clock, rng=rng, limits=limits.log)
     try:
         async with asyncio.timeout(limits.links.answer_s_max):
             await bucket.metadata()
@@ -51,7 +51,7 @@ async def check_follower(store: ObjectStore, url: str, *, clock: Clock, rng: Ran
         await bucket.close()
 
 
-async def detach_follower(
+async def promote_standby(
     store: ObjectStore, *, is_forced: bool, patience_s: float, clock: Clock, rng: Random, step: Callable[[str], None]
 ) -> str | None:
     """Request a standby cluster's promotion by writing a marker object to its bucket, and wait until it is promoted.
@@ -60,14 +60,14 @@ async def detach_follower(
     Raises RetryError if one stage of the promotion takes longer than ``patience_s``. The request then remains pending.
     """
     own = Source(store, clock=clock, rng=rng, limits=LogLimits())
-    parent = await _parent(own)
-    if parent is None:
-        orders = await detach_orders(store)
-        return DetachOrder.decode(await store.get(min(orders)), min(orders)).url if orders else None
+    primary = await _primary(own)
+    if primary is None:
+        orders = await promotion_orders(store)
+        return PromotionOrder.decode(await store.get(min(orders)), min(orders)).url if orders else None
     with contextlib.suppress(AlreadyExistsError):
-        await put_marker(store, DetachOrder(url=parent.url, is_forced=is_forced), rng)
+        await put_marker(store, PromotionOrder(url=primary.url, is_forced=is_forced), rng)
     stage, until_s = None, 0.0
-    while (now := await _parent(own)) is not None:
+    while (now := await _primary(own)) is not None:
         if now.stage is not stage:
             stage, until_s = now.stage, clock.monotonic() + patience_s
             step(_STEPS[stage])
@@ -75,13 +75,13 @@ async def detach_follower(
             raise RetryError(
                 f"{store.url} is not promoted yet, and the request remains pending: start its cluster if it is down. "
                 "Otherwise 'raylog standby status' shows what it is waiting for, and --force promotes it without "
-                f"{parent.url}."
+                f"{primary.url}."
             )
         await clock.sleep(_POLL_INTERVAL_S)
-    return parent.url
+    return primary.url
 
 
-async def _parent(own: Source) -> Parent | None:
+async def _primary(own: Source) -> Primary | None:
     await own.metadata_log.catch_up()
-    link = own.metadata.links.get(PARENT)
-    return None if link is None else Parent.of(link)
+    link = own.metadata.links.get(PRIMARY_LINK)
+    return None if link is None else Primary.of(link)

@@ -1,6 +1,6 @@
 """Stores a standby cluster's state (``raylog.model.replicated``) under ``follower/`` in its own bucket.
 
-Each object is in the slot format, of kind FOLLOWER, with JSON as its metadata section. Functions that use the store
+Each object is in the slot format, of kind STANDBY, with JSON as its metadata section. Functions that use the store
 raise RetryError, and readers also raise CorruptError.
 
 Each version of the replicated state is a new, numbered object, and readers use the highest number. The number's high
@@ -20,16 +20,16 @@ from raylog.model.errors import CorruptError, NewerFormatError, NotFoundError
 from raylog.model.ids import LogEpoch, TopicId, TopicPartition
 from raylog.model.replicated import (
     CutTransaction,
-    DetachReport,
     EndedTransaction,
     GroupOffset,
     Positions,
+    PromotionReport,
     ReplicatedState,
     TransactionalProducer,
 )
 from raylog.storage.keys import (
-    DETACH_REPORT_KEY,
     ENDED_TRANSACTIONS_PREFIX,
+    PROMOTION_REPORT_KEY,
     REPLICATED_STATE_PREFIX,
     number_of,
     numbered,
@@ -77,15 +77,15 @@ async def read_ended_transactions(store: ObjectStore) -> set[EndedTransaction]:
     return {one for key in keys for one in decode_ended_transactions(await store.get(key), key)}
 
 
-async def put_detach_report(store: ObjectStore, report: DetachReport, rng: Random) -> None:
-    await store.put(DETACH_REPORT_KEY, _object(DETACH_REPORT_KEY, encode_detach_report(report), rng))
+async def put_promotion_report(store: ObjectStore, report: PromotionReport, rng: Random) -> None:
+    await store.put(PROMOTION_REPORT_KEY, _object(PROMOTION_REPORT_KEY, encode_promotion_report(report), rng))
 
 
-async def read_detach_report(store: ObjectStore) -> DetachReport | None:
+async def read_promotion_report(store: ObjectStore) -> PromotionReport | None:
     """Return the report on a standby cluster's promotion. Return None if the cluster has not been promoted, or was
     promoted by a Raylog version that wrote no report."""
     try:
-        return decode_detach_report(await store.get(DETACH_REPORT_KEY), DETACH_REPORT_KEY)
+        return decode_promotion_report(await store.get(PROMOTION_REPORT_KEY), PROMOTION_REPORT_KEY)
     except NotFoundError:
         return None
 
@@ -97,13 +97,13 @@ async def delete_all_but_report(store: ObjectStore) -> None:
     await store.delete([found.key for prefix in prefixes async for found in store.list(prefix)])
 
 
-def verify_follower_object(data: bytes, key: str) -> None:
+def verify_standby_object(data: bytes, key: str) -> None:
     if key.startswith(REPLICATED_STATE_PREFIX):
         decode_replicated_state(data, key)
     elif key.startswith(ENDED_TRANSACTIONS_PREFIX):
         decode_ended_transactions(data, key)
     else:
-        decode_detach_report(data, key)
+        decode_promotion_report(data, key)
 
 
 def encode_replicated_state(state: ReplicatedState) -> bytes:
@@ -157,16 +157,16 @@ def decode_ended_transactions(data: bytes, key: str) -> list[EndedTransaction]:
     )
 
 
-def encode_detach_report(report: DetachReport) -> bytes:
+def encode_promotion_report(report: PromotionReport) -> bytes:
     return _json(asdict(report))
 
 
-def decode_detach_report(data: bytes, key: str) -> DetachReport:
-    def report(values: dict[str, Any]) -> DetachReport:
+def decode_promotion_report(data: bytes, key: str) -> PromotionReport:
+    def report(values: dict[str, Any]) -> PromotionReport:
         values["missing_topics"] = tuple(values["missing_topics"])
         values["cut"] = tuple(CutTransaction(*row) for row in values["cut"])
         values["recent_producers"] = tuple(TransactionalProducer(*row) for row in values["recent_producers"])
-        return DetachReport(**values)
+        return PromotionReport(**values)
 
     return _decoded(data, key, report)
 
@@ -177,11 +177,11 @@ def _json(values: Mapping[str, object]) -> bytes:
 
 def _object(key: str, meta: bytes, rng: Random) -> list[Buffer]:
     writer_id = rng.randbytes(WRITER_ID_BYTES)
-    return encode_state(SlotKind.FOLLOWER, number=number_of(key), epoch=LogEpoch(0), writer_id=writer_id, state=meta)
+    return encode_state(SlotKind.STANDBY, number=number_of(key), epoch=LogEpoch(0), writer_id=writer_id, state=meta)
 
 
 def _decoded(data: bytes, key: str, build: Callable[[dict[str, Any]], T]) -> T:
-    _, meta = decode_state(SlotKind.FOLLOWER, data, key)
+    _, meta = decode_state(SlotKind.STANDBY, data, key)
     try:
         values = json.loads(meta)
         if (version := values.pop("version")) > VERSION:

@@ -1,8 +1,8 @@
 """The state of a standby cluster, which is read-only and replicates all topics from the bucket of its primary
-(``Parent``).
+(``Primary``).
 
 The metadata represents the primary as a link whose address is the bucket's URL. Topics keep the ids that they have in
-the primary. Promoting a standby is called *detaching* in the code.
+the primary.
 """
 
 from dataclasses import dataclass
@@ -13,7 +13,7 @@ from uuid import UUID
 from raylog.model.ids import TopicId, TopicPartition
 from raylog.model.links import Link
 
-PARENT: Final = "@parent"
+PRIMARY_LINK: Final = "@parent"
 """The reserved name of a standby cluster's link to its primary."""
 READ_ONLY: Final = "This cluster is a standby and is read-only: write to its primary, or run 'raylog standby promote'."
 
@@ -33,7 +33,7 @@ class Stage(StrEnum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Parent:
+class Primary:
     url: str
     cluster_id: str = ""
     """The primary's cluster id. Empty until its bucket has been read."""
@@ -50,7 +50,7 @@ class Parent:
     flag within ``ENDING`` because earlier versions reject unknown stages."""
 
     @classmethod
-    def of(cls, link: Link) -> "Parent":
+    def of(cls, link: Link) -> "Primary":
         named = [text.split(":") for text in link.settings["committed"].split()]
         return cls(
             url=link.bootstrap,
@@ -73,4 +73,4 @@ class Parent:
             settings["defers_offsets"] = "true"
         if self.activates_offsets:
             settings["activates_offsets"] = "true"
-        return Link(name=PARENT, bootstrap=self.url, cluster_id=self.cluster_id, settings=settings)
+        return Link(name=PRIMARY_LINK, bootstrap=self.url, cluster_id=self.cluster_id, settings=settings)

@@ -1,5 +1,4 @@
-"""Mirrors the primary's topics in a standby cluster (``raylog.model.parent``), and promotes the standby on request.
-Names in this module call the primary the *parent*, and the promotion a *detach*.
+"""Mirrors the primary's topics in a standby cluster (``raylog.model.standby``), and promotes the standby on request.
 
 ``raylog standby promote`` writes a request to the standby's own bucket. The stages of the promotion are recorded in the
 metadata, so it resumes after any restart:
@@ -24,24 +23,24 @@ from raylog.controller.admin.topics import Refused
 from raylog.controller.context import Context
 from raylog.controller.links.catch_up import CatchUp, Target
 from raylog.controller.links.copies import Copies
-from raylog.controller.links.detach_report import detach_report
+from raylog.controller.links.promotion_report import promotion_report
 from raylog.controller.links.replicator import Replicator, kafka_configs
 from raylog.controller.links.source_view import SourceTopic, follow_topic
 from raylog.controller.metadata import records
 from raylog.controller.metadata.entities import TopicState
 from raylog.controller.metadata.state import MetadataState
-from raylog.controller.ports import ParentBucket
+from raylog.controller.ports import PrimaryBucket
 from raylog.model.broker_config import in_force
 from raylog.model.errors import RaylogError, RetryError
 from raylog.model.features import REPLICATED_OFFSETS_SINCE
 from raylog.model.ids import TopicPartition
 from raylog.model.logs import fields
-from raylog.model.parent import PARENT, OpenTransaction, Parent, Stage
 from raylog.model.routing import GroupsTopic
+from raylog.model.standby import PRIMARY_LINK, OpenTransaction, Primary, Stage
 from raylog.model.tasks import wait_and_discard
-from raylog.storage.follower_objects import delete_all_but_report, put_detach_report, read_ended_transactions
-from raylog.storage.keys import FORCED_DETACH_KEY
-from raylog.storage.marker_store import detach_orders
+from raylog.storage.keys import FORCED_PROMOTION_KEY
+from raylog.storage.marker_store import promotion_orders
+from raylog.storage.standby_objects import delete_all_but_report, put_promotion_report, read_ended_transactions
 
 _READY_S: Final = 0.1
 _TOPICS_PER_BATCH: Final = 100
@@ -62,14 +61,14 @@ def first_records(state: MetadataState, url: str) -> list[records.Record]:
     A new cluster becomes a standby, and an existing standby switches to this URL. The result is empty if ``url`` is
     empty or unchanged, or if the cluster already exists and is not a standby.
     """
-    link = state.links.get(PARENT)
+    link = state.links.get(PRIMARY_LINK)
     if not url or (state.cluster_id and (link is None or link.bootstrap == url)):
         return []
-    parent = Parent(url=url) if link is None else replace(Parent.of(link), url=url)
-    return [records.LinkConfigured.of(parent.link)]
+    primary = Primary(url=url) if link is None else replace(Primary.of(link), url=url)
+    return [records.LinkConfigured.of(primary.link)]
 
 
-class ParentFollower:
+class Standby:
     def __init__(self, context: Context, copies: Copies) -> None:
         self._context = context
         self._metadata = context.metadata
@@ -107,18 +106,18 @@ class ParentFollower:
 
     def summary(self) -> dict[str, object] | None:
         """Return the standby's summary for ``raylog status``, or None if this cluster is not a standby."""
-        link = self._metadata.durable.links.get(PARENT)
+        link = self._metadata.durable.links.get(PRIMARY_LINK)
         return None if link is None else {"source": link.bootstrap, "fault": self.fault, **self.describe()}
 
     async def run(self) -> None:
         """Replicate from the primary to this standby cluster, and carry out its promotion when that is requested.
         Returns immediately if the cluster is not a standby."""
-        if PARENT not in self._metadata.planned.links:
+        if PRIMARY_LINK not in self._metadata.planned.links:
             return
-        parent, open_parent = self._parent, self._context.ports.open_parent
-        assert open_parent is not None
+        primary, open_primary = self._primary, self._context.ports.open_primary
+        assert open_primary is not None
         await self._retried(self._replicator.load)
-        bucket = open_parent(parent.url, parent.cluster_id)
+        bucket = open_primary(primary.url, primary.cluster_id)
         # Two tasks, because a read from a lost bucket may hang forever.
         tasks = [asyncio.create_task(self._follow(bucket)), asyncio.create_task(self._until_forced())]
         try:
@@ -129,14 +128,14 @@ class ParentFollower:
                 task.cancel()
             await wait_and_discard(tasks)
             await bucket.close()
-        if self._parent.stage is not Stage.ENDING:
+        if self._primary.stage is not Stage.ENDING:
             self._begin_ending(self._replicator.state.positions.committed)
-        await self._finish_detach()
+        await self._finish_promotion()
         self._context.metrics.show_source(is_failing=False, unseen_s=0, offsets_age_s=0)
 
     @property
-    def _parent(self) -> Parent:
-        return Parent.of(self._metadata.planned.links[PARENT])
+    def _primary(self) -> Primary:
+        return Primary.of(self._metadata.planned.links[PRIMARY_LINK])
 
     def _age_s(self, read_ms: int | None) -> float:
         """Return the seconds since ``read_ms``, the time of a read from the primary's bucket. If ``read_ms`` is None,
@@ -158,17 +157,17 @@ class ParentFollower:
                 offsets_age_s=self._age_s(state.positions_ms),
             )
             with suppress(RaylogError):  # bucket outages are reported elsewhere
-                orders = await detach_orders(self._context.store)
-                if FORCED_DETACH_KEY in orders:
+                orders = await promotion_orders(self._context.store)
+                if FORCED_PROMOTION_KEY in orders:
                     return
                 self._is_ordered = bool(orders)
             await self._context.clock.sleep(self._limits.look_s)
 
-    async def _follow(self, bucket: ParentBucket) -> None:
+    async def _follow(self, bucket: PrimaryBucket) -> None:
         """Periodically copy the primary's topic metadata, users and offsets from its bucket to this standby cluster.
         Once a graceful promotion is requested, each poll also advances it. Returns when the standby's promotion reaches
         the stage that stops replication."""
-        while self._parent.stage is not Stage.ENDING:
+        while self._primary.stage is not Stage.ENDING:
             try:
                 await self._poll_primary(bucket)
             except RaylogError as error:
@@ -178,10 +177,10 @@ class ParentFollower:
                     await self._save(with_times=True)  # so that the next controller knows when contact was lost
             await self._context.clock.sleep(self._limits.parent_look_s)
 
-    async def _poll_primary(self, bucket: ParentBucket) -> None:
+    async def _poll_primary(self, bucket: PrimaryBucket) -> None:
         is_ordered = self._is_ordered
         slot, there = await self._with_timeout(bucket.metadata())
-        is_behind = slot < self._parent.slot
+        is_behind = slot < self._primary.slot
         self._replicator.see_metadata(slot, there)
         followed = slot, self._context.rules.merged_broker_configs(self._metadata.planned)
         if not is_behind and (followed != self._followed or self.not_linked):
@@ -191,12 +190,12 @@ class ParentFollower:
         if is_ordered or self._context.clock.monotonic() >= self._positions_due_s:
             has_read = await self._replicate_positions(bucket)
             if is_ordered and has_read:
-                await self._detach(bucket)
+                await self._advance_promotion(bucket)
         if is_behind:
-            self.fault = f"{self._parent.url} lacks topic changes that this cluster has already replicated."
+            self.fault = f"{self._primary.url} lacks topic changes that this cluster has already replicated."
         elif self._replicator.is_outdated(slot):
             self.fault = (
-                f"{self._parent.url} lacks changes to users or settings that this cluster has already replicated."
+                f"{self._primary.url} lacks changes to users or settings that this cluster has already replicated."
             )
         else:
             self.fault = ""
@@ -206,16 +205,16 @@ class ParentFollower:
             async with asyncio.timeout(self._limits.answer_s_max):
                 return await read
         except TimeoutError:
-            raise RetryError(f"{self._parent.url} has not responded for {self._limits.answer_s_max:g} s.") from None
+            raise RetryError(f"{self._primary.url} has not responded for {self._limits.answer_s_max:g} s.") from None
 
-    async def _replicate_positions(self, bucket: ParentBucket) -> bool:
+    async def _replicate_positions(self, bucket: PrimaryBucket) -> bool:
         """Copy the primary's end offsets, group offsets and transaction states to the standby's bucket. On failure, the
         previous copy is kept, and the replication of topics and users continues. Return whether they could be read."""
         clock, positions = self._context.clock, None
         started_s, started_ms = clock.monotonic(), clock.wall_ms()
         try:
             slot, positions = await self._with_timeout(bucket.positions())
-            self._replicator.see_positions(positions, started_ms, lacks_topic_changes=slot < self._parent.slot)
+            self._replicator.see_positions(positions, started_ms, lacks_topic_changes=slot < self._primary.slot)
             self._positions_fault = ""
         except RaylogError as error:
             self._positions_fault = str(error)
@@ -230,11 +229,11 @@ class ParentFollower:
         except RaylogError as error:
             self._saving_fault = str(error)
 
-    async def _detach(self, bucket: ParentBucket) -> None:
+    async def _advance_promotion(self, bucket: PrimaryBucket) -> None:
         """Advance a standby's graceful (not forced) promotion, just after the primary's group offsets have been read.
         Replication stops once all partitions have caught up."""
-        if self._parent.stage is Stage.FOLLOWING:
-            self._submit((), replace(self._parent, stage=Stage.GROUPS, defers_offsets=self._defers_offsets()))
+        if self._primary.stage is Stage.FOLLOWING:
+            self._submit((), replace(self._primary, stage=Stage.GROUPS, defers_offsets=self._defers_offsets()))
         if not self._are_ready([self._groups_topic]):
             return
         target = self._catch_up.see(Target(self._replicator.state.positions.offsets, await bucket.last_records()))
@@ -255,10 +254,10 @@ class ParentFollower:
         before topics accept writes.
         """
         settings = self._replicator.activation(self._metadata.planned)
-        self._submit(settings, replace(self._parent, stage=Stage.ENDING, committed=committed))
+        self._submit(settings, replace(self._primary, stage=Stage.ENDING, committed=committed))
 
-    async def _finish_detach(self) -> None:
-        while not self._are_ready(topics := self._metadata.planned.linked_by(PARENT)):
+    async def _finish_promotion(self) -> None:
+        while not self._are_ready(topics := self._metadata.planned.linked_by(PRIMARY_LINK)):
             await self._context.clock.sleep(_READY_S)
         if self._replicator.state.final_ends is None:
             partitions = [TopicPartition(topic.topic_id, n) for topic in topics for n in range(len(topic.partitions))]
@@ -268,7 +267,7 @@ class ParentFollower:
         has_all_coordinators = await self._activate_offsets()
         await self._retried(lambda: self._store_report(has_all_coordinators=has_all_coordinators))
         topic_ids = tuple(topic.topic_id for topic in topics)
-        self._metadata.submit([records.TopicsPromoted(topic_ids=topic_ids), records.LinkDeleted(name=PARENT)])
+        self._metadata.submit([records.TopicsPromoted(topic_ids=topic_ids), records.LinkDeleted(name=PRIMARY_LINK)])
         await self._metadata.settled()
         await self._retried(lambda: delete_all_but_report(self._context.store))
 
@@ -279,7 +278,7 @@ class ParentFollower:
         Coordinators that run an earlier Raylog version never confirm, so the wait has a timeout while an upgrade is
         unfinished.
         """
-        self._metadata.submit([records.LinkConfigured.of(replace(self._parent, activates_offsets=True).link)])
+        self._metadata.submit([records.LinkConfigured.of(replace(self._primary, activates_offsets=True).link)])
         await self._metadata.settled()
         slot = self._metadata.slot
         while not await self._metadata.wait_until(
@@ -291,17 +290,17 @@ class ParentFollower:
 
     async def _store_report(self, *, has_all_coordinators: bool) -> None:
         context = self._context
-        report = detach_report(
+        report = promotion_report(
             self._metadata.planned,
             self._replicator.state,
             self._copies,
             await read_ended_transactions(context.store),
-            is_forced=FORCED_DETACH_KEY in await detach_orders(context.store),
+            is_forced=FORCED_PROMOTION_KEY in await promotion_orders(context.store),
             missing_topics=self.not_linked,
             has_all_coordinators=has_all_coordinators,
             now_ms=context.clock.wall_ms(),
         )
-        await put_detach_report(context.store, report, context.rng)
+        await put_promotion_report(context.store, report, context.rng)
 
     async def _retried(self, call: Callable[[], Awaitable[None]]) -> None:
         """Retry a call to this cluster's own bucket until it succeeds."""
@@ -316,10 +315,10 @@ class ParentFollower:
 
     async def _follow_topics(self, slot: int, there: MetadataState) -> None:
         own, rules = self._metadata.planned, self._context.rules
-        parent = replace(self._parent, cluster_id=there.cluster_id, slot=slot)
-        gone = [topic.topic_id for topic in own.linked_by(PARENT) if topic.topic_id not in there.topics]
-        if gone or not self._parent.cluster_id:
-            self._submit([records.TopicDeleted(topic_id=topic_id) for topic_id in gone], parent)
+        primary = replace(self._primary, cluster_id=there.cluster_id, slot=slot)
+        gone = [topic.topic_id for topic in own.linked_by(PRIMARY_LINK) if topic.topic_id not in there.topics]
+        if gone or not self._primary.cluster_id:
+            self._submit([records.TopicDeleted(topic_id=topic_id) for topic_id in gone], primary)
         self._is_retention_unknown = there.retention_defaults.configs is None
         not_linked = {}
         for place, topic in enumerate([topic for topic in there.topics.values() if not topic.internal], start=1):
@@ -327,8 +326,10 @@ class ParentFollower:
                 name=topic.name, partitions=len(topic.partitions), replication_factor=topic.replication_factor
             )
             try:
-                if changes := follow_topic(own, rules, PARENT, seen, self._overrides(topic, there), topic.topic_id):
-                    self._submit(changes, parent)
+                if changes := follow_topic(
+                    own, rules, PRIMARY_LINK, seen, self._overrides(topic, there), topic.topic_id
+                ):
+                    self._submit(changes, primary)
             except Refused as refusal:
                 not_linked[topic.name] = str(refusal)
             if place % _TOPICS_PER_BATCH == 0:
@@ -347,12 +348,12 @@ class ParentFollower:
         configs |= {name: value for name, value in before.items() if name in COMPACTION_SETTINGS}
         return configs | protective_overrides(configs, original, promoted)
 
-    def _submit(self, changes: Iterable[records.Record], parent: Parent) -> None:
-        """Queue ``changes`` for the standby's metadata log. ``parent`` describes how far replication and promotion have
-        progressed; if it has changed, it is written atomically with them."""
+    def _submit(self, changes: Iterable[records.Record], primary: Primary) -> None:
+        """Queue ``changes`` for the standby's metadata log. ``primary`` has the progress of replication and promotion.
+        If it has changed, it is written atomically with them."""
         self._metadata.submit(list(changes))
-        if self._metadata.planned.links[PARENT] != parent.link:
-            self._metadata.submit([records.LinkConfigured.of(parent.link)])
+        if self._metadata.planned.links[PRIMARY_LINK] != primary.link:
+            self._metadata.submit([records.LinkConfigured.of(primary.link)])
 
     @property
     def _groups_topic(self) -> TopicState:

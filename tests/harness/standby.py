@@ -49,7 +49,7 @@ def fill(cluster, topic, count=10, partitions=range(PARTITIONS), text=b"%d"):
     return values
 
 
-def detach(cluster, *options):
+def promote(cluster, *options):
     return run(["branch", "detach", cluster.store_url, *options])
 
 

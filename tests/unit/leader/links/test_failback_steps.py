@@ -5,7 +5,7 @@ from random import Random
 
 import pytest
 
-from raylog.leader.links.following.steps import Hidden, is_same_end, joined, steps, with_synthetic_producer
+from raylog.leader.links.failback.steps import Hidden, is_same_end, joined, steps, with_synthetic_producer
 from raylog.partition.outcomes import AbortedTransaction
 from raylog.protocol.batch import TRANSACTIONAL, empty_batches, has_valid_crc, patched, read_header
 from raylog.protocol.markers import EndMarker, encode_marker

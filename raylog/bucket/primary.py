@@ -1,4 +1,4 @@
-"""Reads the primary's bucket for a standby cluster's controller and leader processes (``raylog.model.parent``).
+"""Reads the primary's bucket for a standby cluster's controller and leader processes (``raylog.model.standby``).
 
 The standby never writes to that bucket, so the primary retains nothing for it, and the bucket may be a replica. A
 replica receives objects in any order. So a log is read only up to the first slot or handover that has not arrived, and
@@ -25,9 +25,9 @@ from raylog.model.clock import Clock, Random, yielding
 from raylog.model.errors import InvalidError, NotFoundError, RetryError
 from raylog.model.ids import TopicPartition
 from raylog.model.limits import LeaderLimits, LogLimits
-from raylog.model.parent import OpenTransaction
 from raylog.model.replicated import GroupOffset, Positions, TransactionalProducer
 from raylog.model.routing import GroupsTopic, TransactionsTopic
+from raylog.model.standby import OpenTransaction
 from raylog.partition.compaction import Piece
 from raylog.partition.offset_index import IndexEntry
 from raylog.partition.partition import Partition
@@ -79,10 +79,10 @@ class _Reader:
         return None
 
 
-class ParentBucket:
+class PrimaryBucket:
     """A standby cluster's read-only view of its primary's bucket. Only one task may use an instance.
 
-    It implements the interfaces of the same name in ``raylog.controller.ports`` and ``raylog.leader.links.parent``.
+    It implements the interfaces of the same name in the controller and in the leader process.
     """
 
     def __init__(self, url: str, cluster_id: str, *, clock: Clock, rng: Random, limits: LogLimits) -> None:

@@ -6,15 +6,15 @@ from uuid import UUID
 from raylog.model.ids import TopicId, TopicPartition
 from raylog.model.replicated import (
     CutTransaction,
-    DetachReport,
     EndedTransaction,
     GroupOffset,
     Positions,
+    PromotionReport,
     ReplicatedState,
     TransactionalProducer,
 )
-from raylog.storage import follower_objects as objects
-from raylog.storage.keys import DETACH_REPORT_KEY, ENDED_TRANSACTIONS_PREFIX, number_of, numbered
+from raylog.storage import standby_objects as objects
+from raylog.storage.keys import ENDED_TRANSACTIONS_PREFIX, PROMOTION_REPORT_KEY, number_of, numbered
 from raylog.storage.slot_format import SlotKind
 from tests.golden.golden import Golden
 from tests.golden.objects import newer_slot, slot, with_meta
@@ -36,7 +36,7 @@ STATE = ReplicatedState(
     final_ends={ORDERS: 111},
 )
 ENDED = [EndedTransaction(ORDERS, 100, 4711, True)]
-REPORT = DetachReport(
+REPORT = PromotionReport(
     is_forced=True,
     detached_ms=1_790_000_060_000,
     settings_ms=1_790_000_002_000,
@@ -62,7 +62,7 @@ def _golden(name, key, value, encode, decode):
         section="Follower",
         read=partial(decode, key=key),
         value=value,
-        write=lambda: slot(SlotKind.FOLLOWER, number_of(key), b"", encode(value)),
+        write=lambda: slot(SlotKind.STANDBY, number_of(key), b"", encode(value)),
         newer={"slot": newer_slot, "meta": with_meta(_newer_version, key)},
     )
 
@@ -83,6 +83,10 @@ FOLLOWERS = [
         objects.decode_ended_transactions,
     ),
     _golden(
-        "report-of-follower", DETACH_REPORT_KEY, REPORT, objects.encode_detach_report, objects.decode_detach_report
+        "report-of-follower",
+        PROMOTION_REPORT_KEY,
+        REPORT,
+        objects.encode_promotion_report,
+        objects.decode_promotion_report,
     ),
 ]

@@ -7,9 +7,9 @@ from confluent_kafka import Producer
 
 from raylog.model.limits import Limits, LinkLimits
 from tests.harness.cluster import PATIENCE_S
-from tests.harness.following import BY_HAND, ends
 from tests.harness.load import assert_eventually, until
 from tests.harness.log_reader import whole_log
+from tests.harness.standby import BY_HAND, ends
 from tests.harness.transactions import transactional
 
 SMALL_ROUNDS = Limits(links=LinkLimits(report_s=0.05, parent_look_s=0.05, copy_bytes_max=1024 * 1024))

@@ -23,7 +23,7 @@ Coordinators = dict[TopicPartition, GroupCoordinator]
 Ends = Mapping[TopicPartition, int]
 
 
-class ParentOffsets:
+class PrimaryOffsets:
     def __init__(self, groups: LinkedGroups) -> None:
         self._topics = groups.topics
         self._own = groups.own

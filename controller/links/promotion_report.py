@@ -8,8 +8,8 @@ from raylog.controller.links.copies import Copies
 from raylog.controller.metadata.state import MetadataState
 from raylog.model.replicated import (
     CutTransaction,
-    DetachReport,
     EndedTransaction,
+    PromotionReport,
     ReplicatedState,
     TransactionalProducer,
 )
@@ -19,7 +19,7 @@ _RECENT_MS: Final = 60_000
 file WAL's flush delay, 10 s by default."""
 
 
-def detach_report(
+def promotion_report(
     own: MetadataState,
     state: ReplicatedState,
     copies: Copies,
@@ -29,7 +29,7 @@ def detach_report(
     missing_topics: Collection[str],
     has_all_coordinators: bool,
     now_ms: int,
-) -> DetachReport:
+) -> PromotionReport:
     ends, positions = state.final_ends or {}, state.positions
     markers = Counter(one.partition for one in ended)
     behind: Counter[str] = Counter()
@@ -53,7 +53,7 @@ def detach_report(
         for one in ended
         if one.partition in ends
     ]
-    return DetachReport(
+    return PromotionReport(
         is_forced=is_forced,
         detached_ms=now_ms,
         settings_ms=state.settings_ms,

@@ -12,18 +12,18 @@ from confluent_kafka.admin import NewTopic, ScramMechanism, UserScramCredentialD
 
 from raylog.cli import standby as standby_command
 from raylog.cli.main import run
-from raylog.leader.links.parent import ParentCopier
+from raylog.leader.links.primary_copier import PrimaryCopier
 from raylog.model.clock import SystemClock
 from raylog.model.errors import NotFoundError
 from raylog.model.limits import Limits, LinkLimits
 from raylog.model.security import ListenerSecurity
-from raylog.storage.follower_objects import read_replicated_state
 from raylog.storage.keys import METADATA_PREFIX
+from raylog.storage.standby_objects import read_replicated_state
 from raylog.storage.stores.store_url import opened
 from tests.harness import transactions
 from tests.harness.cluster import PATIENCE_S
-from tests.harness.following import OFTEN, admin_of, detach, done, ends, fill, objects, replicate, status
 from tests.harness.load import assert_eventually, until
+from tests.harness.standby import OFTEN, admin_of, done, ends, fill, objects, promote, replicate, status
 from tests.harness.steady_producer import PARTITIONS, commit, committed_offsets
 
 WITH_ACLS = {"allow.everyone.if.no.acl.found": "true"}
@@ -57,7 +57,7 @@ def cli(capsys):
 def force(capsys):
     def report(follower):
         capsys.readouterr()
-        assert detach(follower, "--force") == 0
+        assert promote(follower, "--force") == 0
         return capsys.readouterr().err.partition("takes writes.\n")[2]
 
     return report
@@ -199,7 +199,7 @@ def test_offsets_end_where_the_copy_ends(is_ordered_first, source, follow, make_
     fill(source, topic)
     follower = follow(source.store_url)
     assert_eventually(lambda: ends(follower) == {topic: [10] * PARTITIONS}, "the first records are copied")
-    monkeypatch.setattr(ParentCopier, "_copy", copy_nothing)
+    monkeypatch.setattr(PrimaryCopier, "_copy", copy_nothing)
     follower.stop()
     follower = follow(source.store_url)
     fill(source, topic)
@@ -208,10 +208,10 @@ def test_offsets_end_where_the_copy_ends(is_ordered_first, source, follow, make_
     until(lambda: set(stored(follower).positions.ends.values()) == {20}, "the end offsets are replicated")
     if is_ordered_first:
         # During an upgrade, coordinators import the offsets as soon as the promotion is requested.
-        monkeypatch.setattr("raylog.controller.links.parent.ParentFollower._defers_offsets", lambda _: False)
+        monkeypatch.setattr("raylog.controller.links.standby.Standby._defers_offsets", lambda _: False)
         with monkeypatch.context() as patch:
             patch.setattr(standby_command, "_STAGE_S_MAX", 0.3)
-            assert detach(follower) != 0
+            assert promote(follower) != 0
         assert_eventually(
             lambda: committed_offsets(follower.bootstrap, topic) == [15] * PARTITIONS, "it has the source's offsets"
         )
@@ -280,9 +280,9 @@ def test_a_detach_continues_after_a_restart(source, follow, make_topic, tmp_path
     del unfinished
     lose(source, tmp_path)
     with monkeypatch.context() as patch:
-        patch.setattr(ParentCopier, "_activate_offsets", ignore)
+        patch.setattr(PrimaryCopier, "_activate_offsets", ignore)
         patch.setattr(standby_command, "_STAGE_S_MAX", 0.3)
-        assert detach(follower, "--force") != 0
+        assert promote(follower, "--force") != 0
         until(lambda: stored(follower).final_ends, "the transactions are ended")
         follower.stop()
 
@@ -316,7 +316,7 @@ def test_during_an_upgrade_a_detach_does_not_wait_for_earlier_leaders(make_clust
     async def ignore(_):
         pass
 
-    monkeypatch.setattr(ParentCopier, "_activate_offsets", ignore)
+    monkeypatch.setattr(PrimaryCopier, "_activate_offsets", ignore)
     monkeypatch.setattr("raylog.controller.metadata.metadata_log.METADATA_VERSION", 10)
     limits = Limits(links=LinkLimits(report_s=0.05, look_s=0.05, parent_look_s=0.05, answer_s_max=0.5))
     assert "Not all coordinators confirmed" in force(follow(source.store_url, limits=limits))

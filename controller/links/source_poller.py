@@ -37,7 +37,7 @@ ProducersOf = Callable[[str], Collection[int]]
 """Returns the ids of the producers that write directly to a link's source cluster."""
 
 
-class Follower:
+class SourcePoller:
     def __init__(self, context: Context, link: Link, producers_of: ProducersOf) -> None:
         """Prepare to poll the source cluster of ``link``. Raises InvalidError if one of its topic patterns is invalid.
 

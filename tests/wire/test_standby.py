@@ -1,4 +1,4 @@
-"""``raylog serve --follow``: a read-only cluster has what another one's bucket has, until ``raylog branch detach``."""
+"""``raylog serve --follow``: a read-only cluster has what another one's bucket has, until ``raylog branch promote``."""
 
 import asyncio
 import json
@@ -18,7 +18,7 @@ from confluent_kafka.admin import (
     OffsetSpec,
 )
 
-from raylog.bucket.follower import check_follower
+from raylog.bucket.standby import check_standby
 from raylog.cli import standby as standby_command
 from raylog.cli.main import run
 from raylog.model.clock import SystemClock
@@ -27,10 +27,10 @@ from raylog.model.limits import Limits
 from raylog.storage.stores.store_url import open_store
 from tests.harness import transactions
 from tests.harness.cluster import PATIENCE_S
-from tests.harness.following import BY_HAND, OFTEN, admin_of, detach, done, ends, fill, objects, replicate, status
 from tests.harness.load import assert_eventually, until
 from tests.harness.log_reader import whole_log
 from tests.harness.s3_servers import MotoServer
+from tests.harness.standby import BY_HAND, OFTEN, admin_of, done, ends, fill, objects, promote, replicate, status
 from tests.harness.steady_producer import PARTITIONS, PacedProducer, commit, committed_offsets, read_all
 
 
@@ -95,7 +95,7 @@ def test_a_group_gets_each_record_once_through_kills_and_moves_and_the_loss_of_t
     parent.add_user("alice", "secret")
     parent.stop()
     follower = follow(parent.store_url)
-    assert detach(follower) == 0
+    assert promote(follower) == 0
     shutil.rmtree(parent.store_url.removeprefix("file://"))
     follower.stop()
     follower = follow(parent.store_url)  # a supervisor keeps the option
@@ -161,7 +161,7 @@ def test_a_file_wals_records_come_with_their_slots_and_rights_and_quotas_at_the_
     assert_eventually(lambda: ends(follower) == {topic: [10] * PARTITIONS}, "the records have come")
     assert read_all(follower.bootstrap, topic) == dict.fromkeys(range(PARTITIONS), values)
     assert rules(follower) == [[], []]
-    assert detach(follower) == 0
+    assert promote(follower) == 0
     until(lambda: all(rules(follower)), "the gateway has heard of them")
     assert rules(follower) == rules(parent)
 
@@ -190,7 +190,7 @@ def test_both_buckets_are_on_s3(s3, make_cluster, make_topic, tmp_path):
     last = fill(parent, topic, text=b"last %d")
     commit(parent.bootstrap, topic, 7)
     parent.stop()
-    assert detach(follower) == 0
+    assert promote(follower) == 0
     own = fill(follower, topic, text=b"own %d")
     assert read_all(follower.bootstrap, topic) == dict.fromkeys(range(PARTITIONS), values + last + own)
     assert committed_offsets(follower.bootstrap, topic) == [7] * PARTITIONS
@@ -313,7 +313,7 @@ def test_transactions_end_as_the_parent_has_decided_even_if_it_wrote_no_markers(
     assert sorted(transactions.committed(parent.bootstrap, topic)) == first
     parent.stop()
 
-    assert detach(follower) == 0
+    assert promote(follower) == 0
     producer = transactions.transactional(follower.bootstrap)
     own = begin(producer, b"own %d")
     producer.commit_transaction(PATIENCE_S)
@@ -365,7 +365,7 @@ def test_a_replica_that_has_less_takes_nothing_away(parent, follow, make_topic, 
 
     follower = follow((tmp_path / "replica").as_uri())
     until(lambda: "lacks topic changes" in status(follower)["fault"], "it has looked")
-    assert detach(follower) == 0
+    assert promote(follower) == 0
     assert read_all(follower.bootstrap, old) == dict.fromkeys(range(PARTITIONS), values * 2)
     assert read_all(follower.bootstrap, new) == dict.fromkeys(range(PARTITIONS), values)
     # The replica ends at offset 10, but the standby has all the records that the group had read.
@@ -389,9 +389,9 @@ def test_without_the_parents_bucket_it_is_detached_by_force(parent, follow, make
     follower = follow(parent.store_url)
     with monkeypatch.context() as patch:
         patch.setattr(standby_command, "_STAGE_S_MAX", 0.3)
-        assert detach(follower) != 0
+        assert promote(follower) != 0
     assert "--force" in capsys.readouterr().err
-    assert detach(follower, "--force") == 0
+    assert promote(follower, "--force") == 0
     own = fill(follower, topic, text=b"own %d")
     transactions.expect(follower.bootstrap, topic, (values + own) * PARTITIONS)
 
@@ -401,7 +401,7 @@ def test_a_start_that_cannot_follow_is_refused(parent, follow, make_cluster, tmp
         tools = {"clock": SystemClock(), "rng": Random(1)}
         store = await open_store(str(own), **tools)
         try:
-            await check_follower(store, str(followed), limits=Limits(), **tools)
+            await check_standby(store, str(followed), limits=Limits(), **tools)
         finally:
             await store.close()
 
@@ -422,6 +422,6 @@ def test_a_start_that_cannot_follow_is_refused(parent, follow, make_cluster, tmp
     parent.stop()
     shutil.rmtree(tmp_path / "bucket")
     asyncio.run(check(follower.store_url, parent.store_url))
-    assert detach(follower, "--force") == 0
-    assert detach(follower) == 0
+    assert promote(follower, "--force") == 0
+    assert promote(follower) == 0
     asyncio.run(check(follower.store_url, parent.store_url))
