@@ -1,7 +1,7 @@
 """Chooses the advertised address and translates replica lists for clients behind a load balancer.
 
 These clients see the whole cluster as one broker (``RouteIndex.as_one_broker``), because each connection may reach any
-gateway. docs/decisions/0061-a-load-balancer-is-one-broker.md gives the reasons.
+gateway. docs/decisions/0061-a-load-balanced-listener-shows-the-cluster-as-one-broker.md gives the reasons.
 """
 
 from collections.abc import Iterable, Sequence

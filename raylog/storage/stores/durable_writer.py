@@ -1,7 +1,7 @@
 """Writes and syncs the files of the local store, optionally bypassing the page cache (O_DIRECT).
 
 Allocating, filling and writing back new cache pages dominates the CPU cost of a large file, especially where a virtual
-machine's host has reclaimed free memory (docs/decisions/0035-large-objects-go-past-the-page-cache.md). Direct writes
+machine's host has reclaimed free memory (docs/decisions/0035-large-slots-can-bypass-the-page-cache.md). Direct writes
 instead copy the content through one reused block of memory.
 
 - Buffered data reaches the disk in steps. When only one file is being written, it is synced after each step, so that

@@ -1,6 +1,6 @@
 """A read-only view of a bucket at one point in time, which hides all objects written later.
 
-The view is crash-consistent (docs/decisions/0014-a-copy-is-a-cut-in-time.md): each log ends where a new writer would
+The view is crash-consistent (docs/decisions/0014-a-backup-is-the-bucket-at-one-point-in-time.md): each log ends where a new writer would
 have found its end after a crash at that time.
 """
 

@@ -12,7 +12,7 @@ Further options:
 - ``hedge=true|false`` sets whether slow conditional PUTs are sent twice. It is on by default for S3, for Azure and
   under a latency model. It is off for Google, which allows one write per second to the same object.
 - ``direct=true|false`` sets whether a folder's large objects bypass the page cache
-  (docs/decisions/0035-large-objects-go-past-the-page-cache.md).
+  (docs/decisions/0035-large-slots-can-bypass-the-page-cache.md).
 - ``brake=FILE`` adds an adjustable delay to a folder, for experiments (``latency_model.Brake``).
 
 From the outside in, the backend is wrapped in BranchStore (reads inherited objects), RetryingStore (concurrency limit,
