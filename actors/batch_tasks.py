@@ -21,10 +21,10 @@ from raylog.actors.nice_task import run_nicely
 from raylog.actors.ray_start import start_ray
 from raylog.actors.settings import TASK_OPTIONS, TASK_VARIABLE, prepare_environment, restrict_access
 from raylog.export.copier import CopyJob, Ends, StoreCopier
-from raylog.model import system
-from raylog.model.clock import Clock, SystemClock, system_random
 from raylog.model.errors import InvalidError, RetryError
-from raylog.model.unexpected import report
+from raylog.model.runtime import system
+from raylog.model.runtime.clock import Clock, SystemClock, system_random
+from raylog.model.runtime.unexpected import report
 from raylog.storage.stores.store_url import open_store
 
 Work = Callable[[Any], Coroutine[Any, Any, Any]]

@@ -19,10 +19,10 @@ from raylog.actors.asking import submit_task, task_result
 from raylog.actors.role import set_up_role
 from raylog.actors.this_node import this_node
 from raylog.leader.maintenance.compactor import CompactionJob, StoreCompactor
-from raylog.model import system
 from raylog.model.config import ClusterConfig
 from raylog.model.ids import LeaderId
 from raylog.model.limits import MIB
+from raylog.model.runtime import system
 from raylog.storage.slot_events import Clean, Swap
 
 # Relative, because this file is also installed as ``actors.*`` for upgrades from 0.1 (docs/decisions/0001).

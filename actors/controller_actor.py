@@ -24,7 +24,7 @@ from raylog.model.admin import CALLS
 from raylog.model.config import ClusterConfig
 from raylog.model.errors import RaylogError, RefusedDeploymentError, RetryError
 from raylog.model.features import METADATA_VERSION
-from raylog.model.logs import fields
+from raylog.model.runtime.logs import fields
 from raylog.protocol.handshake import NO_SECRET
 
 # Relative, because this file is also installed as ``actors.*`` for upgrades from 0.1 (docs/decisions/0001).

@@ -21,9 +21,9 @@ from raylog.actors.calls import Outcome, no_method
 from raylog.actors.settings import CONTROLLER_NAME, GATEWAY_PREFIX, LEADER_PREFIX, NAMESPACE
 from raylog.actors.this_node import name_of
 from raylog.model.admin import CALLS, TimeoutPolicy
-from raylog.model.clock import Clock
 from raylog.model.errors import InvalidError, RetryError
 from raylog.model.features import METADATA_VERSION, METADATA_VERSION_MIN, RoleVersion
+from raylog.model.runtime.clock import Clock
 
 _VERSIONS_S_MAX: Final = 5.0
 _ATTRIBUTE: Final = "metadata_version"

@@ -12,12 +12,12 @@ from typing import Any, Final
 from raylog.actors import ray_internals
 from raylog.actors.lasting_errors import forget_errors, last_reason, raise_reported_error
 from raylog.actors.settings import CONTROLLER_NAME
-from raylog.model.clock import Clock, SystemClock, block, system_random
 from raylog.model.config import ClusterConfig, HostPort
 from raylog.model.errors import RetryError
-from raylog.model.listener_settings import listeners_of
-from raylog.model.registry_settings import registry_address, registry_listener
+from raylog.model.runtime.clock import Clock, SystemClock, block, system_random
 from raylog.model.security import OPEN
+from raylog.model.settings.listener_settings import listeners_of
+from raylog.model.settings.registry_settings import registry_address, registry_listener
 
 _METADATA = 3
 _VERSION = 12

@@ -17,9 +17,9 @@ from raylog.actors.spares import delete_old_logs, keep_spares
 from raylog.actors.this_node import advertised_address, interface_addresses, listen_address, this_node, zone_of
 from raylog.model.config import ClusterConfig, HostPort
 from raylog.model.features import METADATA_VERSION
-from raylog.model.listener_settings import listeners_of, node_security
-from raylog.model.registry_settings import registry_listener
-from raylog.model.tasks import start_background
+from raylog.model.runtime.tasks import start_background
+from raylog.model.settings.listener_settings import listeners_of, node_security
+from raylog.model.settings.registry_settings import registry_listener
 from raylog.protocol.handshake import NO_SECRET
 from raylog.storage.stores.silence import is_responsive, report_silence
 from raylog.storage.wals.wal_class import object_wals

@@ -28,9 +28,9 @@ from raylog.actors.deployment import (
 from raylog.actors.lasting_errors import raise_reported_refusal
 from raylog.actors.ray_internals import local_head_address, print_ray_errors_to_stderr
 from raylog.actors.settings import CONTROLLER_NAME, GATEWAY_PREFIX, NAMESPACE, prepare_environment
-from raylog.model.clock import Clock, block
 from raylog.model.config import ClusterConfig, HostPort
 from raylog.model.errors import AlreadyExistsError, InvalidError, NotFoundError, RetryError
+from raylog.model.runtime.clock import Clock, block
 from raylog.model.security import CredentialAlteration
 
 if TYPE_CHECKING:

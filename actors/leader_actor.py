@@ -20,8 +20,8 @@ from raylog.actors.this_node import this_node
 from raylog.model.config import ClusterConfig
 from raylog.model.features import METADATA_VERSION
 from raylog.model.ids import LeaderId
-from raylog.model.listener_settings import node_security
-from raylog.model.tasks import start_background
+from raylog.model.runtime.tasks import start_background
+from raylog.model.settings.listener_settings import node_security
 from raylog.protocol.handshake import NO_SECRET
 
 if TYPE_CHECKING:

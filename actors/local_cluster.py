@@ -31,14 +31,14 @@ from raylog.actors.nice_task import begin_in_thread
 from raylog.actors.ray_start import check_processes, end_processes, start_ray
 from raylog.actors.settings import prepare_environment, restrict_access
 from raylog.actors.this_node import NODE_LABEL
-from raylog.model import system
-from raylog.model.clock import Clock, block
 from raylog.model.config import ClusterConfig, HostPort
 from raylog.model.errors import InvalidError, RetryError
-from raylog.model.listener_keys import LISTENERS
-from raylog.model.listener_settings import bind_addresses
-from raylog.model.registry_settings import registry_address
+from raylog.model.runtime import system
+from raylog.model.runtime.clock import Clock, block
 from raylog.model.security import CredentialAlteration
+from raylog.model.settings.listener_keys import LISTENERS
+from raylog.model.settings.listener_settings import bind_addresses
+from raylog.model.settings.registry_settings import registry_address
 from raylog.storage.stores.store_url import local_folder
 
 T = TypeVar("T")

@@ -22,10 +22,10 @@ from typing import Any, TypeVar
 import uvloop
 
 from raylog.actors.lasting_errors import LastingError, report_error
-from raylog.model.clock import SystemClock
 from raylog.model.errors import FencedError
-from raylog.model.logs import fields
-from raylog.model.unexpected import reporting
+from raylog.model.runtime.clock import SystemClock
+from raylog.model.runtime.logs import fields
+from raylog.model.runtime.unexpected import reporting
 
 EXIT_ORPHANED = 72
 POLL_INTERVAL_S = 1.0

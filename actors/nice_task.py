@@ -9,9 +9,9 @@ from contextlib import aclosing
 from queue import SimpleQueue
 from typing import Any, TypeVar
 
-from raylog.model import system
 from raylog.model.errors import RaylogError
-from raylog.model.unexpected import reporting
+from raylog.model.runtime import system
+from raylog.model.runtime.unexpected import reporting
 
 # Relative, because this file is also installed as ``actors.*`` for upgrades from 0.1 (docs/decisions/0001).
 from .calls import Outcome

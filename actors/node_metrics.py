@@ -14,10 +14,10 @@ from typing import TYPE_CHECKING, Final
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 
 from raylog import __version__
-from raylog.model.clock import Clock
 from raylog.model.config import HostPort
-from raylog.model.logs import RoleLogger, fields
-from raylog.model.unexpected import CLASSES_MAX, COUNT_METRIC, OTHER, TIME_METRIC, exception_counts
+from raylog.model.runtime.clock import Clock
+from raylog.model.runtime.logs import RoleLogger, fields
+from raylog.model.runtime.unexpected import CLASSES_MAX, COUNT_METRIC, OTHER, TIME_METRIC, exception_counts
 from raylog.storage.wals.wal_class import parse_wal_class
 
 if TYPE_CHECKING:
@@ -130,7 +130,7 @@ async def serve_metrics(
     from prometheus_client.multiprocess import MultiProcessCollector
 
     from raylog.actors.node_http import start_server
-    from raylog.model.buffered_metrics import GaugeFiles
+    from raylog.model.runtime.buffered_metrics import GaugeFiles
 
     registry = CollectorRegistry()
     MultiProcessCollector(registry, path=str(folder))

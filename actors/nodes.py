@@ -26,12 +26,12 @@ from raylog.actors.this_node import (
     zone_of,
 )
 from raylog.controller.placement.node import Node
-from raylog.model.clock import Clock, SystemClock
 from raylog.model.config import ClusterConfig, HostPort
 from raylog.model.errors import RetryError
-from raylog.model.listeners import WILDCARDS
-from raylog.model.logs import RoleLogger, fields
-from raylog.model.tasks import gather, start_background
+from raylog.model.runtime.clock import Clock, SystemClock
+from raylog.model.runtime.logs import RoleLogger, fields
+from raylog.model.runtime.tasks import gather, start_background
+from raylog.model.settings.listeners import WILDCARDS
 from raylog.protocol.knock import accepts, is_responsive
 from raylog.storage.wals.wal_class import parse_wal_class
 

@@ -22,8 +22,8 @@ import psutil
 import yaml
 
 from raylog.actors import ray_internals
-from raylog.model import system
-from raylog.model.clock import SystemClock, block
+from raylog.model.runtime import system
+from raylog.model.runtime.clock import SystemClock, block
 
 _HEAD: Final = "--head"
 _OPTION: Final = "--autoscaling-config"

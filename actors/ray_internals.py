@@ -17,7 +17,7 @@ from typing import Any, Final
 
 import psutil
 
-from raylog.model.clock import SystemClock, block
+from raylog.model.runtime.clock import SystemClock, block
 
 _AGENT_PORTS: Final = (
     "metrics_agent_port",

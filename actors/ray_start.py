@@ -16,9 +16,9 @@ from raylog.actors import ray_internals
 from raylog.actors.deployment import POLL_S, READY_TIMEOUT_S, first_line
 from raylog.actors.ray_down import end_workers_after_head
 from raylog.actors.settings import CLOSE_S_MAX, NAMESPACE, prepare_environment
-from raylog.model import system
-from raylog.model.clock import block
 from raylog.model.errors import RetryError
+from raylog.model.runtime import system
+from raylog.model.runtime.clock import block
 
 _OBJECT_STORE_BYTES = 80 << 20  # Ray's minimum is 75 MiB, and Raylog does not use it
 

@@ -14,9 +14,9 @@ from pathlib import Path
 from typing import Final
 
 from raylog.actors.role import RoleSetup, set_up_role
-from raylog.model import system
-from raylog.model.logs import fields
-from raylog.model.registry_settings import registry_address, registry_listener
+from raylog.model.runtime import system
+from raylog.model.runtime.logs import fields
+from raylog.model.settings.registry_settings import registry_address, registry_listener
 
 _POLL_S: Final = 0.5
 _START_INTERVAL_S_MIN: Final = 5.0

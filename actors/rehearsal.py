@@ -26,12 +26,12 @@ from raylog.gateway.leaders.peers import LeaderPeers
 from raylog.leader.handlers import served_apis
 from raylog.leader.leader import Leader
 from raylog.model.admin import Assignment, LeaderAssignments
-from raylog.model.clock import Clock, SystemClock, system_random
 from raylog.model.errors import FencedError
 from raylog.model.ids import LeaderId, TopicId, TopicPartition
 from raylog.model.limits import Limits
-from raylog.model.logs import role_logger
 from raylog.model.routing import LeaderEndpoint
+from raylog.model.runtime.clock import Clock, SystemClock, system_random
+from raylog.model.runtime.logs import role_logger
 from raylog.protocol.frame_memory import GREETING, SIZE_BYTES
 from raylog.protocol.messages import request_types
 from raylog.protocol.records import Record, encode_batch

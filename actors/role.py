@@ -15,12 +15,12 @@ from typing import TYPE_CHECKING
 import psutil
 
 from raylog.actors.settings import SOCKETS_FOLDER
-from raylog.model import system
-from raylog.model.clock import Clock, Random, SystemClock, system_random
 from raylog.model.config import ClusterConfig
 from raylog.model.errors import InvalidError
-from raylog.model.logs import RoleLogger, fields, open_log, role_logger
-from raylog.model.unexpected import watch_exceptions
+from raylog.model.runtime import system
+from raylog.model.runtime.clock import Clock, Random, SystemClock, system_random
+from raylog.model.runtime.logs import RoleLogger, fields, open_log, role_logger
+from raylog.model.runtime.unexpected import watch_exceptions
 
 if TYPE_CHECKING:
     from prometheus_client import CollectorRegistry

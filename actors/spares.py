@@ -25,10 +25,10 @@ import ray
 from raylog.actors import ray_internals
 from raylog.actors.settings import PRELOAD_VARIABLE, WARM_MODULES
 from raylog.actors.this_node import own_row
-from raylog.model import system
-from raylog.model.clock import Clock
 from raylog.model.errors import RetryError
-from raylog.model.logs import RoleLogger, fields
+from raylog.model.runtime import system
+from raylog.model.runtime.clock import Clock
+from raylog.model.runtime.logs import RoleLogger, fields
 
 SPARE_TITLE = "raylog::spare"
 """A spare worker's process title, from the end of its warm-up until Ray assigns it work."""

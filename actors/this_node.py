@@ -6,7 +6,7 @@ All labels are optional:
 - ``raylog.io/zone``: the node's zone, which is also its broker's rack. Defaults to ``ray.io/availability-zone``.
 - ``raylog.io/host`` and ``raylog.io/port``: the address advertised to clients. Defaults to the node's address and the
   port of the first listener. If the label changes that port, the other listeners' ports shift by the same amount
-  (``raylog.model.listeners``).
+  (``raylog.model.settings.listeners``).
 """
 
 import socket
@@ -17,8 +17,8 @@ from typing import Any
 
 from raylog.actors import ray_internals
 from raylog.model.config import ClusterConfig, HostPort
-from raylog.model.listener_settings import bind_addresses
-from raylog.model.listeners import WILDCARDS
+from raylog.model.settings.listener_settings import bind_addresses
+from raylog.model.settings.listeners import WILDCARDS
 
 NODE_LABEL = "raylog.io/node"
 RAY_ZONE_LABEL = "ray.io/availability-zone"

@@ -15,7 +15,7 @@ from raylog.actors import ray_internals
 from raylog.actors.loop_thread import end_with_parent, freeze_heap
 from raylog.actors.settings import TASK_VARIABLE
 from raylog.actors.spares import SPARE_TITLE
-from raylog.model.logs import role_logger
+from raylog.model.runtime.logs import role_logger
 
 _LEADER_MODULES = (
     "prometheus_client.multiprocess",

@@ -15,9 +15,9 @@ from typing import Final
 
 from bench.described_log import replay
 from raylog.leader_log.checkpoint_format import encode_checkpoint
-from raylog.model.clock import SystemClock, system_random
 from raylog.model.ids import LeaderEpoch, LeaderId
 from raylog.model.limits import CompactionLimits, IndexLimits
+from raylog.model.runtime.clock import SystemClock, system_random
 from raylog.partition.offset_index import COLUMN_TYPES, SEGMENT, IndexSnapshot
 from raylog.partition.outcomes import AbortedTransaction
 from raylog.partition.sealing import SegmentDraft, TreeWriter

@@ -29,7 +29,7 @@ from rich.table import Table
 from bench.raw import read_response
 from bench.report import number, show
 from raylog.actors.loop_thread import freeze_heap
-from raylog.model.clock import SystemClock
+from raylog.model.runtime.clock import SystemClock
 from raylog.protocol.messages import request_types
 from raylog.protocol.records import Record, encode_batch
 from raylog.protocol.values import ms

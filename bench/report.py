@@ -16,7 +16,7 @@ from rich.table import Table
 
 from bench.runs import Results
 from raylog.lab.measure import describe_machine
-from raylog.model.clock import SystemClock
+from raylog.model.runtime.clock import SystemClock
 
 _ROOT = Path(__file__).parent.parent
 PAGES = (

@@ -30,10 +30,10 @@ from prometheus_client import CollectorRegistry
 from bench import frame
 from raylog.deletion.collector import collect_garbage
 from raylog.leader_log.row_location import object_key
-from raylog.model.clock import SystemClock
 from raylog.model.ids import LeaderId
 from raylog.model.limits import KIB, MIB, CompactionLimits, GatewayLimits, LeaderLimits, Limits
-from raylog.model.logs import role_logger
+from raylog.model.runtime.clock import SystemClock
+from raylog.model.runtime.logs import role_logger
 from raylog.partition.offset_index import SEGMENT, IndexEntry
 from raylog.partition.outcomes import Appended
 from raylog.protocol.batch import headers

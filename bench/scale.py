@@ -29,10 +29,10 @@ from raylog.controller.balance.planner import plan
 from raylog.controller.metadata.metadata_log import open_metadata_log
 from raylog.controller.metadata.records import encode_records
 from raylog.controller.routes import RouteMaker
-from raylog.model.clock import SystemClock
 from raylog.model.ids import LeaderId, LogEpoch
 from raylog.model.limits import LogLimits
-from raylog.model.logs import role_logger
+from raylog.model.runtime.clock import SystemClock
+from raylog.model.runtime.logs import role_logger
 from raylog.storage.stores.memory_store import MemoryStore
 
 T = TypeVar("T")

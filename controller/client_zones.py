@@ -28,8 +28,8 @@ from raylog.model.client_zones import (
     ZoneQuery,
     ZoneResponse,
 )
-from raylog.model.clock import Clock
 from raylog.model.limits import stretch
+from raylog.model.runtime.clock import Clock
 
 _RENEWALS_MISSED_MAX: Final = 3
 _IDLE_S_MAX: Final = 30 * 60.0

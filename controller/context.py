@@ -7,10 +7,10 @@ from raylog.controller.metrics import ControllerMetrics
 from raylog.controller.placement.node import Node
 from raylog.controller.placement.rules import ClusterRules
 from raylog.controller.ports import Ports
-from raylog.model.broker_config import BrokerConfig
-from raylog.model.clock import Clock, Random
 from raylog.model.limits import Limits
-from raylog.model.logs import RoleLogger, role_logger
+from raylog.model.runtime.clock import Clock, Random
+from raylog.model.runtime.logs import RoleLogger, role_logger
+from raylog.model.settings.broker_config import BrokerConfig
 from raylog.storage.stores.object_store import ObjectStore
 
 

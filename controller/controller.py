@@ -51,10 +51,10 @@ from raylog.model.admin import CALLS, NewTopic, TopicResult
 from raylog.model.errors import InvalidError, RefusedDeploymentError, RetryError
 from raylog.model.features import METADATA_VERSION, RoleVersion
 from raylog.model.ids import PRODUCER_ID_MIN, LeaderId, TopicPartition
-from raylog.model.logs import fields
 from raylog.model.routing import GroupsTopic
+from raylog.model.runtime.logs import fields
+from raylog.model.runtime.tasks import wait_for_cancelled
 from raylog.model.security import unverified_claims
-from raylog.model.tasks import wait_for_cancelled
 
 _NOT_SERVING = "The controller is not serving; retry once its replacement has started."
 

@@ -5,8 +5,8 @@ from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from typing import Final, Generic, TypeVar
 
-from raylog.model.clock import Clock
 from raylog.model.limits import stretch
+from raylog.model.runtime.clock import Clock
 
 T = TypeVar("T")
 _KEPT_REPORTS: Final = 3

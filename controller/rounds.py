@@ -13,12 +13,12 @@ from dataclasses import dataclass, field, replace
 
 from raylog.controller.metadata.state import MetadataState
 from raylog.controller.metrics import ControllerMetrics
-from raylog.model.clock import Clock
 from raylog.model.errors import CorruptError, InvalidError, NotFoundError, RaylogError, RetryError
 from raylog.model.ids import TopicId, TopicPartition
-from raylog.model.logs import RoleLogger, fields
+from raylog.model.runtime.clock import Clock
+from raylog.model.runtime.logs import RoleLogger, fields
+from raylog.model.settings.topic_config import effective, has_table
 from raylog.model.tables import TableOutcome
-from raylog.model.topic_config import effective, has_table
 
 TASKS_MAX = 4
 """The maximum number of concurrent table-writing tasks."""

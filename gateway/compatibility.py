@@ -8,9 +8,9 @@ from typing import Final
 from raylog.gateway.handlers import served_apis
 from raylog.gateway.kafka_apis import KAFKA_APIS
 from raylog.gateway.registry import Api, ApiTable
-from raylog.model.broker_config_keys import BROKER_CONFIGS
-from raylog.model.config_key import ConfigKey, Effect
-from raylog.model.topic_config import TOPIC_CONFIGS
+from raylog.model.settings.broker_config_keys import BROKER_CONFIGS
+from raylog.model.settings.config_key import ConfigKey, Effect
+from raylog.model.settings.topic_config import TOPIC_CONFIGS
 
 DOCUMENT: Final = Path(__file__).resolve().parents[1] / "docs" / "compatibility.md"
 

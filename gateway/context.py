@@ -30,12 +30,12 @@ from raylog.gateway.producers.watch import ProducerWatch
 from raylog.gateway.readiness import Readiness
 from raylog.model.acls import CLUSTER_NAME, Operation, Resource
 from raylog.model.admin import ControllerClient, TopicResult
-from raylog.model.buffers import Buffer
-from raylog.model.clock import Clock
 from raylog.model.config import HostPort
-from raylog.model.listeners import Listener
 from raylog.model.routing import BrokerEndpoint, RoutingTable
+from raylog.model.runtime.buffers import Buffer
+from raylog.model.runtime.clock import Clock
 from raylog.model.schemas_topic import SCHEMAS_TOPIC
+from raylog.model.settings.listeners import Listener
 from raylog.protocol.values import i32
 from raylog.protocol.wire import RequestHead
 from raylog.storage.stores.object_store import ObjectStore

@@ -41,16 +41,16 @@ from raylog.gateway.readiness import Readiness
 from raylog.gateway.zone_cache.peers import ZonePeers
 from raylog.gateway.zone_cache.shared_cache import SharedCache
 from raylog.model.admin import ControllerClient
-from raylog.model.clock import Clock, Random
 from raylog.model.config import HostPort
 from raylog.model.errors import RetryError
 from raylog.model.limits import Limits
-from raylog.model.listeners import Listener
 from raylog.model.load import ProcessUsage, process_usage
-from raylog.model.logs import fields, role_logger
 from raylog.model.routing import BrokerEndpoint, RoutingTable
+from raylog.model.runtime.clock import Clock, Random
+from raylog.model.runtime.logs import fields, role_logger
+from raylog.model.runtime.tasks import wait_for_cancelled
 from raylog.model.security import OPEN, ListenerSecurity
-from raylog.model.tasks import wait_for_cancelled
+from raylog.model.settings.listeners import Listener
 from raylog.protocol.frame_memory import FrameMemory
 from raylog.protocol.node_listener import OtherNodes
 from raylog.protocol.sockets import bound_socket
@@ -70,7 +70,7 @@ class ClientAddress:
     listen: HostPort
     """The address of the first listener. Port 0 selects a free port."""
     advertised: HostPort
-    """The address to register (``raylog.model.listeners``). Port 0 means the port that was bound."""
+    """The address to register (``raylog.model.settings.listeners``). Port 0 means the port that was bound."""
     is_shared: bool
     """Whether all gateways of the node listen on the same port."""
     bind: Callable[..., socket.socket] = bound_socket

@@ -8,7 +8,7 @@ from typing import Final
 from kio.schema.errors import ErrorCode
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
 
-from raylog.model.buffered_metrics import BufferedHistogram
+from raylog.model.runtime.buffered_metrics import BufferedHistogram
 from raylog.protocol.wire import api_name
 
 _LATENCY_BUCKETS_S: Final = (0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30)

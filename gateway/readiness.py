@@ -19,12 +19,12 @@ from typing import Final
 from raylog.gateway.leaders.reach import is_node_reachable
 from raylog.gateway.leaders.routing import RouteFollower, RouteIndex
 from raylog.model.admin import ControllerClient
-from raylog.model.clock import Clock
 from raylog.model.config import HostPort
 from raylog.model.errors import RetryError
-from raylog.model.logs import RoleLogger
 from raylog.model.routing import LeaderEndpoint
-from raylog.model.tasks import gather
+from raylog.model.runtime.clock import Clock
+from raylog.model.runtime.logs import RoleLogger
+from raylog.model.runtime.tasks import gather
 from raylog.protocol.knock import accepts
 
 _CHECK_INTERVAL_S: Final = 1.0

@@ -31,8 +31,8 @@ from typing import Any, TypeVar
 from kio.static.protocol import Payload
 
 from raylog.gateway.context import RequestContext
-from raylog.model.buffers import Buffer
 from raylog.model.errors import RaylogError, RetryError, StaleRouteError
+from raylog.model.runtime.buffers import Buffer
 from raylog.protocol.wire import api_name
 
 

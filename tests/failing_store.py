@@ -6,10 +6,10 @@ from enum import Enum
 from random import Random
 from typing import Any
 
-from raylog.model.buffers import Buffer
-from raylog.model.clock import SystemClock
 from raylog.model.errors import RetryError
 from raylog.model.limits import StoreLimits
+from raylog.model.runtime.buffers import Buffer
+from raylog.model.runtime.clock import SystemClock
 from raylog.storage.stores.memory_store import MemoryStore
 from raylog.storage.stores.object_store import ObjectMeta
 from raylog.storage.stores.retrying_store import RetryingStore

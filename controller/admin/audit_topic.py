@@ -17,9 +17,9 @@ from raylog.controller.metadata.state import MetadataState
 from raylog.controller.placement.node_leaders import place
 from raylog.controller.placement.rules import ClusterRules
 from raylog.model.audit import AUDIT_TOPIC, BATCH_BYTES_MAX
-from raylog.model.clock import Random
-from raylog.model.config_key import UNLIMITED
-from raylog.model.topic_config import WAL
+from raylog.model.runtime.clock import Random
+from raylog.model.settings.config_key import UNLIMITED
+from raylog.model.settings.topic_config import WAL
 
 _FIXED: Final = {
     "cleanup.policy": "delete",

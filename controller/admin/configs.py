@@ -23,15 +23,15 @@ from raylog.controller.metadata.records import (
 from raylog.controller.metadata.state import MetadataState
 from raylog.controller.placement.node import can_be_placed
 from raylog.controller.placement.rules import ClusterRules
-from raylog.model import broker_config, client_metrics, group_config, topic_config
 from raylog.model.admin import ConfigAlteration, ConfigChange, TopicResult
-from raylog.model.broker_config_keys import find
-from raylog.model.config_key import DELETE, ResourceType
 from raylog.model.errors import InvalidError
 from raylog.model.ids import BALANCER_BROKER_ID, BrokerId, broker_named
 from raylog.model.links import LINK
+from raylog.model.settings import broker_config, client_metrics, group_config, topic_config
+from raylog.model.settings.broker_config_keys import find
+from raylog.model.settings.config_key import DELETE, ResourceType
+from raylog.model.settings.topic_config import WAL
 from raylog.model.standby import PRIMARY_LINK, READ_ONLY
-from raylog.model.topic_config import WAL
 
 _OPERATIONS = range(4)
 RAYLOG_PREFIX = "raylog."

@@ -13,11 +13,11 @@ from raylog.controller.context import Context
 from raylog.controller.metadata.records import RetentionDefaultsSet, TopicConfigured
 from raylog.controller.metadata.state import MetadataState
 from raylog.controller.placement.rules import ClusterRules
-from raylog.model.broker_config import in_force
 from raylog.model.errors import RetryError
 from raylog.model.features import RETENTION_DEFAULTS_SINCE
-from raylog.model.logs import fields
-from raylog.model.topic_config import TOPIC_CONFIGS, effective
+from raylog.model.runtime.logs import fields
+from raylog.model.settings.broker_config import in_force
+from raylog.model.settings.topic_config import TOPIC_CONFIGS, effective
 from raylog.storage.identity import location_of, read_identity
 
 COMPACTION_SETTINGS: Final = ("cleanup.policy", "delete.retention.ms", "min.compaction.lag.ms")

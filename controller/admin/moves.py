@@ -23,7 +23,7 @@ from raylog.controller.metadata.records import (
 from raylog.controller.metadata.state import MetadataState
 from raylog.model.admin import Move, MoveResult, Released
 from raylog.model.ids import BrokerId, LeaderId, LogEpoch, TopicPartition
-from raylog.model.topic_config import wants_dedicated_leaders
+from raylog.model.settings.topic_config import wants_dedicated_leaders
 
 
 def move_partitions(state: MetadataState, moves: Sequence[Move]) -> tuple[tuple[Record, ...], list[MoveResult]]:

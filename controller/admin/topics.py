@@ -25,16 +25,16 @@ from raylog.controller.metadata.records import (
 from raylog.controller.metadata.state import MetadataState
 from raylog.controller.placement.node_leaders import place, shown_brokers
 from raylog.controller.placement.rules import ClusterRules
-from raylog.model import topic_config
 from raylog.model.admin import NewTopic, TopicResult, TopicSelector
 from raylog.model.audit import AUDIT_PROTECTED, AUDIT_TOPIC
-from raylog.model.broker_config_keys import BROKER_CONFIGS
 from raylog.model.errors import InvalidError
 from raylog.model.ids import BrokerId, TopicId
 from raylog.model.links import LINK
 from raylog.model.routing import COORDINATED_TOPICS, REPLICAS_SHOWN_MAX, GroupsTopic, TransactionsTopic
+from raylog.model.settings import topic_config
+from raylog.model.settings.broker_config_keys import BROKER_CONFIGS
+from raylog.model.settings.topic_config import WAL, topic_name_fault
 from raylog.model.standby import PRIMARY_LINK, READ_ONLY
-from raylog.model.topic_config import WAL, topic_name_fault
 
 Replicas = tuple[BrokerId, ...]
 R = TypeVar("R")

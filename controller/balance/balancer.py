@@ -34,8 +34,8 @@ from raylog.controller.placement.node_leaders import new_leaders, surplus
 from raylog.controller.placement.rules import ClusterRules
 from raylog.model.admin import Move
 from raylog.model.ids import LeaderId, TopicPartition
-from raylog.model.logs import fields
-from raylog.model.topic_config import wants_dedicated_leaders
+from raylog.model.runtime.logs import fields
+from raylog.model.settings.topic_config import wants_dedicated_leaders
 
 _QUIET = frozenset({Verdict.BALANCED, Verdict.ONE_LEADER, Verdict.UNMEASURED})
 """Planner outcomes after which planning can be skipped until the metadata, the leaders' availability or their loads

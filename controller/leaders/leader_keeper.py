@@ -19,9 +19,9 @@ from raylog.controller.ports import LeaderSite
 from raylog.model.errors import RetryError
 from raylog.model.features import INDEX_PAGES_SINCE
 from raylog.model.ids import LeaderId
-from raylog.model.logs import fields
+from raylog.model.runtime.logs import fields
+from raylog.model.runtime.tasks import gather
 from raylog.model.standby import PRIMARY_LINK, Primary, Stage
-from raylog.model.tasks import gather
 from raylog.storage.keys import DELETIONS_PREFIX
 from raylog.storage.stores.object_store import first_object
 

@@ -9,11 +9,11 @@ from math import log2
 from statistics import median
 from typing import NamedTuple
 
-from raylog.model.clock import Clock
 from raylog.model.ids import LeaderId, LogEpoch, TopicPartition
 from raylog.model.limits import BalanceLimits
 from raylog.model.load import LoadReport
 from raylog.model.routing import LeaderEndpoint
+from raylog.model.runtime.clock import Clock
 
 _CPU_MIN = 0.2
 """The minimum CPU usage, in cores, at which a leader's speed is estimated."""

@@ -19,12 +19,12 @@ from math import inf
 from typing import NamedTuple
 
 from raylog.controller.ports import LeaderLauncher, LeaderSite
-from raylog.model.clock import Clock
 from raylog.model.errors import RetryError
 from raylog.model.ids import LeaderId
 from raylog.model.limits import stretch
-from raylog.model.logs import RoleLogger, fields
-from raylog.model.tasks import gather
+from raylog.model.runtime.clock import Clock
+from raylog.model.runtime.logs import RoleLogger, fields
+from raylog.model.runtime.tasks import gather
 
 _CHECKS_PER_TIMEOUT = 5
 _FIRST_CONTACT_PART = 0.3

@@ -39,7 +39,7 @@ from raylog.model.ids import LeaderId, LogEpoch
 from raylog.model.links import Copied, Link, LinkDeletion, LinkedGroup, Promotion, Return, When
 from raylog.model.routing import GroupsTopic
 from raylog.model.standby import PRIMARY_LINK, READ_ONLY
-from raylog.model.urls import redact
+from raylog.model.text.urls import redact
 from raylog.source import settings
 
 _NAME: Final = re.compile(r"[A-Za-z0-9._-]{1,100}")

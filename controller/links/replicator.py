@@ -14,8 +14,8 @@ from raylog.controller.metadata import records
 from raylog.controller.metadata.state import MetadataState
 from raylog.model.errors import CorruptError, RetryError
 from raylog.model.ids import TopicPartition
-from raylog.model.logs import fields
 from raylog.model.replicated import GroupOffset, Positions, ReplicatedState
+from raylog.model.runtime.logs import fields
 from raylog.storage.standby_objects import (
     put_replicated_state,
     read_replicated_state,

@@ -14,8 +14,8 @@ from raylog.controller.metadata.entities import TopicState
 from raylog.controller.metadata.state import MetadataState
 from raylog.model.ids import TopicPartition
 from raylog.model.links import Copied, Link, LinkedGroup
-from raylog.model.topic_config import effective
-from raylog.model.urls import redact
+from raylog.model.settings.topic_config import effective
+from raylog.model.text.urls import redact
 
 _CLOSE_MS: Final = 2_000
 """A replication lag up to this value clears quickly once producers are paused."""

@@ -22,8 +22,8 @@ from raylog.controller.metadata.new_ids import new_topic_id
 from raylog.controller.metadata.records import LinkConfigured
 from raylog.model.errors import InvalidError, RetryError
 from raylog.model.links import Link
-from raylog.model.logs import fields
-from raylog.model.patterns import compiled
+from raylog.model.runtime.logs import fields
+from raylog.model.text.patterns import compiled
 from raylog.source.cluster import SourceCluster
 
 _DUTY_CYCLE_MAX: Final = 0.25

@@ -20,10 +20,10 @@ from raylog.controller.metadata.state import MetadataState
 from raylog.controller.placement.rules import ClusterRules
 from raylog.model.acls import Operation
 from raylog.model.admin import NewTopic
-from raylog.model.config_key import ConfigSource, Effect
 from raylog.model.errors import InvalidError, RetryError
 from raylog.model.ids import TopicId
-from raylog.model.topic_config import TOPIC_CONFIGS, validate
+from raylog.model.settings.config_key import ConfigSource, Effect
+from raylog.model.settings.topic_config import TOPIC_CONFIGS, validate
 from raylog.protocol.kafka.configs import DescribeConfigsRequest, DescribeConfigsResource
 from raylog.protocol.kafka.transactions import ListTransactionsRequest
 from raylog.protocol.values import i8, producer_id

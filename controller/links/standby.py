@@ -30,14 +30,14 @@ from raylog.controller.metadata import records
 from raylog.controller.metadata.entities import TopicState
 from raylog.controller.metadata.state import MetadataState
 from raylog.controller.ports import PrimaryBucket
-from raylog.model.broker_config import in_force
 from raylog.model.errors import RaylogError, RetryError
 from raylog.model.features import REPLICATED_OFFSETS_SINCE
 from raylog.model.ids import TopicPartition
-from raylog.model.logs import fields
 from raylog.model.routing import GroupsTopic
+from raylog.model.runtime.logs import fields
+from raylog.model.runtime.tasks import wait_and_discard
+from raylog.model.settings.broker_config import in_force
 from raylog.model.standby import PRIMARY_LINK, OpenTransaction, Primary, Stage
-from raylog.model.tasks import wait_and_discard
 from raylog.storage.keys import FORCED_PROMOTION_KEY
 from raylog.storage.marker_store import promotion_orders
 from raylog.storage.standby_objects import delete_all_but_report, put_promotion_report, read_ended_transactions

@@ -16,7 +16,7 @@ from collections.abc import Sequence
 from itertools import pairwise
 from typing import Final
 
-from raylog.model.clock import Random
+from raylog.model.runtime.clock import Random
 
 RETURNS_MAX: Final = 3
 DEPLOYMENTS_KEPT: Final = 2 * RETURNS_MAX + 1

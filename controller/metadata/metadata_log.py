@@ -26,12 +26,12 @@ from raylog.controller.metadata.records import (
 )
 from raylog.controller.metadata.snapshot import records_of
 from raylog.controller.metadata.state import MetadataState
-from raylog.model.clock import Clock, Random
 from raylog.model.errors import RaylogError, RetryError, reading
 from raylog.model.features import METADATA_VERSION, METADATA_VERSION_MIN
 from raylog.model.ids import LeaderId
 from raylog.model.limits import LogLimits
-from raylog.model.logs import RoleLogger, fields
+from raylog.model.runtime.clock import Clock, Random
+from raylog.model.runtime.logs import RoleLogger, fields
 from raylog.storage.checkpoint import Checkpoint
 from raylog.storage.fenced_log import FencedLog
 from raylog.storage.keys import METADATA_PREFIX, checkpoint_key

@@ -3,8 +3,8 @@
 from typing import Final
 from uuid import UUID
 
-from raylog.model.clock import Random
 from raylog.model.ids import PRODUCER_ID_MIN, TopicId, uuid_text
+from raylog.model.runtime.clock import Random
 
 
 def new_topic_id(rng: Random) -> TopicId:

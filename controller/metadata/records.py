@@ -43,7 +43,7 @@ from raylog.model.ids import BrokerId, Changes, LeaderId, LogEpoch, TopicId
 from raylog.model.links import Link
 from raylog.model.routing import LeaderEndpoint
 from raylog.model.security import ScramCredential
-from raylog.model.topic_config import PRODUCE_PATH
+from raylog.model.settings.topic_config import PRODUCE_PATH
 
 T = TypeVar("T")
 _FIELDS_SINCE: Final = {"replication_factor": 6, "link": 7}

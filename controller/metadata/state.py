@@ -14,12 +14,12 @@ from raylog.controller.metadata.entities import BrokerState, LeaderState, Partit
 from raylog.controller.metadata.records import Record, like
 from raylog.model.acls import Acl
 from raylog.model.admin import Assignment, TakenFrom
-from raylog.model.broker_config_keys import is_acted_on
 from raylog.model.client_quotas import ClientQuotas, Entity
 from raylog.model.ids import BrokerId, LeaderId, TopicId, TopicPartition
 from raylog.model.links import Link
 from raylog.model.routing import BrokerEndpoint, LeaderEndpoint
 from raylog.model.security import ScramCredential
+from raylog.model.settings.broker_config_keys import is_acted_on
 
 K = TypeVar("K")
 V = TypeVar("V")

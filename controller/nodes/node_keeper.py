@@ -23,8 +23,8 @@ from raylog.controller.placement.wal_changes import changing_topics, follow_wal
 from raylog.controller.ports import NodeLauncher
 from raylog.model.errors import RetryError
 from raylog.model.ids import LeaderId
-from raylog.model.logs import fields
 from raylog.model.routing import BrokerEndpoint
+from raylog.model.runtime.logs import fields
 
 
 class NodeKeeper:

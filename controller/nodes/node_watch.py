@@ -13,8 +13,8 @@ from raylog.controller.context import Context
 from raylog.controller.leaders.leader_keeper import LeaderKeeper
 from raylog.controller.nodes.node_keeper import NodeKeeper
 from raylog.controller.ports import NodeProbe
-from raylog.model.logs import fields
-from raylog.model.tasks import gather
+from raylog.model.runtime.logs import fields
+from raylog.model.runtime.tasks import gather
 from raylog.storage.stores.silence import is_responsive
 
 _FIRST_RESPONSE_S_MAX = 10.0

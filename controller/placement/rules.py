@@ -6,10 +6,10 @@ from typing import Any
 
 from raylog.controller.metadata.state import MetadataState
 from raylog.controller.placement.node import Node
-from raylog.model.broker_config import BrokerConfig, effective, in_force, validate
 from raylog.model.errors import InvalidError
 from raylog.model.ids import LeaderId
 from raylog.model.limits import ControllerLimits
+from raylog.model.settings.broker_config import BrokerConfig, effective, in_force, validate
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -15,7 +15,7 @@ from raylog.controller.placement.node import can_be_placed, waits_for_a_node
 from raylog.controller.placement.node_leaders import place, pool, shared_leaders
 from raylog.controller.placement.rules import ClusterRules
 from raylog.model.ids import LeaderId
-from raylog.model.topic_config import wants_dedicated_leaders
+from raylog.model.settings.topic_config import wants_dedicated_leaders
 
 
 def changing_topics(state: MetadataState) -> list[TopicState]:

@@ -37,7 +37,7 @@ from raylog.controller.scaling.sizer import (
 )
 from raylog.model.errors import RetryError
 from raylog.model.ids import LeaderId
-from raylog.model.logs import fields
+from raylog.model.runtime.logs import fields
 
 _NEWER = (Stays.ONLY_IN_ZONE, Stays.KEPT)
 """Reasons reported under a separate key, because Raylog 0.1's commands fail on reasons that they do not know."""

@@ -24,7 +24,7 @@ from raylog.gateway.handlers.common.reports import REPORTS
 from raylog.gateway.handlers.offsets import with_errors
 from raylog.gateway.registry import Api
 from raylog.model.acls import Operation, Resource
-from raylog.model.config_key import ResourceType
+from raylog.model.settings.config_key import ResourceType
 from raylog.protocol.kafka import response_class
 from raylog.protocol.kafka.groups import FindCoordinatorRequest
 from raylog.protocol.kafka.offsets import OffsetFetchRequest, OffsetFetchResponse, OffsetFetchResponseTopics

@@ -13,8 +13,8 @@ from raylog.gateway.audit.records import Fields, Target
 from raylog.gateway.audit.settings import config_target, public_value
 from raylog.gateway.context import RequestContext
 from raylog.model.acls import CLUSTER_NAME, Operation, Pattern, Permission, Resource
-from raylog.model.config_key import ResourceType
 from raylog.model.security import SCRAM_MECHANISMS
+from raylog.model.settings.config_key import ResourceType
 
 Changes = Iterator[tuple[Hashable, Target]]
 """The resources that a request changes, each with the key that identifies its entry in the response."""

@@ -23,10 +23,10 @@ from raylog.gateway.leaders.leaders import Leaders
 from raylog.gateway.metrics import GatewayMetrics
 from raylog.model.acls import CLUSTER_NAME, USER_PREFIX, Resource
 from raylog.model.admin import TopicResult
-from raylog.model.clock import Clock, Random
 from raylog.model.errors import RetryError
 from raylog.model.limits import GatewayLimits
-from raylog.model.logs import LineLimit, RoleLogger, fields
+from raylog.model.runtime.clock import Clock, Random
+from raylog.model.runtime.logs import LineLimit, RoleLogger, fields
 from raylog.protocol.records import Record
 from raylog.protocol.wire import api_name
 

@@ -11,12 +11,13 @@ from typing import Any, Final
 
 from raylog.gateway.audit.records import Fields, Target
 from raylog.gateway.handlers.common.reports import COMMANDS
-from raylog.model import admin, broker_config_keys
-from raylog.model.client_metrics import CLIENT_METRICS
-from raylog.model.config_key import SET, ConfigKey, ResourceType
-from raylog.model.group_config import GROUP_CONFIGS
+from raylog.model import admin
 from raylog.model.links import LINK_RESOURCE
-from raylog.model.topic_config import TOPIC_CONFIGS
+from raylog.model.settings import broker_config_keys
+from raylog.model.settings.client_metrics import CLIENT_METRICS
+from raylog.model.settings.config_key import SET, ConfigKey, ResourceType
+from raylog.model.settings.group_config import GROUP_CONFIGS
+from raylog.model.settings.topic_config import TOPIC_CONFIGS
 
 REDACTED: Final = "[redacted]"
 RESOURCE_NAMES: Final[Mapping[int, str]] = {

@@ -18,9 +18,9 @@ from raylog.gateway.audit.shares import Shares, Source
 from raylog.gateway.leaders.router import Router
 from raylog.gateway.metrics import GatewayMetrics
 from raylog.model.audit import AUDIT_TOPIC, BATCH_BYTES_MAX
-from raylog.model.clock import Clock
 from raylog.model.errors import RetryError, StaleRouteError
-from raylog.model.logs import LineLimit, RoleLogger, fields
+from raylog.model.runtime.clock import Clock
+from raylog.model.runtime.logs import LineLimit, RoleLogger, fields
 from raylog.protocol import values
 from raylog.protocol.error_codes import error_codes
 from raylog.protocol.kafka.records import PartitionProduceData, ProduceRequest, TopicProduceData

@@ -15,8 +15,8 @@ from raylog.gateway.authentication.mechanisms import (
     plain_exchange,
     scram_exchange,
 )
-from raylog.model.clock import Clock
-from raylog.model.logs import RoleLogger
+from raylog.model.runtime.clock import Clock
+from raylog.model.runtime.logs import RoleLogger
 from raylog.model.security import SCRAM_MECHANISMS, ListenerSecurity
 
 

@@ -27,8 +27,8 @@ from typing import Any, Final
 from kio.schema.errors import ErrorCode
 from kio.schema.sasl_authenticate.v0.request import SaslAuthenticateRequest
 
-from raylog.model.buffers import Buffer
 from raylog.model.errors import InvalidError
+from raylog.model.runtime.buffers import Buffer
 from raylog.model.security import (
     SCRAM_DIGESTS,
     SCRAM_MECHANISMS,

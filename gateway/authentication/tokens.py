@@ -28,10 +28,10 @@ from joserfc.jwk import ECKey, OKPKey, RSAKey
 from joserfc.jwt import JWTClaimsRegistry
 
 from raylog.gateway.authentication.mechanisms import Exchange, Step, sasl_name
-from raylog.model.backoff import doubled
-from raylog.model.clock import Clock
 from raylog.model.errors import InvalidError, RetryError
-from raylog.model.logs import RoleLogger, fields
+from raylog.model.runtime.backoff import doubled
+from raylog.model.runtime.clock import Clock
+from raylog.model.runtime.logs import RoleLogger, fields
 from raylog.model.security import TokenRules
 
 _REFRESH_GAP_S_MIN: Final = 5.0

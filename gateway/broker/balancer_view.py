@@ -11,11 +11,11 @@ from typing import Final
 
 from raylog.gateway.broker.producer_view import MetadataClient, librdkafka_release, virtual_id
 from raylog.gateway.leaders.routing import BALANCER_BROKER, RouteIndex
-from raylog.model.client_id import named_zone
 from raylog.model.config import HostPort
 from raylog.model.ids import BALANCER_BROKER_ID, BROKER_ID_NONE, BrokerId, own_broker_id
-from raylog.model.listeners import Listener
 from raylog.model.routing import BrokerEndpoint
+from raylog.model.settings.client_id import named_zone
+from raylog.model.settings.listeners import Listener
 
 _SPARE_IDS_SINCE: Final = (2, 16)
 """The first librdkafka that needs spare ids. Releases before 2.14.2 would list each group once per id."""

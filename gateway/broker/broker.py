@@ -13,13 +13,13 @@ from raylog.gateway.broker.cluster_view import MetadataCache
 from raylog.gateway.broker.telemetry import ClientMeasures, Telemetry
 from raylog.gateway.metrics import GatewayMetrics
 from raylog.model.admin import ControllerClient
-from raylog.model.clock import Clock, Random
 from raylog.model.errors import RetryError
 from raylog.model.ids import ProducerId
 from raylog.model.limits import BalanceLimits, GatewayLimits, stretch
-from raylog.model.listeners import Listener
 from raylog.model.load import CpuRate, ProcessUsage
 from raylog.model.routing import BrokerEndpoint
+from raylog.model.runtime.clock import Clock, Random
+from raylog.model.settings.listeners import Listener
 
 BLOCK_SIZE: Final = 1000
 _RETRY_S: Final = 1.0

@@ -17,12 +17,12 @@ from typing import Final
 
 from raylog.gateway.leaders.routing import RouteFollower
 from raylog.model.admin import ControllerClient
-from raylog.model.clock import Clock
 from raylog.model.config import HostPort
 from raylog.model.errors import RetryError
 from raylog.model.limits import stretch
-from raylog.model.logs import RoleLogger, fields
-from raylog.model.tasks import gather
+from raylog.model.runtime.clock import Clock
+from raylog.model.runtime.logs import RoleLogger, fields
+from raylog.model.runtime.tasks import gather
 from raylog.protocol.knock import is_serving
 
 _INTERVAL_S: Final = 1.0

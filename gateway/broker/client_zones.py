@@ -19,12 +19,12 @@ from typing import Final, NamedTuple
 
 from raylog.gateway.leaders.routing import RouteFollower
 from raylog.model.admin import ControllerClient
-from raylog.model.client_id import named_zone
 from raylog.model.client_zones import NETWORKS_RENEWAL_S, Evidence
-from raylog.model.clock import Clock
 from raylog.model.errors import RetryError
-from raylog.model.hosts import is_loopback, java_host
 from raylog.model.limits import stretch
+from raylog.model.runtime.clock import Clock
+from raylog.model.settings.client_id import named_zone
+from raylog.model.text.hosts import is_loopback, java_host
 
 _WAIT_S_MAX: Final = 0.5
 _CALL_GAP_S: Final = 0.01

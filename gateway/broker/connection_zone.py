@@ -13,9 +13,9 @@ from uuid import UUID
 from raylog.gateway.broker.client_zones import ClientZones, Location
 from raylog.gateway.leaders.leaders import Leaders
 from raylog.model.client_zones import RACK_RENEWAL_S, Evidence
-from raylog.model.clock import Clock
 from raylog.model.crossings import Cause
-from raylog.model.hosts import is_loopback
+from raylog.model.runtime.clock import Clock
+from raylog.model.text.hosts import is_loopback
 
 _FIRST_REDIRECT_S: Final = 1.0
 """A connection's first redirect lasts this long, because kafka-python fetches again before its metadata has arrived."""

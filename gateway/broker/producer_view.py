@@ -35,9 +35,9 @@ from math import lcm
 from typing import Final, Protocol
 
 from raylog.gateway.leaders.routing import RouteIndex
-from raylog.model.client_id import LIBRDKAFKA_PARTITIONS_PER_ID, requested_brokers
 from raylog.model.ids import BROKER_ID_NONE, VIRTUAL_ID_STEP, BrokerId
 from raylog.model.routing import BrokerEndpoint, TopicRoute
+from raylog.model.settings.client_id import LIBRDKAFKA_PARTITIONS_PER_ID, requested_brokers
 from raylog.protocol.kafka.topics import MetadataRequest, MetadataResponsePartition
 from raylog.protocol.values import broker_id, broker_ids
 

@@ -21,10 +21,10 @@ from crc32c import crc32c
 from kio.schema.errors import ErrorCode
 
 from raylog.gateway.metrics import GatewayMetrics
-from raylog.model.buffers import Buffer
-from raylog.model.client_metrics import CLIENT_METRICS, Subscription, requested
-from raylog.model.clock import Random
 from raylog.model.errors import CorruptError
+from raylog.model.runtime.buffers import Buffer
+from raylog.model.runtime.clock import Random
+from raylog.model.settings.client_metrics import CLIENT_METRICS, Subscription, requested
 from raylog.protocol.compression import CODEC_NAMES, decompress
 
 _NAME_CHARS_MAX: Final = 200

@@ -6,8 +6,8 @@ from typing import Final
 from kio.schema.errors import ErrorCode
 
 from raylog.gateway.registry import Api
-from raylog.model.clock import Clock
-from raylog.model.logs import LineLimit, RoleLogger, fields
+from raylog.model.runtime.clock import Clock
+from raylog.model.runtime.logs import LineLimit, RoleLogger, fields
 from raylog.protocol.wire import RequestHead
 
 _ERROR_LINES: Final = 100

@@ -42,17 +42,17 @@ from raylog.gateway.metrics import GatewayMetrics
 from raylog.gateway.producers.pipeline import Pipeline
 from raylog.gateway.producers.sender import ProduceSender
 from raylog.gateway.registry import Api, ApiTable, CloseConnection, Response
-from raylog.model.buffers import Buffer
 from raylog.model.client_quotas import FETCHED_BYTES, PRODUCED_BYTES
 from raylog.model.client_zones import Evidence
 from raylog.model.config import HostPort
 from raylog.model.errors import InvalidError, RetryError, StaleRouteError
 from raylog.model.features import GROUPS_SINCE
-from raylog.model.hosts import java_host
-from raylog.model.listeners import Listener
+from raylog.model.runtime.buffers import Buffer
+from raylog.model.runtime.tasks import discard_error
 from raylog.model.schemas_topic import REGISTRY_USER
 from raylog.model.security import ANONYMOUS, principal_mapping
-from raylog.model.tasks import discard_error
+from raylog.model.settings.listeners import Listener
+from raylog.model.text.hosts import java_host
 from raylog.protocol.fetch_codec import FETCH_KEY
 from raylog.protocol.frame_memory import SIZE_BYTES
 from raylog.protocol.framing import FrameProtocol

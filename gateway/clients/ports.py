@@ -7,8 +7,8 @@ from typing import Final
 
 from raylog.model.config import HostPort
 from raylog.model.errors import InvalidError
-from raylog.model.listeners import Listener
 from raylog.model.routing import BrokerEndpoint
+from raylog.model.settings.listeners import Listener
 
 _FREE_PORT_RETRIES: Final = 20
 

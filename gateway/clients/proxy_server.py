@@ -18,9 +18,9 @@ from typing import Final
 from raylog.gateway.clients.proxy_header import client_address, missing_bytes
 from raylog.model.config import HostPort
 from raylog.model.errors import InvalidError
-from raylog.model.hosts import java_host
 from raylog.model.limits import GatewayLimits
-from raylog.model.tasks import start_background, wait_and_discard
+from raylog.model.runtime.tasks import start_background, wait_and_discard
+from raylog.model.text.hosts import java_host
 
 _ACCEPT_PAUSE_S: Final = 1.0
 """The pause after ``accept`` fails, usually for lack of file descriptors. Retrying immediately would spin."""

@@ -19,8 +19,8 @@ from typing import Final
 
 from raylog.gateway.leaders.routing import RouteFollower
 from raylog.model.client_quotas import FETCHED_BYTES, Subject
-from raylog.model.clock import Clock
-from raylog.model.logs import RoleLogger, fields
+from raylog.model.runtime.clock import Clock
+from raylog.model.runtime.logs import RoleLogger, fields
 
 _ACCOUNTS_MIN: Final = 1000
 """Paid-off accounts are pruned only when there are more accounts than this."""

@@ -8,9 +8,9 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from raylog.model.listeners import Listener
 from raylog.model.schemas_topic import LOGIN_SOCKET, REGISTRY_SOCKET
 from raylog.model.security import ListenerSecurity
+from raylog.model.settings.listeners import Listener
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -19,8 +19,8 @@ from raylog.gateway.readiness import ReadyState
 from raylog.gateway.registry import ApiTable, Response
 from raylog.model.config import HostPort
 from raylog.model.errors import InvalidError
-from raylog.model.listeners import Listener
-from raylog.model.logs import RoleLogger, fields
+from raylog.model.runtime.logs import RoleLogger, fields
+from raylog.model.settings.listeners import Listener
 
 _BACKLOG: Final = 1024
 _SWEEP_S: Final = 5.0

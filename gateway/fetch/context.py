@@ -15,12 +15,12 @@ from raylog.gateway.leaders.router import Router
 from raylog.gateway.leaders.routing import RouteIndex
 from raylog.gateway.leaders.zone_traffic import node_zone
 from raylog.gateway.zone_cache.peers import ZonePeers
-from raylog.model.buffers import Buffer
-from raylog.model.clock import Clock, Random
 from raylog.model.ids import LeaderId
 from raylog.model.limits import GatewayLimits
-from raylog.model.logs import RoleLogger
-from raylog.model.zone_prices import zone_prices
+from raylog.model.runtime.buffers import Buffer
+from raylog.model.runtime.clock import Clock, Random
+from raylog.model.runtime.logs import RoleLogger
+from raylog.model.settings.zone_prices import zone_prices
 from raylog.protocol.wire import RequestHead
 from raylog.storage.block_cache import BlockCache
 

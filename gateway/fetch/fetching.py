@@ -39,14 +39,14 @@ from raylog.gateway.fetch.context import FetchContext
 from raylog.gateway.fetch.standing_polls import WAIT_MS_MIN, Asked, Poll
 from raylog.gateway.leaders.leader_channel import Lane
 from raylog.gateway.leaders.router import ask_together, unanswered_code
-from raylog.model.buffers import Buffer
 from raylog.model.crossings import Cause
 from raylog.model.errors import CorruptError, RetryError, StaleRouteError
 from raylog.model.features import ZONE_PATHS_SINCE
 from raylog.model.ids import LeaderId
-from raylog.model.logs import fields
 from raylog.model.routing import TopicRoute
-from raylog.model.tasks import discard_result
+from raylog.model.runtime.buffers import Buffer
+from raylog.model.runtime.logs import fields
+from raylog.model.runtime.tasks import discard_result
 from raylog.protocol.batch import headers
 from raylog.protocol.far_fetch import FAR_FETCH_IDS, FarFetch
 from raylog.protocol.fetch_codec import PartitionKey, PartitionResult, TopicKey, fetch_codec

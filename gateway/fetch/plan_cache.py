@@ -31,8 +31,8 @@ from raylog.gateway.fetch.answers import (
     response_bytes,
     topic_key,
 )
-from raylog.model.clock import Clock
 from raylog.model.ids import LeaderId
+from raylog.model.runtime.clock import Clock
 from raylog.protocol.far_fetch import is_tail_key
 from raylog.protocol.fetch_codec import PartitionResult, TopicKey
 from raylog.protocol.kafka.records import (

@@ -35,9 +35,9 @@ from raylog.gateway.fetch.answers import (
 )
 from raylog.gateway.fetch.context import FetchContext
 from raylog.gateway.fetch.fetching import ask, failed_partition, leader_of, unreadable
-from raylog.model.buffers import Buffer
 from raylog.model.errors import CorruptError, NotFoundError, RetryError
-from raylog.model.tasks import discard_result, gather
+from raylog.model.runtime.buffers import Buffer
+from raylog.model.runtime.tasks import discard_result, gather
 from raylog.protocol.batch import HEADER_BYTES, BatchHeader, headers, read_bare_header
 from raylog.protocol.far_fetch import is_tail_key
 from raylog.protocol.fetch_codec import PartitionKey

@@ -14,9 +14,9 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from raylog.gateway.leaders.routing import RouteIndex
-from raylog.model.buffers import Buffer
 from raylog.model.errors import InvalidError
 from raylog.model.ids import LeaderId
+from raylog.model.runtime.buffers import Buffer
 from raylog.protocol.guard import are_without_tags
 from raylog.protocol.kafka.records import FetchRequest, FetchTopic
 from raylog.protocol.values import to_ms

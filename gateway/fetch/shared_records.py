@@ -18,8 +18,8 @@ from raylog.gateway.fetch.context import FetchContext
 from raylog.gateway.fetch.fetching import gather_responses, sort_by_leader
 from raylog.gateway.fetch.planned_reads import fill_in
 from raylog.gateway.fetch.share_sessions import ShareCursor
-from raylog.model.buffers import Buffer
 from raylog.model.ids import TopicPartition
+from raylog.model.runtime.buffers import Buffer
 from raylog.protocol.batch import BatchHeader, headers
 from raylog.protocol.fetch_codec import FETCH_KEY, PartitionResult
 from raylog.protocol.gather import RecordsParts

@@ -33,9 +33,9 @@ from raylog.gateway.fetch.answers import (
 )
 from raylog.gateway.fetch.plan_cache import Reader
 from raylog.gateway.leaders.budget import Budget
-from raylog.model.clock import Clock
 from raylog.model.ids import LeaderId
-from raylog.model.tasks import discard_result
+from raylog.model.runtime.clock import Clock
+from raylog.model.runtime.tasks import discard_result
 from raylog.protocol.fetch_codec import PartitionKey, PartitionResult
 from raylog.protocol.kafka.records import FetchPartition, FetchRequest
 

@@ -27,12 +27,12 @@ from raylog.gateway.leaders.leader_channel import Lane
 from raylog.gateway.leaders.leaders import Leaders
 from raylog.gateway.zone_cache.frames import Kind
 from raylog.gateway.zone_cache.peers import ZonePeers
-from raylog.model.buffers import Buffer
 from raylog.model.crossings import Cause
 from raylog.model.errors import CorruptError, NotFoundError, RetryError, StaleRouteError
 from raylog.model.ids import LeaderId, TopicId
 from raylog.model.limits import MIB
-from raylog.model.tasks import discard_result
+from raylog.model.runtime.buffers import Buffer
+from raylog.model.runtime.tasks import discard_result
 from raylog.protocol.far_fetch import FarFetch, TailKey
 from raylog.protocol.kafka.records import FetchPartition, FetchRequest, FetchResponse, FetchTopic, PartitionData
 from raylog.protocol.values import i32, i64, ms

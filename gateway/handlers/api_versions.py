@@ -24,9 +24,9 @@ from kio.schema.errors import ErrorCode
 from raylog.coordination.internal import NEWER_GROUPS
 from raylog.gateway.context import RequestContext
 from raylog.gateway.registry import Api, handles, registered_apis
-from raylog.model.buffers import Buffer
 from raylog.model.features import GROUPS_SINCE
 from raylog.model.ids import BROKER_ID_NONE, own_broker_id
+from raylog.model.runtime.buffers import Buffer
 from raylog.protocol.frame_memory import SIZE_BYTES
 from raylog.protocol.kafka.connections import (
     ApiVersion,

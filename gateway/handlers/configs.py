@@ -13,16 +13,16 @@ from raylog.gateway.context import RequestContext
 from raylog.gateway.handlers.common.reports import COMMANDS, REPORTS, Fault, report, run_command
 from raylog.gateway.handlers.common.topic_creation import wait_for_routes
 from raylog.gateway.registry import handles
-from raylog.model import broker_config, client_metrics, group_config, topic_config
 from raylog.model.admin import ConfigAlteration, ConfigChange
-from raylog.model.broker_config import of_broker
-from raylog.model.config_key import DELETE, SET, ConfigEntry, ResourceType
 from raylog.model.errors import RetryError
 from raylog.model.ids import BALANCER_BROKER_ID, broker_named
 from raylog.model.links import LINK
 from raylog.model.routing import BrokerEndpoint, RoutingTable
-from raylog.model.topic_config import topic_name_fault
-from raylog.model.urls import redact
+from raylog.model.settings import broker_config, client_metrics, group_config, topic_config
+from raylog.model.settings.broker_config import of_broker
+from raylog.model.settings.config_key import DELETE, SET, ConfigEntry, ResourceType
+from raylog.model.settings.topic_config import topic_name_fault
+from raylog.model.text.urls import redact
 from raylog.protocol.kafka.configs import (
     AlterConfigsRequest,
     AlterConfigsResourceResponse,

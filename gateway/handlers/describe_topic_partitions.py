@@ -12,7 +12,7 @@ from raylog.gateway.context import RequestContext
 from raylog.gateway.registry import CloseConnection, handles
 from raylog.model.acls import Resource
 from raylog.model.routing import TopicRoute
-from raylog.model.topic_config import topic_name_fault
+from raylog.model.settings.topic_config import topic_name_fault
 from raylog.protocol.kafka.topics import (
     Cursor,
     DescribeTopicPartitionsRequest,

@@ -43,8 +43,8 @@ from raylog.gateway.fetch.plan_cache import has_backlog
 from raylog.gateway.fetch.planned_reads import fill_from_page_cache, fill_in
 from raylog.gateway.fetch.repeated_fetch import RepeatedFetch
 from raylog.gateway.registry import handles
-from raylog.model.buffers import Buffer
 from raylog.model.errors import RetryError, StaleRouteError
+from raylog.model.runtime.buffers import Buffer
 from raylog.protocol.far_fetch import FAR_FETCH_IDS
 from raylog.protocol.kafka.records import FetchRequest, FetchResponse
 from raylog.protocol.values import i32, to_ms

@@ -26,7 +26,7 @@ from raylog.gateway.leaders.routing import RouteIndex
 from raylog.gateway.registry import handles
 from raylog.model.acls import Resource
 from raylog.model.routing import BrokerEndpoint, TopicRoute
-from raylog.model.topic_config import topic_name_fault
+from raylog.model.settings.topic_config import topic_name_fault
 from raylog.protocol.kafka.topics import (
     MetadataRequest,
     MetadataRequestTopic,

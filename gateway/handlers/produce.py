@@ -18,7 +18,7 @@ from kio.schema.errors import ErrorCode
 from raylog.gateway.context import RequestContext
 from raylog.gateway.handlers.common.produce_intake import deliver
 from raylog.gateway.registry import CloseConnection, Response, handles
-from raylog.model.buffers import Buffer
+from raylog.model.runtime.buffers import Buffer
 from raylog.protocol.error_codes import error_codes
 from raylog.protocol.kafka.records import ProduceRequest, ProduceResponse
 from raylog.protocol.refusals import refused

@@ -33,11 +33,11 @@ from raylog.gateway.fetch.shared_records import SharedRecords, Wanted, read_shar
 from raylog.gateway.handlers.common.coordinator_requests import UNANSWERED, ask, coordinator_code, notify_coordinator
 from raylog.gateway.handlers.partitions import EARLIEST, LATEST, log_offsets, place_of
 from raylog.gateway.registry import handles
-from raylog.model import group_config
 from raylog.model.acls import Operation, Resource
-from raylog.model.group_config import offset_reset
 from raylog.model.ids import TopicPartition
-from raylog.model.tasks import wait_and_discard
+from raylog.model.runtime.tasks import wait_and_discard
+from raylog.model.settings import group_config
+from raylog.model.settings.group_config import offset_reset
 from raylog.protocol.gather import RecordsParts
 from raylog.protocol.kafka.share_groups import (
     AcknowledgedLeader,

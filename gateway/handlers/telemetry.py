@@ -9,9 +9,9 @@ from raylog.gateway.broker.telemetry import Push, RequestedMetrics, TopLevelMeas
 from raylog.gateway.context import RequestContext
 from raylog.gateway.producers.watch import QUEUE_TIME
 from raylog.gateway.registry import handles
-from raylog.model.clock import yielding
 from raylog.model.errors import CorruptError
 from raylog.model.ids import uuid_text
+from raylog.model.runtime.clock import yielding
 from raylog.protocol.compression import GZIP, LZ4, SNAPPY, ZSTD
 from raylog.protocol.kafka.connections import (
     GetTelemetrySubscriptionsRequest,

@@ -14,10 +14,10 @@ from raylog.gateway.broker.balancer_view import real_replicas
 from raylog.gateway.context import RequestContext
 from raylog.gateway.handlers.common.topic_creation import LEADER_WAIT_MS_MAX, wait_for_leaders, wait_for_routes
 from raylog.gateway.registry import handles
-from raylog.model import broker_config, topic_config
 from raylog.model.admin import NewTopic, TopicResult, TopicSelector
 from raylog.model.errors import RetryError
 from raylog.model.ids import TopicId
+from raylog.model.settings import broker_config, topic_config
 from raylog.protocol.kafka.topics import (
     CreatableTopic,
     CreatableTopicConfigs,

@@ -34,9 +34,9 @@ from raylog.model.audit import AUDIT_TOPIC
 from raylog.model.errors import InvalidError, RetryError, StaleRouteError
 from raylog.model.ids import LeaderId
 from raylog.model.links import LINK
-from raylog.model.patterns import compiled
 from raylog.model.routing import GroupsTopic, TopicRoute, TransactionsTopic
-from raylog.model.tasks import gather
+from raylog.model.runtime.tasks import gather
+from raylog.model.text.patterns import compiled
 from raylog.protocol.kafka.transactions import (
     AddOffsetsToTxnRequest,
     AddOffsetsToTxnResponse,

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from raylog.model.clock import Clock
+from raylog.model.runtime.clock import Clock
 
 
 class Budget:

@@ -12,10 +12,10 @@ from dataclasses import asdict
 from typing import Final
 
 from raylog.gateway.leaders.routing import RouteFollower
-from raylog.model.clock import Clock
 from raylog.model.crossings import Cause, Crossing
 from raylog.model.errors import RetryError
 from raylog.model.limits import Limits, stretch
+from raylog.model.runtime.clock import Clock
 
 _CLIENT_ID_CHARS_MAX: Final = 200
 _WINDOWS: Final = 6

@@ -17,12 +17,12 @@ from typing import Final
 from kio.schema.offset_for_leader_epoch.v4.request import OffsetForLeaderEpochRequest
 
 from raylog.gateway.leaders.budget import Budget
-from raylog.model.buffers import Buffer
-from raylog.model.clock import Clock
 from raylog.model.errors import RetryError, StaleRouteError, UnansweredError
 from raylog.model.limits import GatewayLimits
 from raylog.model.routing import LeaderEndpoint
-from raylog.model.tasks import discard_result
+from raylog.model.runtime.buffers import Buffer
+from raylog.model.runtime.clock import Clock
+from raylog.model.runtime.tasks import discard_result
 from raylog.partition.produce_order import NO_CHAIN, Chain
 from raylog.protocol.frame_compression import CompressingProtocol, is_compressed
 from raylog.protocol.frame_memory import GREETING_ID, FrameMemory, encode_offer, hang_up

@@ -29,15 +29,15 @@ from raylog.gateway.leaders.budget import Budget
 from raylog.gateway.leaders.leader_channel import Lane, LeaderChannel, encode_ping
 from raylog.gateway.leaders.routing import RouteFollower
 from raylog.gateway.leaders.zone_traffic import Link, ZoneTraffic, node_zone
-from raylog.model.backoff import doubled
-from raylog.model.buffers import Buffer
-from raylog.model.clock import Clock, Random
 from raylog.model.errors import RetryError, StaleRouteError
 from raylog.model.ids import LeaderId
 from raylog.model.limits import GatewayLimits
-from raylog.model.logs import RoleLogger, fields
 from raylog.model.routing import LeaderEndpoint
-from raylog.model.tasks import start_background, wait_and_discard
+from raylog.model.runtime.backoff import doubled
+from raylog.model.runtime.buffers import Buffer
+from raylog.model.runtime.clock import Clock, Random
+from raylog.model.runtime.logs import RoleLogger, fields
+from raylog.model.runtime.tasks import start_background, wait_and_discard
 from raylog.protocol.frame_memory import FrameMemory
 from raylog.protocol.framing import FrameProtocol
 from raylog.protocol.internal import CHAIN_MAX, Origin

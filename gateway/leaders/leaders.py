@@ -17,10 +17,10 @@ from raylog.gateway.leaders.router import Router
 from raylog.gateway.leaders.routing import RouteFollower
 from raylog.gateway.leaders.zone_traffic import ZoneTraffic
 from raylog.model.admin import ControllerClient
-from raylog.model.clock import Clock, Random
 from raylog.model.limits import GatewayLimits
-from raylog.model.logs import RoleLogger
 from raylog.model.routing import LeaderEndpoint
+from raylog.model.runtime.clock import Clock, Random
+from raylog.model.runtime.logs import RoleLogger
 from raylog.protocol.frame_memory import FrameMemory
 from raylog.protocol.framing import FrameProtocol
 from raylog.protocol.handshake import ClusterSecret, connect

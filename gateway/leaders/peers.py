@@ -15,12 +15,12 @@ from raylog.coordination.internal import ClientContext
 from raylog.gateway.leaders.leader_channels import Connect
 from raylog.gateway.leaders.leaders import Leaders
 from raylog.model.admin import ControllerClient
-from raylog.model.clock import Clock, Random
 from raylog.model.errors import RetryError
 from raylog.model.ids import LeaderId
 from raylog.model.limits import GatewayLimits
-from raylog.model.logs import RoleLogger
 from raylog.model.routing import RoutingTable, TransactionsTopic
+from raylog.model.runtime.clock import Clock, Random
+from raylog.model.runtime.logs import RoleLogger
 from raylog.protocol.wire import decode_response
 
 _FIRST_ROUTES_S_MAX: Final = 10.0

@@ -15,11 +15,11 @@ from typing import Final
 
 from raylog.gateway.leaders.leader_channels import LeaderChannels
 from raylog.gateway.leaders.routing import RouteFollower
-from raylog.model.clock import Clock
 from raylog.model.config import HostPort
-from raylog.model.logs import RoleLogger, fields
 from raylog.model.routing import LeaderEndpoint
-from raylog.model.tasks import gather
+from raylog.model.runtime.clock import Clock
+from raylog.model.runtime.logs import RoleLogger, fields
+from raylog.model.runtime.tasks import gather
 from raylog.protocol.knock import knock
 
 _PROBE_INTERVAL_S: Final = 0.5

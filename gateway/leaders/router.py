@@ -30,13 +30,13 @@ from raylog.gateway.leaders.leader_channel import Encode, Lane
 from raylog.gateway.leaders.leader_channels import LeaderChannels
 from raylog.gateway.leaders.routing import RouteFollower
 from raylog.gateway.leaders.zone_traffic import node_zone
-from raylog.model.broker_config import BrokerConfig
-from raylog.model.buffers import Buffer
 from raylog.model.errors import RetryError, StaleRouteError
 from raylog.model.features import UPLOADS_SPREAD_SINCE
 from raylog.model.ids import LeaderId
 from raylog.model.routing import GroupsTopic, TopicRoute
-from raylog.model.topic_config import TopicConfig
+from raylog.model.runtime.buffers import Buffer
+from raylog.model.settings.broker_config import BrokerConfig
+from raylog.model.settings.topic_config import TopicConfig
 from raylog.protocol.topic_produce import PRODUCE
 from raylog.protocol.wire import RequestHead, encode_request, read_response, with_client_id
 

@@ -15,16 +15,12 @@ from uuid import UUID
 from kio.schema.errors import ErrorCode
 
 from raylog.coordination.internal import group_partition
-from raylog.model import broker_config
 from raylog.model.acls import Authorizer
 from raylog.model.admin import ControllerClient
-from raylog.model.backoff import doubled
 from raylog.model.client_quotas import QUOTA_KEYS, QuotaTable
 from raylog.model.client_zones import ZoneMap, zone_subnets
-from raylog.model.clock import Clock, Random
 from raylog.model.errors import RetryError
 from raylog.model.ids import BALANCER_BROKER_ID, BrokerId, LeaderId
-from raylog.model.logs import RoleLogger, fields
 from raylog.model.routing import (
     EMPTY_ROUTING_TABLE,
     BrokerEndpoint,
@@ -33,7 +29,11 @@ from raylog.model.routing import (
     RoutingTable,
     TopicRoute,
 )
-from raylog.model.topic_config import TopicConfig, effective
+from raylog.model.runtime.backoff import doubled
+from raylog.model.runtime.clock import Clock, Random
+from raylog.model.runtime.logs import RoleLogger, fields
+from raylog.model.settings import broker_config
+from raylog.model.settings.topic_config import TopicConfig, effective
 from raylog.storage.wals.wal_class import object_wals
 
 BACK_OFF_S_MIN = 0.1

@@ -28,15 +28,15 @@ from typing import Final, NamedTuple
 
 from raylog.gateway.leaders.path_choice import PathChoice
 from raylog.gateway.leaders.router import Router
-from raylog.model.broker_config import BrokerConfig
-from raylog.model.buffers import Buffer
-from raylog.model.clock import Clock, Random
 from raylog.model.errors import AlreadyExistsError, RetryError
 from raylog.model.ids import LeaderId
-from raylog.model.logs import RoleLogger, fields
-from raylog.model.tasks import wait_and_discard
-from raylog.model.topic_config import ProducePath
-from raylog.model.zone_prices import zone_prices
+from raylog.model.runtime.buffers import Buffer
+from raylog.model.runtime.clock import Clock, Random
+from raylog.model.runtime.logs import RoleLogger, fields
+from raylog.model.runtime.tasks import wait_and_discard
+from raylog.model.settings.broker_config import BrokerConfig
+from raylog.model.settings.topic_config import ProducePath
+from raylog.model.settings.zone_prices import zone_prices
 from raylog.storage.flush_pace import FlushPace
 from raylog.storage.keys import upload_key
 from raylog.storage.reference import as_urgent, encode_reference

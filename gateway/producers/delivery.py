@@ -8,9 +8,9 @@ from typing import Any, Final
 from kio.schema.errors import ErrorCode
 
 from raylog.gateway.leaders.leader_channel import Encode
-from raylog.model.buffers import Buffer
 from raylog.model.ids import LeaderId
 from raylog.model.routing import TopicRoute
+from raylog.model.runtime.buffers import Buffer
 from raylog.partition.produce_order import Turn
 from raylog.protocol.kafka.records import (
     PartitionProduceData,

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import Final, Protocol
 from uuid import UUID
 
-from raylog.model.buffers import Buffer
+from raylog.model.runtime.buffers import Buffer
 from raylog.protocol.batch import CODEC_MASK, CRC_START
 from raylog.protocol.kafka.records import ProduceRequest
 from raylog.protocol.topic_produce import TopicProduce

@@ -11,13 +11,13 @@ from functools import lru_cache
 
 from raylog.gateway.leaders.leaders import Leaders
 from raylog.gateway.leaders.uploader import Uploader
-from raylog.model.buffers import Buffer
 from raylog.model.crossings import Cause
 from raylog.model.features import ZONE_PATHS_SINCE
 from raylog.model.ids import TopicPartition
 from raylog.model.links import LINK
 from raylog.model.routing import TopicRoute
-from raylog.model.topic_config import TopicConfig
+from raylog.model.runtime.buffers import Buffer
+from raylog.model.settings.topic_config import TopicConfig
 from raylog.partition.config import PartitionConfig, partition_config
 from raylog.partition.record_checks import check_batch, checks_of
 from raylog.protocol.batch import BatchHeader

@@ -27,11 +27,11 @@ from raylog.gateway.leaders.leaders import Leaders
 from raylog.gateway.leaders.uploader import Uploader
 from raylog.gateway.metrics import ApiMetrics
 from raylog.gateway.producers.delivery import Batch, Delivery
-from raylog.model.buffers import Buffer
-from raylog.model.clock import Clock
 from raylog.model.errors import RetryError, StaleRouteError, UnansweredError
 from raylog.model.ids import LeaderId
 from raylog.model.routing import TopicRoute
+from raylog.model.runtime.buffers import Buffer
+from raylog.model.runtime.clock import Clock
 from raylog.partition.produce_order import EARLIER_BATCH_FAILED, Chain, SendOrder, Turn, is_retried
 from raylog.protocol.batch import BatchHeader
 from raylog.protocol.internal import ERROR_BIT

@@ -17,11 +17,11 @@ from raylog.gateway.leaders.router import Router
 from raylog.gateway.metrics import GatewayMetrics
 from raylog.gateway.producers.pipeline import Pipeline, Window
 from raylog.model.admin import ControllerClient
-from raylog.model.clock import Clock
 from raylog.model.errors import RetryError
 from raylog.model.limits import Limits, stretch
 from raylog.model.load import Producer
 from raylog.model.routing import TopicRoute
+from raylog.model.runtime.clock import Clock
 
 _FULL_SHARE_MIN: Final = 0.6
 """The minimum fraction of time that a waiting producer spends at its in-flight limit. In the remaining time, responses

@@ -15,7 +15,7 @@ from itertools import islice
 from typing import Final
 
 from raylog.gateway.zone_cache.ranges import PIECE_BYTES, WantedRange
-from raylog.model.clock import Clock
+from raylog.model.runtime.clock import Clock
 from raylog.storage.block_cache import blocks_of
 from raylog.storage.extent_cache import Extent, ExtentCache, Views
 from raylog.storage.keys import ObjectKind, object_name

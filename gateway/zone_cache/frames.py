@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from enum import IntEnum
 from typing import Final, NamedTuple
 
-from raylog.model.buffers import Buffer, total_bytes
+from raylog.model.runtime.buffers import Buffer, total_bytes
 from raylog.protocol.frame_memory import SIZE_BYTES
 
 _HEAD: Final = struct.Struct(">IB")

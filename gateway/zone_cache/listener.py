@@ -10,12 +10,12 @@ from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 
 from raylog.gateway.zone_cache.frames import Frame, Kind, Status, decode_frame, encode_frame
-from raylog.model.buffers import Buffer
-from raylog.model.clock import Clock
 from raylog.model.errors import RaylogError
 from raylog.model.limits import GatewayLimits
-from raylog.model.logs import RoleLogger
-from raylog.model.tasks import start_background, wait_and_discard
+from raylog.model.runtime.buffers import Buffer
+from raylog.model.runtime.clock import Clock
+from raylog.model.runtime.logs import RoleLogger
+from raylog.model.runtime.tasks import start_background, wait_and_discard
 from raylog.protocol.framing import FrameProtocol
 from raylog.protocol.node_listener import NodeListener, OtherNodes
 

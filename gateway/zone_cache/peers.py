@@ -23,14 +23,14 @@ from raylog.gateway.zone_cache.frames import Kind
 from raylog.gateway.zone_cache.listener import Handler, PeerListener
 from raylog.gateway.zone_cache.owners import Owners
 from raylog.model.admin import ControllerClient
-from raylog.model.buffers import Buffer
-from raylog.model.clock import Clock
 from raylog.model.errors import RetryError
 from raylog.model.features import ZONE_PATHS_SINCE
 from raylog.model.limits import GatewayLimits, stretch
-from raylog.model.logs import RoleLogger, fields
 from raylog.model.routing import GatewayEndpoint, ZoneGateways
-from raylog.model.tasks import start_background, wait_and_discard
+from raylog.model.runtime.buffers import Buffer
+from raylog.model.runtime.clock import Clock
+from raylog.model.runtime.logs import RoleLogger, fields
+from raylog.model.runtime.tasks import start_background, wait_and_discard
 from raylog.protocol.handshake import connect
 from raylog.protocol.node_listener import OtherNodes
 

@@ -10,8 +10,8 @@ import struct
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
-from raylog.model.buffers import Buffer
 from raylog.model.errors import CorruptError, InvalidError
+from raylog.model.runtime.buffers import Buffer
 from raylog.storage.block_cache import blocks_of
 from raylog.storage.extent_cache import unpinned
 from raylog.storage.keys import ObjectKind, object_name

@@ -26,12 +26,12 @@ from raylog.gateway.zone_cache.ranges import (
     encode_request,
     encode_response,
 )
-from raylog.model.buffers import Buffer
-from raylog.model.clock import Clock
 from raylog.model.errors import CorruptError, InvalidError, RaylogError, RetryError
 from raylog.model.limits import GatewayLimits
 from raylog.model.routing import GatewayEndpoint
-from raylog.model.tasks import gather, resolve_with, start_background, wait_and_discard
+from raylog.model.runtime.buffers import Buffer
+from raylog.model.runtime.clock import Clock
+from raylog.model.runtime.tasks import gather, resolve_with, start_background, wait_and_discard
 from raylog.storage.block_cache import BlockCache, blocks_of
 from raylog.storage.extent_cache import Views
 from raylog.storage.stores.object_store import ObjectStore

@@ -27,9 +27,9 @@ from raylog.deletion.rules import LogMark
 from raylog.leader_log.checkpoint_format import decode_checkpoint_state
 from raylog.leader_log.handover_reader import HandoverReader, Source
 from raylog.leader_log.references import referenced_objects
-from raylog.model.clock import Clock, Random
 from raylog.model.errors import CorruptError, InvalidError, NotFoundError, RetryError
 from raylog.model.limits import Limits
+from raylog.model.runtime.clock import Clock, Random
 from raylog.protocol.batch import has_valid_crc, headers
 from raylog.storage.checkpoint import decode_checkpoint, latest_checkpoint
 from raylog.storage.data_object import SlotMeta, decode_meta

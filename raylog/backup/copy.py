@@ -12,10 +12,10 @@ from raylog.backup.objects import SETTLE_S, Copied, IncompleteLogError, Step, Tr
 from raylog.backup.target import Target
 from raylog.bucket.present import Present, flushed_present
 from raylog.bucket.source import Source
-from raylog.model.clock import Clock, Random
 from raylog.model.errors import CorruptError, InvalidError, RetryError
 from raylog.model.ids import LeaderId
 from raylog.model.limits import LogLimits
+from raylog.model.runtime.clock import Clock, Random
 from raylog.storage.stores.object_store import ObjectStore
 
 _ROUNDS_MAX = 10

@@ -12,8 +12,8 @@ from dataclasses import replace
 from raylog.bucket.open_transactions import make_consistent
 from raylog.bucket.snapshot import begin_logs
 from raylog.bucket.source import Source
-from raylog.model.clock import Clock, Random
 from raylog.model.limits import LogLimits
+from raylog.model.runtime.clock import Clock, Random
 from raylog.storage.identity import read_copy_record, read_identity, write_copy_record
 from raylog.storage.stores.object_store import ObjectStore
 

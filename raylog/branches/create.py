@@ -30,12 +30,12 @@ from raylog.controller.metadata.new_ids import new_cluster_id
 from raylog.controller.metadata.records import Record, RetentionDefaultsSet, encode_records
 from raylog.deletion.history import NOT_KEPT, keep_history
 from raylog.deletion.intents import are_retained
-from raylog.model.clock import Clock, Random
 from raylog.model.errors import AlreadyExistsError, CorruptError, InvalidError, NotFoundError, RetryError
 from raylog.model.features import BRANCHES_SINCE
 from raylog.model.ids import LeaderId
 from raylog.model.limits import Limits, LogLimits
-from raylog.model.tasks import wait_and_discard
+from raylog.model.runtime.clock import Clock, Random
+from raylog.model.runtime.tasks import wait_and_discard
 from raylog.storage.checkpoint import NO_WRITER, Checkpoint, write_checkpoint
 from raylog.storage.fenced_log import MAX_IN_FLIGHT
 from raylog.storage.identity import location_of

@@ -19,10 +19,10 @@ from raylog.deletion.history import KEEP_MORE, NOT_KEPT, kept_since
 from raylog.leader_log.followed_log import FollowedLog
 from raylog.leader_log.handover_reader import HandoverReader
 from raylog.leader_log.handover_reader import Source as Handed
-from raylog.model.clock import Clock, Random
 from raylog.model.errors import InvalidError, NotFoundError, RetryError
 from raylog.model.ids import LeaderId, TopicPartition
 from raylog.model.limits import LogLimits
+from raylog.model.runtime.clock import Clock, Random
 from raylog.partition.partition import Partition
 from raylog.storage.checkpoint import latest_checkpoint
 from raylog.storage.keys import METADATA_PREFIX, ObjectKind, object_name

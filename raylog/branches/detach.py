@@ -22,10 +22,10 @@ from raylog.branches.manage import link_of, plan_release
 from raylog.bucket.parent_link import check_parent_link
 from raylog.bucket.snapshot import references
 from raylog.bucket.source import Source
-from raylog.model.clock import Clock, Random
 from raylog.model.errors import AlreadyExistsError, InvalidError, NotFoundError, RetryError
 from raylog.model.ids import TopicPartition
 from raylog.model.limits import LogLimits
+from raylog.model.runtime.clock import Clock, Random
 from raylog.storage.key_set import KeySet, KeySetBuilder
 from raylog.storage.keys import BEGUN_BRANCHES_PREFIX, DELETIONS_PREFIX, HISTORY_PREFIX, ObjectKind, object_name
 from raylog.storage.marker_store import list_pins, put_marker

@@ -8,8 +8,8 @@ the branch.
 import contextlib
 import sys
 
-from raylog.model.clock import Random
 from raylog.model.errors import AlreadyExistsError, NotFoundError
+from raylog.model.runtime.clock import Random
 from raylog.storage.key_set import KeySet
 from raylog.storage.keys import INHERITED_SLOTS_KEY, ObjectKind, object_name
 from raylog.storage.marker_store import put_marker

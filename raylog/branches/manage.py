@@ -8,8 +8,8 @@ from typing import Final
 
 from raylog.backup.check import Report, Step, check_bucket
 from raylog.bucket.source import check_cluster
-from raylog.model.clock import Clock, Random
 from raylog.model.errors import InvalidError, NotFoundError
+from raylog.model.runtime.clock import Clock, Random
 from raylog.storage.common_moment import request_snapshot
 from raylog.storage.keys import (
     BEGUN_BRANCHES_PREFIX,

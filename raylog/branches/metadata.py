@@ -22,8 +22,8 @@ from raylog.controller.metadata.records import (
 from raylog.controller.metadata.snapshot import records_of
 from raylog.controller.metadata.state import MetadataState
 from raylog.model.errors import InvalidError
-from raylog.model.group_config import DEAD_LETTER_TOPIC
-from raylog.model.topic_config import TABLE, has_table
+from raylog.model.settings.group_config import DEAD_LETTER_TOPIC
+from raylog.model.settings.topic_config import TABLE, has_table
 
 _SCALING: Final = "raylog.scaling."
 

@@ -31,11 +31,11 @@ from raylog.leader_log.checkpoint_format import encode_checkpoint
 from raylog.leader_log.log_state import LedSnapshot
 from raylog.leader_log.references import referenced_objects
 from raylog.leader_log.row_location import object_key
-from raylog.model.clock import Clock, Random
 from raylog.model.errors import InvalidError, NotFoundError
 from raylog.model.ids import LeaderId, LogEpoch, TopicId, TopicPartition
 from raylog.model.limits import Limits
 from raylog.model.routing import TransactionsTopic
+from raylog.model.runtime.clock import Clock, Random
 from raylog.partition.partition import Partition
 from raylog.storage.handover import NUMBER_BITS, Handover, write_handover
 from raylog.storage.key_set import KeySet

@@ -20,10 +20,10 @@ from raylog.bucket.source import Source
 from raylog.deletion.history import NOT_KEPT
 from raylog.leader.flush.write_buffer import WriteBuffer
 from raylog.leader_log.followed_log import FollowedLog
-from raylog.model.clock import Clock
 from raylog.model.errors import InvalidError, NotFoundError
 from raylog.model.ids import LeaderId, Lsn, TopicPartition
 from raylog.model.limits import LeaderLimits
+from raylog.model.runtime.clock import Clock
 from raylog.protocol.batch import headers
 from raylog.storage.append_times import first_since
 from raylog.storage.common_moment import request_snapshot

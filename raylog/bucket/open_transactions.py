@@ -17,10 +17,10 @@ from raylog.coordination.transactions import records as transaction_records
 from raylog.coordination.transactions.state import LAST_EPOCH, NO_EPOCH, Ending, Status, Transaction
 from raylog.leader.flush.write_buffer import WriteBuffer
 from raylog.leader_log.run_reader import read_pieces
-from raylog.model.clock import Clock, Random
 from raylog.model.ids import LeaderEpoch, LeaderId, LogEpoch, Lsn, TopicPartition
 from raylog.model.limits import Limits
 from raylog.model.routing import GroupsTopic, TransactionsTopic
+from raylog.model.runtime.clock import Clock, Random
 from raylog.partition.offset_index import SEGMENT
 from raylog.partition.outcomes import Appended, AppendOutcome
 from raylog.partition.partition import Partition

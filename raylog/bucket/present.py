@@ -7,8 +7,8 @@ from typing import Final
 
 from raylog.bucket.source import Source
 from raylog.controller.metadata.state import MetadataState
-from raylog.model.clock import Clock
 from raylog.model.ids import LeaderId
+from raylog.model.runtime.clock import Clock
 from raylog.storage.checkpoint import list_checkpoints
 from raylog.storage.common_moment import NOTICE_S, SnapshotResponse, request_snapshot
 from raylog.storage.in_parallel import in_parallel

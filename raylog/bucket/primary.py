@@ -21,12 +21,12 @@ from raylog.coordination.live_groups import LiveGroups
 from raylog.coordination.transactions.state import Status
 from raylog.leader_log.page_reader import PageReader
 from raylog.leader_log.run_reader import read_pieces
-from raylog.model.clock import Clock, Random, yielding
 from raylog.model.errors import InvalidError, NotFoundError, RetryError
 from raylog.model.ids import TopicPartition
 from raylog.model.limits import LeaderLimits, LogLimits
 from raylog.model.replicated import GroupOffset, Positions, TransactionalProducer
 from raylog.model.routing import GroupsTopic, TransactionsTopic
+from raylog.model.runtime.clock import Clock, Random, yielding
 from raylog.model.standby import OpenTransaction
 from raylog.partition.compaction import Piece
 from raylog.partition.offset_index import IndexEntry

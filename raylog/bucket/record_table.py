@@ -12,8 +12,8 @@ import numpy as np
 import pyarrow as pa
 
 from raylog.bucket.log_range import LogRange
-from raylog.model.buffers import Buffer
 from raylog.model.errors import CorruptError
+from raylog.model.runtime.buffers import Buffer
 from raylog.partition.outcomes import AbortedTransaction
 from raylog.protocol.batch import HEADER_BYTES, BatchHeader, headers
 from raylog.protocol.compression import NONE, decompress

@@ -16,10 +16,10 @@ from raylog.leader_log.followed_log import FollowedLog
 from raylog.leader_log.handover_reader import HandoverReader, MissingHandoverError
 from raylog.leader_log.handover_reader import Source as Handed
 from raylog.leader_log.log_state import Led
-from raylog.model.clock import Clock, Random
 from raylog.model.errors import InvalidError, NotFoundError, RetryError
 from raylog.model.ids import LeaderId, TopicPartition
 from raylog.model.limits import LogLimits
+from raylog.model.runtime.clock import Clock, Random
 from raylog.partition.config import config_of
 from raylog.partition.flushed_state import PartitionSnapshot
 from raylog.partition.partition import Partition

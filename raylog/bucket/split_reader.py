@@ -15,10 +15,10 @@ from raylog.bucket.record_table import SCHEMA, record_tables
 from raylog.bucket.source import Source
 from raylog.leader_log.page_reader import PageReader
 from raylog.leader_log.run_reader import read_pieces
-from raylog.model.clock import Clock, Random
 from raylog.model.errors import InvalidError, NotFoundError
 from raylog.model.limits import LogLimits
-from raylog.model.tasks import wait_and_discard
+from raylog.model.runtime.clock import Clock, Random
+from raylog.model.runtime.tasks import wait_and_discard
 from raylog.partition.partition import Partition
 from raylog.storage.index_page import PageRef
 from raylog.storage.stores.object_store import ObjectStore

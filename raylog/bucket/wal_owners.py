@@ -12,11 +12,11 @@ from typing import NamedTuple, TypeVar
 
 from raylog.bucket.source import Source
 from raylog.controller.metadata.state import MetadataState
-from raylog.model.clock import Clock, Random
 from raylog.model.errors import CorruptError, InvalidError, RetryError
 from raylog.model.ids import LeaderId, LogEpoch
 from raylog.model.limits import LogLimits
-from raylog.model.logs import role_logger
+from raylog.model.runtime.clock import Clock, Random
+from raylog.model.runtime.logs import role_logger
 from raylog.storage.identity import BucketRef, Identity, ensure_identity, read_identity
 from raylog.storage.in_parallel import in_parallel
 from raylog.storage.keys import slot_key

@@ -28,7 +28,7 @@ from raylog.client.access import (
 from raylog.client.cluster import Cluster
 from raylog.model.client_quotas import CLIENT_ID, FETCHED_BYTES, PRODUCED_BYTES
 from raylog.model.errors import InvalidError
-from raylog.model.text_files import text_of
+from raylog.model.text.text_files import text_of
 
 users = typer.Typer(
     help="Manage SCRAM users, on clusters that require authentication ('raylog serve --sasl').", no_args_is_help=True

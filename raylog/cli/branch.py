@@ -15,8 +15,8 @@ from raylog.cli.output import note, print_json, print_table, progress, time_text
 from raylog.cli.standby import promote_if_standby
 from raylog.cli.store import warn_unflushed
 from raylog.doctor.findings import age, count
-from raylog.model.clock import SystemClock, system_random
 from raylog.model.errors import InvalidError, RetryError
+from raylog.model.runtime.clock import SystemClock, system_random
 
 if TYPE_CHECKING:
     from raylog.backup.objects import Copied

@@ -13,18 +13,18 @@ import typer
 
 from raylog.cli.options import Command, with_options
 from raylog.cli.output import note
-from raylog.model import broker_config, listener_keys
-from raylog.model.broker_config_keys import SUPER_USERS
-from raylog.model.clock import SystemClock
 from raylog.model.config import ClusterConfig, without_named_tables
-from raylog.model.config_file import ConfigFile, read_config_file
-from raylog.model.config_paths import with_expanded_paths
 from raylog.model.errors import InvalidError
 from raylog.model.limits import ON_A_FOLDER, Limits
-from raylog.model.listener_settings import listeners_of
-from raylog.model.registry_settings import check_registry
+from raylog.model.runtime.clock import SystemClock
 from raylog.model.security import CredentialAlteration, user_credentials
-from raylog.model.server_properties import AUTHORIZER
+from raylog.model.settings import broker_config, listener_keys
+from raylog.model.settings.broker_config_keys import SUPER_USERS
+from raylog.model.settings.config_file import ConfigFile, read_config_file
+from raylog.model.settings.config_paths import with_expanded_paths
+from raylog.model.settings.listener_settings import listeners_of
+from raylog.model.settings.registry_settings import check_registry
+from raylog.model.settings.server_properties import AUTHORIZER
 
 if TYPE_CHECKING:
     from raylog.actors.joined_cluster import JoinedCluster

@@ -14,12 +14,12 @@ from raylog.cli.options import on_cluster, seconds_option
 from raylog.cli.output import note
 from raylog.client.cluster import Cluster
 from raylog.client.node_metrics import METRICS
-from raylog.model.clock import Clock
 from raylog.model.config import ClusterConfig, HostPort
 from raylog.model.errors import InvalidError
-from raylog.model.hosts import is_loopback
-from raylog.model.listener_settings import listeners_of
-from raylog.model.paths import expand_home
+from raylog.model.runtime.clock import Clock
+from raylog.model.settings.listener_settings import listeners_of
+from raylog.model.text.hosts import is_loopback
+from raylog.model.text.paths import expand_home
 
 if TYPE_CHECKING:
     from socket import socket

@@ -23,8 +23,8 @@ from raylog.cli.uncommitted_report import UncommittedReport
 from raylog.client.cluster import Cluster, check_partition, is_transient_error, or_raise
 from raylog.client.decoding import Decoded, Part, RecordDecoder
 from raylog.client.offsets import begin_and_end
-from raylog.model.clock import SystemClock
 from raylog.model.errors import InvalidError, RaylogError
+from raylog.model.runtime.clock import SystemClock
 
 if TYPE_CHECKING:
     import confluent_kafka

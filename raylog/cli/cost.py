@@ -22,8 +22,8 @@ from raylog.client.topics import settings_of
 from raylog.costs.bill import MONTH_H, Bill, Line, Load
 from raylog.costs.prices import SHIPPED, Machine, PriceFile, Region, load
 from raylog.costs.running import CounterSample, Running, Topic, running_costs
-from raylog.model.clock import SystemClock
 from raylog.model.errors import InvalidError
+from raylog.model.runtime.clock import SystemClock
 
 if TYPE_CHECKING:
     from confluent_kafka.admin import ClusterMetadata

@@ -17,12 +17,12 @@ from raylog.cli.output import bytes_progress, note, print_json, print_table, say
 from raylog.client.cluster import Cluster
 from raylog.client.offsets import LATEST, bucket_url, list_offsets
 from raylog.client.topics import settings_of
-from raylog.model.broker_config_keys import BROKER_CONFIGS
-from raylog.model.clock import SystemClock, system_random
-from raylog.model.config_key import ConfigSource
 from raylog.model.errors import InvalidError, RetryError
 from raylog.model.limits import Limits
-from raylog.model.patterns import compiled
+from raylog.model.runtime.clock import SystemClock, system_random
+from raylog.model.settings.broker_config_keys import BROKER_CONFIGS
+from raylog.model.settings.config_key import ConfigSource
+from raylog.model.text.patterns import compiled
 
 if TYPE_CHECKING:
     from raylog.export.export_run import Finished

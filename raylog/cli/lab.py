@@ -13,8 +13,8 @@ import typer
 from raylog.cli.interrupts import Interrupts
 from raylog.cli.options import Json
 from raylog.cli.output import note, print_json, print_table
-from raylog.model.clock import SystemClock
 from raylog.model.errors import InvalidError, RaylogError
+from raylog.model.runtime.clock import SystemClock
 
 if TYPE_CHECKING:
     from raylog.lab.experiment import Experiment

@@ -9,7 +9,7 @@ from raylog.actors.node_metrics import ExceptionMetrics, NodeMetrics
 from raylog.controller.metrics import ControllerMetrics
 from raylog.gateway.metrics import GatewayMetrics
 from raylog.leader.metrics import LeaderMetrics
-from raylog.model.clock import SystemClock
+from raylog.model.runtime.clock import SystemClock
 from raylog.registry.metrics import RegistryMetrics
 from raylog.storage.stores.metered_store import StoreMetrics
 

@@ -17,8 +17,8 @@ from raylog.client.connection import DEFAULT_BOOTSTRAP_SERVER
 from raylog.client.properties import PROPERTIES_VARIABLE, environment_properties, properties_of
 from raylog.client.properties_file import read_properties_file
 from raylog.client.times import EXAMPLES, LOCAL, parse_time_ms
-from raylog.model.clock import SystemClock
 from raylog.model.errors import InvalidError
+from raylog.model.runtime.clock import SystemClock
 
 Command = Callable[..., Any]
 

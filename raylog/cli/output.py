@@ -12,8 +12,8 @@ from contextlib import contextmanager
 from datetime import UTC, datetime
 from functools import partial
 
-from raylog.model.clock import SystemClock
 from raylog.model.errors import RetryError
+from raylog.model.runtime.clock import SystemClock
 
 _POLL_INTERVAL_S = 0.2
 _INVISIBLE = re.compile(r"[\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ud800-\udfff]")

@@ -16,8 +16,8 @@ from raylog.cli.produce_input import InputFormat, Line, LineError
 from raylog.client.cluster import Cluster, check_partition, no_topic, pairs_of
 from raylog.client.controller import explain_refusal
 from raylog.doctor.findings import count
-from raylog.model.clock import SystemClock
 from raylog.model.errors import InvalidError
+from raylog.model.runtime.clock import SystemClock
 
 if TYPE_CHECKING:
     from confluent_kafka import KafkaError, Message, Producer

@@ -5,7 +5,7 @@ from typing import BinaryIO, NamedTuple
 
 from raylog.doctor.findings import count
 from raylog.model.errors import InvalidError
-from raylog.model.text_files import without_mark
+from raylog.model.text.text_files import without_mark
 
 
 class Line(NamedTuple):

@@ -12,7 +12,7 @@ from raylog.cli.output import print_json, print_rows, say
 from raylog.client.properties import PROPERTIES_VARIABLE
 from raylog.client.tokens import new_token, uses_token
 from raylog.model.errors import InvalidError, NotFoundError
-from raylog.model.text_files import read_text
+from raylog.model.text.text_files import read_text
 from raylog.registry.http_client import HttpRegistry, basic_authorization, subject_path
 from raylog.registry.schema import AVRO, JSON, PROTOBUF, TYPES, Reference, Schema
 from raylog.source.settings import tls_context

@@ -13,13 +13,13 @@ from raylog.cli.cluster_options import cluster_config, joined, with_admin, with_
 from raylog.cli.console import open_console, reserve_address
 from raylog.cli.interrupts import InterruptedStartError, Interrupts
 from raylog.compiled import FINDER
-from raylog.model.clock import SystemClock
 from raylog.model.config import ClusterConfig, HostPort
-from raylog.model.listener_keys import LISTENERS
-from raylog.model.listener_settings import listeners_of
-from raylog.model.listeners import Listener
-from raylog.model.registry_settings import registry_address, registry_listener
+from raylog.model.runtime.clock import SystemClock
 from raylog.model.security import OPEN, CredentialAlteration, ListenerSecurity, unverified_claims
+from raylog.model.settings.listener_keys import LISTENERS
+from raylog.model.settings.listener_settings import listeners_of
+from raylog.model.settings.listeners import Listener
+from raylog.model.settings.registry_settings import registry_address, registry_listener
 
 if TYPE_CHECKING:
     from raylog.actors.joined_cluster import JoinedCluster

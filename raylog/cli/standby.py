@@ -15,8 +15,8 @@ from raylog.cli.output import note, print_json
 from raylog.cli.standby_text import promotion_report_lines
 from raylog.client.cluster import Cluster
 from raylog.client.controller import primary_link
-from raylog.model.clock import SystemClock, system_random
 from raylog.model.errors import InvalidError
+from raylog.model.runtime.clock import SystemClock, system_random
 
 standby = typer.Typer(
     no_args_is_help=True,

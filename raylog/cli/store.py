@@ -9,8 +9,8 @@ import typer
 from raylog.cli.options import TIME_HELP, Json, Yes, confirm, time_of
 from raylog.cli.output import note, print_json, print_table, progress, say, time_text
 from raylog.doctor.findings import count
-from raylog.model.clock import SystemClock, system_random
 from raylog.model.errors import InvalidError
+from raylog.model.runtime.clock import SystemClock, system_random
 
 if TYPE_CHECKING:
     from raylog.backup.check import Report

@@ -30,8 +30,8 @@ from raylog.client.topics import (
     is_override,
     settings_of,
 )
-from raylog.model.clock import SystemClock
 from raylog.model.errors import InvalidError, RaylogError
+from raylog.model.runtime.clock import SystemClock
 
 topics = typer.Typer(help="List, create, configure, delete and restore topics.", no_args_is_help=True)
 

@@ -7,8 +7,8 @@ from raylog.client.cluster import Cluster
 from raylog.client.groups import SHARE, Group, move_share_group, positions_of
 from raylog.client.offsets import begin_and_end, list_offsets, partitions_of
 from raylog.client.times import EXAMPLES, LOCAL, parse_time_ms
-from raylog.model.clock import SystemClock
 from raylog.model.errors import InvalidError
+from raylog.model.runtime.clock import SystemClock
 
 
 def planned_moves(

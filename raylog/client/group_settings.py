@@ -6,7 +6,7 @@ from typing import Any, Final, NamedTuple
 
 from raylog.client.cluster import Cluster
 from raylog.client.connection import ask, describe_resource
-from raylog.model.config_key import ConfigSource, ResourceType
+from raylog.model.settings.config_key import ConfigSource, ResourceType
 
 _ALTER_CONFIGS: Final = 44
 _SET, _DELETE = 0, 1

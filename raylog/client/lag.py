@@ -15,8 +15,8 @@ from typing import Final
 from raylog.client.cluster import Cluster, addresses_of
 from raylog.client.connection import ask_all, fetch_request
 from raylog.client.offsets import EARLIEST, LATEST, Partition, Position, list_offsets
-from raylog.model.clock import SystemClock
 from raylog.model.errors import CorruptError, RaylogError
+from raylog.model.runtime.clock import SystemClock
 
 _FETCHES_PER_BATCH: Final = 500
 

@@ -12,8 +12,8 @@ from typing import Final
 from raylog.client.connection import addresses_in
 from raylog.client.key_stores import store_properties
 from raylog.model.errors import InvalidError
-from raylog.model.properties import parse_properties
-from raylog.model.text_files import text_of, without_mark
+from raylog.model.text.properties import parse_properties
+from raylog.model.text.text_files import text_of, without_mark
 from raylog.source.login import CLIENT_ID, CLIENT_SECRET, EXTENSIONS, SCOPE, TOKEN_URL
 
 _JAAS: Final = "sasl.jaas.config"

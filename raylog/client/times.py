@@ -4,7 +4,7 @@ import re
 from datetime import UTC, datetime, timedelta, tzinfo
 from typing import Final
 
-from raylog.model.group_config import duration_of
+from raylog.model.settings.group_config import duration_of
 
 LOCAL: Final = None
 """The ``default_zone`` that stands for this machine's time zone."""

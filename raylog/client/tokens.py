@@ -13,9 +13,9 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import unquote, urlsplit
 
-from raylog.model.clock import SystemClock
 from raylog.model.errors import InvalidError
-from raylog.model.text_files import read_text
+from raylog.model.runtime.clock import SystemClock
+from raylog.model.text.text_files import read_text
 from raylog.source.login import OAUTHBEARER, TOKEN_URL, request_token
 
 TOKEN_VARIABLE: Final = "RAYLOG_TOKEN"

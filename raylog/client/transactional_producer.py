@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 from raylog.client.cluster import Cluster
 from raylog.client.topic_identity import TopicIdentity
-from raylog.model.clock import SystemClock
 from raylog.model.errors import FencedError, RaylogError, RetryError
+from raylog.model.runtime.clock import SystemClock
 
 if TYPE_CHECKING:
     from confluent_kafka import KafkaError, Message, TopicPartition

@@ -16,9 +16,9 @@ from raylog.console.access import IDLE_S_MAX
 from raylog.console.history import from_json
 from raylog.console.registry import ConsoleConfig
 from raylog.console.serving import run_and_exit, serve
-from raylog.model.clock import SystemClock
-from raylog.model.logs import open_log
-from raylog.model.unexpected import watch_exceptions
+from raylog.model.runtime.clock import SystemClock
+from raylog.model.runtime.logs import open_log
+from raylog.model.runtime.unexpected import watch_exceptions
 
 _NICENESS: Final = 5
 """Gives the cluster's processes CPU priority over the console."""

@@ -16,7 +16,7 @@ from typing import Any, Final, TypeVar
 
 from raylog.client.cluster import Cluster
 from raylog.client.connection import ask
-from raylog.model.clock import Clock
+from raylog.model.runtime.clock import Clock
 
 T = TypeVar("T")
 

@@ -20,9 +20,9 @@ from typing import IO, Final
 from raylog.console.history import History, to_json
 from raylog.console.readings import IDLE_INTERVAL_S, of_folder
 from raylog.console.registry import ConsoleConfig
-from raylog.model.clock import Clock
 from raylog.model.config import HostPort
 from raylog.model.errors import InvalidError, RaylogError
+from raylog.model.runtime.clock import Clock
 
 AUTO: Final = "auto"
 """Selects the default address, or the next free port if that address is in use."""

@@ -16,8 +16,8 @@ from raylog.client.cluster import Cluster
 from raylog.client.controller import balance_of
 from raylog.client.node_metrics import STORE_REQUESTS, folder_samples, read_samples, sums
 from raylog.console.history import History, Reading
-from raylog.model.clock import Clock
 from raylog.model.errors import RaylogError
+from raylog.model.runtime.clock import Clock
 
 if TYPE_CHECKING:
     from prometheus_client.samples import Sample

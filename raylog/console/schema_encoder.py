@@ -10,7 +10,7 @@ from raylog.client.connection import Servers
 from raylog.client.decoding import Part
 from raylog.client.schemas import SchemasTopic
 from raylog.model.errors import InvalidError
-from raylog.model.extras import require_registry
+from raylog.model.runtime.extras import require_registry
 from raylog.protocol.varints import append_varint
 from raylog.registry.parser import SHARED_PARSER
 from raylog.registry.schema import AVRO, LATEST, PROTOBUF, Resolved

@@ -28,9 +28,9 @@ from raylog.console.access import Access, Sessions, log_in
 from raylog.console.history import History
 from raylog.console.readings import Sampler
 from raylog.console.registry import ApiRequest, ConsoleConfig, Route, pages, routes
-from raylog.model.clock import Clock
 from raylog.model.errors import InvalidError, RaylogError, RetryError
-from raylog.model.hosts import is_loopback
+from raylog.model.runtime.clock import Clock
+from raylog.model.text.hosts import is_loopback
 
 _FOLDER: Final = Path(__file__).parent / "static"
 _TYPES: Final = {

@@ -15,10 +15,10 @@ from raylog.console.readings import Sampler
 from raylog.console.registry import ConsoleConfig
 from raylog.console.server import ConsoleServer
 from raylog.gateway.authentication.tls import Tls
-from raylog.model.clock import SystemClock
 from raylog.model.errors import InvalidError
+from raylog.model.runtime.clock import SystemClock
+from raylog.model.runtime.tasks import start_background, wait_and_discard
 from raylog.model.security import ListenerSecurity
-from raylog.model.tasks import start_background, wait_and_discard
 
 _RENEWAL_S: Final = 60.0
 """How often the console checks whether its certificate has been replaced."""

@@ -263,7 +263,7 @@ class EffectCollector:
         return {} if self.cluster is None else self.cluster.group_configs.get(self.group_id, {})
 
     def setting(self, name: str) -> int:
-        """Return the group's override of a setting (``raylog.model.group_config``), or else the cluster default."""
+        """Return the group's override of a setting, or else the cluster default."""
         return int(self.configs.get(name, getattr(self.settings, FIELDS_BY_GROUP_CONFIG[name])))
 
     def reply(self, token: Token, answer: Answer) -> None:

@@ -8,11 +8,11 @@ from functools import cached_property
 from hashlib import blake2b
 from typing import Final
 
-from raylog.model import broker_config
 from raylog.model.acls import CLUSTER_NAME, Authorizer, Operation, Resource
 from raylog.model.ids import TopicId
-from raylog.model.patterns import compiled
 from raylog.model.routing import RoutingTable, TopicRoute
+from raylog.model.settings import broker_config
+from raylog.model.text.patterns import compiled
 
 _PATTERNS_MAX: Final = 256
 """The maximum number of patterns whose matches are cached. Members may keep sending new patterns."""

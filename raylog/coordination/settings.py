@@ -9,8 +9,8 @@ from collections.abc import Mapping
 from dataclasses import Field, dataclass, fields
 from typing import Annotated, Any, Final, Self
 
-from raylog.model.broker_config_keys import DEAD_LETTER_CREATION
 from raylog.model.errors import InvalidError
+from raylog.model.settings.broker_config_keys import DEAD_LETTER_CREATION
 
 KIB = 1024
 MIB = 1024 * KIB

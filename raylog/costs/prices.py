@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from raylog.model.errors import InvalidError
-from raylog.model.text_files import read_text
+from raylog.model.text.text_files import read_text
 
 SHIPPED: Final = Path(__file__).with_name("prices.toml")
 _WRITES: Final = frozenset(("put", "put_if_absent", "list"))

@@ -15,7 +15,7 @@ from typing import Final, Literal
 from raylog.costs.measured import MEDIAN, Coefficients
 from raylog.costs.prices import Region
 from raylog.model.limits import Limits
-from raylog.model.zone_prices import ZonePrices
+from raylog.model.settings.zone_prices import ZonePrices
 from raylog.partition.compaction import WINDOW_JOBS_MAX
 from raylog.storage import common_moment
 from raylog.storage.wals.wal_class import WalClass

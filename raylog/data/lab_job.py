@@ -10,7 +10,7 @@ from typing import Any, Final
 
 import ray
 
-from raylog.model.clock import block
+from raylog.model.runtime.clock import block
 
 _TASKS: Final = 100
 

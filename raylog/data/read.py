@@ -14,7 +14,7 @@ from raylog.data.registered import Registered
 from raylog.data.topic_datasource import TopicDatasource
 from raylog.data.values import Form, Misfits, Values
 from raylog.model.errors import InvalidError
-from raylog.model.topic_config import FROM_REGISTRY
+from raylog.model.settings.topic_config import FROM_REGISTRY
 
 
 def read_topic(

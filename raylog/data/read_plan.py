@@ -20,10 +20,10 @@ from raylog.client.cluster import Cluster, no_topic
 from raylog.client.offsets import EARLIEST, LATEST, Partition, bucket_url, list_offsets
 from raylog.client.times import EXAMPLES, parse_time_ms, unix_ms
 from raylog.client.topic_identity import TopicIdentity
-from raylog.model.clock import SystemClock, system_random
 from raylog.model.errors import InvalidError
 from raylog.model.ids import TopicPartition
 from raylog.model.limits import Limits
+from raylog.model.runtime.clock import SystemClock, system_random
 from raylog.storage.stores.store_url import opened
 
 Offsets = Mapping[str, Mapping[int, int]]

@@ -25,8 +25,8 @@ from raylog.client.share_member import RecordId, ShareMember
 from raylog.data.login import cluster_of
 from raylog.data.output_topic import OutputTopic, Result
 from raylog.data.write_rows import to_bytes
-from raylog.model.clock import SystemClock, block
 from raylog.model.errors import InvalidError, RetryError
+from raylog.model.runtime.clock import SystemClock, block
 
 _IDLE_WAIT_S: Final = 1.0
 _BUSY_WAIT_S: Final = 0.2

@@ -25,8 +25,8 @@ from raylog.data.login import cluster_of
 from raylog.data.read import offsets_of, read_topic
 from raylog.data.write import check_topics, staged, tables
 from raylog.data.write_rows import Records, TransactionWriter
-from raylog.model.clock import SystemClock, block
 from raylog.model.errors import InvalidError, RetryError
+from raylog.model.runtime.clock import SystemClock, block
 
 Offsets = Mapping[int, int]
 """Offsets by partition number."""

@@ -22,8 +22,8 @@ from raylog.bucket.split_reader import SplitReader
 from raylog.client.cluster import Cluster
 from raylog.data.read_plan import ReadPlan, Tail
 from raylog.data.values import Values, count_misfits
-from raylog.model.clock import SystemClock, system_random
 from raylog.model.limits import Limits
+from raylog.model.runtime.clock import SystemClock, system_random
 from raylog.storage.stores.store_url import opened
 
 _MESSAGES_MAX: Final = 50_000

@@ -20,7 +20,7 @@ from pyarrow.json import ParseOptions, ReadOptions, read_json
 
 from raylog.data.registered import Registered
 from raylog.model.errors import InvalidError
-from raylog.model.topic_config import BYTE_ORDER_MARK
+from raylog.model.settings.topic_config import BYTE_ORDER_MARK
 from raylog.values.avro_schema import AvroSchema
 from raylog.values.casts import cast, converted
 from raylog.values.column_types import is_list

@@ -1,7 +1,7 @@
 """Writes a dataset to a topic atomically, in one Kafka transaction.
 
 Ray Data tasks first serialise all rows into records, which are staged in Ray's object store. The driver then begins the
-transaction and produces the records. See docs/decisions/0036-the-driver-sends-all-records-of-a-data-sets-transaction.md for the reasons.
+transaction and produces the records. docs/decisions/0036 gives the reasons.
 """
 
 import re

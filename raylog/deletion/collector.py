@@ -38,11 +38,11 @@ from raylog.deletion.marks import DeletedTopics, LeaderMark, mark_leader_log
 from raylog.deletion.pins import needed_by_branches
 from raylog.deletion.rules import Doomed, LogMark, Reason, SweepRules, plan_sweep
 from raylog.deletion.vacant_logs import checkpoint_vacant_log
-from raylog.model.clock import Clock, Random
 from raylog.model.errors import NotFoundError, RetryError
 from raylog.model.ids import LeaderId, TopicPartition
 from raylog.model.limits import Limits
-from raylog.model.logs import RoleLogger, fields
+from raylog.model.runtime.clock import Clock, Random
+from raylog.model.runtime.logs import RoleLogger, fields
 from raylog.storage.checkpoint import latest_checkpoint
 from raylog.storage.in_parallel import in_parallel
 from raylog.storage.key_set import KeySet

@@ -18,8 +18,8 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Final
 
-from raylog.model.clock import Random
 from raylog.model.errors import AlreadyExistsError
+from raylog.model.runtime.clock import Random
 from raylog.storage.key_set import KeySet
 from raylog.storage.keys import BEGUN_BRANCHES_PREFIX, DELETIONS_PREFIX, number_of
 from raylog.storage.marker_store import history_windows, put_marker

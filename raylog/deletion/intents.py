@@ -21,8 +21,8 @@ from itertools import islice
 from types import MappingProxyType
 from typing import Final
 
-from raylog.model.clock import Clock, Random
 from raylog.model.errors import NotFoundError, RetryError
+from raylog.model.runtime.clock import Clock, Random
 from raylog.storage.in_parallel import in_parallel
 from raylog.storage.key_set import KeySet, KeySetBuilder
 from raylog.storage.keys import DOOMED_PREFIX, is_shared

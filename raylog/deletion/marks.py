@@ -8,11 +8,11 @@ from raylog.bucket.source import Source
 from raylog.deletion.rules import LogMark
 from raylog.leader_log.followed_log import Append, FollowedLog
 from raylog.leader_log.references import referenced_objects
-from raylog.model.clock import Clock, Random
 from raylog.model.errors import CorruptError
 from raylog.model.features import BRANCHES_SINCE
 from raylog.model.ids import LeaderId, TopicId, TopicPartition
 from raylog.model.limits import LogLimits
+from raylog.model.runtime.clock import Clock, Random
 from raylog.storage.key_set import KeySet
 from raylog.storage.keys import segment_key
 from raylog.storage.stores.object_store import ObjectStore

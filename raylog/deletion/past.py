@@ -7,11 +7,11 @@ from raylog.bucket.snapshot import read_past, references
 from raylog.bucket.source import Source
 from raylog.deletion.collector import Collected, collect_garbage, oldest_kept
 from raylog.deletion.history import Past
-from raylog.model.clock import Clock, Random
 from raylog.model.errors import NotFoundError, RetryError
 from raylog.model.ids import TopicPartition
 from raylog.model.limits import Limits
-from raylog.model.logs import RoleLogger
+from raylog.model.runtime.clock import Clock, Random
+from raylog.model.runtime.logs import RoleLogger
 from raylog.storage.key_set import KeySet
 from raylog.storage.keys import segment_key
 from raylog.storage.store_clock import store_now_ms

@@ -15,10 +15,10 @@ import asyncio
 
 from raylog.leader_log.checkpoint_format import encode_checkpoint
 from raylog.leader_log.followed_log import FollowedLog
-from raylog.model.clock import Clock, Random
 from raylog.model.errors import NotFoundError
 from raylog.model.ids import LeaderId
 from raylog.model.limits import Limits
+from raylog.model.runtime.clock import Clock, Random
 from raylog.storage.checkpoint import Checkpoint, write_checkpoint
 from raylog.storage.keys import leader_prefix, slot_key
 from raylog.storage.stores.object_store import ObjectStore

@@ -9,8 +9,8 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Final
 
-from raylog.model.client_id import LIBRDKAFKA_PARTITIONS_PER_ID, requested_brokers
 from raylog.model.load import Producer
+from raylog.model.settings.client_id import LIBRDKAFKA_PARTITIONS_PER_ID, requested_brokers
 
 _MIB: Final = 1 << 20
 _LARGE_BYTES: Final = 0.5 * _MIB

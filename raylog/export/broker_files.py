@@ -24,9 +24,9 @@ from raylog.export.formats.text_files import (
 )
 from raylog.export.kafka_log import KafkaLog, remove_below, write_text
 from raylog.export.settings import ClusterSettings, LeftOut, cluster_settings, group_settings, topic_settings
-from raylog.model import system
-from raylog.model.broker_config import in_force
 from raylog.model.ids import uuid_text
+from raylog.model.runtime import system
+from raylog.model.settings.broker_config import in_force
 
 NODE_ID: Final = 1
 SERVER_PROPERTIES: Final = "server.properties"

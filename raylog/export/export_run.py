@@ -22,9 +22,9 @@ from raylog.export.kafka_log import segment_offsets
 from raylog.export.log_segment import LOG, segment_file
 from raylog.export.settings import LeftOut
 from raylog.leader_log.run_reader import read_pieces
-from raylog.model.clock import Clock
 from raylog.model.errors import InvalidError, RetryError
 from raylog.model.routing import COORDINATED_TOPICS, TransactionsTopic
+from raylog.model.runtime.clock import Clock
 from raylog.partition.compaction import Piece
 from raylog.protocol.batch import headers
 from raylog.protocol.records import decode_records

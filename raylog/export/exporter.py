@@ -22,8 +22,8 @@ from raylog.leader_log.page_reader import PageReader
 from raylog.model.errors import NotFoundError
 from raylog.model.ids import TopicPartition
 from raylog.model.routing import COORDINATED_TOPICS
-from raylog.model.tasks import wait_and_discard
-from raylog.model.topic_config import effective
+from raylog.model.runtime.tasks import wait_and_discard
+from raylog.model.settings.topic_config import effective
 from raylog.partition.compaction import Piece
 from raylog.partition.offset_index import SEGMENT, IndexEntry, OffsetIndex
 from raylog.partition.partition import Partition

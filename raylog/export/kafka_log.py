@@ -20,9 +20,9 @@ from raylog.export.formats.text_files import (
     topic_id_of,
 )
 from raylog.export.log_segment import LOG, SNAPSHOT, SUFFIXES, LogSegment, segment_file
-from raylog.model.buffers import Buffer
 from raylog.model.errors import CorruptError
 from raylog.model.ids import TopicId
+from raylog.model.runtime.buffers import Buffer
 from raylog.partition.outcomes import AbortedTransaction
 from raylog.partition.producer_state import ProducerSnapshot
 from raylog.protocol.batch import BatchHeader, headers

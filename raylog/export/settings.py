@@ -9,9 +9,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
-from raylog.model.listener_keys import is_listener_setting
 from raylog.model.routing import COORDINATED_TOPICS
-from raylog.model.topic_config import TOPIC_CONFIGS
+from raylog.model.settings.listener_keys import is_listener_setting
+from raylog.model.settings.topic_config import TOPIC_CONFIGS
 
 COORDINATED_SEGMENT_BYTES: Final = 100 << 20
 """Kafka's ``segment.bytes`` for the coordinators' internal topics."""

@@ -17,9 +17,9 @@ from raylog.branches.manage import delete_branch
 from raylog.bucket.source import Source
 from raylog.doctor.findings import count
 from raylog.lab.experiment import WAL_CLASSES, Experiment, LocalCluster
-from raylog.model.clock import SystemClock, system_random
 from raylog.model.errors import InvalidError, RaylogError
 from raylog.model.limits import LogLimits
+from raylog.model.runtime.clock import SystemClock, system_random
 from raylog.storage.stores.store_url import open_store, opened
 
 _PREFIX: Final = "raylog-lab-"

@@ -27,7 +27,7 @@ from raylog.lab.shapes import Diurnal, Shape, Spike, Steady
 from raylog.model.config import HostPort
 from raylog.model.errors import InvalidError
 from raylog.model.limits import Limits
-from raylog.model.text_files import text_of
+from raylog.model.text.text_files import text_of
 from raylog.storage.stores.latency_model import LATENCY_MODELS
 
 _SHAPES: Final = ("steady", "spike", "diurnal", "skewed")

@@ -13,7 +13,7 @@ from typing import Final
 
 import psutil
 
-from raylog.model import system
+from raylog.model.runtime import system
 
 MARK_VARIABLE: Final = "RAYLOG_LAB_RAY"
 

@@ -14,7 +14,7 @@ from raylog.costs.prices import RequestPrices
 from raylog.lab.history.journal import Journal
 from raylog.lab.outcome import percentile
 from raylog.lab.watch import Watch
-from raylog.model.clock import Clock
+from raylog.model.runtime.clock import Clock
 
 _RECENT_S: Final = 5.0
 _RECENT_MAX: Final = 100_000

@@ -39,8 +39,8 @@ from raylog.lab.outcome import (
     percentile,
     without_leader,
 )
-from raylog.model import system
-from raylog.model.clock import Clock
+from raylog.model.runtime import system
+from raylog.model.runtime.clock import Clock
 from raylog.version import installed_version
 
 WINDOW_S: Final = 1.0

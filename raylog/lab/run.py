@@ -30,8 +30,8 @@ from raylog.lab.servers.kafka_server import missing_tools
 from raylog.lab.shapes import arrivals, zipf
 from raylog.lab.topics import experiment_topics, partitions_of
 from raylog.lab.watch import Watch, observer
-from raylog.model.clock import Random
 from raylog.model.errors import InvalidError, RaylogError
+from raylog.model.runtime.clock import Random
 
 WARM_UP_S: Final = 5.0
 """Seconds of load before the measured part begins, in which clients find the cluster and Python warms up."""

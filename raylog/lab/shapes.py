@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from itertools import accumulate
 from typing import NamedTuple
 
-from raylog.model.clock import Random
+from raylog.model.runtime.clock import Random
 
 
 class Arrival(NamedTuple):

@@ -5,10 +5,10 @@ from dataclasses import dataclass
 from itertools import count
 from typing import TypeVar
 
-from raylog.model.backoff import doubled
-from raylog.model.clock import Clock, Random
 from raylog.model.errors import RetryError
-from raylog.model.logs import RoleLogger, fields
+from raylog.model.runtime.backoff import doubled
+from raylog.model.runtime.clock import Clock, Random
+from raylog.model.runtime.logs import RoleLogger, fields
 
 _S_MIN = 0.2
 _S_MAX = 5.0

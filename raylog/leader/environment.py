@@ -4,10 +4,10 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from raylog.leader.metrics import LeaderMetrics
-from raylog.model.clock import Clock, Random
 from raylog.model.ids import LeaderId
 from raylog.model.limits import Limits
-from raylog.model.logs import RoleLogger
+from raylog.model.runtime.clock import Clock, Random
+from raylog.model.runtime.logs import RoleLogger
 from raylog.storage.stores.object_store import ObjectStore
 
 

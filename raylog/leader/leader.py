@@ -18,13 +18,13 @@ from raylog.leader.peers import Peers
 from raylog.leader.sources import OpenSource
 from raylog.leader.tasks import Tasks
 from raylog.model.admin import ControllerClient
-from raylog.model.clock import Clock, Random
 from raylog.model.errors import FencedError, InvalidError, RaylogError, StaleRouteError
 from raylog.model.ids import LeaderId
 from raylog.model.limits import Limits
 from raylog.model.load import ProcessUsage, process_usage
-from raylog.model.logs import fields, role_logger
 from raylog.model.routing import LeaderEndpoint, leader_socket
+from raylog.model.runtime.clock import Clock, Random
+from raylog.model.runtime.logs import fields, role_logger
 from raylog.protocol.node_listener import OtherNodes
 from raylog.source.cluster import SourceCluster
 from raylog.storage.stores.object_store import ObjectStore

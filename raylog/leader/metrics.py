@@ -7,7 +7,7 @@ from functools import partial
 
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
 
-from raylog.model.buffered_metrics import BufferedCounter, BufferedHistogram, ChangingGauges
+from raylog.model.runtime.buffered_metrics import BufferedCounter, BufferedHistogram, ChangingGauges
 from raylog.protocol.wire import api_name
 
 _SECONDS = (0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0, 30.0)

@@ -20,7 +20,7 @@ from raylog.leader.flush.flush_path import FlushPath
 from raylog.leader.flush.slot_draft import SlotDraft
 from raylog.model.admin import ControllerClient
 from raylog.model.errors import InvalidError, NotFoundError, RetryError
-from raylog.model.logs import fields
+from raylog.model.runtime.logs import fields
 from raylog.storage.common_moment import NOTICE_S, PATIENCE_S, REQUEST_POLL_S, SnapshotResponse, put_snapshot_response
 from raylog.storage.fenced_log import FencedLog
 from raylog.storage.keys import MOMENT_ASKED_KEY

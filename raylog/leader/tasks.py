@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Callable, Coroutine
 from typing import Any
 
-from raylog.model.tasks import wait_for_cancelled
+from raylog.model.runtime.tasks import wait_for_cancelled
 
 
 class Tasks:

@@ -6,10 +6,10 @@ from typing import NamedTuple
 from raylog.leader_log.checkpoint_format import state_at
 from raylog.leader_log.handover_reader import HandoverReader
 from raylog.leader_log.log_state import LogState
-from raylog.model.clock import Clock, Random
 from raylog.model.errors import reading
 from raylog.model.ids import LeaderId, LogEpoch
 from raylog.model.limits import LogLimits
+from raylog.model.runtime.clock import Clock, Random
 from raylog.storage.checkpoint import Checkpoint
 from raylog.storage.data_object import SlotMeta, decode_meta
 from raylog.storage.keys import handover_key, leader_prefix

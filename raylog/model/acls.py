@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 
 from raylog.model.audit import AUDIT_TOPIC
 from raylog.model.errors import InvalidError
-from raylog.model.hosts import is_network, is_within, java_host, network
+from raylog.model.text.hosts import is_network, is_within, java_host, network
 
 
 class Resource(IntEnum):

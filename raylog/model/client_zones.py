@@ -6,7 +6,7 @@ from enum import IntEnum
 from ipaddress import IPv4Network, IPv6Network, ip_address
 from typing import Final
 
-from raylog.model.hosts import network
+from raylog.model.text.hosts import network
 
 Network = IPv4Network | IPv6Network
 

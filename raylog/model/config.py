@@ -10,14 +10,14 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, fields, replace
 from typing import Any, Final, NamedTuple
 
-from raylog.model import broker_config
-from raylog.model.broker_config_keys import list_separator
 from raylog.model.errors import InvalidError
-from raylog.model.listener_keys import is_listener_setting
-from raylog.model.logs import is_log_level
+from raylog.model.runtime.logs import is_log_level
 from raylog.model.security import ListenerSecurity, TokenRules
 from raylog.model.sent import sent
-from raylog.model.urls import redact
+from raylog.model.settings import broker_config
+from raylog.model.settings.broker_config_keys import list_separator
+from raylog.model.settings.listener_keys import is_listener_setting
+from raylog.model.text.urls import redact
 
 DEFAULT_LISTEN = "127.0.0.1:9092"
 DEFAULT_METRICS = "127.0.0.1:9404"

@@ -6,7 +6,7 @@ The Kafka error code is chosen in one place, where the response is built. Each m
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from raylog.model.urls import redact
+from raylog.model.text.urls import redact
 
 
 class RaylogError(Exception):

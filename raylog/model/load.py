@@ -13,8 +13,8 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, fields, replace
 from typing import Any, Final, NamedTuple, Self
 
-from raylog.model import system
 from raylog.model.ids import TopicId, TopicPartition
+from raylog.model.runtime import system
 
 PRODUCER_RESOURCE: Final = 105
 """A Raylog-specific resource type, for which DescribeConfigs returns the result of ``ControllerClient.producers``."""

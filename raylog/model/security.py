@@ -12,9 +12,9 @@ from functools import lru_cache
 from typing import Any, Final, NamedTuple
 
 from raylog.model.errors import InvalidError
-from raylog.model.hosts import is_loopback
-from raylog.model.patterns import compiled
-from raylog.model.urls import split_url
+from raylog.model.text.hosts import is_loopback
+from raylog.model.text.patterns import compiled
+from raylog.model.text.urls import split_url
 
 KEYS_URL: Final = "sasl.oauthbearer.jwks.endpoint.url"
 AUDIENCE: Final = "sasl.oauthbearer.expected.audience"

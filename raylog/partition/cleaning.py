@@ -36,9 +36,9 @@ from dataclasses import dataclass
 from hashlib import blake2b
 from typing import ClassVar
 
-from raylog.model.buffers import Buffer
 from raylog.model.ids import TopicPartition
 from raylog.model.limits import CompactionLimits
+from raylog.model.runtime.buffers import Buffer
 from raylog.model.sent import sent
 from raylog.partition.compaction_runs import ObjectId
 from raylog.partition.config import CleaningConfig

@@ -5,8 +5,8 @@ from dataclasses import dataclass
 from functools import lru_cache
 from typing import Final
 
-from raylog.model.config_key import UNLIMITED
-from raylog.model.topic_config import TopicConfig, effective
+from raylog.model.settings.config_key import UNLIMITED
+from raylog.model.settings.topic_config import TopicConfig, effective
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

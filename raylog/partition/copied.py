@@ -8,8 +8,8 @@ import struct
 from collections.abc import Container, Iterator
 from typing import Final, NamedTuple
 
-from raylog.model.buffers import Buffer
 from raylog.model.errors import CorruptError
+from raylog.model.runtime.buffers import Buffer
 from raylog.partition.partition_view import PartitionView
 from raylog.protocol.batch import (
     CODEC_MASK,

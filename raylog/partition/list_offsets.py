@@ -12,8 +12,8 @@ from typing import Final, NamedTuple
 
 from kio.schema.errors import ErrorCode
 
-from raylog.model.buffers import Buffer
 from raylog.model.errors import CorruptError
+from raylog.model.runtime.buffers import Buffer
 from raylog.partition.offset_index import IndexEntry
 from raylog.partition.outcomes import NO_EPOCH, NO_OFFSET, NO_TIMESTAMP_MS, ListedOffset, OffsetRejected
 from raylog.partition.partition import Partition

@@ -29,8 +29,8 @@ from contextlib import suppress
 from enum import Enum, auto
 from typing import Final, NamedTuple
 
-from raylog.model.buffers import Buffer
 from raylog.model.errors import CorruptError, RetryError
+from raylog.model.runtime.buffers import Buffer
 from raylog.partition.copied import CopiedBatch, has_plain_batch, next_batches
 from raylog.partition.partition_view import PartitionView
 from raylog.partition.producer_state import ProducerSnapshot

@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 
 from kio.schema.errors import ErrorCode
 
-from raylog.model.buffers import Buffer
+from raylog.model.runtime.buffers import Buffer
 
 NO_TIMESTAMP_MS: Final = -1
 NO_OFFSET: Final = -1

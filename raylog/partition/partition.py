@@ -19,9 +19,9 @@ from itertools import pairwise
 
 from kio.schema.errors import ErrorCode
 
-from raylog.model.buffers import Buffer
 from raylog.model.errors import CorruptError
 from raylog.model.ids import Changes, LeaderEpoch
+from raylog.model.runtime.buffers import Buffer
 from raylog.partition.changes import changes_since
 from raylog.partition.copied import CopiedBatch, marker_in
 from raylog.partition.flushed_state import producer_batch

@@ -11,9 +11,9 @@ from typing import Final
 
 from kio.schema.errors import ErrorCode
 
-from raylog.model.buffers import Buffer
-from raylog.model.config_key import UNLIMITED
 from raylog.model.errors import CorruptError
+from raylog.model.runtime.buffers import Buffer
+from raylog.model.settings.config_key import UNLIMITED
 from raylog.partition.config import PartitionConfig
 from raylog.partition.outcomes import NO_TIMESTAMP_MS, RecordFault, Rejected
 from raylog.protocol.batch import CONTROL, LOG_APPEND_TIME, BatchHeader

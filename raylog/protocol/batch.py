@@ -15,8 +15,8 @@ from typing import Final
 
 from crc32c import crc32c
 
-from raylog.model.buffers import Buffer
 from raylog.model.errors import CorruptError
+from raylog.model.runtime.buffers import Buffer
 
 HEADER_BYTES: Final = 61
 PREFIX_BYTES: Final = 16

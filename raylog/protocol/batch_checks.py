@@ -16,8 +16,8 @@ from typing import Final
 
 from kio.schema.errors import ErrorCode
 
-from raylog.model.buffers import Buffer
 from raylog.model.errors import CorruptError, InvalidError
+from raylog.model.runtime.buffers import Buffer
 from raylog.protocol.batch import (
     CODEC_MASK,
     CONTROL,

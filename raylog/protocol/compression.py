@@ -12,8 +12,8 @@ from typing import Final
 
 import pyarrow as pa
 
-from raylog.model.buffers import Buffer
 from raylog.model.errors import CorruptError
+from raylog.model.runtime.buffers import Buffer
 
 NONE: Final = 0
 GZIP: Final = 1

@@ -13,8 +13,8 @@ from uuid import UUID
 
 from kio.schema.errors import ErrorCode
 
-from raylog.model.buffers import Buffer
 from raylog.model.errors import InvalidError
+from raylog.model.runtime.buffers import Buffer
 from raylog.protocol.gather import RecordsParts
 from raylog.protocol.kafka.records import AbortedTransaction, DivergingEpoch, FetchPartition, FetchTopic, PartitionData
 from raylog.protocol.values import broker_id, i32, i64, producer_id, records

@@ -11,8 +11,8 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from typing import Final
 
-from raylog.model import system
-from raylog.model.buffers import Buffer
+from raylog.model.runtime import system
+from raylog.model.runtime.buffers import Buffer
 from raylog.protocol.gather import FileRange, Part
 
 _BUFFERS_MAX: Final = 512

@@ -22,8 +22,8 @@ from typing import Final
 
 from mypy_extensions import mypyc_attr
 
-from raylog.model.buffers import Buffer
 from raylog.model.errors import InvalidError
+from raylog.model.runtime.buffers import Buffer
 from raylog.protocol.frame_memory import SIZE_BYTES
 from raylog.protocol.framing import FrameProtocol
 from raylog.protocol.gather import Part, in_memory

@@ -23,9 +23,9 @@ from typing import Final
 
 import pyarrow as pa
 
-from raylog.model import system
-from raylog.model.buffers import Buffer
 from raylog.model.errors import InvalidError
+from raylog.model.runtime import system
+from raylog.model.runtime.buffers import Buffer
 from raylog.protocol.internal import ERROR_BIT
 
 SIZE_BYTES: Final = 4

@@ -23,9 +23,9 @@ from typing import Final, cast
 
 from mypy_extensions import mypyc_attr
 
-from raylog.model import system
 from raylog.model.errors import InvalidError
-from raylog.model.unexpected import report
+from raylog.model.runtime import system
+from raylog.model.runtime.unexpected import report
 from raylog.protocol.file_sender import FileSender
 from raylog.protocol.frame_memory import SIZE_BYTES, Block, FrameMemory, claim
 from raylog.protocol.gather import FILE_BYTES_MIN, Part, has_files, in_memory

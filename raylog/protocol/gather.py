@@ -11,7 +11,7 @@ from typing import Final
 
 from mypy_extensions import mypyc_attr
 
-from raylog.model.buffers import Buffer
+from raylog.model.runtime.buffers import Buffer
 
 FILE_BYTES_MIN: Final = 64 * 1024
 """The minimum size of a file range. Less data is cheaper to read and send with the surrounding bytes."""

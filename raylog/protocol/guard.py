@@ -19,8 +19,8 @@ from typing import Final, NamedTuple
 
 from kio.static.protocol import Entity
 
-from raylog.model.buffers import Buffer
 from raylog.model.errors import InvalidError
+from raylog.model.runtime.buffers import Buffer
 from raylog.protocol.schema import NUMBERS, FieldShape, shapes
 from raylog.protocol.varints import append_uvarint, read_uvarint
 

@@ -19,7 +19,7 @@
 import struct
 from typing import Any, Final, NamedTuple
 
-from raylog.model.buffers import Buffer
+from raylog.model.runtime.buffers import Buffer
 
 PLAN_BIT: Final = 1 << 30
 """Set in a response's correlation id if the response has read plans instead of records."""

@@ -8,8 +8,8 @@ import struct
 from collections.abc import Callable, Iterable
 from typing import Any, Final, NamedTuple
 
-from raylog.model.buffers import Buffer
 from raylog.model.errors import CorruptError
+from raylog.model.runtime.buffers import Buffer
 from raylog.protocol.batch import CONTROL, TRANSACTIONAL, BatchHeader
 from raylog.protocol.records import Record, decode_records, encode_batch
 

@@ -13,8 +13,8 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import Final, NamedTuple
 
-from raylog.model.buffers import Buffer
 from raylog.model.errors import CorruptError
+from raylog.model.runtime.buffers import Buffer
 from raylog.protocol.batch import CODEC_MASK, LENGTH_END, LOG_APPEND_TIME, MAGIC, MAGIC_POSITION
 from raylog.protocol.compression import decompress
 from raylog.protocol.records import MAX_UNCOMPRESSED_BYTES, Record, compressed, encode_batch

@@ -23,7 +23,7 @@ from typing import Any
 from kio.serial import entity_reader
 from kio.static.protocol import Entity
 
-from raylog.model.buffers import Buffer
+from raylog.model.runtime.buffers import Buffer
 from raylog.protocol.schema import FieldShape, fields_of_kind, shapes
 
 

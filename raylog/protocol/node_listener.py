@@ -11,8 +11,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
-from raylog.model.clock import Clock
-from raylog.model.logs import RoleLogger, fields
+from raylog.model.runtime.clock import Clock
+from raylog.model.runtime.logs import RoleLogger, fields
 from raylog.protocol.framing import FrameProtocol
 from raylog.protocol.handshake import ClusterSecret, LeaderHandshake, server_certificate
 

@@ -9,8 +9,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
-from raylog.model.buffers import Buffer
 from raylog.model.errors import CorruptError
+from raylog.model.runtime.buffers import Buffer
 from raylog.protocol.batch import HEADER_BYTES, MAGIC, BatchHeader, read_header, with_records, write_header
 from raylog.protocol.compression import compress, decompress
 from raylog.protocol.varints import FieldReader, append_varint, read_varint

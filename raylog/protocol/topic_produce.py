@@ -15,8 +15,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
-from raylog.model.buffers import Buffer
 from raylog.model.errors import InvalidError
+from raylog.model.runtime.buffers import Buffer
 from raylog.protocol.values import to_ms
 from raylog.protocol.varints import read_uvarint
 from raylog.protocol.wire import RequestHead

@@ -12,7 +12,7 @@ from typing import cast
 from kio.schema import types as schema_types
 from kio.static import primitive
 
-from raylog.model.buffers import Buffer
+from raylog.model.runtime.buffers import Buffer
 from raylog.protocol.gather import RecordsParts
 
 _MILLISECOND = timedelta(milliseconds=1)

@@ -1,7 +1,7 @@
 """Variable-length encodings: unsigned varints in messages, zigzag varints and length-prefixed bytes in records."""
 
-from raylog.model.buffers import Buffer
 from raylog.model.errors import CorruptError, InvalidError
+from raylog.model.runtime.buffers import Buffer
 
 
 def append_uvarint(small: bytearray, value: int) -> None:

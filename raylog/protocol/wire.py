@@ -21,8 +21,8 @@ from kio.serial import entity_reader
 from kio.serial.errors import SerialError
 from kio.static.protocol import Payload
 
-from raylog.model.buffers import Buffer
 from raylog.model.errors import InvalidError
+from raylog.model.runtime.buffers import Buffer
 from raylog.protocol.gather import GatherBuffer, Part
 from raylog.protocol.guard import MAX_ELEMENTS, MAX_RESPONSE_ELEMENTS, Guard, entity_guard, skip_tags
 from raylog.protocol.kafka import request_class, response_class

@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from kio.static.protocol import Entity
 
-from raylog.model.buffers import Buffer
+from raylog.model.runtime.buffers import Buffer
 from raylog.protocol.gather import GatherBuffer, RecordsParts, in_memory
 from raylog.protocol.schema import NUMBERS, FieldShape, shapes
 from raylog.protocol.varints import append_uvarint

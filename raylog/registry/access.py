@@ -18,14 +18,14 @@ from aiohttp.web import BaseRequest
 from kio.schema.errors import ErrorCode
 
 from raylog.gateway.authentication.tls import certificate_user
-from raylog.model import broker_config
 from raylog.model.acls import CLUSTER_NAME, Acl, Authorizer, Operation, Pattern, Permission, Resource
-from raylog.model.clock import Clock
-from raylog.model.config_key import ResourceType
 from raylog.model.errors import InvalidError
-from raylog.model.hosts import java_host
+from raylog.model.runtime.clock import Clock
 from raylog.model.schemas_topic import LOGIN_SOCKET, REGISTRY_SOCKET
 from raylog.model.security import ANONYMOUS, ListenerSecurity, principal_mapping
+from raylog.model.settings import broker_config
+from raylog.model.settings.config_key import ResourceType
+from raylog.model.text.hosts import java_host
 from raylog.registry.connection import GatewayConnection, require_success
 from raylog.registry.errors import Code, RegistryError
 from raylog.registry.replay import METADATA, METADATA_REQUEST

@@ -13,9 +13,9 @@ from urllib.parse import quote, unquote, urlsplit
 from urllib.request import HTTPRedirectHandler, HTTPSHandler, OpenerDirector, Request, build_opener
 from uuid import UUID
 
-from raylog.model.clock import block
 from raylog.model.errors import InvalidError, NotFoundError, RaylogError, RetryError
-from raylog.model.urls import split_url
+from raylog.model.runtime.clock import block
+from raylog.model.text.urls import split_url
 from raylog.registry.schema import LATEST, Schema
 
 _MEDIA_TYPE: Final = "application/vnd.schemaregistry.v1+json"

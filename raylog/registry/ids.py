@@ -8,7 +8,7 @@ An import does the same, because the other registry may have issued higher ids t
 
 from typing import Final
 
-from raylog.model.clock import Random
+from raylog.model.runtime.clock import Random
 from raylog.registry import records
 from raylog.registry.records import OTHER_CONTEXTS, Pair
 from raylog.registry.schema import NUMBER_MAX

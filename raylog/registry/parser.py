@@ -19,7 +19,7 @@ from typing import Any, Final
 from weakref import WeakValueDictionary
 
 from raylog.model.errors import RetryError
-from raylog.model.tasks import discard_result
+from raylog.model.runtime.tasks import discard_result
 from raylog.registry.errors import Code, RegistryError
 from raylog.registry.schema import Resolved
 

@@ -17,13 +17,13 @@ import orjson
 from aiohttp import web
 
 from raylog.gateway.authentication.tls import Tls
-from raylog.model.clock import Clock
 from raylog.model.errors import InvalidError, RetryError
 from raylog.model.limits import RegistryLimits
-from raylog.model.logs import fields, role_logger
+from raylog.model.runtime.clock import Clock
+from raylog.model.runtime.logs import fields, role_logger
+from raylog.model.runtime.unexpected import report
 from raylog.model.schemas_topic import REGISTRY_SOCKET, SCHEMAS_TOPIC
 from raylog.model.security import ListenerSecurity
-from raylog.model.unexpected import report
 from raylog.registry import api  # noqa: F401  (registers the routes)
 from raylog.registry.access import Access
 from raylog.registry.call import Call, Route, find_route

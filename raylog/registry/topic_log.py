@@ -18,13 +18,13 @@ from typing import Any, Final, TypeVar
 
 from kio.schema.errors import ErrorCode
 
-from raylog.model.clock import Clock, system_random
-from raylog.model.config_key import ResourceType
 from raylog.model.errors import RetryError
 from raylog.model.limits import RegistryLimits
 from raylog.model.links import LINK
+from raylog.model.runtime.clock import Clock, system_random
+from raylog.model.runtime.tasks import discard_result, wait_and_discard
 from raylog.model.schemas_topic import SCHEMAS_TOPIC
-from raylog.model.tasks import discard_result, wait_and_discard
+from raylog.model.settings.config_key import ResourceType
 from raylog.protocol.records import Record, encode_batch
 from raylog.registry import ids, records
 from raylog.registry.connection import GatewayConnection, require_success

@@ -18,12 +18,12 @@ from typing import Any, Final
 from kio.schema.errors import ErrorCode
 from kio.static.protocol import Payload
 
-from raylog.model.clock import Clock
 from raylog.model.config import HostPort
 from raylog.model.errors import InvalidError, RaylogError, RetryError
 from raylog.model.limits import LinkLimits
 from raylog.model.links import Link
-from raylog.model.tasks import discard_result, wait_and_discard
+from raylog.model.runtime.clock import Clock
+from raylog.model.runtime.tasks import discard_result, wait_and_discard
 from raylog.protocol.kafka.groups import FindCoordinatorRequest
 from raylog.protocol.kafka.topics import MetadataRequest, MetadataRequestTopic
 from raylog.protocol.values import i8, topic_name

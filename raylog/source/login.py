@@ -14,10 +14,10 @@ from collections.abc import Generator, Mapping
 from typing import Any, Final, NamedTuple
 from urllib.parse import urlencode
 
-from raylog.model.clock import Clock
 from raylog.model.errors import InvalidError, RetryError
+from raylog.model.runtime.clock import Clock
 from raylog.model.security import SCRAM_MECHANISMS
-from raylog.model.urls import redact, split_url
+from raylog.model.text.urls import redact, split_url
 
 OAUTHBEARER: Final = "OAUTHBEARER"
 TOKEN_URL: Final = "sasl.oauthbearer.token.endpoint.url"

@@ -9,9 +9,9 @@ from typing import Any, Final, NamedTuple, TypeVar
 from kio.schema.errors import ErrorCode
 from kio.schema.types import TopicName
 
-from raylog.model.buffers import Buffer
 from raylog.model.errors import RetryError
 from raylog.model.limits import LinkLimits
+from raylog.model.runtime.buffers import Buffer
 from raylog.protocol.kafka.records import (
     FetchPartition,
     FetchRequest,

@@ -17,8 +17,8 @@ from typing import Final
 from raylog.model.config import HostPort
 from raylog.model.errors import InvalidError
 from raylog.model.security import SCRAM_MECHANISMS
-from raylog.model.text_files import read_text
-from raylog.model.urls import redact
+from raylog.model.text.text_files import read_text
+from raylog.model.text.urls import redact
 from raylog.source.login import (
     CLIENT_ID,
     CLIENT_SECRET,

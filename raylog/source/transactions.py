@@ -10,9 +10,9 @@ from typing import Any, Final
 from kio.schema.errors import ErrorCode
 from kio.static.protocol import Payload
 
-from raylog.model.clock import Clock
 from raylog.model.errors import InvalidError, RetryError
 from raylog.model.links import SourceProducer
+from raylog.model.runtime.clock import Clock
 from raylog.protocol.error_codes import error_codes
 from raylog.protocol.kafka.transactions import (
     AddOffsetsToTxnRequest,

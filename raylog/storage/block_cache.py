@@ -13,7 +13,7 @@ from collections.abc import Hashable, Iterable, Sequence
 
 from prometheus_client import CollectorRegistry
 
-from raylog.model.buffers import Buffer
+from raylog.model.runtime.buffers import Buffer
 from raylog.protocol.gather import FILE_BYTES_MIN, FileRange, Part
 from raylog.storage.extent_cache import Extent, ExtentCache, Views
 from raylog.storage.stores.object_store import ObjectStore

@@ -19,9 +19,9 @@ import json
 from collections.abc import Callable, Collection, Mapping
 from typing import Final, NamedTuple
 
-from raylog.model.clock import Clock
 from raylog.model.errors import NotFoundError, RaylogError
 from raylog.model.ids import LeaderId
+from raylog.model.runtime.clock import Clock
 from raylog.storage.in_parallel import in_parallel
 from raylog.storage.keys import MOMENT_ASKED_KEY, MOMENT_PREFIX, number_of, numbered
 from raylog.storage.stores.object_store import ObjectMeta, ObjectStore, Priority

@@ -21,7 +21,7 @@ from weakref import WeakValueDictionary
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
 from raylog.model.errors import CorruptError, RaylogError
-from raylog.model.tasks import wait_and_discard
+from raylog.model.runtime.tasks import wait_and_discard
 from raylog.storage.stores.object_store import ObjectStore, Priority
 
 _COUNTED_BYTES_MIN: Final = 1024

@@ -47,12 +47,12 @@ from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
 
-from raylog.model.buffers import Buffer
-from raylog.model.clock import Clock, Random
 from raylog.model.errors import CorruptError, FencedError, RaylogError
 from raylog.model.ids import LogEpoch
 from raylog.model.limits import LogLimits
-from raylog.model.tasks import wait_and_discard
+from raylog.model.runtime.buffers import Buffer
+from raylog.model.runtime.clock import Clock, Random
+from raylog.model.runtime.tasks import wait_and_discard
 from raylog.storage.checkpoint import Checkpoint, write_checkpoint
 from raylog.storage.keys import slot_key
 from raylog.storage.log_replay import LogReplay, trimmed_error

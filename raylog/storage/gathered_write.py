@@ -9,7 +9,7 @@ import os
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from raylog.model.buffers import Buffer
+from raylog.model.runtime.buffers import Buffer
 
 PIECE_BYTES: Final = 512 << 10
 _IOV_MAX: Final = 1024

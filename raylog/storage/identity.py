@@ -14,9 +14,9 @@ from pathlib import Path
 from typing import Any, Final
 from urllib.parse import unquote, urlsplit
 
-from raylog.model.clock import Random
 from raylog.model.errors import AlreadyExistsError, CorruptError, NewerFormatError, NotFoundError, reading
 from raylog.model.ids import LeaderId
+from raylog.model.runtime.clock import Random
 from raylog.storage.keys import COPY_RECORD_KEY, IDENTITY_KEY, PARENT_PREFIX
 from raylog.storage.stores.object_store import ObjectStore, Priority, first_object
 

@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from typing import TypeVar
 
-from raylog.model.tasks import gather, wait_and_discard
+from raylog.model.runtime.tasks import gather, wait_and_discard
 
 T = TypeVar("T")
 R = TypeVar("R")

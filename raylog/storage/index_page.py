@@ -17,10 +17,10 @@ from typing import Final, NamedTuple
 
 from crc32c import crc32c
 
-from raylog.model.buffers import Buffer
-from raylog.model.clock import Random
 from raylog.model.errors import CorruptError, NewerFormatError
 from raylog.model.ids import LogEpoch
+from raylog.model.runtime.buffers import Buffer
+from raylog.model.runtime.clock import Random
 from raylog.storage.slot_format import SlotKind, encode_slot, record_of
 
 VERSION: Final = 1

@@ -16,7 +16,7 @@ from contextlib import aclosing, suppress
 
 from raylog.model.errors import CorruptError, NotFoundError, RetryError
 from raylog.model.ids import LogEpoch
-from raylog.model.tasks import wait_and_discard
+from raylog.model.runtime.tasks import wait_and_discard
 from raylog.storage.checkpoint import Checkpoint, checkpoint_from, latest_checkpoint
 from raylog.storage.keys import slot_key
 from raylog.storage.log_store import LogStore

@@ -13,12 +13,12 @@ import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Sequence
 from typing import Any, Final, TypeVar
 
-from raylog.model.buffers import Buffer
-from raylog.model.clock import Clock, Random
 from raylog.model.errors import AlreadyExistsError, CorruptError, NotFoundError, RetryError
 from raylog.model.limits import LogLimits
-from raylog.model.logs import fields, role_logger
-from raylog.model.tasks import gather, wait_and_discard
+from raylog.model.runtime.buffers import Buffer
+from raylog.model.runtime.clock import Clock, Random
+from raylog.model.runtime.logs import fields, role_logger
+from raylog.model.runtime.tasks import gather, wait_and_discard
 from raylog.storage.checkpoint import Checkpoint, checkpoint_from, latest_if_small, read_in_parts
 from raylog.storage.keys import log_prefix, number_of, slot_key
 from raylog.storage.slot_format import (

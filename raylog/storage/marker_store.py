@@ -3,8 +3,8 @@ RetryError."""
 
 import contextlib
 
-from raylog.model.clock import Random
 from raylog.model.errors import AlreadyExistsError, NotFoundError
+from raylog.model.runtime.clock import Random
 from raylog.storage.keys import (
     FORCED_PROMOTION_KEY,
     HISTORY_PREFIX,

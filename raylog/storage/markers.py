@@ -16,9 +16,9 @@ from array import array
 from dataclasses import dataclass
 from typing import Final, NamedTuple, Self
 
-from raylog.model.buffers import Buffer
 from raylog.model.errors import CorruptError, NewerFormatError
 from raylog.model.ids import LogEpoch
+from raylog.model.runtime.buffers import Buffer
 from raylog.storage.key_set import KeySet
 from raylog.storage.keys import (
     DELETIONS_PREFIX,

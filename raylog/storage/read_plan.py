@@ -24,8 +24,8 @@ import struct
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-from raylog.model.buffers import Buffer
 from raylog.model.errors import CorruptError, NewerFormatError
+from raylog.model.runtime.buffers import Buffer
 from raylog.protocol.batch import assigned
 
 VERSION: Final = 3

@@ -13,8 +13,8 @@ import struct
 from dataclasses import dataclass
 from typing import Final
 
-from raylog.model.buffers import Buffer
 from raylog.model.errors import CorruptError, NewerFormatError
+from raylog.model.runtime.buffers import Buffer
 from raylog.protocol.batch import HEADER_BYTES, BatchHeader, read_bare_header
 
 VERSION: Final = 2

@@ -14,9 +14,9 @@ have gaps.
 
 from collections.abc import Sequence
 
-from raylog.model.buffers import Buffer
-from raylog.model.clock import Random
 from raylog.model.ids import LogEpoch
+from raylog.model.runtime.buffers import Buffer
+from raylog.model.runtime.clock import Random
 from raylog.storage.data_object import IndexRow, SlotMeta, encode_meta
 from raylog.storage.slot_format import SlotKind, encode_slot, record_of
 

@@ -13,9 +13,9 @@ from enum import IntEnum
 
 from crc32c import crc32c
 
-from raylog.model.buffers import Buffer, total_bytes
 from raylog.model.errors import CorruptError, NewerFormatError
 from raylog.model.ids import LogEpoch
+from raylog.model.runtime.buffers import Buffer, total_bytes
 
 RECORD_BYTES = 64
 """Size of the header, and of the footer."""

@@ -14,8 +14,6 @@ from dataclasses import asdict
 from typing import Any, Final, TypeVar
 from uuid import UUID
 
-from raylog.model.buffers import Buffer
-from raylog.model.clock import Random
 from raylog.model.errors import CorruptError, NewerFormatError, NotFoundError
 from raylog.model.ids import LogEpoch, TopicId, TopicPartition
 from raylog.model.replicated import (
@@ -27,6 +25,8 @@ from raylog.model.replicated import (
     ReplicatedState,
     TransactionalProducer,
 )
+from raylog.model.runtime.buffers import Buffer
+from raylog.model.runtime.clock import Random
 from raylog.storage.keys import (
     ENDED_TRANSACTIONS_PREFIX,
     PROMOTION_REPORT_KEY,

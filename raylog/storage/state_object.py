@@ -4,9 +4,9 @@ The meta holds the state and the body is empty. The header has the object's kind
 in its key.
 """
 
-from raylog.model.buffers import Buffer
 from raylog.model.errors import CorruptError
 from raylog.model.ids import LogEpoch
+from raylog.model.runtime.buffers import Buffer
 from raylog.storage.keys import number_of
 from raylog.storage.slot_format import (
     OVERHEAD_BYTES,

@@ -9,9 +9,9 @@ import math
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
-from raylog.model.clock import Clock, Random
 from raylog.model.errors import NotFoundError, RetryError
-from raylog.model.logs import RoleLogger, fields
+from raylog.model.runtime.clock import Clock, Random
+from raylog.model.runtime.logs import RoleLogger, fields
 from raylog.storage.keys import CLOCK_PROBE_KEY, own_clock_probe_key
 from raylog.storage.stores.object_store import ObjectMeta, ObjectStore
 

@@ -18,9 +18,9 @@ share one. From the highest bit down, the number has one of two layouts:
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
-from raylog.model.buffers import Buffer
-from raylog.model.clock import Random
 from raylog.model.ids import LeaderEpoch, LogEpoch, TopicPartition
+from raylog.model.runtime.buffers import Buffer
+from raylog.model.runtime.clock import Random
 from raylog.protocol.batch import BatchHeader
 from raylog.storage.data_object import IndexRow, SlotMeta, encode_meta
 from raylog.storage.slot_format import RECORD_BYTES, SlotKind, encode_slot, record_of

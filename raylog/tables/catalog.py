@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 from urllib.parse import parse_qsl, urlsplit
 
 from raylog.model.errors import InvalidError
-from raylog.model.extras import require_tables
+from raylog.model.runtime.extras import require_tables
 from raylog.storage.keys import TABLES_PREFIX
 from raylog.storage.stores.clouds.azure_account import AzureAccount, find_account
 from raylog.storage.stores.clouds.cloud_bucket import google_emulator

@@ -16,7 +16,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from raylog.model.errors import InvalidError
-from raylog.model.topic_config import FROM_REGISTRY, is_avro, written_schema
+from raylog.model.settings.topic_config import FROM_REGISTRY, is_avro, written_schema
 from raylog.values.avro_schema import AvroSchema
 from raylog.values.column_types import widened
 from raylog.values.json_columns import struct_of

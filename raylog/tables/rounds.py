@@ -16,16 +16,16 @@ from raylog.bucket.log_range import LogRange, log_range, splits
 from raylog.bucket.source import Source
 from raylog.bucket.split_reader import SplitReader
 from raylog.controller.metadata.entities import TopicState
-from raylog.model.clock import Clock
 from raylog.model.errors import RaylogError, RetryError
 from raylog.model.ids import TopicId
-from raylog.model.logs import RoleLogger, fields
+from raylog.model.runtime.clock import Clock
+from raylog.model.runtime.logs import RoleLogger, fields
+from raylog.model.runtime.tasks import start_background, wait_and_discard
+from raylog.model.runtime.unexpected import is_expected
 from raylog.model.schemas_topic import SCHEMAS_TOPIC
+from raylog.model.settings.topic_config import FROM_REGISTRY, effective
 from raylog.model.tables import TableOutcome
-from raylog.model.tasks import start_background, wait_and_discard
-from raylog.model.topic_config import FROM_REGISTRY, effective
-from raylog.model.unexpected import is_expected
-from raylog.model.urls import redact
+from raylog.model.text.urls import redact
 from raylog.registry.sources import StoredSchemas
 from raylog.registry.state import RegistryState
 from raylog.tables.catalog import Namespace

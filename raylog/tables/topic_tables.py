@@ -16,7 +16,7 @@ from pyiceberg.expressions import AlwaysTrue, LessThan
 from pyiceberg.io.pyarrow import ArrowScan, PyArrowFileIO, _dataframe_to_data_files
 
 from raylog.model.errors import RaylogError, RetryError
-from raylog.model.topic_config import TopicConfig
+from raylog.model.settings.topic_config import TopicConfig
 from raylog.tables.catalog import Namespace
 from raylog.tables.columns import REJECTED, Columns, rejected
 from raylog.tables.records import next_offsets

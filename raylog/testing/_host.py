@@ -22,11 +22,11 @@ from prometheus_client import CollectorRegistry
 from raylog.gateway.gateway import ClientAddress
 from raylog.model.config import ClusterConfig, HostPort
 from raylog.model.errors import InvalidError
-from raylog.model.extras import require_registry
-from raylog.model.listener_keys import LISTENERS
-from raylog.model.listener_settings import named_listeners
-from raylog.model.listeners import WILDCARDS
-from raylog.model.tasks import start_background, wait_for_cancelled
+from raylog.model.runtime.extras import require_registry
+from raylog.model.runtime.tasks import start_background, wait_for_cancelled
+from raylog.model.settings.listener_keys import LISTENERS
+from raylog.model.settings.listener_settings import named_listeners
+from raylog.model.settings.listeners import WILDCARDS
 from raylog.testing._embedded import EmbeddedCluster
 from raylog.testing._supervisor import Supervisor
 

@@ -6,8 +6,8 @@ from pathlib import Path
 
 from prometheus_client import CollectorRegistry
 
-from raylog.model.clock import Clock, Random, SystemClock, system_random
 from raylog.model.limits import Limits
+from raylog.model.runtime.clock import Clock, Random, SystemClock, system_random
 from raylog.model.security import OPEN, ListenerSecurity
 
 _FAST_COORDINATORS = {

@@ -30,10 +30,10 @@ from raylog.leader.leader import Leader
 from raylog.model.config import HostPort
 from raylog.model.errors import RetryError
 from raylog.model.ids import LeaderId, TopicId
-from raylog.model.listener_settings import named_listeners
 from raylog.model.load import ProcessUsage
-from raylog.model.logs import role_logger
-from raylog.model.tasks import wait_and_discard
+from raylog.model.runtime.logs import role_logger
+from raylog.model.runtime.tasks import wait_and_discard
+from raylog.model.settings.listener_settings import named_listeners
 from raylog.protocol.handshake import ClusterSecret
 from raylog.protocol.node_listener import OtherNodes
 from raylog.storage.stores.object_store import ObjectStore

@@ -14,7 +14,7 @@ from typing import Any, Final
 import pyarrow as pa
 
 from raylog.model.errors import InvalidError
-from raylog.model.extras import require_avro
+from raylog.model.runtime.extras import require_avro
 from raylog.registry.formats.avro_text import without_comments
 from raylog.values.column_types import ExpansionBudget, MisfitError, is_empty
 

@@ -9,7 +9,7 @@ from typing import Any, Protocol
 import pyarrow as pa
 
 from raylog.model.errors import InvalidError
-from raylog.model.extras import require_avro, require_registry
+from raylog.model.runtime.extras import require_avro, require_registry
 from raylog.registry.formats.avro_text import without_comments
 from raylog.registry.parser import SHARED_PARSER
 from raylog.registry.schema import AVRO, JSON, PROTOBUF, Resolved

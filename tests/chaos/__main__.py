@@ -13,7 +13,7 @@ from rich.console import Console
 from raylog.lab.history.journal import Journal
 from raylog.lab.history.verdict import events_of
 from raylog.lab.servers.server import interrupt_on_sigterm
-from raylog.model.clock import SystemClock
+from raylog.model.runtime.clock import SystemClock
 from tests.chaos.checks import anomalies
 from tests.chaos.faults import UnknownFaultError
 from tests.chaos.report import tables

@@ -11,7 +11,7 @@ import pytest
 from confluent_kafka.admin import AdminClient
 
 from raylog.cli.cluster_options import cluster_config
-from raylog.model.listener_settings import listeners_of
+from raylog.model.settings.listener_settings import listeners_of
 from tests.containers.processes import ServiceProcesses
 from tests.deploy.manifests import DEPLOY, REPOSITORY, Document
 from tests.harness.built_in_registry import Api

@@ -15,8 +15,8 @@ from deploy.helm.raylog.files import reconciler
 from deploy.helm.raylog.files.reconciler import REVISION, budget_patch, groups_of
 from raylog.cli.cluster_options import cluster_config, with_admin
 from raylog.model.config import ClusterConfig
-from raylog.model.listener_settings import listeners_of
-from raylog.model.registry_settings import registry_listener
+from raylog.model.settings.listener_settings import listeners_of
+from raylog.model.settings.registry_settings import registry_listener
 from tests.deploy import test_kuberay
 from tests.deploy.manifests import DEPLOY, Document, built, load, parse_all, walk
 from tests.deploy.test_kuberay import environment, groups, of_kind

@@ -16,7 +16,7 @@ import pytest
 
 from raylog.actors.settings import prepare_environment
 from raylog.model.config import ClusterConfig, HostPort
-from raylog.model.listener_settings import bind_addresses
+from raylog.model.settings.listener_settings import bind_addresses
 from raylog.storage.wals.wal_class import parse_wal_class
 from tests.deploy import commands
 from tests.deploy.manifests import DEPLOY, Document, built, problems, walk

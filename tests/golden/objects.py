@@ -6,8 +6,8 @@ from typing import Any
 
 from raylog.leader_log.checkpoint_format import decode_checkpoint_state, encode_checkpoint
 from raylog.leader_log.log_state import LogSnapshot
-from raylog.model.buffers import Buffer
 from raylog.model.ids import LeaderEpoch, LeaderId, LogEpoch, TopicPartition
+from raylog.model.runtime.buffers import Buffer
 from raylog.protocol.batch import read_header
 from raylog.protocol.records import Record, encode_batch
 from raylog.storage.checkpoint import decode_checkpoint

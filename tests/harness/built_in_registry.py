@@ -11,7 +11,7 @@ from urllib.parse import quote, urlsplit
 
 from prometheus_client import CollectorRegistry
 
-from raylog.model.tasks import start_background, wait_for_cancelled
+from raylog.model.runtime.tasks import start_background, wait_for_cancelled
 from raylog.protocol.sockets import bound_socket
 from raylog.registry.metrics import RegistryMetrics
 from raylog.registry.server import RegistryServer

@@ -1,4 +1,4 @@
-"""Implementations of ``raylog.model.clock.Clock`` for tests.
+"""Implementations of ``raylog.model.runtime.clock.Clock`` for tests.
 
 - ``ManualClock``: time advances only when the test sets it, or when a task sleeps.
 - ``HeldClock``: a sleeping task waits until the test advances the time.
@@ -13,7 +13,7 @@ from collections.abc import Coroutine
 from functools import wraps
 from itertools import count
 
-from raylog.model.clock import SystemClock
+from raylog.model.runtime.clock import SystemClock
 
 _TURNS = 30
 """Enough event loop iterations for every runnable task to make progress."""

@@ -21,7 +21,7 @@ from raylog.console import deep_search, record_reader
 from raylog.console.door import reserve
 from raylog.console.registry import Bucket, ConsoleConfig
 from raylog.console.serving import serve
-from raylog.model.clock import SystemClock
+from raylog.model.runtime.clock import SystemClock
 from raylog.storage.marker_store import put_marker
 from raylog.storage.markers import NUMBER_BITS, Pin
 from raylog.storage.stores.store_url import opened

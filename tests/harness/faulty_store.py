@@ -15,9 +15,9 @@ from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import dataclass
 from typing import Any, TypeVar
 
-from raylog.model.buffers import Buffer
-from raylog.model.clock import Clock, Random
 from raylog.model.errors import AlreadyExistsError, RetryError
+from raylog.model.runtime.buffers import Buffer
+from raylog.model.runtime.clock import Clock, Random
 from raylog.storage.stores.latency_model import NO_LATENCY, LatencyModel, SlowStore
 from raylog.storage.stores.object_store import ObjectStore, Priority, Send
 

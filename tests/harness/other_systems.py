@@ -24,7 +24,7 @@ import raylog
 
 F_FULLFSYNC = 51
 _ROOT = Path(__file__).parents[2]
-_MODULE = "raylog.model.system"
+_MODULE = "raylog.model.runtime.system"
 
 _MISSING_IN_CONDA = {
     os: ["memfd_create", "MFD_CLOEXEC", "MFD_ALLOW_SEALING", "pidfd_open", "RWF_NOWAIT"],
@@ -47,8 +47,8 @@ MISSING = {
 
 
 def imitate(name: str, set_attribute: Callable[..., None], delete_attribute: Callable[..., None]) -> ModuleType:
-    """Patch the standard library to imitate ``name``, and return a fresh import of ``raylog.model.system``."""
-    spec = importlib.util.spec_from_file_location(_MODULE, Path(raylog.__file__).parent / "model" / "system.py")
+    """Patch the standard library to imitate ``name``, and return a fresh import of ``raylog.model.runtime.system``."""
+    spec = importlib.util.spec_from_file_location(_MODULE, Path(raylog.__file__).parent / "model/runtime/system.py")
     spec.loader.exec_module(importlib.util.module_from_spec(spec))  # its own imports see the real system
     for module, attributes in MISSING[name].items():
         for attribute in attributes:

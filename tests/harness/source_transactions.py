@@ -5,9 +5,9 @@ import uuid
 import pytest
 from kio.schema.errors import ErrorCode
 
-from raylog.model.clock import SystemClock
 from raylog.model.limits import LinkLimits
 from raylog.model.links import Link
+from raylog.model.runtime.clock import SystemClock
 from raylog.source.cluster import SourceCluster
 from raylog.source.transactions import SourceRefusal, SourceTransactions
 

@@ -15,7 +15,7 @@ import pytest
 
 from raylog.model.errors import RetryError
 from raylog.model.ids import TopicId
-from raylog.model.topic_config import effective
+from raylog.model.settings.topic_config import effective
 from raylog.tables.topic_table import Owner
 from raylog.tables.topic_tables import TopicTables
 

@@ -1,11 +1,11 @@
-"""Fails a test if an in-process cluster logs an unexpected exception, as defined in ``raylog.model.unexpected``.
+"""Fails a test if an in-process cluster logs an unexpected exception (``raylog.model.runtime.unexpected``).
 
 pytest itself fails a test for exceptions in threads and destructors.
 """
 
 import logging
 
-from raylog.model.unexpected import unexpected_in
+from raylog.model.runtime.unexpected import unexpected_in
 
 CLUSTER_THREAD = "cluster"
 """As in ``raylog.testing``, whose engine is too slow to import for every test."""

@@ -16,7 +16,7 @@ from raylog.lab.measure import measure
 from raylog.lab.outcome import Outcome
 from raylog.lab.run import members_of, producers_of, read_all, wait_until_read
 from raylog.lab.topics import experiment_topics, partitions_of
-from raylog.model.clock import SystemClock
+from raylog.model.runtime.clock import SystemClock
 
 EXPERIMENT = read_experiment(Path(__file__).with_name("load.yaml"))
 CALM = "calm"

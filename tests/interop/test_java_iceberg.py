@@ -13,7 +13,7 @@ from urllib.request import Request, urlopen
 
 import pytest
 
-from raylog.model.topic_config import effective
+from raylog.model.settings.topic_config import effective
 from raylog.tables.catalog import open_catalog
 from raylog.tables.topic_tables import TopicTables
 from tests.harness.schema_registry import avro, record_type

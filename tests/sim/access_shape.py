@@ -4,8 +4,8 @@ from dataclasses import dataclass
 from random import Random
 
 from raylog.model.config import HostPort
-from raylog.model.listeners import Listener
 from raylog.model.security import ListenerSecurity
+from raylog.model.settings.listeners import Listener
 
 ALLOW_EVERYONE = "allow.everyone.if.no.acl.found"
 SASL_PORT_OFFSET = 1

@@ -20,7 +20,7 @@ from raylog.gateway.gateway import Gateway
 from raylog.leader.leader import Leader
 from raylog.model.errors import FencedError, RetryError
 from raylog.model.ids import LeaderId, TopicId
-from raylog.model.logs import role_logger
+from raylog.model.runtime.logs import role_logger
 from raylog.partition.partition import Partition
 from raylog.storage.stores.retrying_store import RetryingStore
 from raylog.storage.stores.silence import is_responsive

@@ -13,7 +13,7 @@ from raylog.deletion.past import collect_bucket
 from raylog.model.errors import RaylogError, RetryError
 from raylog.model.ids import TopicPartition
 from raylog.model.limits import Limits
-from raylog.model.logs import role_logger
+from raylog.model.runtime.logs import role_logger
 from tests.sim.control import settle
 from tests.sim.loop import Process, SimLoop
 from tests.sim.roles import Roles

@@ -18,7 +18,7 @@ from contextlib import contextmanager
 from random import Random
 from typing import Any
 
-from raylog.model.unexpected import is_expected
+from raylog.model.runtime.unexpected import is_expected
 from tests.sim.request_faults import Fault, RequestFaults
 from tests.sim.trace import Trace
 

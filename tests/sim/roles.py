@@ -23,7 +23,7 @@ from raylog.leader.leader import Leader
 from raylog.model.config import HostPort
 from raylog.model.ids import LeaderId
 from raylog.model.load import ProcessUsage
-from raylog.model.logs import role_logger
+from raylog.model.runtime.logs import role_logger
 from raylog.protocol.handshake import ClusterSecret
 from raylog.protocol.node_listener import OtherNodes
 from raylog.storage.stores.race import HedgeDelay

@@ -15,9 +15,9 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from raylog.actors.deployment import check_store
 from raylog.branches import create, detach
 from raylog.cli.main import run
-from raylog.model.clock import SystemClock
 from raylog.model.config import ClusterConfig
 from raylog.model.errors import InvalidError
+from raylog.model.runtime.clock import SystemClock
 from raylog.storage.keys import PARENT_KEY
 from raylog.storage.markers import ParentLink, encode_marker
 from raylog.storage.stores.branch_store import LostParentError

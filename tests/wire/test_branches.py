@@ -16,10 +16,10 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from raylog.branches.create import create_branch
 from raylog.cli.main import run
 from raylog.deletion.past import collect_bucket
-from raylog.model.clock import SystemClock
 from raylog.model.errors import CorruptError, InvalidError, RetryError
 from raylog.model.limits import LeaderLimits, Limits
-from raylog.model.logs import role_logger
+from raylog.model.runtime.clock import SystemClock
+from raylog.model.runtime.logs import role_logger
 from raylog.storage.stores.memory_store import MemoryStore
 from raylog.storage.stores.store_url import open_store
 from tests.harness.console import Browser, running_console, sign_of_branch

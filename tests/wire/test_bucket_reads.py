@@ -17,10 +17,10 @@ from raylog.bucket.log_range import Split, log_range, splits
 from raylog.bucket.source import Source
 from raylog.bucket.split_reader import SplitReader
 from raylog.deletion.collector import collect_garbage
-from raylog.model.clock import SystemClock, system_random
 from raylog.model.ids import LeaderId
 from raylog.model.limits import CompactionLimits, GarbageLimits, Limits, LogLimits
-from raylog.model.logs import role_logger
+from raylog.model.runtime.clock import SystemClock, system_random
+from raylog.model.runtime.logs import role_logger
 from raylog.storage.stores.object_store import ObjectStore
 from raylog.storage.stores.store_url import open_store
 from tests.harness.cluster import PATIENCE_S, InProcessCluster, running

@@ -19,8 +19,8 @@ from raylog.client.cluster import Cluster
 from raylog.console.door import AUTO, ConsoleLauncher, reserve
 from raylog.console.registry import ConsoleConfig
 from raylog.controller.placement.node import Node
-from raylog.model.clock import SystemClock
 from raylog.model.errors import InvalidError
+from raylog.model.runtime.clock import SystemClock
 from raylog.model.security import ListenerSecurity
 from tests.harness.console import Browser, running_console
 from tests.harness.console_groups import share_group_with_letters

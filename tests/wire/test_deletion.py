@@ -11,10 +11,10 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 from raylog.cli.main import run
 from raylog.deletion.past import collect_bucket
-from raylog.model.clock import SystemClock
 from raylog.model.errors import RetryError
 from raylog.model.limits import GarbageLimits, Limits, LogLimits
-from raylog.model.logs import role_logger
+from raylog.model.runtime.clock import SystemClock
+from raylog.model.runtime.logs import role_logger
 from raylog.storage.keys import METADATA_PREFIX, log_prefix
 from raylog.storage.stores.local_store import TEMP_FOLDER
 from raylog.storage.stores.store_url import opened

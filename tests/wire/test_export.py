@@ -16,9 +16,9 @@ from raylog.export.copier import StoreCopier
 from raylog.export.export_folder import ExportFolder
 from raylog.export.export_run import ExportRun
 from raylog.export.exporter import Exporter
-from raylog.model.clock import SystemClock, system_random
 from raylog.model.ids import LeaderId
 from raylog.model.limits import Limits
+from raylog.model.runtime.clock import SystemClock, system_random
 from raylog.storage.stores.store_url import open_store
 from tests.harness.cluster import PATIENCE_S, InProcessCluster
 from tests.harness.transactions import transactional, wait_for_markers

@@ -13,7 +13,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from raylog.controller.rounds import collect_in_rounds
 from raylog.deletion.collector import collect_garbage, collectable
 from raylog.model.limits import Limits
-from raylog.model.logs import role_logger
+from raylog.model.runtime.logs import role_logger
 from raylog.storage.disk_room import Room
 from raylog.storage.stores import local_store
 from raylog.storage.wals import wal_class

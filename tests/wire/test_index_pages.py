@@ -19,7 +19,7 @@ from raylog.export.export_run import ExportRun
 from raylog.export.exporter import Exporter
 from raylog.model.features import INDEX_PAGES_SINCE
 from raylog.model.limits import CompactionLimits, GarbageLimits, IndexLimits, LeaderLimits, LogLimits
-from raylog.model.logs import role_logger
+from raylog.model.runtime.logs import role_logger
 from raylog.storage.keys import SEGMENTS_PREFIX, segment_key
 from tests.harness.cluster import PATIENCE_S
 from tests.harness.load import assert_eventually, until

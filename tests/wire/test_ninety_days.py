@@ -17,9 +17,9 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 from raylog.branches.create import change_history, create_branch
 from raylog.deletion.past import collect_bucket
-from raylog.model.clock import SystemClock
 from raylog.model.limits import CompactionLimits, ControllerLimits, IndexLimits, Limits
-from raylog.model.logs import role_logger
+from raylog.model.runtime.clock import SystemClock
+from raylog.model.runtime.logs import role_logger
 from raylog.storage.keys import MOMENT_PREFIX
 from raylog.storage.marker_store import list_branches
 from raylog.storage.stores.memory_store import MemoryStore

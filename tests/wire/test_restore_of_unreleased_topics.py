@@ -14,7 +14,7 @@ from raylog.deletion.past import collect_bucket
 from raylog.leader.leadership.handovers import Handovers
 from raylog.leader.leadership.leadership import Leadership
 from raylog.model.limits import BalanceLimits, Limits
-from raylog.model.logs import role_logger
+from raylog.model.runtime.logs import role_logger
 from raylog.storage.stores.local_store import TEMP_FOLDER
 from tests.harness.load import until
 from tests.harness.steady_producer import read_all

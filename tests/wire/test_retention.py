@@ -13,9 +13,9 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 from raylog.cli.main import run
 from raylog.deletion.collector import Collected, collect_garbage
-from raylog.model.clock import SystemClock
 from raylog.model.limits import Limits
-from raylog.model.logs import role_logger
+from raylog.model.runtime.clock import SystemClock
+from raylog.model.runtime.logs import role_logger
 from tests.harness.cluster import PATIENCE_S, InProcessCluster, running
 
 pytestmark = pytest.mark.long

@@ -21,9 +21,9 @@ from confluent_kafka.admin import (
 from raylog.bucket.standby import check_standby
 from raylog.cli import standby as standby_command
 from raylog.cli.main import run
-from raylog.model.clock import SystemClock
 from raylog.model.errors import InvalidError
 from raylog.model.limits import Limits
+from raylog.model.runtime.clock import SystemClock
 from raylog.storage.stores.store_url import open_store
 from tests.harness import transactions
 from tests.harness.cluster import PATIENCE_S

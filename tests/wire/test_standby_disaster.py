@@ -13,9 +13,9 @@ from confluent_kafka.admin import NewTopic, ScramMechanism, UserScramCredentialD
 from raylog.cli import standby as standby_command
 from raylog.cli.main import run
 from raylog.leader.links.primary_copier import PrimaryCopier
-from raylog.model.clock import SystemClock
 from raylog.model.errors import NotFoundError
 from raylog.model.limits import Limits, LinkLimits
+from raylog.model.runtime.clock import SystemClock
 from raylog.model.security import ListenerSecurity
 from raylog.storage.keys import METADATA_PREFIX
 from raylog.storage.standby_objects import read_replicated_state

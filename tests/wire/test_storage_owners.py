@@ -14,11 +14,11 @@ from raylog.actors.deployment import check_store
 from raylog.cli.cluster_options import with_default_wals
 from raylog.cli.main import run
 from raylog.leader.log.recovery import recover
-from raylog.model.clock import SystemClock, system_random
 from raylog.model.config import ClusterConfig
 from raylog.model.errors import InvalidError
 from raylog.model.limits import Limits
-from raylog.model.logs import role_logger
+from raylog.model.runtime.clock import SystemClock, system_random
+from raylog.model.runtime.logs import role_logger
 from raylog.storage.stores.local_store import TEMP_FOLDER
 from raylog.storage.stores.store_url import open_store
 from raylog.storage.wals.wal_class import open_wal, parse_wal_class

@@ -16,10 +16,10 @@ pytest.importorskip("pyiceberg")
 from raylog.bucket.source import Source
 from raylog.bucket.split_reader import SplitReader
 from raylog.cli.main import run
-from raylog.model.clock import SystemClock, system_random
 from raylog.model.ids import TopicId
 from raylog.model.limits import Limits
-from raylog.model.logs import role_logger
+from raylog.model.runtime.clock import SystemClock, system_random
+from raylog.model.runtime.logs import role_logger
 from raylog.protocol.batch import HEADER_BYTES, headers, with_records
 from raylog.protocol.records import Record, encode_batch
 from raylog.registry.http_client import HttpRegistry

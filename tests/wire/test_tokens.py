@@ -17,9 +17,9 @@ from raylog.data.login import cluster_of
 from raylog.data.write_rows import TransactionWriter, records_of
 from raylog.gateway.authentication.mechanisms import Session
 from raylog.gateway.clients.gates import LoginGate
-from raylog.model.clock import SystemClock
 from raylog.model.limits import LinkLimits
 from raylog.model.links import Link
+from raylog.model.runtime.clock import SystemClock
 from raylog.model.security import ListenerSecurity, TokenRules
 from raylog.source.cluster import SourceCluster
 from raylog.source.settings import check

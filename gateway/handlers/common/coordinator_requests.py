@@ -22,11 +22,11 @@ from kio.static.protocol import Payload
 from raylog.coordination.internal import INTERNAL_VERSIONS, ClientContext, group_partition
 from raylog.gateway.context import RequestContext
 from raylog.gateway.registry import Response
-from raylog.model.buffers import Buffer
 from raylog.model.errors import RetryError, StaleRouteError
 from raylog.model.ids import LeaderId
 from raylog.model.routing import GroupsTopic
-from raylog.model.tasks import discard_result, gather
+from raylog.model.runtime.buffers import Buffer
+from raylog.model.runtime.tasks import discard_result, gather
 from raylog.protocol.refusals import refused
 from raylog.protocol.wire import is_plain_success, read_response
 

@@ -13,12 +13,12 @@ from raylog.gateway.handlers.common.timeouts import leader_timeout_ms
 from raylog.gateway.leaders.budget import Budget
 from raylog.gateway.producers.delivery import Batch, Delivery
 from raylog.model.audit import AUDIT_PROTECTED, AUDIT_TOPIC
-from raylog.model.buffers import Buffer
 from raylog.model.errors import CorruptError
 from raylog.model.ids import LeaderId
 from raylog.model.links import LINK
 from raylog.model.routing import TopicRoute
-from raylog.model.topic_config import TopicConfig
+from raylog.model.runtime.buffers import Buffer
+from raylog.model.settings.topic_config import TopicConfig
 from raylog.protocol.batch import BatchHeader, read_header
 from raylog.protocol.batch_checks import RecordsError, accept
 from raylog.protocol.kafka.records import PartitionProduceData, ProduceRequest, ProduceResponse, TopicKey, topic_key

@@ -27,15 +27,15 @@ from raylog.model.admin import (
     ConfigChange,
     ControllerClient,
 )
-from raylog.model.config_key import ConfigEntry, ConfigSource, ConfigType
 from raylog.model.crossings import ZONE_TRAFFIC_RESOURCE
 from raylog.model.errors import CorruptError, InvalidError, NotFoundError, RetryError
 from raylog.model.features import FEATURES_BY_VERSION, METADATA_VERSION
 from raylog.model.links import LINK_RESOURCE, Link, LinkDeletion, Promotion, Return, When
 from raylog.model.load import PRODUCER_RESOURCE
 from raylog.model.schemas_topic import LINEAGE_RESOURCE
+from raylog.model.settings.config_key import ConfigEntry, ConfigSource, ConfigType
+from raylog.model.settings.zone_prices import zone_prices
 from raylog.model.tables import TABLE_RESOURCE
-from raylog.model.zone_prices import zone_prices
 from raylog.storage.identity import is_copy, location_of, read_identity
 from raylog.storage.marker_store import list_branches
 from raylog.storage.stores.branch_store import BranchStore, read_parent_link

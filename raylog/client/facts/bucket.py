@@ -11,10 +11,10 @@ from raylog.bucket.source import Source
 from raylog.costs.prices import load
 from raylog.deletion.listing import Lister
 from raylog.doctor.facts import Branch, BucketFacts
-from raylog.model.clock import Clock, Random, SystemClock, system_random
 from raylog.model.errors import RaylogError, RetryError
 from raylog.model.features import INDEX_PAGES_SINCE
 from raylog.model.limits import LogLimits
+from raylog.model.runtime.clock import Clock, Random, SystemClock, system_random
 from raylog.storage.keys import METADATA_PREFIX, PARENT_KEY, checkpoint_prefix, leader_prefix, own_clock_probe_key
 from raylog.storage.marker_store import list_branches
 from raylog.storage.stores.bucket_settings import BucketSettings

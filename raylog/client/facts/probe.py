@@ -23,7 +23,7 @@ from raylog.client.controller import balance_of
 from raylog.client.topics import create_topics, delete_topics
 from raylog.doctor.facts import PROBE_PREFIX, Probe, ProbeStep
 from raylog.model.errors import RaylogError, RetryError
-from raylog.model.topic_config import WAL
+from raylog.model.settings.topic_config import WAL
 
 _TOPIC: Final = re.compile(rf"{PROBE_PREFIX}(?P<created_s>[0-9]{{10}})-[0-9a-f]{{8}}")
 _ABANDONED_S: Final = 3600

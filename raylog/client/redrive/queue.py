@@ -22,9 +22,9 @@ from raylog.client.cluster import Cluster, check_partition
 from raylog.client.connection import describe_resource
 from raylog.client.groups import by_name, no_group
 from raylog.client.topic_identity import TopicIdentity
-from raylog.model.clock import SystemClock
-from raylog.model.config_key import ResourceType
 from raylog.model.errors import InvalidError, RetryError
+from raylog.model.runtime.clock import SystemClock
+from raylog.model.settings.config_key import ResourceType
 from raylog.protocol.dead_letters import DeadLetter, read_letter
 from raylog.protocol.records import Record
 

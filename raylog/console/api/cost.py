@@ -11,7 +11,7 @@ from raylog.console.history import Reading
 from raylog.console.registry import ApiRequest, Bucket, handles
 from raylog.costs.prices import Machine, Region, load
 from raylog.costs.running import CounterSample, Running, Topic, running_costs
-from raylog.model.clock import SystemClock
+from raylog.model.runtime.clock import SystemClock
 
 _CACHE_TTL_S: Final = 4.0
 _HOUR_MS: Final = 3_600_000

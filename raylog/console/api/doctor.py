@@ -9,8 +9,8 @@ from raylog.client.facts.cluster import gather_cluster_facts
 from raylog.console.registry import ApiRequest, Page, handles, pages
 from raylog.doctor.examine import examine
 from raylog.doctor.findings import Severity, command
-from raylog.model.clock import SystemClock
 from raylog.model.errors import RaylogError
+from raylog.model.runtime.clock import SystemClock
 
 PAGE = Page(name="doctor", title="Doctor", order=15)
 

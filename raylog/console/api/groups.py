@@ -19,8 +19,8 @@ from raylog.console.group_pace import (
     verdict,
 )
 from raylog.console.registry import ApiRequest, Page, handles
-from raylog.model.clock import SystemClock
 from raylog.model.errors import InvalidError
+from raylog.model.runtime.clock import SystemClock
 
 PAGE = Page(name="groups", title="Groups", order=40)
 

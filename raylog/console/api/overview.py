@@ -10,8 +10,8 @@ from raylog.client.brokers import describe_real_cluster
 from raylog.client.controller import balance_of
 from raylog.console.api.doctor import needs_attention
 from raylog.console.registry import ApiRequest, Page, handles
-from raylog.model.clock import SystemClock
 from raylog.model.errors import InvalidError
+from raylog.model.runtime.clock import SystemClock
 
 PAGE = Page(name="overview", title="Overview", order=10)
 

@@ -29,10 +29,10 @@ from raylog.coordination.effects import EffectCollector
 from raylog.coordination.internal import ClientRequest
 from raylog.coordination.messages import JOINING, LEAVING, LEAVING_TEMPORARILY, Assignment, Refused
 from raylog.coordination.settings import GroupSettings
-from raylog.model import group_config
 from raylog.model.errors import InvalidError
 from raylog.model.ids import TopicId
-from raylog.model.patterns import compiled
+from raylog.model.settings import group_config
+from raylog.model.text.patterns import compiled
 from raylog.protocol.kafka.consumer_groups import (
     AssignedPartitions,
     AssignedTopics,

@@ -30,7 +30,7 @@ from raylog.coordination.effects import EffectCollector, TimerKey, TimerKind
 from raylog.coordination.group import EpochGroup
 from raylog.coordination.messages import Assignment, Refused
 from raylog.coordination.records import Part
-from raylog.model import group_config
+from raylog.model.settings import group_config
 
 _RESOLVE_INTERVAL_MS_MIN = 10_000
 """Topic changes cause a pattern to be resolved again at most once in this interval."""

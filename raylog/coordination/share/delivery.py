@@ -38,8 +38,8 @@ from raylog.coordination.share.wire import (
     is_retry,
     read_positions_of,
 )
-from raylog.model import group_config
 from raylog.model.ids import TopicId, TopicPartition
+from raylog.model.settings import group_config
 from raylog.protocol.kafka.share_groups import ShareFetchRequest, ShareFetchResponse
 from raylog.protocol.values import to_ms
 

@@ -28,8 +28,8 @@ from raylog.coordination.records import Part
 from raylog.coordination.settings import GroupSettings
 from raylog.coordination.share.group import ShareGroup
 from raylog.coordination.share.members import ShareMember, ShareMetadata
-from raylog.model import group_config
 from raylog.model.ids import TopicId, TopicPartition
+from raylog.model.settings import group_config
 from raylog.protocol.kafka.share_groups import (
     DescribedShareGroup,
     DescribedShareMember,

@@ -30,8 +30,8 @@ from kio.schema.errors import ErrorCode
 
 from raylog.coordination.messages import Refused
 from raylog.coordination.share.partition import Acknowledgement, Scan, Span
-from raylog.model.clock import Random
 from raylog.model.ids import TopicId, TopicPartition
+from raylog.model.runtime.clock import Random
 from raylog.protocol.kafka.share_groups import (
     AcknowledgementBatch,
     AcquiredRecords,

@@ -35,9 +35,9 @@ from raylog.coordination.streams.responses import (
     steady_response,
 )
 from raylog.coordination.streams.topology import Status, StatusCode
-from raylog.model import group_config
 from raylog.model.admin import NewTopic
 from raylog.model.errors import InvalidError
+from raylog.model.settings import group_config
 from raylog.protocol.kafka.streams_groups import StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse
 from raylog.protocol.layouts import is_writable
 from raylog.protocol.refusals import refused

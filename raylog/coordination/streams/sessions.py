@@ -15,7 +15,7 @@ from raylog.coordination.streams.assignor import Candidate
 from raylog.coordination.streams.group import StreamsGroup
 from raylog.coordination.streams.members import StreamsMember
 from raylog.coordination.streams.topology import plan
-from raylog.model import group_config
+from raylog.model.settings import group_config
 
 
 def have_plans_changed(collector: EffectCollector, group: StreamsGroup) -> bool:

@@ -17,7 +17,7 @@ from typing import NamedTuple
 
 from raylog.model.errors import InvalidError
 from raylog.model.routing import GroupsTopic, TransactionsTopic
-from raylog.model.topic_config import topic_name_fault
+from raylog.model.settings.topic_config import topic_name_fault
 from raylog.protocol.schemas.streams_group_heartbeat_v1 import Subtopology, TopicInfo, Topology
 from raylog.protocol.values import i32
 

@@ -6,9 +6,9 @@ from typing import Final
 from raylog.doctor.facts import ClusterFacts, Group, Waiting
 from raylog.doctor.findings import Finding, Severity, age, checks, count, quoted, size, some
 from raylog.doctor.producer_advice import advice, library_of
-from raylog.model.hosts import is_loopback
 from raylog.model.load import Producer
 from raylog.model.security import unverified_claims
+from raylog.model.text.hosts import is_loopback
 
 _LATE_S: Final = 600
 """The lag at which a group is reported, matching the alert in docs/metrics.md. Restarts and rebalances take far

@@ -5,7 +5,7 @@ from typing import Final
 
 from raylog.doctor.facts import PROBE_PREFIX, TIME, ClusterFacts, ProbeStep, Series
 from raylog.doctor.findings import Finding, Severity, age, checks, command, count, quoted
-from raylog.model.unexpected import COUNT_METRIC, TIME_METRIC
+from raylog.model.runtime.unexpected import COUNT_METRIC, TIME_METRIC
 
 _FAULT_S: Final = 15 * 60
 """An exception this recent is reported as a fault, as it probably still affects clients. An older one is a warning."""

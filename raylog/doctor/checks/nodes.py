@@ -6,7 +6,7 @@ from typing import Final
 
 from raylog.doctor.facts import INFO, ClusterFacts
 from raylog.doctor.findings import Finding, Severity, checks, command, count, percent, quoted, size
-from raylog.model.hosts import is_loopback
+from raylog.model.text.hosts import is_loopback
 
 _FREE_SHARE: Final = 0.1
 _FREE_BYTES: Final = 8 << 30

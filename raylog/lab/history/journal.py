@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any, NamedTuple, Self
 
 from raylog.lab.history.history import Part
-from raylog.model.clock import Clock
+from raylog.model.runtime.clock import Clock
 
 
 class Progress(NamedTuple):

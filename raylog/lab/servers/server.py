@@ -22,8 +22,8 @@ from confluent_kafka.admin import AdminClient
 from raylog.lab.command import RAYLOG
 from raylog.lab.faults import cut_power
 from raylog.lab.ports import free_port
-from raylog.model.clock import SystemClock, block
 from raylog.model.errors import RaylogError
+from raylog.model.runtime.clock import SystemClock, block
 
 _READY_S_MAX = 180.0
 _POLL_INTERVAL_S = 0.2

@@ -23,12 +23,12 @@ from raylog.leader.backoff import pause_s
 from raylog.leader.coordinators.runtime import CoordinatorContext
 from raylog.leader.peers import RESPONSE_S_MAX, ask_leader
 from raylog.model.admin import NewTopic
-from raylog.model.buffers import Buffer
 from raylog.model.errors import CorruptError, NotFoundError, RetryError, StaleRouteError
 from raylog.model.ids import TopicId, TopicPartition
-from raylog.model.logs import fields
 from raylog.model.routing import RoutingTable, TopicRoute
-from raylog.model.topic_config import TAKES_DEAD_LETTERS, effective, takes_dead_letters
+from raylog.model.runtime.buffers import Buffer
+from raylog.model.runtime.logs import fields
+from raylog.model.settings.topic_config import TAKES_DEAD_LETTERS, effective, takes_dead_letters
 from raylog.protocol.batch import HEADER_BYTES, headers
 from raylog.protocol.compression import GZIP
 from raylog.protocol.dead_letters import DeadLetter, letter_record, size_bytes_max

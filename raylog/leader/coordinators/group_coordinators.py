@@ -19,8 +19,8 @@ from raylog.leader.coordinators.topic_coordinators import TopicCoordinators
 from raylog.leader.partitions.hosted import HostedPartition
 from raylog.model.errors import RetryError
 from raylog.model.ids import TopicPartition
-from raylog.model.logs import fields
 from raylog.model.routing import GroupsTopic, RoutingTable
+from raylog.model.runtime.logs import fields
 
 _DELETION_CHECK_S: Final = 60.0
 """The interval between checks for deleted topics while the routing table is unchanged. A gateway that has not yet

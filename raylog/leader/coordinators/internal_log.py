@@ -5,9 +5,9 @@ import asyncio
 from raylog.leader.partitions.hosted import HostedPartition, HostedPartitions
 from raylog.leader.read.batch_reader import BatchReader
 from raylog.leader.write.write_path import WritePath
-from raylog.model.buffers import Buffer
 from raylog.model.errors import InvalidError, RaylogError, StaleRouteError
 from raylog.model.ids import TopicPartition
+from raylog.model.runtime.buffers import Buffer
 from raylog.partition.outcomes import Rejected
 from raylog.protocol.batch import list_headers
 

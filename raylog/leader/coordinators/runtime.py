@@ -42,7 +42,6 @@ from raylog.leader.peers import Peers
 from raylog.leader.sources import Sources
 from raylog.leader.tasks import Tasks
 from raylog.model.admin import ControllerClient
-from raylog.model.clock import Clock, Random
 from raylog.model.errors import (
     CorruptError,
     FencedError,
@@ -53,7 +52,8 @@ from raylog.model.errors import (
     reading,
 )
 from raylog.model.ids import TopicPartition
-from raylog.model.logs import RoleLogger, fields
+from raylog.model.runtime.clock import Clock, Random
+from raylog.model.runtime.logs import RoleLogger, fields
 from raylog.protocol.batch import headers
 from raylog.protocol.records import Record, encode_batch, read_pairs
 from raylog.storage.stores.object_store import ObjectStore

@@ -9,7 +9,7 @@ import heapq
 from collections.abc import Callable, Hashable
 from typing import Generic, TypeVar
 
-from raylog.model.clock import Clock
+from raylog.model.runtime.clock import Clock
 
 K = TypeVar("K", bound=Hashable)
 

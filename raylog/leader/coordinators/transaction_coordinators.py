@@ -27,9 +27,9 @@ from raylog.leader.peers import Peers
 from raylog.model.errors import InvalidError, RetryError, StaleRouteError
 from raylog.model.ids import LeaderId
 from raylog.model.links import LINK
-from raylog.model.logs import fields
 from raylog.model.routing import TransactionsTopic
-from raylog.model.tasks import gather
+from raylog.model.runtime.logs import fields
+from raylog.model.runtime.tasks import gather
 from raylog.protocol.markers import EndMarker
 from raylog.source.transactions import SourceTransactions
 

@@ -19,10 +19,10 @@ from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from typing import Any, Final, NamedTuple
 
 from raylog.leader.flush.write_buffer import Cut, WriteBuffer
-from raylog.model.buffers import Buffer
-from raylog.model.clock import Clock
 from raylog.model.ids import Lsn
-from raylog.model.tasks import wait_and_discard
+from raylog.model.runtime.buffers import Buffer
+from raylog.model.runtime.clock import Clock
+from raylog.model.runtime.tasks import wait_and_discard
 from raylog.storage.data_object import encode_meta
 from raylog.storage.fenced_log import FencedLog
 from raylog.storage.flush_pace import FlushPace

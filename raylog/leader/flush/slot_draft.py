@@ -16,8 +16,8 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
 
-from raylog.model.buffers import Buffer
 from raylog.model.ids import Lsn, TopicPartition
+from raylog.model.runtime.buffers import Buffer
 from raylog.partition.outcomes import PlacedBatch
 from raylog.partition.producer_state import WINDOW_BATCHES
 from raylog.partition.transactions import SlotTransactions

@@ -14,11 +14,11 @@ from typing import NamedTuple
 
 from raylog.leader.flush.slot_draft import Content, SlotDraft, between
 from raylog.leader.flush.write_buffer import Cut, WriteBuffer
-from raylog.model.buffers import Buffer
 from raylog.model.errors import CorruptError
 from raylog.model.ids import Lsn, TopicPartition
-from raylog.model.logs import RoleLogger, fields
-from raylog.model.tasks import wait_and_discard
+from raylog.model.runtime.buffers import Buffer
+from raylog.model.runtime.logs import RoleLogger, fields
+from raylog.model.runtime.tasks import wait_and_discard
 from raylog.protocol.batch import headers
 from raylog.storage.append_times import NO_PARTITION
 from raylog.storage.wals.wal import Wal

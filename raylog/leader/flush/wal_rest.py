@@ -17,8 +17,8 @@ import math
 from typing import Final
 
 from raylog.leader.flush.flusher import Flusher
-from raylog.model.clock import Clock
-from raylog.model.logs import RoleLogger
+from raylog.model.runtime.clock import Clock
+from raylog.model.runtime.logs import RoleLogger
 from raylog.storage.wals.wal import Wal
 
 _MANY_COMMITS: Final = 2

@@ -15,8 +15,8 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from raylog.leader.flush.slot_draft import PartitionRuns, Run, SlotDraft
-from raylog.model.buffers import Buffer
 from raylog.model.ids import LeaderEpoch, Lsn, ProducerId, TopicPartition
+from raylog.model.runtime.buffers import Buffer
 from raylog.partition.outcomes import PlacedBatch
 from raylog.storage.data_object import IndexRow, ProducerRow, SlotMeta
 from raylog.storage.slot_events import SlotEvent, TransactionsChanged

@@ -17,8 +17,8 @@ from raylog.leader.requests.registry import handles
 from raylog.leader.sources import Sources
 from raylog.model.errors import InvalidError, RetryError
 from raylog.model.links import LINK
+from raylog.model.runtime.tasks import gather
 from raylog.model.standby import PRIMARY_LINK, READ_ONLY
-from raylog.model.tasks import gather
 from raylog.partition.outcomes import OffsetRejected
 from raylog.protocol.kafka.records import (
     DeleteRecordsPartition,

@@ -18,7 +18,7 @@ from raylog.leader.requests.call import Call
 from raylog.leader.requests.registry import handles
 from raylog.model.errors import RetryError, StaleRouteError
 from raylog.model.routing import GroupsTopic
-from raylog.model.tasks import gather
+from raylog.model.runtime.tasks import gather
 from raylog.partition.outcomes import Rejected
 from raylog.partition.producer_state import ProducerSnapshot
 from raylog.protocol.kafka.transactions import (

@@ -21,7 +21,7 @@ from raylog.leader_log.releases import Releases
 from raylog.model.admin import Assignment, TakenFrom
 from raylog.model.errors import InvalidError
 from raylog.model.ids import LeaderEpoch, LogEpoch
-from raylog.model.logs import fields
+from raylog.model.runtime.logs import fields
 from raylog.partition.config import PartitionConfig, config_of
 from raylog.partition.flushed_state import PartitionSnapshot
 from raylog.partition.partition import Partition

@@ -18,7 +18,7 @@ from raylog.leader_log.handover_reader import HandoverReader, Source, as_release
 from raylog.model.admin import Assignment, ControllerClient, HandoverOffer, TakenFrom
 from raylog.model.errors import CorruptError, NotFoundError, RetryError
 from raylog.model.ids import TopicPartition
-from raylog.model.logs import fields
+from raylog.model.runtime.logs import fields
 from raylog.partition.flushed_state import PartitionSnapshot
 from raylog.storage.fenced_log import FencedLog
 

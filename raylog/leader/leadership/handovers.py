@@ -32,8 +32,8 @@ from raylog.leader_log.checkpoint_format import encode_checkpoint
 from raylog.model.admin import ControllerClient, Released
 from raylog.model.errors import RetryError
 from raylog.model.ids import TopicPartition
-from raylog.model.logs import fields
-from raylog.model.tasks import gather
+from raylog.model.runtime.logs import fields
+from raylog.model.runtime.tasks import gather
 from raylog.partition.flushed_state import PartitionSnapshot
 from raylog.storage.handover import NUMBER_BITS, Handover, write_handover
 from raylog.storage.slot_events import HandOver, Release, SlotEvent, WalPosition

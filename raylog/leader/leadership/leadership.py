@@ -15,12 +15,12 @@ from raylog.leader.partitions.hosted import HostedPartition, HostedPartitions
 from raylog.leader.partitions.load_meter import LoadMeter
 from raylog.leader.write.write_path import WritePath
 from raylog.model.admin import Adopted, Assignment, ControllerClient, LeaderAssignments
-from raylog.model.clock import yielding
 from raylog.model.errors import CorruptError, RetryError
 from raylog.model.ids import TopicPartition
-from raylog.model.logs import fields
 from raylog.model.routing import LeaderEndpoint
-from raylog.model.tasks import gather
+from raylog.model.runtime.clock import yielding
+from raylog.model.runtime.logs import fields
+from raylog.model.runtime.tasks import gather
 
 
 class Leadership:

@@ -11,8 +11,8 @@ exits, and the gateways on its node redirect its clients (``gateway.leaders.reac
 from contextlib import suppress
 from typing import Final
 
-from raylog.model.clock import Clock
 from raylog.model.errors import InvalidError
+from raylog.model.runtime.clock import Clock
 from raylog.storage.fenced_log import FencedLog
 
 _CHECK_INTERVAL_S: Final = 1.0

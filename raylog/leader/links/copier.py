@@ -22,10 +22,10 @@ from raylog.leader.links.partition_copy import PartitionCopy
 from raylog.leader.sources import Sources
 from raylog.leader.tasks import Tasks
 from raylog.leader.write.write_path import WritePath
-from raylog.model.buffers import Buffer
 from raylog.model.errors import CorruptError, InvalidError, RaylogError, RetryError
-from raylog.model.logs import fields
-from raylog.model.tasks import discard_result
+from raylog.model.runtime.buffers import Buffer
+from raylog.model.runtime.logs import fields
+from raylog.model.runtime.tasks import discard_result
 from raylog.source.cluster import NOT_LEADER_ERRORS, SourceCluster
 from raylog.source.records import EARLIEST, LATEST, Fetched, Fetches, Place, Wanted, list_offsets
 

@@ -35,7 +35,7 @@ from raylog.leader.peers import Peers
 from raylog.leader.sources import Sources
 from raylog.leader.tasks import Tasks
 from raylog.model.errors import RaylogError, RetryError, StaleRouteError
-from raylog.model.tasks import gather
+from raylog.model.runtime.tasks import gather
 from raylog.protocol.kafka.transactions import DescribeProducersRequest, TopicRequest
 from raylog.protocol.values import i32, topic_name
 from raylog.source.records import ends_of

@@ -20,10 +20,10 @@ from kio.schema.errors import ErrorCode
 
 from raylog.leader.links.linked import LinkedPartition
 from raylog.leader.write.write_path import WritePath
-from raylog.model.buffers import Buffer
-from raylog.model.clock import Clock
 from raylog.model.errors import CorruptError
 from raylog.model.links import FROM_START, ONLY_NEW
+from raylog.model.runtime.buffers import Buffer
+from raylog.model.runtime.clock import Clock
 from raylog.partition.copied import CopiedBatch, batch_before, has_gap, is_end_of, last_batch, next_batches
 from raylog.partition.missing_markers import MarkerPlan, MissingMarkers, OutcomeSearch
 from raylog.protocol.batch import BatchHeader

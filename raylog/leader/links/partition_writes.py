@@ -22,9 +22,9 @@ from raylog.leader.links.linked import LinkedPartition
 from raylog.leader.partitions.hosted import HostedPartition
 from raylog.leader.requests.call import Call
 from raylog.leader.write.produce import SEQUENCE_CHANGED_BY_FAILBACK
-from raylog.model.buffers import Buffer
-from raylog.model.clock import Clock
 from raylog.model.ids import TopicId
+from raylog.model.runtime.buffers import Buffer
+from raylog.model.runtime.clock import Clock
 from raylog.partition.outcomes import NO_TIMESTAMP_MS, AppendOutcome, Duplicate, RecordFault, Rejected
 from raylog.partition.produce_order import RETRY_EARLIER_BATCH
 from raylog.protocol.batch import BatchHeader

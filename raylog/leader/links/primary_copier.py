@@ -23,8 +23,8 @@ from raylog.leader.write.write_path import WritePath
 from raylog.model.errors import CorruptError, FencedError, NotFoundError, RaylogError, RetryError
 from raylog.model.ids import TopicPartition
 from raylog.model.links import FROM_START, Copied
-from raylog.model.logs import fields
 from raylog.model.replicated import EndedTransaction, GroupOffset
+from raylog.model.runtime.logs import fields
 from raylog.model.standby import Primary, Stage
 from raylog.partition.compaction import Piece
 from raylog.partition.offset_index import IndexEntry

@@ -50,9 +50,9 @@ from raylog.leader.write.produce_answers import (
     produce_response,
 )
 from raylog.leader.write.write_path import WritePath
-from raylog.model.buffers import Buffer
 from raylog.model.errors import CorruptError
 from raylog.model.ids import TopicPartition
+from raylog.model.runtime.buffers import Buffer
 from raylog.model.standby import PRIMARY_LINK, READ_ONLY, Stage
 from raylog.partition.outcomes import NO_TIMESTAMP_MS, AppendOutcome, Duplicate, Rejected
 from raylog.protocol.batch import BatchHeader, read_header, with_producer

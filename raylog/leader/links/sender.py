@@ -17,7 +17,7 @@ from raylog.leader.links.partition_writes import Batch, PartitionWrites
 from raylog.leader.sources import Sources
 from raylog.leader.tasks import Tasks
 from raylog.model.errors import RaylogError, RetryError
-from raylog.model.logs import fields
+from raylog.model.runtime.logs import fields
 from raylog.source.cluster import NOT_LEADER_ERRORS, SourceCluster
 from raylog.source.connection import SourceConnection
 from raylog.source.records import VERSIONS, produce_request

@@ -52,10 +52,10 @@ from raylog.leader.links.linked import LinkedPartition
 from raylog.leader.peers import Peers
 from raylog.leader.sources import Sources
 from raylog.leader.write.transaction_admission import refusal
-from raylog.model.clock import Clock
 from raylog.model.errors import InvalidError, RaylogError, RetryError, StaleRouteError
 from raylog.model.links import SourceProducer
-from raylog.model.tasks import gather
+from raylog.model.runtime.clock import Clock
+from raylog.model.runtime.tasks import gather
 from raylog.partition.outcomes import Rejected
 from raylog.protocol.batch import BatchHeader
 from raylog.protocol.values import i16, ms, producer_id, transactional_id

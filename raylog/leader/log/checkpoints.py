@@ -15,11 +15,11 @@ from raylog.leader.log.recovery import Recovered
 from raylog.leader.partitions.hosted import HostedPartition, HostedPartitions
 from raylog.leader_log.checkpoint_format import ROW_BYTES, encode_checkpoint
 from raylog.leader_log.log_state import LedSnapshot
-from raylog.model.clock import yielding
 from raylog.model.errors import RetryError
 from raylog.model.ids import LeaderId
-from raylog.model.logs import fields
-from raylog.model.tasks import gather
+from raylog.model.runtime.clock import yielding
+from raylog.model.runtime.logs import fields
+from raylog.model.runtime.tasks import gather
 from raylog.partition.offset_index import IndexSnapshot
 from raylog.storage.slot_events import SegmentPut
 from raylog.storage.slot_format import MAX_META_BYTES

@@ -27,12 +27,12 @@ from raylog.leader_log.handover_reader import HandoverReader, source_of, takeove
 from raylog.leader_log.log_state import Led, LogState
 from raylog.leader_log.releases import Releases
 from raylog.model.admin import Assignment
-from raylog.model.clock import Clock, Random
 from raylog.model.errors import reading
 from raylog.model.ids import LeaderEpoch, LeaderId, Lsn, TopicPartition
 from raylog.model.limits import LeaderLimits, Limits, LogLimits
-from raylog.model.logs import RoleLogger, fields
-from raylog.model.tasks import wait_and_discard
+from raylog.model.runtime.clock import Clock, Random
+from raylog.model.runtime.logs import RoleLogger, fields
+from raylog.model.runtime.tasks import wait_and_discard
 from raylog.partition.outcomes import PlacedBatch
 from raylog.partition.partition import Partition
 from raylog.protocol.batch import headers

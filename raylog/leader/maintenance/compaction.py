@@ -24,11 +24,11 @@ from raylog.leader.log.checkpoints import Checkpoints
 from raylog.leader.maintenance.compactor import CompactionJob, Compactor
 from raylog.leader.maintenance.sealer import Sealer
 from raylog.leader.partitions.hosted import HostedPartition, HostedPartitions
-from raylog.model.clock import yielding
 from raylog.model.errors import CorruptError, FencedError, NotFoundError, RaylogError, RetryError
 from raylog.model.ids import LogEpoch, TopicPartition
-from raylog.model.logs import fields
 from raylog.model.routing import COORDINATED_TOPICS
+from raylog.model.runtime.clock import yielding
+from raylog.model.runtime.logs import fields
 from raylog.partition.cleaning import CleaningPlan, last_batches, plan_cleaning
 from raylog.partition.compaction import CompactionPlan, plan_compaction
 from raylog.partition.compaction_runs import Candidates, ObjectId

@@ -23,10 +23,10 @@ from raylog.leader.coordinators.group_coordinators import GroupCoordinators
 from raylog.leader.environment import Environment
 from raylog.leader.maintenance.idle_stop import stops_idle_leaders
 from raylog.leader.peers import Peers
-from raylog.model.clock import yielding
 from raylog.model.errors import RetryError, StaleRouteError
 from raylog.model.ids import LeaderId
-from raylog.model.tasks import gather
+from raylog.model.runtime.clock import yielding
+from raylog.model.runtime.tasks import gather
 from raylog.partition.list_offsets import EARLIEST, FIRST_FROM, LATEST
 from raylog.partition.outcomes import NO_TIMESTAMP_MS
 from raylog.protocol.values import ms

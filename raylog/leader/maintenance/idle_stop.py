@@ -13,7 +13,7 @@ from typing import Final
 from raylog.leader.backoff import Retries
 from raylog.leader.environment import Environment
 from raylog.model.admin import ControllerClient
-from raylog.model.broker_config_keys import BROKER_CONFIGS
+from raylog.model.settings.broker_config_keys import BROKER_CONFIGS
 
 _IDLE_MS: Final = "raylog.leader.idle.ms"
 _REQUEST_S_MAX: Final = 2.0

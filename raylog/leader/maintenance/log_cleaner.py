@@ -13,9 +13,9 @@ from contextlib import aclosing
 
 from raylog.leader.maintenance.segment_writer import SegmentWriter, add_row
 from raylog.leader_log.run_reader import read_rows
-from raylog.model.buffers import Buffer
 from raylog.model.ids import TopicPartition
-from raylog.model.tasks import wait_and_discard
+from raylog.model.runtime.buffers import Buffer
+from raylog.model.runtime.tasks import wait_and_discard
 from raylog.partition.cleaning import BatchFilter, CleaningPlan, LatestOffsets, UnmarkedCommits
 from raylog.partition.offset_index import IndexEntry
 from raylog.protocol.batch import headers, read_header

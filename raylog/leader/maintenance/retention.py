@@ -15,12 +15,12 @@ from raylog.leader.partitions.hosted import HostedPartition, HostedPartitions
 from raylog.leader.read.batch_reader import BatchReader
 from raylog.leader.write.log_start import LogStarts
 from raylog.leader_log.row_location import folder_of
-from raylog.model.broker_config_keys import BROKER_CONFIGS
-from raylog.model.buffers import Buffer
-from raylog.model.clock import yielding
 from raylog.model.errors import CorruptError, NotFoundError, RetryError
-from raylog.model.logs import fields
-from raylog.model.tasks import gather
+from raylog.model.runtime.buffers import Buffer
+from raylog.model.runtime.clock import yielding
+from raylog.model.runtime.logs import fields
+from raylog.model.runtime.tasks import gather
+from raylog.model.settings.broker_config_keys import BROKER_CONFIGS
 from raylog.partition.offset_index import SEGMENT, STAMPED_UPLOAD, UPLOAD, IndexEntry
 from raylog.partition.outcomes import NO_TIMESTAMP_MS
 from raylog.partition.retention import UNLIMITED

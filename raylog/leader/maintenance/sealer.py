@@ -16,12 +16,12 @@ from raylog.leader.flush.flusher import Flusher
 from raylog.leader.log.checkpoints import Checkpoints
 from raylog.leader.partitions.hosted import HostedPartition, HostedPartitions
 from raylog.leader_log.page_reader import PageReader, read_pages
-from raylog.model.clock import yielding
 from raylog.model.errors import CorruptError, NotFoundError, RetryError
 from raylog.model.ids import LogEpoch, TopicPartition
-from raylog.model.logs import fields
 from raylog.model.routing import COORDINATED_TOPICS
-from raylog.model.tasks import gather
+from raylog.model.runtime.clock import yielding
+from raylog.model.runtime.logs import fields
+from raylog.model.runtime.tasks import gather
 from raylog.partition.offset_index import IndexEntry, IndexSnapshot
 from raylog.partition.outcomes import AbortedTransaction
 from raylog.partition.partition import Partition

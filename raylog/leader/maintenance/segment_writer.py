@@ -10,9 +10,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from raylog.leader_log.run_reader import read_pieces
-from raylog.model.buffers import Buffer
 from raylog.model.ids import LeaderEpoch, LogEpoch
 from raylog.model.limits import Limits
+from raylog.model.runtime.buffers import Buffer
 from raylog.partition.compaction import CompactionPlan, Piece
 from raylog.storage.data_object import IndexRow
 from raylog.storage.keys import segment_key

@@ -6,10 +6,10 @@ from dataclasses import dataclass, field
 from typing import Final, Protocol
 
 from raylog.leader.partitions.tail_cache import PartitionTail, TailCache
-from raylog.model.clock import Clock
 from raylog.model.ids import TopicId, TopicPartition
 from raylog.model.links import FOLLOWED, LINK
 from raylog.model.load import weight
+from raylog.model.runtime.clock import Clock
 from raylog.partition.partition import Partition
 
 _PATIENCE_S: Final = 5.0

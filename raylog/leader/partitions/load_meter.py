@@ -4,9 +4,9 @@ controller with the next poll for assignments."""
 from collections.abc import Callable, Iterable
 
 from raylog.leader.partitions.hosted import HostedPartition
-from raylog.model.clock import Clock
 from raylog.model.limits import BalanceLimits
 from raylog.model.load import CpuRate, LoadReport, PartitionLoad, ProcessUsage, newest_share
+from raylog.model.runtime.clock import Clock
 
 
 class LoadMeter:

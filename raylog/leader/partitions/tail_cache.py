@@ -12,7 +12,7 @@ from bisect import bisect_left
 from collections import deque
 from typing import Final
 
-from raylog.model.buffers import Buffer
+from raylog.model.runtime.buffers import Buffer
 
 _COMPACT_AT: Final = 256
 """The minimum number of dead entries that must accumulate before the lists that hold them are trimmed."""

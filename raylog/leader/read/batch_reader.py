@@ -12,8 +12,8 @@ from raylog.leader.flush.unflushed_reader import Found, UnflushedReader
 from raylog.leader.partitions.hosted import HostedPartition
 from raylog.leader.read.row_reads import RowReads
 from raylog.leader_log.page_reader import PageReader
-from raylog.model.buffers import Buffer
 from raylog.model.errors import CorruptError, NotFoundError
+from raylog.model.runtime.buffers import Buffer
 from raylog.partition.list_offsets import NO_SUCH_RECORD, Chunk, first_record_in
 from raylog.partition.offset_index import IndexEntry
 from raylog.partition.outcomes import AbortedTransaction, ListedOffset

@@ -12,7 +12,7 @@ from typing import Final
 
 from raylog.leader_log.row_location import object_key, placed
 from raylog.model.errors import CorruptError, NotFoundError, RaylogError
-from raylog.model.tasks import wait_and_discard
+from raylog.model.runtime.tasks import wait_and_discard
 from raylog.partition.offset_index import IndexEntry
 from raylog.storage.in_parallel import in_parallel
 from raylog.storage.stores.object_store import ObjectStore, Priority

@@ -5,8 +5,8 @@ import asyncio
 from raylog.leader.partitions.hosted import HostedPartition
 from raylog.leader_log.page_reader import Leaf, PageReader
 from raylog.model.errors import CorruptError, NotFoundError, RetryError
-from raylog.model.logs import RoleLogger, fields
-from raylog.model.tasks import start_background
+from raylog.model.runtime.logs import RoleLogger, fields
+from raylog.model.runtime.tasks import start_background
 from raylog.storage.in_parallel import in_parallel
 
 _READS_MAX = 16

@@ -21,10 +21,10 @@ from kio.static.protocol import Payload
 from raylog.leader.environment import Environment
 from raylog.leader.requests.call import Call
 from raylog.leader.requests.registry import LeaderApi
-from raylog.model.buffers import Buffer
 from raylog.model.errors import FencedError, InvalidError
-from raylog.model.logs import fields
-from raylog.model.tasks import gather
+from raylog.model.runtime.buffers import Buffer
+from raylog.model.runtime.logs import fields
+from raylog.model.runtime.tasks import gather
 from raylog.partition.produce_order import NO_CHAIN, AppendOrder
 from raylog.protocol.frame_compression import CompressingProtocol, is_compressed
 from raylog.protocol.frame_memory import GREETING, SharedFrames, is_offer, is_shared_memory_frame

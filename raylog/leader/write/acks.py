@@ -19,8 +19,8 @@ from kio.static.protocol import Payload
 from raylog.leader.metrics import LeaderMetrics
 from raylog.leader.partitions.hosted import HostedPartition
 from raylog.leader.requests.call import Call
-from raylog.model.clock import Clock
 from raylog.model.ids import Lsn, TopicPartition
+from raylog.model.runtime.clock import Clock
 
 _SWEEP_SECONDS: Final = 0.25
 

@@ -16,7 +16,7 @@ from typing import NamedTuple
 from raylog.leader.metrics import LeaderMetrics
 from raylog.leader.requests.call import Call
 from raylog.leader.write.append import Appender
-from raylog.model.clock import Clock
+from raylog.model.runtime.clock import Clock
 from raylog.protocol.topic_produce import TopicProduce
 from raylog.storage.reference import is_reference
 from raylog.storage.store_clock import StoreClock

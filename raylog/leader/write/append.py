@@ -17,10 +17,10 @@ from raylog.leader.flush.write_buffer import Cut
 from raylog.leader.partitions.hosted import HostedPartition
 from raylog.leader.partitions.tail_cache import TailCache
 from raylog.leader.write.acks import Acks
-from raylog.model.buffers import Buffer
 from raylog.model.ids import LogEpoch, Lsn
-from raylog.model.logs import fields
 from raylog.model.routing import COORDINATED_TOPICS
+from raylog.model.runtime.buffers import Buffer
+from raylog.model.runtime.logs import fields
 from raylog.partition.copied import CopiedBatch
 from raylog.partition.outcomes import Appended, AppendOutcome, PlacedBatch, Rejected
 from raylog.protocol.batch import BatchHeader

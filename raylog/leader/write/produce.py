@@ -31,8 +31,8 @@ from raylog.leader.write.produce_answers import (
 )
 from raylog.leader.write.takeover_queue import TakeoverQueue
 from raylog.leader.write.transaction_admission import TransactionAdmission
-from raylog.model.buffers import Buffer
 from raylog.model.errors import CorruptError
+from raylog.model.runtime.buffers import Buffer
 from raylog.partition.outcomes import AppendOutcome, Rejected
 from raylog.partition.produce_order import RETRY_EARLIER_BATCH
 from raylog.protocol.batch import list_headers

@@ -17,8 +17,8 @@ from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 from raylog.leader.requests.call import Call
-from raylog.model.clock import Clock
 from raylog.model.ids import TopicPartition
+from raylog.model.runtime.clock import Clock
 from raylog.protocol.kafka.records import TopicKey
 
 Serve = Callable[[Call], None]

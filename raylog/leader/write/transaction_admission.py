@@ -21,8 +21,8 @@ from raylog.leader.requests.call import Call
 from raylog.leader.tasks import Tasks
 from raylog.leader.write.produce_answers import partitions_of
 from raylog.leader.write.transaction_verifier import RETRIABLE, TransactionVerifier, Writer
-from raylog.model.buffers import Buffer
 from raylog.model.errors import CorruptError
+from raylog.model.runtime.buffers import Buffer
 from raylog.partition.outcomes import Joined, Rejected
 from raylog.protocol.batch import BatchHeader, read_header
 from raylog.protocol.kafka.records import ProduceRequest, TopicKey, topic_key

@@ -18,7 +18,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import TypeVar
 
 from raylog.model.errors import InvalidError, NotFoundError, RaylogError, RetryError
-from raylog.model.logs import fields, role_logger
+from raylog.model.runtime.logs import fields, role_logger
 from raylog.storage.keys import METADATA_PREFIX, PARENT_KEY, is_shared, needed_by_branch_key
 from raylog.storage.markers import ParentLink
 from raylog.storage.stores.object_store import ObjectMeta, ObjectStore, Request, Send, StoreWrapper, first_object

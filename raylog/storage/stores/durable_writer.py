@@ -22,8 +22,8 @@ from collections.abc import Iterable, Sequence
 from itertools import islice
 from typing import Final
 
-from raylog.model import system
-from raylog.model.buffers import Buffer, total_bytes
+from raylog.model.runtime import system
+from raylog.model.runtime.buffers import Buffer, total_bytes
 from raylog.storage.gathered_write import PIECE_BYTES, pieces, write_piece
 
 BLOCK_BYTES: Final = 2 << 20

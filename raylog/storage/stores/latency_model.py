@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TypeVar
 
-from raylog.model.clock import Clock, Random
+from raylog.model.runtime.clock import Clock, Random
 from raylog.storage.stores.object_store import ObjectMeta, ObjectStore, Request, Send, StoreWrapper
 
 T = TypeVar("T")

@@ -14,7 +14,7 @@ import stat
 from itertools import count
 from pathlib import Path
 
-from raylog.model import system
+from raylog.model.runtime import system
 
 _LOCK_SUFFIX = ".lock"
 

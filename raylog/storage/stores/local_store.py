@@ -30,9 +30,9 @@ from pathlib import Path
 from typing import Final, TypeVar
 from weakref import WeakValueDictionary
 
-from raylog.model import system
-from raylog.model.buffers import Buffer, total_bytes
 from raylog.model.errors import AlreadyExistsError, InvalidError, NotFoundError, RetryError
+from raylog.model.runtime import system
+from raylog.model.runtime.buffers import Buffer, total_bytes
 from raylog.protocol.gather import FileRange, OpenFile
 from raylog.storage.disk_room import NO_SPACE, Room, room_on
 from raylog.storage.stores.durable_writer import DurableWriter

@@ -6,9 +6,9 @@ No call awaits between checking and writing, so each is atomic on its event loop
 import bisect
 from collections.abc import AsyncIterator, Sequence
 
-from raylog.model.buffers import Buffer
-from raylog.model.clock import Clock
 from raylog.model.errors import AlreadyExistsError, NotFoundError
+from raylog.model.runtime.buffers import Buffer
+from raylog.model.runtime.clock import Clock
 from raylog.storage.stores.object_store import ObjectMeta, Priority, WithoutFiles, check_key
 
 

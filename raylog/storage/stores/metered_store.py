@@ -12,9 +12,9 @@ from typing import TypeVar
 
 from prometheus_client import CollectorRegistry, Counter, Histogram
 
-from raylog.model.buffered_metrics import BufferedCounter
-from raylog.model.clock import Clock
 from raylog.model.errors import AlreadyExistsError, NotFoundError, RetryError
+from raylog.model.runtime.buffered_metrics import BufferedCounter
+from raylog.model.runtime.clock import Clock
 from raylog.protocol.gather import FileRange
 from raylog.storage.stores.object_store import ObjectMeta, ObjectStore, Request, Send, StoreWrapper
 

@@ -1,15 +1,15 @@
 """A read-only view of a bucket at one point in time, which hides all objects written later.
 
-The view is crash-consistent (docs/decisions/0014-a-backup-is-the-bucket-at-one-point-in-time.md): each log ends where a new writer would
-have found its end after a crash at that time.
+The view is crash-consistent (docs/decisions/0014): each log ends where a new writer would have found its end after a
+crash at that time.
 """
 
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import aclosing
 from typing import Final, NamedTuple, NoReturn
 
-from raylog.model.buffers import Buffer
 from raylog.model.errors import NotFoundError
+from raylog.model.runtime.buffers import Buffer
 from raylog.storage.keys import ObjectKind, object_name
 from raylog.storage.stores.object_store import ObjectMeta, ObjectStore, Priority, WithoutFiles
 

@@ -23,8 +23,8 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import Any, Literal, NamedTuple, Protocol, Self, TypeVar
 
-from raylog.model.buffers import Buffer, total_bytes
 from raylog.model.errors import InvalidError
+from raylog.model.runtime.buffers import Buffer, total_bytes
 from raylog.protocol.gather import FileRange
 from raylog.storage.disk_room import Room
 

@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, TypeVar
 
 from raylog.model.errors import RetryError
-from raylog.model.tasks import discard_result, wait_and_discard
+from raylog.model.runtime.tasks import discard_result, wait_and_discard
 
 _WINDOW = 200
 _REFRESH = 20

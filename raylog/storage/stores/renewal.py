@@ -9,10 +9,10 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from typing import Generic, TypeVar
 
-from raylog.model.clock import Clock, SystemClock
 from raylog.model.errors import RaylogError, RetryError
-from raylog.model.logs import fields, role_logger
-from raylog.model.tasks import wait_for_cancelled
+from raylog.model.runtime.clock import Clock, SystemClock
+from raylog.model.runtime.logs import fields, role_logger
+from raylog.model.runtime.tasks import wait_for_cancelled
 
 Secret = TypeVar("Secret")
 

@@ -23,12 +23,12 @@ from contextlib import aclosing, asynccontextmanager, contextmanager
 from itertools import count
 from typing import Any, TypeVar
 
-from raylog.model.backoff import doubled
-from raylog.model.buffers import Buffer, total_bytes
-from raylog.model.clock import Clock, Random
 from raylog.model.errors import AlreadyExistsError, InvalidError, NotFoundError, RefusedError, RetryError
 from raylog.model.limits import KIB, StoreLimits
-from raylog.model.logs import fields, role_logger
+from raylog.model.runtime.backoff import doubled
+from raylog.model.runtime.buffers import Buffer, total_bytes
+from raylog.model.runtime.clock import Clock, Random
+from raylog.model.runtime.logs import fields, role_logger
 from raylog.storage.gathered_write import pieces
 from raylog.storage.stores.object_store import ObjectMeta, ObjectStore, Priority, Request, Send, StoreWrapper
 from raylog.storage.stores.race import HedgeDelay, hedged, within

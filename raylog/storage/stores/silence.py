@@ -6,8 +6,8 @@ import contextlib
 from typing import TYPE_CHECKING, Final
 
 from raylog.model.admin import ControllerClient
-from raylog.model.clock import Clock
 from raylog.model.errors import NotFoundError, RaylogError, RetryError
+from raylog.model.runtime.clock import Clock
 from raylog.storage.stores.object_store import ObjectStore
 
 if TYPE_CHECKING:

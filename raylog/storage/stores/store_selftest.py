@@ -7,8 +7,8 @@ stores. The test takes a few sequential round trips.
 
 import asyncio
 
-from raylog.model.clock import Random
 from raylog.model.errors import AlreadyExistsError, InvalidError
+from raylog.model.runtime.clock import Random
 from raylog.storage.keys import SELF_TEST_PREFIX
 from raylog.storage.stores.object_store import ObjectStore
 

@@ -28,12 +28,12 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 from urllib.parse import parse_qsl, unquote, urlsplit
 
-from raylog.model.clock import Clock, Random
 from raylog.model.errors import InvalidError
-from raylog.model.extras import require_obstore
 from raylog.model.limits import Limits, StoreLimits
-from raylog.model.paths import expand_home
-from raylog.model.urls import redact
+from raylog.model.runtime.clock import Clock, Random
+from raylog.model.runtime.extras import require_obstore
+from raylog.model.text.paths import expand_home
+from raylog.model.text.urls import redact
 from raylog.storage.stores.branch_store import BranchStore
 from raylog.storage.stores.bucket_settings import BucketSettings
 from raylog.storage.stores.clouds.azure_account import find_account

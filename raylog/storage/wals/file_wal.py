@@ -45,10 +45,10 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
-from raylog.model.clock import Clock
 from raylog.model.errors import FencedError, RetryError
 from raylog.model.ids import LeaderId, LogEpoch, Lsn
-from raylog.model.logs import RoleLogger, fields, role_logger
+from raylog.model.runtime.clock import Clock
+from raylog.model.runtime.logs import RoleLogger, fields, role_logger
 from raylog.storage.wals.wal import NO_BUCKETS, FlushPolicy
 from raylog.storage.wals.wal_disk import WalDisk, aside
 from raylog.storage.wals.wal_entry import WalEntry

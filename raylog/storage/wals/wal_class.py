@@ -23,11 +23,11 @@ from pathlib import Path
 from typing import Literal
 from urllib.parse import SplitResult, parse_qsl, unquote, urlencode, urlsplit
 
-from raylog.model.clock import Clock, Random, system_random
 from raylog.model.errors import InvalidError, RetryError
 from raylog.model.ids import LeaderId
 from raylog.model.limits import Limits, StoreLimits
-from raylog.model.logs import role_logger
+from raylog.model.runtime.clock import Clock, Random, system_random
+from raylog.model.runtime.logs import role_logger
 from raylog.storage.disk_room import room_on
 from raylog.storage.in_parallel import in_parallel
 from raylog.storage.stores.object_store import ObjectStore

@@ -19,8 +19,8 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Protocol
 
-from raylog.model import system
-from raylog.model.buffers import Buffer
+from raylog.model.runtime import system
+from raylog.model.runtime.buffers import Buffer
 from raylog.storage.gathered_write import write_at
 from raylog.storage.stores.local_files import read_at, sync_folder
 from raylog.storage.wals.wal_format import FENCE_BYTES

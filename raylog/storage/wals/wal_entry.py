@@ -2,8 +2,8 @@
 
 from dataclasses import dataclass
 
-from raylog.model.buffers import Buffer
 from raylog.model.ids import Lsn, TopicPartition
+from raylog.model.runtime.buffers import Buffer
 
 
 @dataclass(slots=True, init=False)

@@ -25,9 +25,9 @@ from uuid import UUID
 
 from crc32c import crc32c
 
-from raylog.model.buffers import Buffer
 from raylog.model.errors import CorruptError, NewerFormatError
 from raylog.model.ids import LeaderId, LogEpoch, Lsn, TopicId, TopicPartition
+from raylog.model.runtime.buffers import Buffer
 from raylog.storage.wals.wal_entry import WalEntry
 
 VERSION: Final = 2

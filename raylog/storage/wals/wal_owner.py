@@ -18,10 +18,10 @@ from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Protocol
 
-from raylog.model.clock import Clock, Random
 from raylog.model.errors import InvalidError, reading
 from raylog.model.ids import LeaderId, LogEpoch
 from raylog.model.limits import LogLimits
+from raylog.model.runtime.clock import Clock, Random
 from raylog.storage.checkpoint import NO_WRITER, Checkpoint
 from raylog.storage.identity import BucketRef, Identity, decoded_fields, encode_fields, is_same_bucket, location_of
 from raylog.storage.keys import leader_prefix

@@ -24,9 +24,9 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Protocol, TypeVar
 
-from raylog.model.clock import Clock
 from raylog.model.ids import LogEpoch
-from raylog.model.logs import RoleLogger, fields
+from raylog.model.runtime.clock import Clock
+from raylog.model.runtime.logs import RoleLogger, fields
 from raylog.storage.disk_room import NO_SPACE
 from raylog.storage.wals.wal_disk import SegmentFile, WalDisk
 from raylog.storage.wals.wal_format import HEADER_ALIGNMENT_BYTES

@@ -11,9 +11,9 @@ from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import Final, NamedTuple
 
-from raylog.model.buffers import Buffer
 from raylog.model.errors import CorruptError
 from raylog.model.ids import LeaderId, LogEpoch, Lsn
+from raylog.model.runtime.buffers import Buffer
 from raylog.storage.wals.wal_disk import SegmentFile
 from raylog.storage.wals.wal_entry import WalEntry
 from raylog.storage.wals.wal_format import (

@@ -21,13 +21,13 @@ import math
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import NamedTuple, TypeVar
 
-from raylog.model.buffers import Buffer, total_bytes
-from raylog.model.clock import Clock, Random
 from raylog.model.errors import FencedError, InvalidError, NotFoundError, RetryError, reading
 from raylog.model.ids import LeaderId, LogEpoch, Lsn
 from raylog.model.limits import LogLimits
-from raylog.model.logs import fields, role_logger
-from raylog.model.tasks import wait_and_discard
+from raylog.model.runtime.buffers import Buffer, total_bytes
+from raylog.model.runtime.clock import Clock, Random
+from raylog.model.runtime.logs import fields, role_logger
+from raylog.model.runtime.tasks import wait_and_discard
 from raylog.storage.in_parallel import in_parallel
 from raylog.storage.keys import number_of, slot_key
 from raylog.storage.log_store import LogStore

@@ -14,9 +14,9 @@ import json
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from raylog.model.buffers import Buffer
 from raylog.model.errors import CorruptError, NewerFormatError
 from raylog.model.ids import LeaderId, LogEpoch, Lsn
+from raylog.model.runtime.buffers import Buffer
 from raylog.storage.slot_format import OVERHEAD_BYTES
 from raylog.storage.wals.wal_entry import WalEntry
 from raylog.storage.wals.wal_format import SegmentHeader, decode_entries, encode_entry_header, entry_bytes

@@ -24,12 +24,12 @@ from dataclasses import dataclass
 from itertools import combinations
 from typing import TypeVar
 
-from raylog.model.buffers import Buffer
-from raylog.model.clock import Clock, Random
 from raylog.model.errors import CorruptError, RetryError
 from raylog.model.ids import LeaderId, LogEpoch, Lsn
-from raylog.model.logs import RoleLogger, fields, role_logger
-from raylog.model.tasks import gather, start_background, wait_and_discard
+from raylog.model.runtime.buffers import Buffer
+from raylog.model.runtime.clock import Clock, Random
+from raylog.model.runtime.logs import RoleLogger, fields, role_logger
+from raylog.model.runtime.tasks import gather, start_background, wait_and_discard
 from raylog.storage.stores.object_store import ObjectStore
 from raylog.storage.wals.wal import FlushPolicy
 from raylog.storage.wals.wal_entry import WalEntry

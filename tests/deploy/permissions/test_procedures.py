@@ -21,9 +21,9 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 
 from raylog.actors import batch_tasks
 from raylog.deletion.past import collect_bucket
-from raylog.model.clock import SystemClock
 from raylog.model.limits import MIB, Limits, StoreLimits
-from raylog.model.logs import role_logger
+from raylog.model.runtime.clock import SystemClock
+from raylog.model.runtime.logs import role_logger
 from raylog.storage import common_moment
 from raylog.storage.keys import MOMENT_ASKED_KEY
 from raylog.storage.stores.store_selftest import self_test

@@ -5,8 +5,8 @@ import asyncio
 from unittest.mock import patch
 
 from raylog.backup.check import check_bucket
-from raylog.model import system
 from raylog.model.errors import RaylogError
+from raylog.model.runtime import system
 from tests.sim.combined import steps
 from tests.sim.combined.branches import no_progress
 from tests.sim.combined.environment import Environment, Violation

@@ -10,8 +10,8 @@ import pytest
 from raylog.actors.calls import Outcome
 from raylog.actors.controller_actor import ControllerActor
 from raylog.actors.controller_client import RayControllerClient
-from raylog.model.clock import SystemClock
 from raylog.model.errors import InvalidError, RetryError
+from raylog.model.runtime.clock import SystemClock
 
 
 class Controller:

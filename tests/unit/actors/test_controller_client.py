@@ -8,8 +8,8 @@ import pytest
 from raylog.actors import controller_client
 from raylog.actors.calls import Outcome, no_method
 from raylog.actors.controller_client import RayControllerClient
-from raylog.model.clock import SystemClock
 from raylog.model.errors import RaylogError, RetryError
+from raylog.model.runtime.clock import SystemClock
 
 
 class Controller:

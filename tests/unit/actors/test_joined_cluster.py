@@ -10,8 +10,8 @@ from ray._private import worker
 
 from raylog.actors import joined_cluster
 from raylog.actors.joined_cluster import JoinedCluster
-from raylog.model.clock import SystemClock
 from raylog.model.errors import InvalidError
+from raylog.model.runtime.clock import SystemClock
 
 
 def test_a_node_whose_head_is_away_is_told_what_to_do(monkeypatch: pytest.MonkeyPatch) -> None:

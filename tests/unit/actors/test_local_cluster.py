@@ -8,9 +8,9 @@ from unittest.mock import patch
 import pytest
 
 from raylog.actors.local_cluster import LocalCluster
-from raylog.model.clock import SystemClock
 from raylog.model.config import ClusterConfig
 from raylog.model.errors import InvalidError, RetryError
+from raylog.model.runtime.clock import SystemClock
 
 
 def test_a_ray_that_does_not_start_is_an_error_with_its_reason(tmp_path: Path) -> None:

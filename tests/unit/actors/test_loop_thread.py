@@ -12,7 +12,7 @@ from raylog.actors import loop_thread
 from raylog.actors.lasting_errors import forget_errors, raise_reported_error
 from raylog.actors.loop_thread import EXIT_FAILED, EXIT_FENCED, EXIT_ORPHANED, LoopThread, end_with_parent
 from raylog.model.errors import CorruptError, FencedError
-from raylog.model.logs import role_logger
+from raylog.model.runtime.logs import role_logger
 
 
 @pytest.fixture

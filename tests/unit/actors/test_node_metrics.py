@@ -12,7 +12,7 @@ from raylog.actors.node_metrics import NodeMetrics, serve_metrics
 from raylog.gateway.readiness import ReadyState
 from raylog.lab.ports import free_port
 from raylog.model.config import HostPort
-from raylog.model.logs import RoleLogger
+from raylog.model.runtime.logs import RoleLogger
 from tests.harness.clocks import ManualClock
 
 

@@ -11,9 +11,9 @@ import pytest
 
 from raylog.actors import role
 from raylog.actors.role import allow_open_files
-from raylog.model import logs
 from raylog.model.errors import InvalidError
-from raylog.model.logs import role_logger
+from raylog.model.runtime import logs
+from raylog.model.runtime.logs import role_logger
 
 
 def test_a_roles_log_is_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

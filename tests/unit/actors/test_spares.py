@@ -9,8 +9,8 @@ import pytest
 from raylog.actors import spares as spares_module
 from raylog.actors.settings import PRELOAD_VARIABLE
 from raylog.actors.spares import SPARE_TITLE, SparePool, keep_spares, titles_of_children
-from raylog.model.clock import SystemClock
-from raylog.model.logs import role_logger
+from raylog.model.runtime.clock import SystemClock
+from raylog.model.runtime.logs import role_logger
 
 ROLES = {10: "ray::GatewayActor", 11: "ray::LeaderActor"}
 LATER_S = 10_000.0

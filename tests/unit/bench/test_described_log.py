@@ -6,10 +6,10 @@ from uuid import UUID
 from bench.described_log import describe
 from raylog.deletion.marks import mark_leader_log
 from raylog.leader.log.recovery import recover
-from raylog.model.clock import SystemClock, system_random
 from raylog.model.ids import LeaderId, TopicId, TopicPartition
 from raylog.model.limits import Limits, LogLimits
-from raylog.model.logs import role_logger
+from raylog.model.runtime.clock import SystemClock, system_random
+from raylog.model.runtime.logs import role_logger
 from raylog.storage.data_object import SlotMeta, encode_meta
 from raylog.storage.fenced_log import FencedLog
 from raylog.storage.keys import leader_prefix

@@ -10,7 +10,7 @@ from raylog.lab.clients.client import Place
 from raylog.lab.history.history import UNKNOWN_OFFSET, Part
 from raylog.lab.history.journal import Journal
 from raylog.lab.history.verdict import Event, events_of
-from raylog.model.clock import SystemClock
+from raylog.model.runtime.clock import SystemClock
 from tests.chaos.checks import anomalies
 from tests.chaos.payloads import HEADER, body_of, is_intact, label_of
 from tests.chaos.plans import Kind, Outcome, Plan, Report

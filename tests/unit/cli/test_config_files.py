@@ -7,13 +7,13 @@ import pytest
 import trustme
 
 from raylog.cli.cluster_options import cluster_config, with_admin
-from raylog.model import broker_config
-from raylog.model.broker_config_keys import find
 from raylog.model.config import ClusterConfig
 from raylog.model.errors import InvalidError
 from raylog.model.limits import Limits
-from raylog.model.listener_settings import listeners_of
-from raylog.model.unused_settings import UNUSED_SETTINGS
+from raylog.model.settings import broker_config
+from raylog.model.settings.broker_config_keys import find
+from raylog.model.settings.listener_settings import listeners_of
+from raylog.model.settings.unused_settings import UNUSED_SETTINGS
 from raylog.storage.stores.store_url import local_folder
 
 Load = Callable[..., ClusterConfig]

@@ -4,8 +4,8 @@ import re
 from dataclasses import asdict
 
 from raylog.cli.limits_page import _COMMONLY_TUNED, _INTRODUCTION, DOCUMENT, document
-from raylog.model.broker_config import BROKER_CONFIGS
 from raylog.model.limits import Limits
+from raylog.model.settings.broker_config import BROKER_CONFIGS
 
 LIMITS = {f"{group}.{name}" for group, own in asdict(Limits()).items() for name in own}
 

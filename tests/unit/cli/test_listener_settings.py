@@ -16,11 +16,11 @@ from raylog.cli.cluster_options import cluster_config, with_admin
 from raylog.cli.console import reserve_address
 from raylog.gateway.clients.ports import bind_listeners, require_own_ports
 from raylog.lab.ports import free_port
-from raylog.model.clock import SystemClock
 from raylog.model.config import ClusterConfig, HostPort, change
 from raylog.model.errors import InvalidError
-from raylog.model.listener_settings import listeners_of, node_security
 from raylog.model.routing import BrokerEndpoint
+from raylog.model.runtime.clock import SystemClock
+from raylog.model.settings.listener_settings import listeners_of, node_security
 from raylog.protocol.sockets import bound_socket
 
 MAP, ADVERTISED, OUT = "listener.security.protocol.map", "advertised.listeners", "listener.name.out."

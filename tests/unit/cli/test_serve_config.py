@@ -6,9 +6,9 @@ import pytest
 
 from raylog.cli.cluster_options import cluster_config, with_admin, with_default_wals
 from raylog.model.config import ClusterConfig, HostPort
-from raylog.model.config_file import read_config_file
 from raylog.model.errors import InvalidError
 from raylog.model.security import TokenRules
+from raylog.model.settings.config_file import read_config_file
 
 
 def test_a_local_bucket_gets_a_file_wal_beside_it(tmp_path: Path) -> None:

@@ -7,8 +7,8 @@ import pytest
 
 from raylog.cli.options import time_of
 from raylog.client.times import LOCAL, parse_time_ms
-from raylog.model.clock import SystemClock
 from raylog.model.errors import InvalidError
+from raylog.model.runtime.clock import SystemClock
 
 NOON_MS = 1_797_940_800_000
 """2026-12-22T12:00:00Z."""

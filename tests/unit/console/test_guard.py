@@ -5,7 +5,7 @@ import pytest
 from raylog.client.cluster import Cluster
 from raylog.console.access import IDLE_S_MAX, Access, ResultCache, Sessions
 from raylog.console.server import is_allowed_host
-from raylog.model.hosts import is_loopback
+from raylog.model.text.hosts import is_loopback
 from tests.harness.clocks import ManualClock
 
 

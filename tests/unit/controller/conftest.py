@@ -14,11 +14,11 @@ from raylog.controller.metrics import ControllerMetrics
 from raylog.controller.placement.rules import ClusterRules
 from raylog.controller.ports import LeaderSite, Ports
 from raylog.model.admin import Adopted
-from raylog.model.clock import SystemClock
 from raylog.model.errors import RetryError
 from raylog.model.ids import LeaderId, LogEpoch
 from raylog.model.limits import ControllerLimits, Limits
 from raylog.model.routing import LeaderEndpoint
+from raylog.model.runtime.clock import SystemClock
 from raylog.storage.stores.memory_store import MemoryStore
 from tests.harness.clocks import MachineClock
 

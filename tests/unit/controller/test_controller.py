@@ -14,9 +14,9 @@ from raylog.model.admin import (
     TopicSelector,
 )
 from raylog.model.client_quotas import ClientQuotas, QuotaAlteration
-from raylog.model.clock import SystemClock
 from raylog.model.errors import FencedError, InvalidError, RefusedDeploymentError, RetryError
 from raylog.model.limits import ControllerLimits, Limits
+from raylog.model.runtime.clock import SystemClock
 from raylog.model.security import AUDIENCE, ISSUER, KEYS_URL, UNVERIFIED_AUDIENCE
 
 GROUPS = "__consumer_offsets"

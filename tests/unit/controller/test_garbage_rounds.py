@@ -9,7 +9,7 @@ import pytest
 from raylog.controller.rounds import collect_in_rounds
 from raylog.model.errors import CorruptError, RetryError
 from raylog.model.ids import TopicId, TopicPartition
-from raylog.model.logs import role_logger
+from raylog.model.runtime.logs import role_logger
 
 LED = frozenset([TopicPartition(TopicId(UUID(int=1)), 0)])
 

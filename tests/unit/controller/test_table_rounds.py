@@ -20,7 +20,7 @@ from raylog.controller.rounds import (
 )
 from raylog.model.errors import InvalidError, RetryError
 from raylog.model.ids import TopicId
-from raylog.model.logs import role_logger
+from raylog.model.runtime.logs import role_logger
 from raylog.model.tables import TableOutcome
 from tests.unit.controller.test_garbage_rounds import StopAfter
 

@@ -7,7 +7,7 @@ import pytest
 from raylog.deletion.collector import collect_garbage, collectable
 from raylog.model.errors import FencedError, RetryError
 from raylog.model.limits import ON_A_FOLDER, Limits
-from raylog.model.logs import role_logger
+from raylog.model.runtime.logs import role_logger
 from raylog.storage.fenced_log import FencedLog
 from raylog.storage.keys import BEGUN_BRANCHES_PREFIX, METADATA_PREFIX, checkpoint_key, segment_key
 from raylog.storage.marker_store import announce_deletion, put_marker

@@ -24,7 +24,7 @@ from raylog.model.errors import CorruptError, FencedError, RetryError
 from raylog.model.features import BRANCHES_SINCE
 from raylog.model.ids import LeaderEpoch, LeaderId, TopicId, TopicPartition
 from raylog.model.limits import GarbageLimits, Limits, LogLimits
-from raylog.model.logs import role_logger
+from raylog.model.runtime.logs import role_logger
 from raylog.partition.flushed_state import PartitionSnapshot
 from raylog.storage.checkpoint import Checkpoint, latest_checkpoint, write_checkpoint
 from raylog.storage.data_object import IndexRow, SlotMeta, encode_meta

@@ -6,7 +6,7 @@ from raylog.deletion.collector import collect_garbage, collectable
 from raylog.deletion.history import Past, forget_deletions, keep_history, kept_since, oldest_moment
 from raylog.model.errors import RetryError
 from raylog.model.limits import Limits
-from raylog.model.logs import role_logger
+from raylog.model.runtime.logs import role_logger
 from raylog.storage.key_set import KeySet
 from raylog.storage.keys import METADATA_PREFIX, begun_branch_key, checkpoint_key, segment_key
 from raylog.storage.marker_store import announce_deletion, history_windows, put_marker

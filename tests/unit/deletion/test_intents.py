@@ -12,7 +12,7 @@ from raylog.deletion.history import Past
 from raylog.deletion.intents import are_retained, forget_intents, put_intent
 from raylog.model.errors import NotFoundError, RetryError
 from raylog.model.limits import Limits
-from raylog.model.logs import role_logger
+from raylog.model.runtime.logs import role_logger
 from raylog.storage.disk_room import Room
 from raylog.storage.key_set import KeySet
 from raylog.storage.keys import (

@@ -47,7 +47,7 @@ def test_nothing_tells_users_to_install_raylog_from_pypi():
     folders = [ROOT / "docs", ROOT / "deploy", ROOT / "bench", *(ROOT / "raylog").iterdir()]
     paths = [*ROOT.glob("*.*"), *(path for folder in folders for path in folder.rglob("*"))]
     texts = {path: path.read_text(errors="replace") for path in paths if path.is_file() and path.suffix != ".pyc"}
-    assert ROOT / "raylog" / "model" / "extras.py" in texts
+    assert ROOT / "raylog/model/runtime/extras.py" in texts
     found = {str(path): match[0] for path, text in texts.items() if (match := _FROM_PYPI.search(text))}
     assert found == {}, "Install from the checkout instead: pip install '.[EXTRA]'."
 

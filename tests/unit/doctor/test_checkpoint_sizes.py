@@ -5,9 +5,9 @@ from pathlib import Path
 import pytest
 
 from raylog.client.facts.bucket import gather_bucket_facts
-from raylog.model.clock import SystemClock, system_random
 from raylog.model.features import INDEX_PAGES_SINCE
 from raylog.model.ids import LeaderId
+from raylog.model.runtime.clock import SystemClock, system_random
 from raylog.storage.keys import checkpoint_key, leader_prefix
 from raylog.storage.stores.store_url import opened
 from tests.unit.deletion.test_collector import with_metadata

@@ -12,9 +12,9 @@ from raylog.export.copier import CopyJob, Ends
 from raylog.export.export_folder import ExportFolder
 from raylog.export.exporter import Exporter
 from raylog.export.kafka_log import KafkaLog
-from raylog.model.clock import SystemClock
 from raylog.model.errors import NotFoundError, RetryError
 from raylog.model.ids import LeaderId
+from raylog.model.runtime.clock import SystemClock
 from raylog.partition.config import PartitionConfig
 from raylog.partition.flushed_state import PartitionSnapshot
 from raylog.partition.offset_index import SEGMENT, IndexEntry, OffsetIndex

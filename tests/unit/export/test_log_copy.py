@@ -6,7 +6,7 @@ import pytest
 
 from raylog.export.exporter import LogCopy, cleaned_part, must_restart_copy
 from raylog.leader_log.page_reader import PageReader
-from raylog.model.clock import SystemClock
+from raylog.model.runtime.clock import SystemClock
 from raylog.partition.config import PartitionConfig
 from raylog.partition.flushed_state import PartitionSnapshot
 from raylog.partition.offset_index import SEGMENT, IndexEntry, OffsetIndex

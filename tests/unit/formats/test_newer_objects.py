@@ -11,11 +11,11 @@ from raylog.deletion.marks import mark_leader_log
 from raylog.leader.log.recovery import recover
 from raylog.leader_log.handover_reader import HandoverReader
 from raylog.leader_log.page_reader import PageReader
-from raylog.model.clock import SystemClock, system_random
 from raylog.model.errors import NewerFormatError
 from raylog.model.ids import LogEpoch
 from raylog.model.limits import Limits
-from raylog.model.logs import role_logger
+from raylog.model.runtime.clock import SystemClock, system_random
+from raylog.model.runtime.logs import role_logger
 from raylog.storage.keys import IDENTITY_KEY, METADATA_PREFIX, slot_key
 from raylog.storage.slot_format import SlotKind
 from raylog.storage.stores.memory_store import MemoryStore

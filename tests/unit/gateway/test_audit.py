@@ -13,8 +13,8 @@ from raylog.gateway.audit.settings import RESOURCE_NAMES, config_target
 from raylog.gateway.handlers import served_apis
 from raylog.gateway.handlers.common.reports import COMMANDS
 from raylog.model.audit import RECORD_BYTES_MAX
-from raylog.model.config_key import ResourceType
 from raylog.model.links import LINK_RESOURCE
+from raylog.model.settings.config_key import ResourceType
 
 
 def test_every_api_and_command_is_classified():

@@ -5,8 +5,8 @@ import pytest
 from raylog.gateway.compatibility import DIFFERENT_FROM_KAFKA, DOCUMENT, document
 from raylog.gateway.handlers import served_apis
 from raylog.gateway.kafka_apis import KAFKA_APIS
-from raylog.model.broker_config import BROKER_CONFIGS
-from raylog.model.topic_config import TOPIC_CONFIGS
+from raylog.model.settings.broker_config import BROKER_CONFIGS
+from raylog.model.settings.topic_config import TOPIC_CONFIGS
 from raylog.protocol.wire import api_name, request_schema, response_schema
 
 ADVERTISED = {

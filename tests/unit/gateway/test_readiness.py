@@ -8,10 +8,10 @@ import pytest
 from raylog.gateway.leaders import reach
 from raylog.gateway.leaders.routing import OutOfReach, RouteFollower
 from raylog.gateway.readiness import Readiness, ReadyState
-from raylog.model.clock import Random
 from raylog.model.errors import RetryError
-from raylog.model.logs import role_logger
 from raylog.model.routing import EMPTY_ROUTING_TABLE, BrokerEndpoint, LeaderEndpoint
+from raylog.model.runtime.clock import Random
+from raylog.model.runtime.logs import role_logger
 from raylog.protocol import knock
 from tests.harness.clocks import LoopClock, VirtualTimeLoop
 

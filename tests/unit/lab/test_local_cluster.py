@@ -5,8 +5,8 @@ from pathlib import Path
 from raylog.lab.experiment import LocalCluster
 from raylog.lab.local_cluster import config_text
 from raylog.model.config import ClusterConfig
-from raylog.model.config_file import read_config_file
 from raylog.model.limits import Limits
+from raylog.model.settings.config_file import read_config_file
 
 
 def test_everything_is_in_the_folder_and_settings_arrive(tmp_path: Path) -> None:

@@ -15,8 +15,8 @@ from raylog.lab.experiment import Event, Kind
 from raylog.lab.history.history import Part
 from raylog.lab.history.journal import Journal
 from raylog.lab.shapes import Arrival
-from raylog.model.clock import SystemClock
 from raylog.model.errors import RetryError
+from raylog.model.runtime.clock import SystemClock
 
 
 @pytest.fixture

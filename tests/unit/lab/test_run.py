@@ -13,8 +13,8 @@ from raylog.lab.experiment import Event, Kind
 from raylog.lab.history.journal import Journal
 from raylog.lab.history.verdict import events_of
 from raylog.lab.run import EventScheduler
-from raylog.model.clock import SystemClock
 from raylog.model.errors import RetryError
+from raylog.model.runtime.clock import SystemClock
 
 
 @pytest.fixture

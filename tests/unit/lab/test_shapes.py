@@ -5,7 +5,7 @@ from itertools import pairwise, takewhile
 import pytest
 
 from raylog.lab.shapes import Diurnal, Shape, Spike, Steady, arrivals, zipf
-from raylog.model.clock import Random
+from raylog.model.runtime.clock import Random
 
 
 def _until(shape: Shape, seconds: float, *, parts: int = 1, **how) -> list:

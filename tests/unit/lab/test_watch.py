@@ -6,8 +6,8 @@ from pathlib import Path
 from raylog.lab.history.journal import Journal
 from raylog.lab.history.verdict import events_of
 from raylog.lab.watch import ClusterSample, Watch
-from raylog.model.clock import SystemClock
 from raylog.model.errors import RetryError
+from raylog.model.runtime.clock import SystemClock
 
 SEEN = ClusterSample(brokers=2, leaders=3, led={"a": 4, "b": 2}, moving=1)
 

@@ -12,9 +12,9 @@ from raylog.leader.leader import Leader
 from raylog.leader.maintenance.compactor import Compactor
 from raylog.leader.sources import OpenSource
 from raylog.model.admin import Assignment
-from raylog.model.clock import SystemClock
 from raylog.model.ids import LeaderId
 from raylog.model.limits import LeaderLimits, Limits
+from raylog.model.runtime.clock import SystemClock
 from raylog.protocol.node_listener import OtherNodes
 from raylog.storage.checkpoint import latest_checkpoint
 from raylog.storage.keys import leader_prefix

@@ -9,13 +9,13 @@ from kio.schema.errors import ErrorCode
 
 from raylog.coordination.effects import Place
 from raylog.model.admin import Adopted, Assignment, HandoverOffer, LeaderAssignments, Released
-from raylog.model.buffers import Buffer
-from raylog.model.clock import SystemClock
 from raylog.model.errors import FencedError, RetryError, StaleRouteError
 from raylog.model.ids import LeaderId, LogEpoch, TopicPartition
 from raylog.model.links import Copied, Link, LinkedGroup
 from raylog.model.load import LoadReport
 from raylog.model.routing import EMPTY_ROUTING_TABLE, LeaderEndpoint
+from raylog.model.runtime.buffers import Buffer
+from raylog.model.runtime.clock import SystemClock
 from raylog.storage.stores.memory_store import MemoryStore
 from raylog.storage.stores.object_store import Priority
 from tests.unit.leader.kit import NO_WAIT_S

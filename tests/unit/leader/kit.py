@@ -4,8 +4,8 @@ from typing import Any
 from uuid import UUID
 
 from raylog.model.admin import Assignment
-from raylog.model.clock import SystemClock
 from raylog.model.ids import TopicId, TopicPartition
+from raylog.model.runtime.clock import SystemClock
 from raylog.protocol.batch import headers
 from raylog.protocol.messages import request_types
 from raylog.protocol.records import Record, decode_records, encode_batch

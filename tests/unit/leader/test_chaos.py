@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from kio.schema.errors import ErrorCode
 
-from raylog.model.clock import SystemClock
+from raylog.model.runtime.clock import SystemClock
 from raylog.protocol.batch import headers
 from raylog.protocol.records import decode_records
 from tests.harness.faulty_store import FaultModel, FaultyStore

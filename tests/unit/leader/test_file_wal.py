@@ -13,8 +13,8 @@ from kio.schema.errors import ErrorCode
 
 from raylog.bucket.snapshot import begin_log
 from raylog.leader_log.followed_log import FollowedLog
-from raylog.model.clock import SystemClock
 from raylog.model.ids import LeaderId
+from raylog.model.runtime.clock import SystemClock
 from raylog.storage.wals.wal_disk import PosixSegment
 
 

@@ -20,7 +20,7 @@ async def test_only_an_error_that_a_task_does_not_expect_ends_the_leader():
 
 
 async def test_no_task_survives_the_end(monkeypatch):
-    monkeypatch.setattr("raylog.model.tasks._CANCEL_AGAIN_S", 0.001)
+    monkeypatch.setattr("raylog.model.runtime.tasks._CANCEL_AGAIN_S", 0.001)
     told, late = [], []
     tasks = Tasks(told.append)
 

@@ -9,10 +9,10 @@ from raylog.leader.maintenance.sealer import Sealer
 from raylog.leader_log.checkpoint_format import decode_checkpoint_state, encode_checkpoint
 from raylog.leader_log.log_state import LogState
 from raylog.leader_log.page_reader import PageReader
-from raylog.model.clock import SystemClock
 from raylog.model.ids import LeaderId
 from raylog.model.limits import IndexLimits, Limits
-from raylog.model.logs import role_logger
+from raylog.model.runtime.clock import SystemClock
+from raylog.model.runtime.logs import role_logger
 from raylog.partition.offset_index import SEGMENT, IndexEntry
 from raylog.partition.sealing import Settled
 from raylog.partition.transactions import Transactions

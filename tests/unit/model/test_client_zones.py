@@ -2,10 +2,10 @@
 
 import pytest
 
-from raylog.model import broker_config
 from raylog.model.client_zones import ZoneMap, zone_subnets
 from raylog.model.errors import InvalidError
-from raylog.model.hosts import java_host
+from raylog.model.settings import broker_config
+from raylog.model.text.hosts import java_host
 
 SUBNETS = ("a=10.0.0.0/8", "b = 10.1.0.0/16", "a=10.1.2.3/32", "c=2001:db8::/32", "b=2001:db8:1::/48", "c=0.0.0.0/1")
 

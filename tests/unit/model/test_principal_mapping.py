@@ -2,9 +2,9 @@
 
 import pytest
 
-from raylog.model import broker_config
 from raylog.model.errors import InvalidError
 from raylog.model.security import PrincipalMapping
+from raylog.model.settings import broker_config
 
 DUKE = "CN=Duke,OU=ServiceUsers,O=Org,C=US"
 ADMIN = "CN=duke,OU=SME,O=mycp,L=Fulton,ST=MD,C=US"

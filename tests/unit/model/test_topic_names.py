@@ -2,7 +2,7 @@
 
 import pytest
 
-from raylog.model.topic_config import topic_name_fault
+from raylog.model.settings.topic_config import topic_name_fault
 
 
 @pytest.mark.parametrize("name", ["a", "A.b_c-9", "...", "_", "x" * 249, "__consumer_offsets"])

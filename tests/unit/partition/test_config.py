@@ -1,4 +1,4 @@
-from raylog.model.topic_config import effective
+from raylog.model.settings.topic_config import effective
 from raylog.partition.config import PartitionConfig, partition_config
 
 

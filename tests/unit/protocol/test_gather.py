@@ -3,7 +3,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raylog.model.buffers import Buffer
+from raylog.model.runtime.buffers import Buffer
 from raylog.protocol.gather import BY_REFERENCE_BYTES, GatherBuffer, RecordsParts
 
 _size = st.one_of(st.integers(0, 50), st.integers(BY_REFERENCE_BYTES - 2, BY_REFERENCE_BYTES + 2))

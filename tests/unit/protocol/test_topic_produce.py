@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raylog.model.buffers import Buffer
+from raylog.model.runtime.buffers import Buffer
 from raylog.protocol.records import Record, encode_batch
 from raylog.protocol.topic_produce import ProduceRecogniser, ProduceShapes, TopicProduce
 from raylog.protocol.values import i16, i32, ms, records, topic_name

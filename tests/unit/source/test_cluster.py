@@ -7,11 +7,11 @@ from unittest.mock import AsyncMock
 import pytest
 
 from raylog.lab.ports import free_port
-from raylog.model.clock import SystemClock
 from raylog.model.config import HostPort
 from raylog.model.errors import RetryError
 from raylog.model.limits import LinkLimits
 from raylog.model.links import Link
+from raylog.model.runtime.clock import SystemClock
 from raylog.source.cluster import SourceCluster
 from raylog.source.connection import SourceConnection
 from raylog.source.settings import Access

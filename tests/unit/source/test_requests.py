@@ -5,9 +5,9 @@ from typing import Any
 import pytest
 
 from raylog.controller.links.rights import fetch_rights
-from raylog.model.clock import SystemClock
 from raylog.model.limits import LinkLimits
 from raylog.model.links import Link, SourceProducer
+from raylog.model.runtime.clock import SystemClock
 from raylog.protocol.wire import encode_request, read_request, request_head
 from raylog.source.cluster import GROUPS, SourceCluster
 from raylog.source.records import VERSIONS, Fetches, Wanted, list_offsets, produce_request

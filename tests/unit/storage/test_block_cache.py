@@ -9,8 +9,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from prometheus_client import CollectorRegistry
 
-from raylog.model.clock import SystemClock
 from raylog.model.errors import CorruptError, NotFoundError, RetryError
+from raylog.model.runtime.clock import SystemClock
 from raylog.protocol.gather import FILE_BYTES_MIN, FileRange
 from raylog.storage.block_cache import BlockCache
 from raylog.storage.stores.local_store import LocalStore

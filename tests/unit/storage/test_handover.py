@@ -4,9 +4,9 @@ from pathlib import Path
 
 import pytest
 
-from raylog.model.clock import SystemClock
 from raylog.model.errors import CorruptError, NotFoundError
 from raylog.model.ids import LeaderId, LogEpoch
+from raylog.model.runtime.clock import SystemClock
 from raylog.storage.handover import Handover, decode_handover, read_handover, write_handover
 from raylog.storage.keys import ObjectKind, handover_key, object_name
 from raylog.storage.stores.memory_store import MemoryStore

@@ -9,8 +9,8 @@ from crc32c import crc32c
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raylog.model.buffers import total_bytes
 from raylog.model.errors import CorruptError
+from raylog.model.runtime.buffers import total_bytes
 from raylog.storage.slot_format import (
     RECORD_BYTES,
     SlotKind,

@@ -6,7 +6,7 @@ from random import Random
 import pytest
 
 from raylog.model.errors import InvalidError, RetryError
-from raylog.model.logs import role_logger
+from raylog.model.runtime.logs import role_logger
 from raylog.storage.store_clock import StoreClock
 from raylog.storage.stores.memory_store import MemoryStore
 from tests.harness.clocks import ManualClock, everybody_runs

@@ -9,7 +9,7 @@ pytest.importorskip("pyiceberg")
 from pyiceberg.io import load_file_io
 
 from raylog.model.errors import InvalidError
-from raylog.model.topic_config import effective
+from raylog.model.settings.topic_config import effective
 from raylog.tables.topic_tables import TopicTables
 from tests.harness.json_server import Answers, serving
 from tests.harness.tables import OWNER, records

@@ -9,7 +9,7 @@ pytest.importorskip("pyiceberg")
 
 from pyiceberg.exceptions import ForbiddenError, NoSuchNamespaceError
 
-from raylog.model.topic_config import effective
+from raylog.model.settings.topic_config import effective
 from raylog.tables.catalog import Namespace, _levels
 from raylog.tables.topic_tables import TopicTables
 from tests.harness.tables import OWNER, records

@@ -10,7 +10,7 @@ pytest.importorskip("pyiceberg")
 from pyiceberg.table import Transaction
 
 from raylog.model.errors import InvalidError, RetryError
-from raylog.model.topic_config import effective
+from raylog.model.settings.topic_config import effective
 from raylog.registry.http_client import HttpRegistry
 from raylog.tables import topic_tables
 from raylog.tables.columns import Columns

@@ -9,7 +9,7 @@ import pytest
 pytest.importorskip("pyiceberg")
 
 from raylog.model.errors import RetryError
-from raylog.model.topic_config import effective
+from raylog.model.settings.topic_config import effective
 from raylog.tables.topic_tables import TopicTables
 from tests.harness.s3_servers import MotoServer
 from tests.harness.tables import OWNER, records

@@ -19,7 +19,7 @@ from raylog.leader.links.groups.groups import LinkedGroups
 from raylog.model.errors import InvalidError, RetryError, StaleRouteError
 from raylog.model.ids import TopicId
 from raylog.model.links import Link
-from raylog.model.logs import fields
+from raylog.model.runtime.logs import fields
 from raylog.source.records import Place, ends_of
 
 

@@ -33,10 +33,10 @@ from raylog.leader.partitions.hosted import HostedPartition
 from raylog.leader.read.batch_reader import BatchReader
 from raylog.leader.sources import Sources
 from raylog.leader.tasks import Tasks
-from raylog.model.clock import Clock
 from raylog.model.errors import CorruptError, InvalidError, RaylogError, RetryError, StaleRouteError
 from raylog.model.ids import TopicPartition
 from raylog.model.links import Copied, SourceProducer
+from raylog.model.runtime.clock import Clock
 from raylog.partition.copied import batch_before
 from raylog.protocol.batch import headers
 from raylog.source.cluster import SourceCluster

@@ -17,7 +17,7 @@ from dataclasses import replace
 from itertools import groupby, islice
 from typing import Final, NamedTuple
 
-from raylog.model.buffers import Buffer
+from raylog.model.runtime.buffers import Buffer
 from raylog.partition.outcomes import AbortedTransaction
 from raylog.protocol.batch import (
     DELETE_HORIZON,

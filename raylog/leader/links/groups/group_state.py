@@ -9,7 +9,7 @@ from raylog.coordination.consumer.heartbeat import CLASSIC
 from raylog.coordination.consumer_protocol import CONSUMER_PROTOCOL_TYPE, subscribed_topics
 from raylog.coordination.internal import LEADER, ClientRequest
 from raylog.model.errors import RetryError
-from raylog.model.tasks import gather
+from raylog.model.runtime.tasks import gather
 from raylog.protocol.kafka.consumer_groups import (
     ConsumerGroupDescribeRequest,
     DescribedConsumer,

@@ -28,9 +28,9 @@ from raylog.model.admin import ControllerClient
 from raylog.model.errors import RetryError, StaleRouteError
 from raylog.model.ids import LogEpoch
 from raylog.model.links import Link, LinkedGroup
-from raylog.model.logs import fields
 from raylog.model.routing import GroupsTopic
-from raylog.model.tasks import gather
+from raylog.model.runtime.logs import fields
+from raylog.model.runtime.tasks import gather
 from raylog.protocol.layouts import is_writable
 from raylog.source.records import Place
 

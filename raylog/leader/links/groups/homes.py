@@ -32,9 +32,9 @@ from raylog.leader.sources import Sources
 from raylog.model.errors import InvalidError, RetryError
 from raylog.model.ids import TopicId
 from raylog.model.links import LINK
-from raylog.model.patterns import compiled
 from raylog.model.routing import EMPTY_ROUTING_TABLE, RoutingTable
-from raylog.model.tasks import discard_result
+from raylog.model.runtime.tasks import discard_result
+from raylog.model.text.patterns import compiled
 from raylog.protocol.kafka.consumer_groups import ConsumerGroupHeartbeatRequest
 from raylog.protocol.kafka.groups import JoinGroupRequest
 from raylog.protocol.kafka.offsets import OffsetCommitRequest, TxnOffsetCommitRequest

@@ -31,7 +31,7 @@ from raylog.leader.links.groups.groups import LinkedGroups, LocalGroup
 from raylog.leader.links.groups.source_group import Phase, SourceGroup
 from raylog.leader.tasks import Tasks
 from raylog.model.errors import RaylogError, RetryError
-from raylog.model.logs import fields
+from raylog.model.runtime.logs import fields
 from raylog.protocol.error_codes import error_codes
 from raylog.protocol.kafka.consumer_groups import ConsumerGroupHeartbeatRequest
 from raylog.protocol.kafka.groups import HeartbeatRequest, LeaveGroupRequest, MemberIdentity

@@ -17,7 +17,7 @@ from raylog.model.errors import RetryError
 from raylog.model.ids import TopicPartition
 from raylog.model.replicated import GroupOffset
 from raylog.model.routing import GroupsTopic
-from raylog.model.tasks import discard_error
+from raylog.model.runtime.tasks import discard_error
 
 Coordinators = dict[TopicPartition, GroupCoordinator]
 Ends = Mapping[TopicPartition, int]

@@ -19,10 +19,10 @@ from raylog.coordination.internal import LEADER, ClientRequest
 from raylog.coordination.refusals import refusal
 from raylog.leader.backoff import backoff
 from raylog.leader.sources import Sources
-from raylog.model.clock import Clock, Random
 from raylog.model.errors import InvalidError, RetryError
 from raylog.model.ids import TopicId
-from raylog.model.tasks import gather
+from raylog.model.runtime.clock import Clock, Random
+from raylog.model.runtime.tasks import gather
 from raylog.protocol.kafka.consumer_groups import ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest
 from raylog.protocol.kafka.groups import (
     DeleteGroupsRequest,

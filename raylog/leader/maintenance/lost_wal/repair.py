@@ -31,8 +31,8 @@ from raylog.leader.peers import RESPONSE_S_MAX, Peers
 from raylog.leader_log.run_reader import read_pieces
 from raylog.model.admin import Assignment, ControllerClient
 from raylog.model.links import LINK
-from raylog.model.logs import fields
 from raylog.model.routing import GroupsTopic, RoutingTable, TransactionsTopic
+from raylog.model.runtime.logs import fields
 from raylog.partition.compaction import Piece
 from raylog.partition.outcomes import Appended, AppendOutcome
 from raylog.partition.partition import Partition

@@ -25,9 +25,9 @@ from raylog.leader.write.transaction_verifier import RETRIABLE
 from raylog.model.errors import RetryError, StaleRouteError
 from raylog.model.ids import LeaderId
 from raylog.model.links import LINK
-from raylog.model.logs import fields
 from raylog.model.routing import GroupsTopic, RoutingTable, TransactionsTopic
-from raylog.model.tasks import gather
+from raylog.model.runtime.logs import fields
+from raylog.model.runtime.tasks import gather
 from raylog.protocol.error_codes import error_codes
 from raylog.protocol.kafka.transactions import ProducerState, TransactionState
 from raylog.protocol.markers import EndMarker

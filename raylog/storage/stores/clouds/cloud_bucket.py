@@ -12,8 +12,8 @@ from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING, Any, ClassVar, final
 
-from raylog.model.clock import Clock
 from raylog.model.errors import RaylogError
+from raylog.model.runtime.clock import Clock
 from raylog.storage.stores.renewal import EXPIRY_MARGIN_S, Credential, Renewer
 
 if TYPE_CHECKING:

@@ -17,7 +17,6 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 import obstore
 from obstore.exceptions import BaseError, UnauthenticatedError
 
-from raylog.model.buffers import Buffer
 from raylog.model.errors import (
     AlreadyExistsError,
     InvalidError,
@@ -26,6 +25,7 @@ from raylog.model.errors import (
     RefusedError,
     RetryError,
 )
+from raylog.model.runtime.buffers import Buffer
 from raylog.storage.in_parallel import in_parallel
 from raylog.storage.stores.clouds.cloud_bucket import CloudBucket, CredentialProvider
 from raylog.storage.stores.clouds.sorted_listing import Children, SortedListing

@@ -18,7 +18,7 @@ from typing import Any, Final
 from aiohttp import payload
 from aiohttp.abc import AbstractStreamWriter
 
-from raylog.model.buffers import Buffer
+from raylog.model.runtime.buffers import Buffer
 
 _WRITE_BYTES_MAX: Final = 1 << 20
 """Longer buffers are written in chunks, so that a slow connection applies backpressure."""

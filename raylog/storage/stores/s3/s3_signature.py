@@ -12,7 +12,7 @@ from datetime import datetime
 from functools import lru_cache
 from typing import Final, NamedTuple, Protocol
 
-from raylog.model.buffers import Buffer
+from raylog.model.runtime.buffers import Buffer
 
 UNSIGNED_BODY: Final = "UNSIGNED-PAYLOAD"
 

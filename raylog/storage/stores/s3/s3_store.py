@@ -28,9 +28,9 @@ from aiobotocore.credentials import AioRefreshableCredentials
 from aiobotocore.utils import AioIdentityCache, AioS3ExpressIdentityCache, AioS3ExpressIdentityResolver
 from botocore.exceptions import ClientError
 
-from raylog.model.buffers import Buffer, total_bytes
 from raylog.model.errors import AlreadyExistsError, InvalidError, NotFoundError, RaylogError, RefusedError, RetryError
 from raylog.model.limits import StoreLimits
+from raylog.model.runtime.buffers import Buffer, total_bytes
 from raylog.storage.gathered_write import pieces
 from raylog.storage.in_parallel import in_parallel
 from raylog.storage.stores.bucket_settings import BucketSettings, old_version_days, rules_for

@@ -3,7 +3,7 @@
 import pytest
 
 from raylog.controller.admin.inherited_retention import protective_overrides
-from raylog.model.topic_config import validate
+from raylog.model.settings.topic_config import validate
 
 COMPACT = {"cleanup.policy": "compact"}
 LAG = {"log.cleaner.min.compaction.lag.ms": "9"}

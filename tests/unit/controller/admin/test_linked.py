@@ -10,8 +10,8 @@ from raylog.controller.admin.topics import Refused
 from raylog.controller.metadata.records import LeaderAdded, LinkConfigured, TopicCreated
 from raylog.controller.metadata.state import MetadataState
 from raylog.controller.placement.rules import ClusterRules
-from raylog.model import topic_config
 from raylog.model.admin import ConfigAlteration, ConfigChange
+from raylog.model.settings import topic_config
 
 RULES = ClusterRules(wal_classes=("file",), default_wal="file", leaders_per_class=2, topic_partitions_max=50)
 SET, DELETE, APPEND = range(3)

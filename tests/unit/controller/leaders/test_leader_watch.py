@@ -9,7 +9,7 @@ import pytest
 from raylog.controller.leaders.leader_watch import LeaderWatch
 from raylog.controller.ports import LeaderSite
 from raylog.model.errors import RetryError
-from raylog.model.logs import role_logger
+from raylog.model.runtime.logs import role_logger
 from tests.harness.clocks import HeldClock
 
 SILENCE_S = 10.0

@@ -14,9 +14,9 @@ from raylog.controller.placement.node import Node
 from raylog.controller.placement.rules import ClusterRules
 from raylog.controller.ports import Ports
 from raylog.model.admin import NewTopic, TopicSelector
-from raylog.model.clock import SystemClock
 from raylog.model.errors import RetryError
 from raylog.model.limits import Limits
+from raylog.model.runtime.clock import SystemClock
 
 NODES = tuple(Node(name=name, mounts={"file": ""}) for name in "ab")
 RULES = ClusterRules(

@@ -7,7 +7,7 @@ import pytest
 from raylog.controller.links.source_view import Setting, SourceTopic, follow_topic, settings_here
 from raylog.controller.metadata.state import MetadataState
 from raylog.controller.placement.rules import ClusterRules
-from raylog.model import topic_config
+from raylog.model.settings import topic_config
 
 RULES = ClusterRules(wal_classes=("file",), default_wal="file", leaders_per_class=2, topic_partitions_max=50)
 DEFAULTS = {entry.name: entry.value for entry in topic_config.describe({})}

@@ -15,9 +15,9 @@ from kio.schema.sasl_handshake.v1.request import SaslHandshakeRequest
 
 from raylog.gateway.authentication.logins import SaslMechanisms
 from raylog.gateway.authentication.tls import Tls
-from raylog.model.clock import SystemClock
 from raylog.model.errors import InvalidError
-from raylog.model.logs import role_logger
+from raylog.model.runtime.clock import SystemClock
+from raylog.model.runtime.logs import role_logger
 from raylog.model.security import ListenerSecurity, salted_password, scram_credential
 from tests.unit.gateway.handlers.test_produce import BATCH, log, produce, results
 

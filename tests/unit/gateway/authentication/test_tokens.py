@@ -16,9 +16,9 @@ from kio.schema.sasl_authenticate.v2.request import SaslAuthenticateRequest
 from kio.schema.sasl_handshake.v1.request import SaslHandshakeRequest
 
 from raylog.gateway.authentication.tokens import ProviderKeys, TokenValidator, bearer_exchange, keys_in, read_keys
-from raylog.model.clock import SystemClock
 from raylog.model.errors import InvalidError, RetryError
-from raylog.model.logs import role_logger
+from raylog.model.runtime.clock import SystemClock
+from raylog.model.runtime.logs import role_logger
 from raylog.model.security import ListenerSecurity, TokenRules
 from tests.harness.clocks import MachineClock
 from tests.harness.identity_provider import IdentityProvider

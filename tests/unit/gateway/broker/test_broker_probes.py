@@ -12,8 +12,8 @@ from raylog.gateway.broker.cluster_view import broker_for
 from raylog.gateway.leaders.routing import RouteFollower
 from raylog.model.config import HostPort
 from raylog.model.errors import RetryError
-from raylog.model.logs import role_logger
 from raylog.model.routing import EMPTY_ROUTING_TABLE, BrokerEndpoint, LeaderEndpoint
+from raylog.model.runtime.logs import role_logger
 from raylog.protocol.knock import is_serving
 from tests.harness.clocks import LoopClock, in_virtual_time
 

@@ -11,10 +11,10 @@ from raylog.gateway.leaders.leaders import Leaders
 from raylog.gateway.leaders.routing import OutOfReach
 from raylog.model.client_zones import Evidence
 from raylog.model.errors import RetryError
-from raylog.model.hosts import java_host
 from raylog.model.limits import GatewayLimits
-from raylog.model.logs import role_logger
 from raylog.model.routing import EMPTY_ROUTING_TABLE, BrokerEndpoint
+from raylog.model.runtime.logs import role_logger
+from raylog.model.text.hosts import java_host
 from tests.harness.clocks import LoopClock, in_virtual_time
 
 HOST = "10.0.1.9"

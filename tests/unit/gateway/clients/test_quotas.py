@@ -11,9 +11,9 @@ from kio.schema.errors import ErrorCode
 from raylog.gateway.clients.quotas import QuotaShares, QuotaUsage
 from raylog.gateway.leaders.routing import RouteIndex
 from raylog.model.client_quotas import ClientQuotas
-from raylog.model.clock import SystemClock
-from raylog.model.logs import role_logger
 from raylog.model.routing import EMPTY_ROUTING_TABLE
+from raylog.model.runtime.clock import SystemClock
+from raylog.model.runtime.logs import role_logger
 from raylog.protocol.wire import encode_request
 from tests.harness.clocks import ManualClock
 from tests.unit.gateway.fetch.test_fetch import Log, batch, fetch, records_of

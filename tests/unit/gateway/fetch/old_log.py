@@ -9,9 +9,9 @@ import pytest
 from kio.schema.errors import ErrorCode
 from prometheus_client import CollectorRegistry
 
-from raylog.model.clock import SystemClock
 from raylog.model.errors import RetryError
 from raylog.model.limits import StoreLimits
+from raylog.model.runtime.clock import SystemClock
 from raylog.protocol.batch import read_header
 from raylog.protocol.internal import PLAN_BIT
 from raylog.protocol.records import Record, encode_batch

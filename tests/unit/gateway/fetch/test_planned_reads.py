@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from prometheus_client import CollectorRegistry
 
 from raylog.gateway.fetch.planned_reads import Bounds, Ranges, _after, assemble, begin_reads, resolve_ranges
-from raylog.model.clock import SystemClock
+from raylog.model.runtime.clock import SystemClock
 from raylog.protocol.batch import list_headers, read_header
 from raylog.protocol.gather import RecordsParts
 from raylog.protocol.records import Record, encode_batch

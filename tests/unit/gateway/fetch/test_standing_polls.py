@@ -7,7 +7,7 @@ import pytest
 from raylog.gateway.fetch.answers import request_order
 from raylog.gateway.fetch.standing_polls import Asked, StandingPolls
 from raylog.gateway.leaders.budget import Budget
-from raylog.model.clock import SystemClock
+from raylog.model.runtime.clock import SystemClock
 from raylog.protocol.fetch_codec import PartitionResult
 from tests.unit.gateway.fetch.test_fetch import batch, fetch
 

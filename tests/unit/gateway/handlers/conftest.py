@@ -29,7 +29,6 @@ from raylog.gateway.leaders.routing import RouteFollower
 from raylog.gateway.metrics import GatewayMetrics
 from raylog.gateway.producers.watch import ProducerWatch
 from raylog.gateway.readiness import Readiness
-from raylog.model import broker_config, client_metrics, group_config, topic_config
 from raylog.model.admin import (
     AdminResult,
     ConfigAlteration,
@@ -40,16 +39,17 @@ from raylog.model.admin import (
     TopicResult,
     TopicSelector,
 )
-from raylog.model.clock import SystemClock
 from raylog.model.config import HostPort
 from raylog.model.errors import InvalidError, RetryError
 from raylog.model.ids import BrokerId, LeaderId, LogEpoch, TopicId
 from raylog.model.limits import GatewayLimits
 from raylog.model.links import Link, LinkDeletion, Promotion
-from raylog.model.listeners import Listener
-from raylog.model.logs import role_logger
 from raylog.model.routing import BrokerEndpoint, LeaderEndpoint, PartitionRoute, RoutingTable, TopicRoute
+from raylog.model.runtime.clock import SystemClock
+from raylog.model.runtime.logs import role_logger
 from raylog.model.security import OPEN, CredentialAlteration
+from raylog.model.settings import broker_config, client_metrics, group_config, topic_config
+from raylog.model.settings.listeners import Listener
 from raylog.protocol.messages import make
 from raylog.protocol.values import ms
 from raylog.protocol.wire import (

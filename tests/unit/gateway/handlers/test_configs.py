@@ -7,9 +7,9 @@ from kio.schema.errors import ErrorCode
 
 from raylog.gateway.handlers import configs
 from raylog.model.admin import ConfigChange
-from raylog.model.broker_config_keys import BROKER_CONFIGS
 from raylog.model.ids import VIRTUAL_ID_STEP, BrokerId
-from raylog.model.topic_config import TOPIC_CONFIGS
+from raylog.model.settings.broker_config_keys import BROKER_CONFIGS
+from raylog.model.settings.topic_config import TOPIC_CONFIGS
 from raylog.protocol.messages import request_types
 from tests.unit.gateway.handlers.conftest import broker_settings
 

@@ -7,8 +7,8 @@ from dataclasses import replace
 import pytest
 from kio.schema.errors import ErrorCode
 
-from raylog.model.clock import SystemClock
 from raylog.model.ids import LeaderId
+from raylog.model.runtime.clock import SystemClock
 from raylog.protocol.batch import headers, read_header, write_header
 from raylog.protocol.messages import make, request_types, response_types
 from raylog.protocol.records import Record, decode_records, encode_batch

@@ -4,7 +4,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from raylog.gateway.leaders.budget import Budget
-from raylog.model.logs import LineLimit
+from raylog.model.runtime.logs import LineLimit
 from tests.harness.clocks import ManualClock
 
 

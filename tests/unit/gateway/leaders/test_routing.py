@@ -14,8 +14,8 @@ from raylog.gateway.leaders.router import Router
 from raylog.gateway.leaders.routing import RouteFollower, RouteIndex
 from raylog.model.errors import RetryError
 from raylog.model.ids import LeaderId, LogEpoch, TopicId
-from raylog.model.logs import role_logger
 from raylog.model.routing import EMPTY_ROUTING_TABLE, LeaderEndpoint, PartitionRoute, TopicRoute
+from raylog.model.runtime.logs import role_logger
 from tests.harness.clocks import MachineClock
 
 

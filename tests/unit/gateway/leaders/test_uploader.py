@@ -7,11 +7,11 @@ import pytest
 from kio.schema.errors import ErrorCode
 
 from raylog.gateway.producers import watch
-from raylog.model.clock import SystemClock
 from raylog.model.errors import RetryError
 from raylog.model.features import METADATA_VERSION_MIN, UPLOADS_SPREAD_SINCE, ZONE_PATHS_SINCE
 from raylog.model.ids import BrokerId
 from raylog.model.routing import BrokerEndpoint
+from raylog.model.runtime.clock import SystemClock
 from raylog.protocol.batch import read_header
 from raylog.protocol.records import Record, encode_batch
 from raylog.storage.keys import UPLOADS_PREFIX, upload_key

@@ -21,8 +21,8 @@ from raylog.gateway.zone_cache.shared_cache import SharedCache
 from raylog.model.errors import NotFoundError, RetryError
 from raylog.model.features import METADATA_VERSION
 from raylog.model.limits import GatewayLimits, Limits
-from raylog.model.logs import role_logger
 from raylog.model.routing import EMPTY_ROUTING_TABLE
+from raylog.model.runtime.logs import role_logger
 from raylog.protocol.handshake import ClusterSecret
 from raylog.protocol.node_listener import OtherNodes
 from raylog.storage.stores.latency_model import S3_STANDARD

@@ -9,7 +9,7 @@ import pytest
 from raylog.lab.history.history import Part, key_of
 from raylog.lab.history.journal import Journal
 from raylog.lab.history.verdict import anomalies
-from raylog.model.clock import SystemClock
+from raylog.model.runtime.clock import SystemClock
 
 PART = Part("payments", 0)
 Found = list[tuple[int, str, int]]

@@ -8,7 +8,7 @@ import pytest
 from raylog.lab.history.history import Part
 from raylog.lab.history.journal import Journal
 from raylog.lab.history.verdict import anomalies
-from raylog.model.clock import SystemClock
+from raylog.model.runtime.clock import SystemClock
 
 PART = Part("orders", 0)
 

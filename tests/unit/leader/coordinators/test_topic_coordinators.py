@@ -16,10 +16,10 @@ from raylog.leader.coordinators.group_coordinators import GroupCoordinators
 from raylog.leader.coordinators.runtime import CoordinatorContext
 from raylog.leader.partitions.hosted import HostedPartitions
 from raylog.leader.partitions.tail_cache import TailCache
-from raylog.model.clock import SystemClock
 from raylog.model.errors import InvalidError, RetryError, StaleRouteError
 from raylog.model.ids import TopicId, TopicPartition
 from raylog.model.routing import EMPTY_ROUTING_TABLE
+from raylog.model.runtime.clock import SystemClock
 from raylog.protocol.batch import headers
 from tests.harness import coordinator_requests as requests
 from tests.harness.coordinator_requests import asking

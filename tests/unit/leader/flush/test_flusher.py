@@ -9,9 +9,9 @@ import pytest
 
 from raylog.leader.flush.flusher import Flusher
 from raylog.leader.flush.write_buffer import Cut, WriteBuffer
-from raylog.model.buffers import Buffer
 from raylog.model.errors import FencedError
 from raylog.model.ids import Lsn, TopicId, TopicPartition
+from raylog.model.runtime.buffers import Buffer
 from raylog.partition.outcomes import PlacedBatch
 from raylog.storage.slot_events import LogStart
 from raylog.storage.stores.object_store import Priority

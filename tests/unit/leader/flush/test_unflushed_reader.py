@@ -15,7 +15,7 @@ from raylog.leader.flush.unflushed_reader import Found, UnflushedReader
 from raylog.leader.flush.write_buffer import Cut, WriteBuffer
 from raylog.model.errors import CorruptError
 from raylog.model.ids import LeaderEpoch, Lsn, TopicId, TopicPartition
-from raylog.model.logs import role_logger
+from raylog.model.runtime.logs import role_logger
 from raylog.partition.config import PartitionConfig
 from raylog.partition.outcomes import Appended
 from raylog.partition.partition import Partition

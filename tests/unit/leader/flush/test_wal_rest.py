@@ -5,7 +5,7 @@ import math
 import pytest
 
 from raylog.leader.flush.wal_rest import WalBypass
-from raylog.model.logs import role_logger
+from raylog.model.runtime.logs import role_logger
 from raylog.storage.wals.wal import FlushPolicy
 from tests.harness.clocks import ManualClock
 

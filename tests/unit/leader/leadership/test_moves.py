@@ -11,9 +11,9 @@ import pytest
 from kio.schema.errors import ErrorCode
 
 from raylog.model.admin import HandoverOffer, TakenFrom
-from raylog.model.clock import SystemClock
 from raylog.model.errors import CorruptError, FencedError
 from raylog.model.ids import LeaderId
+from raylog.model.runtime.clock import SystemClock
 from raylog.storage.fenced_log import FencedLog
 from raylog.storage.keys import leader_prefix
 from raylog.storage.slot_format import WRITER_ID_BYTES

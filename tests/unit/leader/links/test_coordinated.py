@@ -14,9 +14,9 @@ from raylog.coordination.internal import ClientContext, JoinsInSource
 from raylog.coordination.transactions.coordinator import SourceDecided
 from raylog.leader.links.transactions import CoordinatedTransactions
 from raylog.leader.sources import Sources
-from raylog.model.clock import SystemClock
 from raylog.model.errors import RetryError
 from raylog.model.links import Link, SourceProducer
+from raylog.model.runtime.clock import SystemClock
 from raylog.protocol.kafka.transactions import InitProducerIdResponse
 from raylog.protocol.refusals import refused
 from raylog.protocol.values import NO_THROTTLE

@@ -6,9 +6,9 @@ from typing import Any
 
 from raylog.deletion.collector import collect_garbage
 from raylog.leader.log import checkpoints
-from raylog.model.clock import SystemClock
 from raylog.model.ids import LeaderId
-from raylog.model.logs import role_logger
+from raylog.model.runtime.clock import SystemClock
+from raylog.model.runtime.logs import role_logger
 from raylog.storage.keys import leader_prefix
 from tests.harness.later_store import LaterStore
 

@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from raylog.model.clock import SystemClock
 from raylog.model.limits import CompactionLimits, LeaderLimits, Limits
+from raylog.model.runtime.clock import SystemClock
 from raylog.partition.offset_index import SEGMENT
 from raylog.protocol.batch import headers
 from raylog.protocol.records import Record, decode_records, encode_batch

@@ -14,11 +14,11 @@ from raylog.deletion.collector import collect_garbage
 from raylog.deletion.marks import mark_leader_log
 from raylog.leader.maintenance.compaction import Compaction
 from raylog.leader.maintenance.compactor import CompactionJob, StoreCompactor
-from raylog.model.clock import SystemClock, system_random
 from raylog.model.errors import RetryError
 from raylog.model.ids import LeaderId
 from raylog.model.limits import CompactionLimits, GarbageLimits, Limits, LogLimits
-from raylog.model.logs import role_logger
+from raylog.model.runtime.clock import SystemClock, system_random
+from raylog.model.runtime.logs import role_logger
 from raylog.partition.offset_index import SEGMENT
 from raylog.protocol.batch import headers
 from raylog.storage.keys import SEGMENTS_PREFIX

@@ -14,8 +14,8 @@ from typing import Any
 import pytest
 
 import tests.golden
-from raylog.model.clock import SystemClock
 from raylog.model.errors import NotFoundError, RetryError
+from raylog.model.runtime.clock import SystemClock
 
 BUCKET = Path(tests.golden.__path__[0]) / "buckets" / "believed-timestamps.zip"
 OLD_MS, NEW_MS = 1_700_000_000_000, 4_102_444_800_000

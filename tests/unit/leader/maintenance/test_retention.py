@@ -4,7 +4,7 @@ import asyncio
 from typing import Any
 
 from raylog.leader.maintenance.retention import CHECK_INTERVAL
-from raylog.model.clock import SystemClock
+from raylog.model.runtime.clock import SystemClock
 from raylog.protocol.records import Record, encode_batch
 
 HOUR_MS = 3_600_000

@@ -9,10 +9,10 @@ from uuid import UUID
 import pytest
 
 from raylog.leader.maintenance.segment_writer import SegmentWriter, arrange
-from raylog.model.clock import SystemClock
 from raylog.model.errors import AlreadyExistsError, CorruptError, NotFoundError
 from raylog.model.ids import LeaderId, LogEpoch, TopicId, TopicPartition
 from raylog.model.limits import CompactionLimits, Limits
+from raylog.model.runtime.clock import SystemClock
 from raylog.partition import compaction
 from raylog.partition.compaction import CompactionPlan, Piece
 from raylog.partition.offset_index import UPLOAD, IndexEntry

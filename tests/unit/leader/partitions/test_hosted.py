@@ -6,8 +6,8 @@ import pytest
 
 from raylog.leader.partitions.hosted import HostedPartitions
 from raylog.leader.partitions.tail_cache import TailCache
-from raylog.model.clock import SystemClock
 from raylog.model.ids import TopicPartition
+from raylog.model.runtime.clock import SystemClock
 from raylog.partition.config import PartitionConfig
 from raylog.partition.partition import Partition
 

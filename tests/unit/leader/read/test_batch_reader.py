@@ -7,7 +7,7 @@ from typing import Any
 from raylog.leader.read.batch_reader import BatchReader
 from raylog.leader_log.page_reader import PageReader
 from raylog.leader_log.row_location import object_key
-from raylog.model.clock import SystemClock
+from raylog.model.runtime.clock import SystemClock
 from raylog.partition.offset_index import IndexEntry, OffsetIndex
 from raylog.protocol.records import Record, encode_batch
 from raylog.storage.stores.memory_store import MemoryStore

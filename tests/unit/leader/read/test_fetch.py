@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 from kio.schema.errors import ErrorCode
 
-from raylog.model.clock import SystemClock
+from raylog.model.runtime.clock import SystemClock
 from raylog.protocol.batch import headers
 from raylog.protocol.gather import FILE_BYTES_MIN
 from raylog.storage.read_plan import decode_read_plan

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 from kio.schema.errors import ErrorCode
 
-from raylog.model.clock import SystemClock
+from raylog.model.runtime.clock import SystemClock
 from raylog.protocol.internal import CHAIN_MAX, Origin, decode_chain, decode_origin, encode_chain, encode_origin
 from raylog.protocol.wire import decode_request, encode_request
 

@@ -13,11 +13,11 @@ from kio.schema.errors import ErrorCode
 from raylog.backup.check import State, check_bucket
 from raylog.deletion.collector import collect_garbage
 from raylog.deletion.rules import Reason
-from raylog.model.clock import SystemClock
 from raylog.model.errors import FencedError, NotFoundError
 from raylog.model.ids import TopicPartition
 from raylog.model.limits import GarbageLimits
-from raylog.model.logs import role_logger
+from raylog.model.runtime.clock import SystemClock
+from raylog.model.runtime.logs import role_logger
 from raylog.protocol.batch import has_valid_crc, headers, read_header
 from raylog.storage.keys import upload_key
 from raylog.storage.read_plan import decode_read_plan

@@ -7,9 +7,9 @@ from random import Random
 
 import pytest
 
-from raylog.model.buffers import Buffer
 from raylog.model.errors import RaylogError, RetryError
 from raylog.model.limits import LogLimits
+from raylog.model.runtime.buffers import Buffer
 from raylog.storage.checkpoint import Checkpoint
 from raylog.storage.fenced_log import FencedLog
 from raylog.storage.slot_format import Slot, SlotKind

@@ -13,8 +13,8 @@ from typing import Any
 import pytest
 from botocore.loaders import create_loader
 
-from raylog.model.clock import SystemClock
 from raylog.model.limits import MIB, StoreLimits
+from raylog.model.runtime.clock import SystemClock
 from raylog.storage.stores.latency_model import LatencyModel, OperationLatency
 from raylog.storage.stores.local_store import LocalStore
 from raylog.storage.stores.memory_store import MemoryStore

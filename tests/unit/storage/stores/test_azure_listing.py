@@ -7,9 +7,9 @@ from random import Random
 import pytest
 
 from raylog.deletion.listing import list_candidates
-from raylog.model.clock import SystemClock
 from raylog.model.ids import LeaderId
 from raylog.model.limits import LogLimits
+from raylog.model.runtime.clock import SystemClock
 from raylog.storage.keys import leader_prefix, log_prefix, slot_key
 from raylog.storage.log_store import LogStore
 from raylog.storage.stores.clouds import cloud_store, sorted_listing

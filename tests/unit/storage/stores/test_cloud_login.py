@@ -18,8 +18,8 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 from google.auth.compute_engine import _metadata
 
-from raylog.model.clock import SystemClock
 from raylog.model.errors import InvalidError, RaylogError, RefusedError, RetryError
+from raylog.model.runtime.clock import SystemClock
 from raylog.storage.stores.clouds.azure_bucket import AzureCredentials
 from raylog.storage.stores.clouds.cloud_bucket import CredentialProvider
 from raylog.storage.stores.clouds.cloud_store import CloudStore, as_own_error

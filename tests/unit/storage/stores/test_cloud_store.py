@@ -6,10 +6,10 @@ from random import Random
 
 import pytest
 
-from raylog.model.clock import SystemClock
 from raylog.model.errors import AlreadyExistsError, InvalidError, NotFoundError, RefusedError, RetryError
 from raylog.model.ids import LogEpoch
 from raylog.model.limits import LogLimits, StoreLimits
+from raylog.model.runtime.clock import SystemClock
 from raylog.storage.log_store import LogStore
 from raylog.storage.slot_format import SlotKind, record_of
 from raylog.storage.stores.clouds.azure_account import AzureAccount, find_account

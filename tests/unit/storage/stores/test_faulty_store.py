@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from raylog.model.clock import Clock
 from raylog.model.errors import AlreadyExistsError, NotFoundError, RetryError
+from raylog.model.runtime.clock import Clock
 from raylog.storage.stores.latency_model import (
     LATENCY_MODELS,
     NO_LATENCY,

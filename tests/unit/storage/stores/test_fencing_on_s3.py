@@ -5,9 +5,9 @@ from random import Random
 
 import pytest
 
-from raylog.model.clock import SystemClock
 from raylog.model.errors import FencedError
 from raylog.model.limits import MIB, StoreLimits
+from raylog.model.runtime.clock import SystemClock
 from raylog.storage.fenced_log import FencedLog
 from raylog.storage.slot_format import Slot
 from raylog.storage.stores.retrying_store import RetryingStore

@@ -15,8 +15,8 @@ from pathlib import Path
 import psutil
 import pytest
 
-from raylog.model import system
 from raylog.model.errors import AlreadyExistsError, InvalidError, NotFoundError, RetryError
+from raylog.model.runtime import system
 from raylog.protocol.gather import FILE_BYTES_MIN
 from raylog.storage.stores import local_store
 from raylog.storage.stores.local_store import BYPASS_BYTES_MIN, TEMP_FOLDER, LocalStore

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 from prometheus_client import CollectorRegistry
 
-from raylog.model.clock import SystemClock
 from raylog.model.errors import AlreadyExistsError, NotFoundError, RetryError
+from raylog.model.runtime.clock import SystemClock
 from raylog.storage.stores.local_store import LocalStore
 from raylog.storage.stores.memory_store import MemoryStore
 from raylog.storage.stores.metered_store import MeteredStore, StoreMetrics

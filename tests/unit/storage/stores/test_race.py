@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from raylog.model.clock import Clock
 from raylog.model.errors import AlreadyExistsError, RetryError
+from raylog.model.runtime.clock import Clock
 from raylog.storage.stores.race import hedged, within
 
 RunVirtual = Callable[[Coroutine[Any, Any, Any]], Any]

@@ -10,10 +10,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raylog.model.buffers import Buffer
-from raylog.model.clock import Clock
 from raylog.model.errors import AlreadyExistsError, InvalidError, NotFoundError, RefusedError, RetryError
 from raylog.model.limits import MIB, StoreLimits
+from raylog.model.runtime.buffers import Buffer
+from raylog.model.runtime.clock import Clock
 from raylog.storage.stores.latency_model import S3_STANDARD
 from raylog.storage.stores.memory_store import MemoryStore
 from raylog.storage.stores.object_store import ObjectStore, Priority

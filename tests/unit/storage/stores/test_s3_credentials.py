@@ -6,8 +6,8 @@ from random import Random
 import pytest
 from aiohttp import web
 
-from raylog.model.clock import SystemClock
 from raylog.model.errors import RefusedError
+from raylog.model.runtime.clock import SystemClock
 from raylog.storage.stores.retrying_store import RetryingStore
 from tests.harness.stub_s3 import SESSION, answer, stub_s3
 

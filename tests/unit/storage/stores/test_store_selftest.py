@@ -6,9 +6,9 @@ from random import Random
 
 import pytest
 
-from raylog.model.buffers import Buffer
-from raylog.model.clock import SystemClock
 from raylog.model.errors import AlreadyExistsError, InvalidError, RetryError
+from raylog.model.runtime.buffers import Buffer
+from raylog.model.runtime.clock import SystemClock
 from raylog.storage.stores.memory_store import MemoryStore
 from raylog.storage.stores.object_store import ObjectStore, Priority
 from raylog.storage.stores.retrying_store import RetryingStore

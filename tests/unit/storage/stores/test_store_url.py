@@ -8,8 +8,8 @@ from random import Random
 import pytest
 from prometheus_client import CollectorRegistry
 
-from raylog.model.clock import SystemClock
 from raylog.model.errors import InvalidError
+from raylog.model.runtime.clock import SystemClock
 from raylog.storage.stores.object_store import ObjectStore
 from raylog.storage.stores.store_url import local_folder, open_store
 from tests.harness.small_clouds import small_store
@@ -88,7 +88,7 @@ async def test_googles_emulator_is_where_its_own_libraries_look_for_it(monkeypat
 async def test_a_cloud_whose_packages_are_missing_says_what_brings_them(
     url: str, extra: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("raylog.model.extras.find_spec", lambda _: None)
+    monkeypatch.setattr("raylog.model.runtime.extras.find_spec", lambda _: None)
     with pytest.raises(InvalidError, match=rf"on every node, run pip install .* '\.\[{extra}\]' in Raylog's checkout"):
         await opened(url)
 

@@ -15,9 +15,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raylog.model.buffers import Buffer
-from raylog.model.clock import SystemClock
 from raylog.model.ids import LeaderId, LogEpoch, Lsn, TopicId, TopicPartition
+from raylog.model.runtime.buffers import Buffer
+from raylog.model.runtime.clock import SystemClock
 from raylog.storage.wals.file_wal import FileWal, FileWalLimits
 from raylog.storage.wals.wal import FlushPolicy
 from raylog.storage.wals.wal_disk import aside

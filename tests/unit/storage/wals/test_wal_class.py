@@ -7,9 +7,9 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from raylog.model.clock import SystemClock
 from raylog.model.errors import InvalidError, RetryError
 from raylog.model.ids import LeaderId, LogEpoch
+from raylog.model.runtime.clock import SystemClock
 from raylog.storage.stores.retrying_store import RetryingStore
 from raylog.storage.stores.store_url import open_store
 from raylog.storage.wals import wal_class

@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from raylog.model.clock import SystemClock
 from raylog.model.ids import LogEpoch
-from raylog.model.logs import role_logger
+from raylog.model.runtime.clock import SystemClock
+from raylog.model.runtime.logs import role_logger
 from raylog.storage.wals import wal_pool
 from raylog.storage.wals.wal_disk import PosixDisk, SegmentFile
 from raylog.storage.wals.wal_pool import SegmentPool, ThreadOffload

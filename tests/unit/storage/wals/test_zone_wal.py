@@ -6,10 +6,10 @@ from random import Random
 
 import pytest
 
-from raylog.model.buffers import Buffer, total_bytes
-from raylog.model.clock import SystemClock
 from raylog.model.errors import FencedError, InvalidError, RetryError
 from raylog.model.ids import LeaderId, Lsn
+from raylog.model.runtime.buffers import Buffer, total_bytes
+from raylog.model.runtime.clock import SystemClock
 from raylog.storage.stores.memory_store import MemoryStore
 from raylog.storage.stores.object_store import ObjectMeta, Priority
 from raylog.storage.wals.wal import FlushPolicy

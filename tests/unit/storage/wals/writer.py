@@ -5,8 +5,8 @@ from collections.abc import Callable
 from typing import Self
 from uuid import UUID
 
-from raylog.model.clock import SystemClock
 from raylog.model.ids import LeaderId, LogEpoch, Lsn, TopicId, TopicPartition
+from raylog.model.runtime.clock import SystemClock
 from raylog.storage.wals.file_wal import FileWal, FileWalLimits
 from raylog.storage.wals.wal import FlushPolicy, Wal
 from raylog.storage.wals.wal_disk import PosixDisk

@@ -1,0 +1,1 @@
+"""Parses the text that users supply: files, paths, URLs, addresses and patterns."""
