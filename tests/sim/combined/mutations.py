@@ -12,7 +12,7 @@ from raylog.bucket import parent_link
 from raylog.bucket.source import Source
 from raylog.controller.admin import inherited_retention
 from raylog.controller.leaders.leader_keeper import LeaderKeeper
-from raylog.controller.links import parent
+from raylog.controller.links import standby
 from raylog.deletion import collector, past
 from raylog.deletion.marks import DeletedTopics
 from raylog.leader.links.partition_copy import PartitionCopy
@@ -176,7 +176,7 @@ def restore_periods_go_by_the_stores_clock() -> Iterator[None]:
 
 @mutation(anomaly="has lost", combined=True, directed="combined/standby_defaults")
 def a_standby_keeps_the_primarys_retention() -> Iterator[None]:
-    yield from _patched((parent, "protective_overrides", _returns({})))
+    yield from _patched((standby, "protective_overrides", _returns({})))
 
 
 @mutation(anomaly="has lost", combined=True, directed="combined/branch_defaults")
@@ -186,7 +186,7 @@ def a_branch_keeps_its_parents_retention() -> Iterator[None]:
 
 @mutation(anomaly=r"group \S+ resumes", combined=True, directed="combined/early_failover")
 def a_repeated_promotion_has_the_last_offsets() -> Iterator[None]:
-    yield from _patched((parent.Standby, "_defers_offsets", _returns(False)))
+    yield from _patched((standby.Standby, "_defers_offsets", _returns(False)))
 
 
 @mutation(anomaly="is aborted", combined=True, directed="combined/lost_wal")

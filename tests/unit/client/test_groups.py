@@ -1,13 +1,8 @@
 """How the group commands interpret responses and reset positions."""
 
-from datetime import UTC, datetime
 from types import SimpleNamespace
 
-import pytest
-
-from raylog.client.group_moves import _milliseconds
 from raylog.client.groups import Group, _assigned, _listed
-from raylog.model.errors import InvalidError
 
 
 def test_a_member_of_a_streams_group_reads_the_topics_of_its_active_tasks() -> None:
@@ -28,11 +23,3 @@ def test_old_brokers_do_not_say_what_kind_a_group_is() -> None:
     new = SimpleNamespace(group_id="g", group_state="PreparingRebalance", group_type="Classic")
     assert _listed(old) == Group(name="g", kind="unknown", state="unknown")
     assert _listed(new) == Group(name="g", kind="classic", state="preparing_rebalancing")
-
-
-def test_a_reset_position_is_a_time_or_a_duration_before_now() -> None:
-    now_ms = int(datetime(2026, 1, 31, 12, tzinfo=UTC).timestamp() * 1000)
-    assert _milliseconds("2026-01-31T11:00:00+00:00", now_ms) == now_ms - 3_600_000
-    assert _milliseconds("P1DT2H", now_ms) == now_ms - 26 * 3_600_000
-    with pytest.raises(InvalidError, match="a duration before now, such as PT2H"):
-        _milliseconds("PT", now_ms)

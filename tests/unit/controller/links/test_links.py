@@ -6,7 +6,7 @@ import pytest
 from kio.schema.errors import ErrorCode
 
 from raylog.cli.link import print_links
-from raylog.controller.links import follower
+from raylog.controller.links import source_poller
 from raylog.controller.links.rights import SourceRights
 from raylog.controller.links.source_view import SourceTopic, SourceView
 from raylog.model.admin import NewTopic, TopicSelector
@@ -39,8 +39,8 @@ class Source:
 def source(cluster, monkeypatch):
     cluster.limits = Limits(links=LinkLimits(report_s=0.01))
     source = Source()
-    monkeypatch.setattr(follower, "fetch_source_view", source.fetch_source_view)
-    monkeypatch.setattr(follower, "fetch_rights", source.fetch_rights)
+    monkeypatch.setattr(source_poller, "fetch_source_view", source.fetch_source_view)
+    monkeypatch.setattr(source_poller, "fetch_rights", source.fetch_rights)
     return source
 
 
