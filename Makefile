@@ -82,8 +82,8 @@ $(OLDEST_RAY_DIR)/constraints.txt: constraints.txt pyproject.toml
 	sed 's/^ray==.*/ray==$(OLDEST_RAY)/' $< > $@
 
 # The tests of a file share clusters, so one process runs them in order. Long files come first. Clusters often wait,
-# so there are two more processes than CPUs.
-PYTEST = $(BIN)/python -m pytest -n $$(($$(getconf _NPROCESSORS_ONLN) + 2)) --dist loadfile --no-loadscope-reorder
+# so there is one more process than there are CPUs.
+PYTEST = $(BIN)/python -m pytest -n $$(($$(getconf _NPROCESSORS_ONLN) + 1)) --dist loadfile --no-loadscope-reorder
 
 # If compiling fails, Raylog runs interpreted and reports the reason.
 TRY_TO_COMPILE = [ "$$RAYLOG_COMPILED" = 0 ] || $(MAKE) --no-print-directory compile || true

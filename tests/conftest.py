@@ -27,6 +27,12 @@ def pytest_configure() -> None:
     asyncio.set_event_loop(None)
 
 
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """Keep the workers of ``make test`` from importing the files that have only long tests."""
+    is_candidate = config.getoption("markexpr") == "not long" and collection_path.match("test_*.py")
+    return True if is_candidate and "\npytestmark = pytest.mark.long\n" in collection_path.read_text("utf-8") else None
+
+
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items: list[pytest.Function]) -> None:
     """Mark randomised tests as long: all Hypothesis tests, and every seed of a seeded test except the first."""

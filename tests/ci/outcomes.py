@@ -1,6 +1,7 @@
 """A pytest plugin that tells the runner of the steps how each test ended, and selects the tests of a retry."""
 
 import json
+import zlib
 from collections.abc import Generator
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
@@ -51,17 +52,28 @@ def pytest_configure(config: pytest.Config) -> None:
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     if share := config.getoption("share"):
         first, count = map(int, share.split("/"))
-        units = [_unit_of(item) if config.getoption("whole_files") else item.nodeid for item in items]
-        chosen = set(list(dict.fromkeys(units))[first - 1 :: count])
-        items[:] = [item for item, unit in zip(items, units, strict=True) if unit in chosen]
+        by_file = {item for item in items if _is_shared_whole(config, item.path)}
+        chosen = set([item for item in items if item not in by_file][first - 1 :: count])
+        items[:] = [item for item in items if item in chosen or (item in by_file and _has_file(config, item.path))]
     if path := config.getoption("retry"):
         timed_out = set(Outcomes.read(path).timed_out)
         items[:] = [item for item in items if item.nodeid in timed_out]
 
 
-def _unit_of(item: pytest.Item) -> str:
-    """Return the test's file, whose tests may share a cluster. Simulations share nothing, so each is its own unit."""
-    return item.nodeid if item.nodeid.startswith("tests/sim/") else str(item.path)
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """Skip the files of other shares, because every worker imports all the files that it collects."""
+    is_whole = collection_path.match("test_*.py") and _is_shared_whole(config, collection_path)
+    return True if is_whole and not _has_file(config, collection_path) else None
+
+
+def _is_shared_whole(config: pytest.Config, file: Path) -> bool:
+    """Return whether a file's tests stay together, since they may share a cluster. Simulations share nothing."""
+    return config.getoption("whole_files") and not file.is_relative_to(config.rootpath / "tests/sim")
+
+
+def _has_file(config: pytest.Config, file: Path) -> bool:
+    first, count = map(int, config.getoption("share").split("/"))
+    return zlib.crc32(file.name.encode()) % count == first - 1
 
 
 @pytest.hookimpl(wrapper=True)

@@ -4,6 +4,7 @@ A step is one call of ``make``, and its name begins with the target. The slow su
 file is a new step.
 """
 
+import functools
 import re
 import sys
 from collections.abc import Iterator, Sequence
@@ -255,8 +256,11 @@ def _host_steps() -> Iterator[Step]:
             yield step
 
 
-def _step_per_file(target: str, folder: str, lane: Lane) -> Iterator[Step]:
-    for file in sorted((ROOT / folder).rglob("test_*.py")):
-        if "node_modules" not in file.parts:
-            name = f"{target}/{file.stem.removeprefix('test_')}"
-            yield Step(name=name, lane=lane, variables=(f"FILES={file.relative_to(ROOT)}",))
+@functools.cache
+def _step_per_file(target: str, folder: str, lane: Lane) -> tuple[Step, ...]:
+    files = (file.relative_to(ROOT) for file in sorted((ROOT / folder).rglob("test_*.py")))
+    return tuple(
+        Step(name=f"{target}/{file.stem.removeprefix('test_')}", lane=lane, variables=(f"FILES={file}",))
+        for file in files
+        if "node_modules" not in file.parts
+    )

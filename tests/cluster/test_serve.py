@@ -89,6 +89,7 @@ def test_topics_and_offsets_are_listed_after_a_kill(start_serve) -> None:
     assert [future.result().offset for future in latest.values()] == [3]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("arguments", "sentence"),
     [
@@ -106,6 +107,7 @@ def test_wrong_input_is_one_sentence_and_a_failing_exit_code(
     assert "Traceback" not in done
 
 
+@pytest.mark.long
 def test_a_port_in_use_is_named_with_the_remedy(tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         done = _serve_that_fails(tmp_path, "--listen", f"127.0.0.1:{taken.getsockname()[1]}")

@@ -1,5 +1,6 @@
 """Finds ``raylog`` command lines in pages and deployment files, and checks them against the real parser."""
 
+import functools
 import re
 import shlex
 from collections.abc import Iterator
@@ -43,9 +44,14 @@ def _commands(line: str) -> Iterator[list[str]]:
                 yield rest[:end]
 
 
+@functools.cache
+def _root_command() -> Any:
+    return typer.main.get_command(app)
+
+
 def check(arguments: list[str]) -> None:
     """Parse one command line without running it. Raises UsageError, or KeyError for an unknown command."""
-    command: Any = typer.main.get_command(app)
+    command = _root_command()
     words = list(arguments)
     if len(words) == 1 and any(words[0] in option.opts for option in command.params):
         return  # parsing an option such as --version would run it

@@ -61,10 +61,12 @@ def is_selected(labels: dict[str, str], selector: dict[str, str]) -> bool:
     return selector.items() <= labels.items()
 
 
+@pytest.mark.long
 def test_every_object_is_as_its_schema_wants_it(documents: list[Document]) -> None:
     assert {document["kind"]: problems(document) for document in documents if problems(document)} == {}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("kind", "path", "value"),
     [
@@ -89,6 +91,7 @@ def test_the_schemas_refuse_what_kubernetes_would_pass_over(kind: str, path: tup
     assert problems(document)
 
 
+@pytest.mark.long
 def test_a_ray_cluster_keeps_kuberays_own_rules(documents: list[Document]) -> None:
     """The operator checks more than the schema does (ray-operator/controllers/ray/utils/validation.go, 1.5.1)."""
     (cluster,) = of_kind(documents, "RayCluster")
@@ -112,6 +115,7 @@ def test_a_ray_cluster_keeps_kuberays_own_rules(documents: list[Document]) -> No
     assert not groups(documents)[0]["rayStartParams"].keys() & {"redis-password", "redis-username"}
 
 
+@pytest.mark.long
 def test_what_an_object_names_is_there(documents: list[Document]) -> None:
     there = {(document["kind"], document["metadata"]["name"]) for document in documents}
     for group in groups(documents):
@@ -135,6 +139,7 @@ def test_a_regional_disk_can_be_taken_from_an_unreachable_machine() -> None:
     assert storage_class["parameters"]["availability-class"] == "regional-hard-failover"
 
 
+@pytest.mark.long
 def test_services_and_budgets_select_pods_that_have_the_port(documents: list[Document]) -> None:
     for service in of_kind(documents, "Service"):
         selected = [group for group in groups(documents) if is_selected(pod_labels(group), service["spec"]["selector"])]
@@ -153,6 +158,7 @@ def test_services_and_budgets_select_pods_that_have_the_port(documents: list[Doc
     assert all(is_selected(pod_labels(g), policy["spec"]["podSelector"]["matchLabels"]) for g in groups(documents))
 
 
+@pytest.mark.long
 def test_prometheus_finds_every_pod(documents: list[Document]) -> None:
     (monitor,) = of_kind(documents, "ServiceMonitor")
     (service,) = [
@@ -164,6 +170,7 @@ def test_prometheus_finds_every_pod(documents: list[Document]) -> None:
     assert all(is_selected(pod_labels(group), service["spec"]["selector"]) for group in groups(documents))
 
 
+@pytest.mark.long
 def test_the_configuration_is_raylogs_and_names_what_the_pods_have(documents: list[Document]) -> None:
     (config_map,) = of_kind(documents, "ConfigMap")
     values = tomllib.loads(config_map["data"]["raylog.toml"])
@@ -189,6 +196,7 @@ def test_the_configuration_is_raylogs_and_names_what_the_pods_have(documents: li
                 assert group["maxReplicas"] == 1, "one pod per volume"
 
 
+@pytest.mark.long
 def test_pods_log_in_where_their_bucket_is(documents: list[Document]) -> None:
     """What each cloud makes of a pod's account is where its own login looks, which Raylog uses."""
     (config_map,), (account,) = of_kind(documents, "ConfigMap"), of_kind(documents, "ServiceAccount")
@@ -200,6 +208,7 @@ def test_pods_log_in_where_their_bucket_is(documents: list[Document]) -> None:
         assert is_given_a_token == (store.scheme == "az")
 
 
+@pytest.mark.long
 def test_brokers_say_in_which_zone_they_are(documents: list[Document]) -> None:
     """A pod whose disk is in several zones prefers the one that it names."""
     for group in groups(documents)[1:]:
@@ -224,12 +233,14 @@ def test_pods_are_not_privileged_and_carry_no_secret(documents: list[Document]) 
     assert values == {"RAY_AUTH_MODE": "token", _RECONNECT: "3600"}
 
 
+@pytest.mark.long
 def test_images_have_a_registry(documents: list[Document]) -> None:
     """Otherwise Docker Hub is asked for them."""
     images = {container["image"] for _, container in containers(documents)}
     assert len(images) == 1 and all("." in image.partition("/")[0] for image in images), images
 
 
+@pytest.mark.long
 def test_the_autoscaler_alone_has_the_accounts_token(documents: list[Document]) -> None:
     """KubeRay adds its container to the head's pod, which mounts no token by itself."""
     from ray.autoscaler._private.kuberay.node_provider import IN_CLUSTER_CA_CERT_PATH, IN_CLUSTER_TOKEN_PATH
@@ -275,6 +286,7 @@ def environment(container: dict[str, Any]) -> dict[str, Any]:
     return {variable["name"]: variable.get("value") or variable["valueFrom"] for variable in container.get("env", ())}
 
 
+@pytest.mark.long
 def test_whoever_gives_ray_orders_has_its_token(documents: list[Document]) -> None:
     """KubeRay gives it to the first container of each pod (ray-operator/controllers/ray/common/pod.go, 1.5.1)."""
     (cluster,) = of_kind(documents, "RayCluster")
@@ -288,6 +300,7 @@ def test_whoever_gives_ray_orders_has_its_token(documents: list[Document]) -> No
             }
 
 
+@pytest.mark.long
 def test_brokers_go_on_without_rays_gcs_for_as_long_as_anywhere(documents: list[Document]) -> None:
     """KubeRay has its own time for workers that say none."""
     settings: dict[str, str] = {}
@@ -305,6 +318,7 @@ def test_every_command_is_one_that_raylog_has(documents: list[Document]) -> None
         commands.check(words)
 
 
+@pytest.mark.long
 def test_a_broker_is_drained_within_its_grace_and_by_its_own_name(documents: list[Document]) -> None:
     for group in groups(documents)[1:]:
         (container,) = group["template"]["spec"]["containers"]
@@ -315,6 +329,7 @@ def test_a_broker_is_drained_within_its_grace_and_by_its_own_name(documents: lis
         assert node != "$POD_IP" or "POD_IP" in environment(container)
 
 
+@pytest.mark.long
 def test_only_the_readiness_of_brokers_depends_on_raylog(documents: list[Document]) -> None:
     """Ray must run before Raylog does, so the head keeps KubeRay's probes, and no probe of ours restarts a pod."""
     for group, container in containers(documents):

@@ -7,6 +7,8 @@ from raylog.partition.produce_order import AppendOrder, SendOrder
 from tests.models.explore import explore
 from tests.models.produce_order import ProduceOrderModel
 
+pytestmark = pytest.mark.long
+
 long = pytest.mark.long
 PLAIN = {"batches": 2, "faults": 1}
 NEW = {**PLAIN, "first_sequence": 0}

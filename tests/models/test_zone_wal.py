@@ -5,6 +5,8 @@ import pytest
 from tests.models.explore import explore
 from tests.models.zone_wal import ZoneWalModel
 
+pytestmark = pytest.mark.long
+
 long = pytest.mark.long
 
 

@@ -18,6 +18,8 @@ from tests.sim.run import logging_to
 from tests.sim.shape import Shape
 from tests.sim.trace import Trace
 
+pytestmark = pytest.mark.long
+
 SHAPE = Shape(gateways=1, leaders_per_class=1, wal_classes=("object",), limits=Limits(), broker_configs={})
 
 

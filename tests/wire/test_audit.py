@@ -34,6 +34,8 @@ from tests.harness.cluster import PATIENCE_S, running
 from tests.harness.load import assert_eventually, until
 from tests.harness.standby import OFTEN, promote
 
+pytestmark = pytest.mark.long
+
 ENABLED = {"raylog.audit.enable": "true"}
 SECURED = {
     "security": ListenerSecurity(sasl=True),
@@ -299,7 +301,6 @@ def test_denials_and_failed_authentication_are_recorded(secured):
     ]
 
 
-@pytest.mark.long
 def test_reading_needs_an_acl_even_where_other_topics_are_open(make_cluster):
     configs = SECURED["broker_configs"] | {"allow.everyone.if.no.acl.found": "true"}
     cluster = with_users(make_cluster(security=SECURED["security"], broker_configs=configs))
@@ -311,7 +312,6 @@ def test_reading_needs_an_acl_even_where_other_topics_are_open(make_cluster):
     assert not send(cluster, "Fetch", fetch, "eve")
 
 
-@pytest.mark.long
 def test_repeated_denials_are_counted(make_cluster):
     limits = Limits(gateway=GatewayLimits(audit_kinds_max=3, audit_interval_s=3600))
     cluster = with_users(make_cluster(limits=limits, **SECURED))
@@ -327,7 +327,6 @@ def test_repeated_denials_are_counted(make_cluster):
     assert counts == [{"category": "Denials", "principal": "User:eve", "count": 98}]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("is_queue_full", [False, True])
 def test_consumers_that_assign_their_partitions_do_not_hide_an_offset_reset(make_cluster, is_queue_full):
     sizes = {"audit_category_bytes_max": 120_000} if is_queue_full else {}
@@ -356,7 +355,6 @@ def test_consumers_that_assign_their_partitions_do_not_hide_an_offset_reset(make
     assert bool(read(cluster, "AuditDropped")) == is_queue_full
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("restarts", [False, True])
 def test_counts_are_written_when_the_interval_ends_or_the_gateway_shuts_down(make_cluster, restarts):
     limits = Limits(gateway=GatewayLimits(audit_interval_s=3600 if restarts else 0.2))
@@ -368,7 +366,6 @@ def test_counts_are_written_when_the_interval_ends_or_the_gateway_shuts_down(mak
     assert_eventually(lambda: sum(one.get("suppressed", 1) for one in read(cluster, "Heartbeat")) == 100, "all count")
 
 
-@pytest.mark.long
 def test_a_change_that_cannot_be_recorded_is_rejected_while_applications_continue(make_cluster):
     cluster = make_cluster(broker_configs=ENABLED, limits=Limits(gateway=GatewayLimits(audit_wait_s_max=0.05)))
     until(lambda: not send(cluster, "CreateTopics", new_topic("t")), "the topic exists")
@@ -385,7 +382,6 @@ def test_a_change_that_cannot_be_recorded_is_rejected_while_applications_continu
     assert not {"u", "automatic"} & routes(cluster).table.topics.keys()
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("is_required", [True, False])
 def test_a_full_queue(make_cluster, is_required):
     limits = Limits(gateway=GatewayLimits(audit_queue_bytes_max=4000, audit_interval_s=3600))
@@ -402,7 +398,6 @@ def test_a_full_queue(make_cluster, is_required):
     )
 
 
-@pytest.mark.long
 def test_a_gateway_that_is_killed_during_a_change_leaves_the_attempt(make_cluster):
     cluster = make_cluster(broker_configs=ENABLED)
     create_topics, is_created = Controller.create_topics, threading.Event()
@@ -423,7 +418,6 @@ def test_a_gateway_that_is_killed_during_a_change_leaves_the_attempt(make_cluste
     assert len(read(cluster, "AuditStarted")) == 2
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("wal", ["file", "object"])
 def test_no_change_goes_unrecorded_through_kills(make_cluster, wal):
     cluster = make_cluster(broker_configs=ENABLED, default_wal=wal)
@@ -456,7 +450,6 @@ def test_no_change_goes_unrecorded_through_kills(make_cluster, wal):
     assert set(acknowledged) <= {name_of(one) for one in records if one["result"] == "success"}
 
 
-@pytest.mark.long
 def test_only_the_operator_enables_configures_and_disables_the_log(cluster):
     def reconfigure(configs):
         cluster.broker_configs |= configs
@@ -479,7 +472,6 @@ def test_only_the_operator_enables_configures_and_disables_the_log(cluster):
     assert set(map(name_of, read(cluster, "CreateTopics"))) == {"during"}
 
 
-@pytest.mark.long
 def test_a_branch_inherits_the_log_and_a_standby_has_its_own(make_cluster, tmp_path):
     options = {"broker_configs": ENABLED, "default_wal": "object"}
     primary = make_cluster(**options)

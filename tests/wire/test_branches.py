@@ -27,6 +27,8 @@ from tests.harness.later_store import LaterStore
 from tests.harness.load import assert_eventually, until
 from tests.harness.steady_producer import PARTITIONS, SteadyProducer, commit, committed_offsets, read_all
 
+pytestmark = pytest.mark.long
+
 
 def branched(cluster, target, *options):
     assert run(["branch", "create", cluster.store_url, str(target), *options]) == 0
@@ -77,7 +79,6 @@ def test_the_command_that_serves_a_new_branch_can_be_pasted_into_a_shell(make_cl
     assert f"raylog serve --store '{target}'" in capsys.readouterr().err
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(("has_expired", "expected"), [(True, RetryError), (False, (CorruptError, InvalidError))])
 def test_missing_logs_count_as_damage_only_while_the_creation_holds_them(make_cluster, tmp_path, has_expired, expected):
     parent = make_cluster(default_wal="object")
@@ -153,7 +154,6 @@ def listed(cluster, capsys):
     return json.loads(capsys.readouterr().out)
 
 
-@pytest.mark.long
 def test_the_parent_keeps_what_a_branch_reads_until_it_stands_alone_or_is_deleted(make_cluster, tmp_path, capsys):
     parent = make_cluster(default_wal="object", limits=Limits(leader=LeaderLimits(checkpoint_slots=1)))
     admin, written = with_a_topic(parent)
@@ -183,7 +183,6 @@ def test_the_parent_keeps_what_a_branch_reads_until_it_stands_alone_or_is_delete
     assert read_all(again.bootstrap, "old") == written
 
 
-@pytest.mark.long
 def test_the_console_and_the_doctor_show_what_branches_cost_and_which_are_forgotten(make_cluster, tmp_path, capsys):
     parent = make_cluster(default_wal="object", limits=Limits(leader=LeaderLimits(checkpoint_slots=1)))
     admin, _ = with_a_topic(parent)
@@ -212,7 +211,6 @@ def test_the_console_and_the_doctor_show_what_branches_cost_and_which_are_forgot
     assert page(branch)["parent"] == (tmp_path / "bucket").as_uri()
 
 
-@pytest.mark.long
 def test_a_branch_of_file_wals_begins_with_empty_ones_and_keeps_them_from_then_on(make_cluster, make_topic, tmp_path):
     parent = make_cluster(default_wal="file")
     topic = make_topic(parent)(PARTITIONS)
@@ -239,7 +237,6 @@ def a_second_passes(cluster):
         AdminClient({"bootstrap.servers": cluster.bootstrap}).list_topics(timeout=20)
 
 
-@pytest.mark.long
 def test_a_branch_of_the_past_has_a_topic_that_was_deleted_since(make_cluster, tmp_path, capsys):
     parent = make_cluster(default_wal="object", limits=Limits(leader=LeaderLimits(checkpoint_slots=1)))
     admin, written = with_a_topic(parent)
@@ -275,7 +272,6 @@ def begin_transaction(cluster):
     return producer
 
 
-@pytest.mark.long
 def test_a_transaction_whose_end_was_in_a_file_wal_alone_holds_nobody_up_in_the_branch(make_cluster, tmp_path):
     parent = without_flushes(make_cluster, tmp_path / "parent")
     admin = AdminClient({"bootstrap.servers": parent.bootstrap})
@@ -295,7 +291,6 @@ def test_a_transaction_whose_end_was_in_a_file_wal_alone_holds_nobody_up_in_the_
     assert read_all(branch.bootstrap, "old", [0]) == {0: [b"later"]}
 
 
-@pytest.mark.long
 def test_offsets_of_a_transaction_that_is_aborted_in_the_branch_hold_no_group_up(make_cluster, tmp_path):
     def start(name, **options):
         wal = {"file": f"file://{tmp_path / name / 'wal'}?capacity=1GiB&segment=16MiB"}
@@ -327,7 +322,6 @@ def without_flushes(make_cluster, folder, **options):
     return make_cluster(folder, wal=wal, default_wal="object", leaders_per_class=1, **options)
 
 
-@pytest.mark.long
 def test_a_group_that_has_read_what_was_not_flushed_goes_back_to_the_end(make_cluster, tmp_path, capsys):
     parent = without_flushes(make_cluster, tmp_path / "parent")
     admin = AdminClient({"bootstrap.servers": parent.bootstrap})
@@ -346,7 +340,6 @@ def test_a_group_that_has_read_what_was_not_flushed_goes_back_to_the_end(make_cl
     assert committed_offsets(branch.bootstrap, "old") == [0] * PARTITIONS
 
 
-@pytest.mark.long
 def test_a_commit_that_was_under_way_when_the_cluster_stopped_is_whole(make_cluster, tmp_path, monkeypatch):
     parent = without_flushes(make_cluster, tmp_path / "parent")
     admin = AdminClient({"bootstrap.servers": parent.bootstrap})
@@ -371,7 +364,6 @@ def test_a_commit_that_was_under_way_when_the_cluster_stopped_is_whole(make_clus
         )
 
 
-@pytest.mark.long
 def test_a_branch_is_not_deleted_under_its_cluster_nor_created_in_memory(make_cluster, tmp_path, capsys):
     parent = make_cluster(default_wal="object")
     _, written = with_a_topic(parent)
@@ -387,7 +379,6 @@ def test_a_branch_is_not_deleted_under_its_cluster_nor_created_in_memory(make_cl
     assert not (tmp_path / "branch").exists()
 
 
-@pytest.mark.long
 def test_a_deleted_topic_comes_back_online(make_cluster, tmp_path, capsys):
     """With all that was acknowledged, even if it was in a file WAL alone, or as it was earlier."""
     limits = Limits(leader=LeaderLimits(checkpoint_slots=1))
@@ -423,7 +414,6 @@ def test_a_deleted_topic_comes_back_online(make_cluster, tmp_path, capsys):
     assert read_all(cluster.bootstrap, "old") == {p: written[p] + more[p] for p in range(PARTITIONS)}
 
 
-@pytest.mark.long
 def test_a_deleted_topic_comes_back_from_a_branch_by_a_link(make_cluster, tmp_path):
     """docs/guides/backup.md, Restore."""
     parent = make_cluster(default_wal="object")
@@ -444,7 +434,6 @@ def test_a_deleted_topic_comes_back_from_a_branch_by_a_link(make_cluster, tmp_pa
     assert committed_offsets(parent.bootstrap, "old") == [100] * PARTITIONS
 
 
-@pytest.mark.long
 def test_a_branch_has_branches_which_read_what_it_has_detached_from(make_cluster, make_topic, tmp_path, capsys):
     parent = make_cluster(default_wal="object")
     topic = make_topic(parent)(PARTITIONS)

@@ -33,6 +33,7 @@ def of_name(found: list[dict[str, Any]], name: str, key: str = "name") -> dict[s
     return one
 
 
+@pytest.mark.long
 def test_a_topics_life(cli: Cli) -> None:
     cli("topics", "create", "life", "--partitions", "3", "--config", "retention.ms=3600000", "--json")
     assert of_name(json.loads(cli("topics", "list", "--json")), "life") == {"name": "life", "partitions": 3}
@@ -60,6 +61,7 @@ def test_a_topics_life(cli: Cli) -> None:
     assert "There is no topic 'life'" in cli("topics", "describe", "life", fails=True)
 
 
+@pytest.mark.long
 def test_a_topics_settings(cli: Cli, new_topic: Callable[..., str]) -> None:
     topic = new_topic()
     assert json.loads(cli("topics", "configs", topic, "--json")) == []
@@ -90,11 +92,13 @@ def test_records_go_and_come(cli: Cli, new_topic: Callable[..., str]) -> None:
     assert sum(row["records"] for row in described["partitions"]) == 500
 
 
+@pytest.mark.long
 def test_a_new_topic_is_made_by_the_first_record(cli: Cli) -> None:
     cli("produce", "made-on-first-use", stdin=b"x\n")
     assert cli("consume", "made-on-first-use", "--from-beginning", "--exit") == "x\n"
 
 
+@pytest.mark.long
 def test_a_group_goes_on_where_it_stopped_and_can_be_moved(cli: Cli, new_topic: Callable[..., str]) -> None:
     topic = new_topic(partitions=1)
     group = f"group-of-{topic}"
@@ -132,6 +136,7 @@ def test_a_group_goes_on_where_it_stopped_and_can_be_moved(cli: Cli, new_topic: 
     assert f"There is no group '{group}'" in cli("groups", "describe", group, fails=True)
 
 
+@pytest.mark.long
 def test_status_shows_the_cluster(cli: Cli, shared_cluster: Any, new_topic: Callable[..., str]) -> None:
     topic = new_topic(partitions=2)
     cli("produce", topic, stdin=b"a\nb\nc\n")
@@ -151,6 +156,7 @@ def test_status_shows_the_cluster(cli: Cli, shared_cluster: Any, new_topic: Call
     assert shared_cluster.bootstrap in shown
 
 
+@pytest.mark.long
 def test_tables_for_people(cli: Cli, new_topic: Callable[..., str]) -> None:
     topic = new_topic()
     cli("produce", topic, stdin=b"a\n")
@@ -162,6 +168,7 @@ def test_tables_for_people(cli: Cli, new_topic: Callable[..., str]) -> None:
     assert topic in cli("groups", "describe", f"{topic}-readers")
 
 
+@pytest.mark.long
 def test_move_gives_partitions_to_another_leader(cli: Cli, shared_cluster: Any, new_topic: Callable[..., str]) -> None:
     topic = new_topic(2)
     leaders = [shared_cluster.leader_of(topic, n) for n in (0, 1)]
@@ -179,6 +186,7 @@ def test_move_gives_partitions_to_another_leader(cli: Cli, shared_cluster: Any, 
     assert "There is no topic 'nowhere'" in cli("move", "nowhere", "--to", "1", fails=True)
 
 
+@pytest.mark.long
 def test_quotas_are_set_listed_and_taken_away(cli: Cli) -> None:
     assert cli("quotas", "list") == ""
     cli("quotas", "set", "--client-id", "etl", "--produce", "10MiB", "--consume", "4096")
@@ -197,6 +205,7 @@ def test_quotas_are_set_listed_and_taken_away(cli: Cli) -> None:
     assert "'ten' is not a size" in cli("quotas", "set", "--default", "--produce", "ten", fails=True)
 
 
+@pytest.mark.long
 def test_open_transactions_are_shown_and_aborted(cli: Cli, shared_cluster: Any) -> None:
     from confluent_kafka import KafkaException, Producer
 
@@ -245,6 +254,7 @@ class _Silent(WSGIRequestHandler):
         pass
 
 
+@pytest.mark.long
 def test_what_the_cluster_costs(cli: Cli, new_topic: Callable[..., str], metrics_page: str) -> None:
     topic = new_topic(partitions=2)
     cli("produce", topic, stdin=b"".join(b"%01000d\n" % number for number in range(200)))
@@ -255,6 +265,7 @@ def test_what_the_cluster_costs(cli: Cli, new_topic: Callable[..., str], metrics
     assert topic in cli("cost", "show", "--metrics", metrics_page, "--seconds", "0.2")
 
 
+@pytest.mark.long
 def test_an_upgrade_is_finished_once(cli: Cli) -> None:
     assert json.loads(cli("upgrade", "status", "--json"))["is_finished"], "a new cluster has nothing to finish"
     assert "--yes" in cli("upgrade", "finish", fails=True)

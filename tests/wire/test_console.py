@@ -25,6 +25,8 @@ from raylog.model.security import ListenerSecurity
 from tests.harness.console import Browser, running_console
 from tests.harness.console_groups import share_group_with_letters
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture(scope="module")
 def address(shared_cluster: Any) -> Iterator[str]:
@@ -142,7 +144,6 @@ def test_the_console_of_a_server_starts_with_its_first_visitor(shared_cluster: A
         browser.session()
 
 
-@pytest.mark.long
 def test_the_command_serves_until_it_is_interrupted(shared_cluster: Any) -> None:
     command = [sys.executable, "-m", "raylog.cli.main", "console", "-b", shared_cluster.bootstrap]
     with subprocess.Popen([*command, "--listen", "127.0.0.1:0"], stderr=subprocess.PIPE, text=True) as process:
@@ -227,7 +228,6 @@ def test_a_late_group_is_explained_and_moved(shared_cluster: Any, browser: Brows
     assert "There is no group" in browser.ask("GET", path, fails=400)
 
 
-@pytest.mark.long
 def test_a_groups_pending_dead_letters_are_counted(shared_cluster: Any, browser: Browser, new_topic: Any) -> None:
     with share_group_with_letters(shared_cluster.bootstrap, "counted", new_topic(), "dlq.counted"):
         assert browser.ask("GET", "/groups/counted")["verdict"].endswith(". 3 dead letters are pending.")

@@ -19,6 +19,8 @@ from tests.harness.console_schemas import (
 )
 from tests.harness.load import until
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture(scope="module")
 def console(tmp_path_factory):

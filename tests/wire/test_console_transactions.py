@@ -10,6 +10,8 @@ from tests.harness.console import Browser, running_console, searching_the_bucket
 from tests.harness.load import until
 from tests.harness.transactions import transactional, wait_for_markers
 
+pytestmark = pytest.mark.long
+
 
 def states(browser, topic, **query):
     parts = browser.ask("GET", f"/records/{topic}", count=500, **query)
@@ -61,7 +63,6 @@ def test_records_are_marked_before_and_behind_an_open_transaction(shared_cluster
         assert "[partition, offset] pairs" in browser.ask("POST", path, {"records": [0]}, fails=400)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("fetch_bytes", [1, 1 << 20])
 def test_interleaved_transactions_are_marked_in_every_search(shared_cluster, new_topic, monkeypatch, fetch_bytes):
     topic, bootstrap, rng = new_topic(partitions=2), shared_cluster.bootstrap, Random(fetch_bytes)

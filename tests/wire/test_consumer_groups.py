@@ -115,6 +115,7 @@ def test_members_come_and_go_and_each_record_is_read_once(quick_cluster, load):
     check(counted, sent, readers)
 
 
+@pytest.mark.long
 def test_a_group_changes_its_protocol_while_it_runs(quick_cluster, load):
     topic, finish = load
     classic = {
@@ -137,6 +138,7 @@ def test_a_group_changes_its_protocol_while_it_runs(quick_cluster, load):
     check(counted, sent, readers)
 
 
+@pytest.mark.long
 def test_a_group_goes_on_while_leaders_die_and_its_coordinator_and_partitions_move(quick_cluster, load):
     topic, finish = load
     readers = [Reader(quick_cluster, "steady", topic) for _ in range(2)]

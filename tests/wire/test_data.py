@@ -27,6 +27,8 @@ from tests.harness.log_reader import whole_log
 from tests.harness.schema_registry import avro, record_type, schema_registry
 from tests.harness.transactions import transactional
 
+pytestmark = pytest.mark.long
+
 PARTITIONS = 3
 START_MS = 1_700_000_000_000
 

@@ -23,6 +23,8 @@ from tests.harness.load import until
 from tests.harness.steady_producer import read_all
 from tests.harness.unexpected import Killed
 
+pytestmark = pytest.mark.long
+
 TOPIC, VALUES = "orders", [b"acknowledged first", b"acknowledged last"]
 OPTIONS = {"default_wal": "object", "leaders_per_class": 1}
 CLOCK = SystemClock()
@@ -98,7 +100,6 @@ def test_a_deleted_topic_is_collected_although_its_leader_never_runs_again(
     assert read_all(cluster.bootstrap, "kept", [0]) == {0: [b"kept"]}
 
 
-@pytest.mark.long
 def test_a_history_keeps_such_a_topic_for_its_length_and_no_longer(make_cluster, tmp_path, monkeypatch):
     cluster = make_cluster(**OPTIONS)
     admin = with_records(cluster, config={"raylog.leader": "dedicated"})
@@ -127,7 +128,6 @@ def test_a_metadata_log_that_has_lost_its_end_does_not_make_a_topic_garbage(make
     assert len(files_with_records(tmp_path)) == len(VALUES)
 
 
-@pytest.mark.long
 def test_a_checkpoint_that_began_before_a_restore_leaves_the_restored_topic_alone(make_cluster, monkeypatch):
     """The PUT of one checkpoint takes longer than the grace period, while everything else continues."""
     cluster = make_cluster(limits=Limits(log=LogLimits(trim_grace_s=2), garbage=GarbageLimits(grace_s=2)), **OPTIONS)

@@ -22,6 +22,8 @@ from tests.harness.console import Browser, running_console
 from tests.harness.load import until
 from tests.wire.conftest import topic_maker
 
+pytestmark = pytest.mark.long
+
 Doctor = Callable[..., dict[str, Any]]
 
 
@@ -58,7 +60,6 @@ def test_a_new_cluster_has_no_findings(doctor: Doctor, tmp_path: Path) -> None:
         assert doctor(*at(cluster), "--strict", code=0) == {}
 
 
-@pytest.mark.long
 def test_a_producer_that_its_own_settings_slow_down(doctor: Doctor, tmp_path: Path) -> None:
     slow_bucket = f"file://{tmp_path / 'bucket'}?brake={tmp_path / 'brake'}"
     (tmp_path / "brake").write_text("100")
@@ -118,7 +119,6 @@ def test_a_late_group(doctor: Doctor, shared_cluster: Any, new_topic: Callable[.
     assert "late-groups" not in doctor(*at(shared_cluster), code=0)
 
 
-@pytest.mark.long
 def test_a_partition_that_is_too_much_for_a_leader(doctor: Doctor, make_cluster: Any, make_topic: Any) -> None:
     balance = BalanceLimits(report_s=0.1, half_life_s=0.2, leader_bytes_max=5_000)
     cluster = make_cluster(limits=Limits(balance=balance))

@@ -16,6 +16,8 @@ from raylog.gateway.leaders.leader_channel import LeaderChannel
 from raylog.model.security import ListenerSecurity
 from tests.harness.command import run_command
 
+pytestmark = pytest.mark.long
+
 Capture = pytest.CaptureFixture[str]
 
 
@@ -49,7 +51,6 @@ def test_each_wal_class_in_use_is_probed_and_only_users_topics_remain(capfd: Cap
     assert all_groups(client) == []
 
 
-@pytest.mark.long
 def test_a_bug_on_the_produce_path_fails_the_probe_and_the_test(
     capfd: Capture, cluster: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -62,7 +63,6 @@ def test_a_bug_on_the_produce_path_fails_the_probe_and_the_test(
         cluster.stop()
 
 
-@pytest.mark.long
 def test_a_record_that_comes_back_changed_fails_the_probe(
     capfd: Capture, cluster: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -72,7 +72,6 @@ def test_a_record_that_comes_back_changed_fails_the_probe(
     assert "differs from the one written" in findings["failed-probes"]["evidence"]
 
 
-@pytest.mark.long
 def test_a_follower_refuses_the_probe(capfd: Capture, cluster: Any, make_cluster: Any, tmp_path: Any) -> None:
     follower = make_cluster(tmp_path / "follower", follow=cluster.store_url, seed=2)
     _, findings = probed(capfd, follower, code=1)
@@ -80,7 +79,6 @@ def test_a_follower_refuses_the_probe(capfd: Capture, cluster: Any, make_cluster
     assert not {"failed-probes", "leftover-probe-topics"} & findings.keys()
 
 
-@pytest.mark.long
 def test_the_probe_needs_exactly_the_rights_that_it_names(capfd: Capture, make_cluster: Any) -> None:
     security = ListenerSecurity(sasl=True, plain_without_tls=True)
     cluster = make_cluster(security=security, broker_configs={"super.users": "User:root"})

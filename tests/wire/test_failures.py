@@ -25,6 +25,7 @@ def test_leaders_are_killed_and_restarted_under_load(make_cluster, make_topic, w
     assert_exactly_what_was_acknowledged(cluster.bootstrap, topic, producer.finish())
 
 
+@pytest.mark.long
 def test_gateways_are_killed_under_load(make_cluster, make_topic):
     cluster = make_cluster(gateways=2)
     topic = make_topic(cluster)(PARTITIONS)
@@ -36,6 +37,7 @@ def test_gateways_are_killed_under_load(make_cluster, make_topic):
     assert_exactly_what_was_acknowledged(cluster.bootstrap, topic, producer.finish())
 
 
+@pytest.mark.long
 def test_producing_and_consuming_go_on_without_the_controller(make_cluster, make_topic):
     cluster = make_cluster()
     topic = make_topic(cluster)(PARTITIONS)
@@ -49,6 +51,7 @@ def test_producing_and_consuming_go_on_without_the_controller(make_cluster, make
     make_topic(cluster)(1)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("wal", ["file", "object"])
 def test_a_cluster_started_anew_on_its_folder_has_everything(tmp_path, make_topic, wal):
     with running(tmp_path) as cluster:

@@ -2,6 +2,7 @@
 
 from contextlib import closing
 
+import pytest
 from confluent_kafka import Producer
 from kio.schema.errors import ErrorCode
 
@@ -10,6 +11,8 @@ from raylog.model.routing import GroupsTopic, TransactionsTopic
 from tests.harness.cluster import PATIENCE_S, running
 from tests.harness.group_connection import Connection, await_coordinators
 from tests.harness.load import until
+
+pytestmark = pytest.mark.long
 
 LIST_GROUPS, LIST_TRANSACTIONS = 16, 66
 

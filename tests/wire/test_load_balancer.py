@@ -26,6 +26,8 @@ from tests.harness.steady_producer import PARTITIONS, SteadyProducer, assert_exa
 from tests.harness.streams_member import StreamsMember
 from tests.harness.tcp_balancer import TcpBalancer
 
+pytestmark = pytest.mark.long
+
 METADATA, FIND_COORDINATOR, LIST_GROUPS, API_VERSIONS, LOG_DIRS, REASSIGN = 3, 10, 16, 18, 35, 45
 DESCRIBE_CLUSTER, LIST_TRANSACTIONS, DESCRIBE_PARTITIONS = 60, 66, 75
 
@@ -195,7 +197,6 @@ def test_assignments_to_the_balancers_broker_set_only_the_replica_count(site):
     assert site.cluster.leaders_of(name) == leaders
 
 
-@pytest.mark.long
 def test_virtual_broker_ids_share_the_balancers_address(tmp_path, make_topic):
     with balanced(tmp_path, gateways=3, default_wal="object") as site:
         topic, numbers = make_topic(site)(18), range(18)
@@ -207,7 +208,6 @@ def test_virtual_broker_ids_share_the_balancers_address(tmp_path, make_topic):
         assert_exactly_what_was_acknowledged(site.bootstrap, topic, producer.acknowledged, numbers)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("protocol", ["classic", "consumer"])
 def test_an_idempotent_producer_and_a_group_survive_the_kill_of_each_gateway(site, topic, protocol):
     settings = {"group.id": topic, "group.protocol": protocol, "auto.offset.reset": "earliest", "client.rack": "west"}
@@ -231,7 +231,6 @@ def test_an_idempotent_producer_and_a_group_survive_the_kill_of_each_gateway(sit
     assert_exactly_what_was_acknowledged(site.bootstrap, topic, producer.acknowledged)
 
 
-@pytest.mark.long
 def test_a_transaction_continues_on_other_gateways(site, topic):
     producer = Producer({"bootstrap.servers": site.bootstrap, "transactional.id": topic})
     producer.init_transactions(PATIENCE_S)
@@ -257,7 +256,6 @@ def committed_offsets(admin, group):
     return [part.offset for part in listed.topic_partitions]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("fault", ["disconnect", "kill"])
 def test_default_librdkafka_keeps_its_group_coordinator_through_repeated_faults(site, topic, fault):
     settings = {"bootstrap.servers": site.bootstrap}
@@ -308,7 +306,6 @@ def test_a_streams_member_keeps_its_tasks_on_every_gateway(site, topic):
         assert member.active == {"0": tuple(range(PARTITIONS))}
 
 
-@pytest.mark.long
 def test_a_draining_node_closes_only_its_load_balanced_connections(tmp_path, make_topic):
     with balanced(tmp_path, gateways=3) as site, closing(Connection(site.cluster.addresses[2])) as inside:
         mounts = dict.fromkeys(site.cluster.wal, "")
@@ -328,7 +325,6 @@ def test_a_draining_node_closes_only_its_load_balanced_connections(tmp_path, mak
         assert_exactly_what_was_acknowledged(site.bootstrap, topic, producer.acknowledged)
 
 
-@pytest.mark.long
 def test_a_producer_leaves_a_gateway_that_cannot_reach_its_leaders(tmp_path, make_topic, monkeypatch):
     with balanced(tmp_path, gateways=3) as site:
         topic = make_topic(site)(PARTITIONS)
@@ -344,7 +340,6 @@ def test_a_producer_leaves_a_gateway_that_cannot_reach_its_leaders(tmp_path, mak
         assert_exactly_what_was_acknowledged(site.bootstrap, topic, producer.acknowledged)
 
 
-@pytest.mark.long
 def test_raylogs_commands_work_through_the_load_balancer(site, topic, capfd):
     with closing(Connection(site.bootstrap)) as connection:
         connection.enter("operators")

@@ -15,6 +15,8 @@ from tests.harness.log_reader import whole_log
 from tests.harness.transactions import wait_for_markers
 from tests.wire.conftest import topic_maker
 
+pytestmark = pytest.mark.long
+
 with warnings.catch_warnings():
     warnings.simplefilter("ignore", DeprecationWarning)  # of what it does at import
     from kafka import KafkaProducer
@@ -87,7 +89,6 @@ def write_with_kafka_python(topic, **settings):
         producer.close()
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(("write", "brokers"), [(write_with_aiokafka, 1), (write_with_kafka_python, 12)])
 def test_a_library_can_opt_in_only_if_it_is_identified(tmp_path, write, brokers):
     with running(tmp_path, default_wal="object") as cluster:

@@ -19,6 +19,8 @@ from tests.harness.load import until
 from .test_confluent import produce
 from .test_security import VALUES, issue
 
+pytestmark = pytest.mark.long
+
 
 class Proxy:
     """Relays connections to the listener ``OUTSIDE``, and says that they come from ``host``."""

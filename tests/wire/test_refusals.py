@@ -2,6 +2,7 @@
 
 import logging
 
+import pytest
 from confluent_kafka import Consumer, TopicPartition
 from confluent_kafka.admin import (
     AclBinding,
@@ -17,6 +18,8 @@ from tests.kafka_answers.asking import Asker
 from tests.kafka_answers.recorded import BROKER_SETTINGS, SITUATIONS, asked, differences, kept, prepare
 
 from .test_confluent import produce
+
+pytestmark = pytest.mark.long
 
 
 def test_a_consumer_learns_that_it_may_no_longer_read_a_topic_and_goes_on_with_others(tmp_path):

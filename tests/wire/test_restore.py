@@ -26,6 +26,8 @@ from tests.harness.later_store import DAY_S, LaterStore
 from tests.harness.steady_producer import PARTITIONS, SteadyProducer, read_all
 from tests.wire.test_branches import a_second_passes, branched, collected, with_a_topic
 
+pytestmark = pytest.mark.long
+
 PATIENCE_S = 120
 OPTIONS = {"default_wal": "object", "leaders_per_class": 1, "limits": Limits(leader=LeaderLimits(checkpoint_slots=1))}
 """Each slot has a checkpoint above it."""
@@ -104,7 +106,6 @@ def test_with_default_settings_a_topic_comes_back_with_what_only_a_file_wal_had(
     assert read_all(make_cluster(wal=wal).bootstrap, "old") == written
 
 
-@pytest.mark.long
 def test_an_earlier_state_comes_back_beside_the_present_one_and_after_the_deletion(make_cluster, capsys):
     cluster = make_cluster(default_wal="object")
     _, written = with_a_topic(cluster)
@@ -135,7 +136,6 @@ def between_two_loads(cluster):
     return then, written
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("is_killed", [False, True])
 def test_a_past_moment_has_what_only_a_file_wal_had_and_nothing_later(make_cluster, tmp_path, capsys, is_killed):
     """Nothing is flushed until the command asks for it."""
@@ -155,7 +155,6 @@ def test_a_past_moment_has_what_only_a_file_wal_had_and_nothing_later(make_clust
     assert run(["store", "check", "--store", branch.store_url, "--verify"]) == 0
 
 
-@pytest.mark.long
 def test_a_moment_is_refused_if_a_later_slot_is_gone_that_may_have_had_a_part_of_it(make_cluster, tmp_path, capsys):
     wal = seldom_flushed(tmp_path)
     cluster = make_cluster(wal=wal, leaders_per_class=1)
@@ -176,7 +175,6 @@ def delete_records(admin):
         done.result(20)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("stops_before", [f"list {LEADERS_PREFIX}", f"put {DOOMED_PREFIX}"])
 def test_old_records_come_back_and_are_branched_from_just_before_a_collection_takes_them(
     make_cluster, tmp_path, stops_before
@@ -198,7 +196,6 @@ def test_old_records_come_back_and_are_branched_from_just_before_a_collection_ta
     assert read_all(branch.bootstrap, "old") == written
 
 
-@pytest.mark.long
 def test_a_deletion_keeps_old_objects_from_a_collection_that_began_before(make_cluster, tmp_path):
     cluster = make_cluster(**OPTIONS)
     _, written = with_a_topic(cluster)
@@ -222,7 +219,6 @@ def test_a_deletion_keeps_old_objects_from_a_collection_that_began_before(make_c
     assert read_all(cluster.bootstrap, "old") == read_all(cluster.bootstrap, "older") == written
 
 
-@pytest.mark.long
 def test_a_restore_that_is_ahead_of_the_collection_stays_whole(make_cluster):
     cluster = make_cluster(**OPTIONS)
     _, written = with_a_topic(cluster)
@@ -234,7 +230,6 @@ def test_a_restore_that_is_ahead_of_the_collection_stays_whole(make_cluster):
     assert read_all(make_cluster(**OPTIONS).bootstrap, "old") == written
 
 
-@pytest.mark.long
 def test_a_restore_is_refused_once_a_collection_is_about_to_take_the_topic(make_cluster, tmp_path, capsys):
     cluster = make_cluster(**OPTIONS)
     _, written = with_a_topic(cluster)
@@ -253,7 +248,6 @@ def test_a_restore_is_refused_once_a_collection_is_about_to_take_the_topic(make_
     assert "old" not in AdminClient({"bootstrap.servers": cluster.bootstrap}).list_topics(timeout=20).topics
 
 
-@pytest.mark.long
 def test_a_moment_is_refused_whose_records_or_logs_are_gone(make_cluster, tmp_path, capsys):
     cluster = make_cluster(**OPTIONS)
     admin, _ = with_a_topic(cluster)

@@ -78,6 +78,7 @@ def test_confluent_kafka_logs_in(secured: InProcessCluster, ca_file: str, make_t
     assert sorted(message.value() for messages in found.values() for message in messages) == sorted(VALUES)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("mechanism", ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"])
 async def test_aiokafka_logs_in(secured: InProcessCluster, ca_file: str, mechanism: str) -> None:
     settings = {
@@ -96,6 +97,7 @@ async def test_aiokafka_logs_in(secured: InProcessCluster, ca_file: str, mechani
         assert [(await consumer.getone()).value for _ in VALUES] == VALUES
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("api_version", [None, (0, 11)], ids=["in requests", "bare"])
 def test_kafka_python_logs_in(secured: InProcessCluster, ca_file: str, api_version: tuple[int, int] | None) -> None:
     """To a Kafka from before 1.0 it sends its tokens without requests around them."""
@@ -113,6 +115,7 @@ def test_kafka_python_logs_in(secured: InProcessCluster, ca_file: str, api_versi
     assert [record.value for record in found] == VALUES
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("mechanism", ["PLAIN", "SCRAM-SHA-256"])
 def test_a_wrong_password_is_refused_and_said_so(secured: InProcessCluster, ca_file: str, mechanism: str) -> None:
     errors: list[str] = []
@@ -126,6 +129,7 @@ def test_a_wrong_password_is_refused_and_said_so(secured: InProcessCluster, ca_f
         producer.poll(0.05)
 
 
+@pytest.mark.long
 def test_who_does_not_log_in_or_does_not_encrypt_is_not_served(secured: InProcessCluster, ca_file: str) -> None:
     for settings in ({}, {"security.protocol": "SSL", "ssl.ca.location": ca_file}):
         admin = AdminClient({"bootstrap.servers": secured.bootstrap, "log_level": 0, **settings})
@@ -150,6 +154,7 @@ def cli(
     return run_cli
 
 
+@pytest.mark.long
 def test_users_are_made_and_deleted_by_command(secured: InProcessCluster, cli: Callable[..., str]) -> None:
     cli("users", "set", "bob", stdin="\ufeffbuilder\r\n")  # as PowerShell pipes it
     both = ["SCRAM-SHA-256", "SCRAM-SHA-512"]
@@ -176,6 +181,7 @@ def test_commands_say_why_they_are_not_let_in(cli: Callable[..., str], tmp_path:
     assert "set security.protocol" in cli("status", "--timeout", "2", fails=True, security_protocol="PLAINTEXT")
 
 
+@pytest.mark.long
 def test_a_plain_password_is_not_taken_over_an_open_connection(tmp_path: Path) -> None:
     with running(tmp_path, security=ListenerSecurity(sasl=True), broker_configs=OPEN_TO_ALL) as cluster:
         cluster.add_user(USER, PASSWORD)
@@ -194,6 +200,7 @@ def test_a_plain_password_is_not_taken_over_an_open_connection(tmp_path: Path) -
             refused.poll(0.05)
 
 
+@pytest.mark.long
 def test_a_client_may_be_known_by_its_certificate(tmp_path: Path, authority: trustme.CA, ca_file: str) -> None:
     issue(authority, tmp_path / "server.pem")
     issue(authority, tmp_path / "client.pem")
@@ -212,6 +219,7 @@ def test_a_client_may_be_known_by_its_certificate(tmp_path: Path, authority: tru
             admin.list_topics(timeout=1)
 
 
+@pytest.mark.long
 def test_records_of_the_buckets_files_are_encrypted_as_well(
     secured: InProcessCluster, ca_file: str, cli: Callable[..., str]
 ) -> None:
@@ -260,6 +268,7 @@ def test_users_may_do_what_they_are_allowed_and_nothing_else(
     assert _error_of(secured, "orders-eu", etl) == "TOPIC_AUTHORIZATION_FAILED"
 
 
+@pytest.mark.long
 def test_a_transactional_id_is_used_by_those_who_are_allowed_to(
     secured: InProcessCluster, ca_file: str, cli: Callable[..., str]
 ) -> None:
@@ -285,6 +294,7 @@ def test_a_transactional_id_is_used_by_those_who_are_allowed_to(
     assert [message.value() for message in found] == [b"100"]
 
 
+@pytest.mark.long
 def test_data_sets_are_written_with_the_rights_of_the_login(
     secured: InProcessCluster, ca_file: str, cli: Callable[..., str]
 ) -> None:

@@ -111,6 +111,7 @@ def test_a_member_reads_and_acknowledges(cluster, make_topic, new_group, join) -
     assert [(offset, count) for _, offset, count, _ in acquire(member)] == [(11, 2)]
 
 
+@pytest.mark.long
 def test_sessions_are_numbered_and_end_with_the_connection(cluster, make_topic, new_group, join) -> None:
     topic = make_topic(cluster)(1)
     produce(cluster, topic, numbered(10))
@@ -137,6 +138,7 @@ def test_sessions_are_numbered_and_end_with_the_connection(cluster, make_topic, 
     assert_eventually(lambda: offsets(third.fetch()) == [7, 8, 9], "the final epoch has freed the rest")
 
 
+@pytest.mark.long
 def test_a_session_that_ends_late_frees_only_its_own_records(cluster, make_topic, new_group, join) -> None:
     topic = make_topic(cluster)(1)
     produce(cluster, topic, numbered(10))
@@ -150,6 +152,7 @@ def test_a_session_that_ends_late_frees_only_its_own_records(cluster, make_topic
     assert offsets(acquire(other, epoch=0)) == [0, 1, 2, 3], "a new session takes the place of the one before"
 
 
+@pytest.mark.long
 def test_a_member_has_its_records_again_when_it_comes_back_after_its_gateway_has_died(
     cluster, make_topic, new_group, join, monkeypatch
 ) -> None:
@@ -167,6 +170,7 @@ def test_a_member_has_its_records_again_when_it_comes_back_after_its_gateway_has
     assert [(offset, count) for _, offset, count, _ in got] == [(offset, 2) for offset in range(10)]
 
 
+@pytest.mark.long
 def test_bad_acknowledgements_are_refused_and_change_nothing(cluster, make_topic, new_group, join) -> None:
     topic = make_topic(cluster)(1)
     produce(cluster, topic, numbered(10))
@@ -193,6 +197,7 @@ def test_bad_acknowledgements_are_refused_and_change_nothing(cluster, make_topic
     assert member.codes((0, 3, 3, ACCEPT)) == [ErrorCode.none], "what lies before the start does not matter"
 
 
+@pytest.mark.long
 def test_read_committed_groups_get_committed_records_alone(cluster, make_topic, new_group, join) -> None:
     topic = make_topic(cluster)(1)
     producer = Producer({"bootstrap.servers": cluster.bootstrap, "transactional.id": topic, "log_level": 0})
@@ -213,6 +218,7 @@ def test_read_committed_groups_get_committed_records_alone(cluster, make_topic, 
     assert_eventually(lambda: [value for *_, value in member.fetch()] == [b"open"], "the transaction has ended")
 
 
+@pytest.mark.long
 def test_offsets_are_shown_and_set_by_tools(cluster, make_topic, new_group, join) -> None:
     topic = make_topic(cluster)(1)
     produce(cluster, topic, numbered(10))
@@ -243,6 +249,7 @@ def test_offsets_are_shown_and_set_by_tools(cluster, make_topic, new_group, join
     assert offsets(acquire(join(group, topic))) == [*range(2, 10)]
 
 
+@pytest.mark.long
 def test_a_released_record_reaches_a_member_that_waits(cluster, make_topic, new_group, join) -> None:
     topic = make_topic(cluster)(1)
     produce(cluster, topic, numbered(3))
@@ -267,6 +274,7 @@ def test_a_released_record_reaches_a_member_that_waits(cluster, make_topic, new_
         assert offsets(waiting.result()) == [3]
 
 
+@pytest.mark.long
 def test_commands_know_groups_of_every_kind(cluster, make_topic, new_group, join, capfd, monkeypatch) -> None:
     monkeypatch.setenv("RAYLOG_BOOTSTRAP_SERVER", cluster.bootstrap)
 
@@ -340,6 +348,7 @@ def letters(cluster, queue: str, count: int, partition: int = 0) -> list[DeadLet
     return [letter for record in records if (letter := read_letter(record)) is not None]
 
 
+@pytest.mark.long
 def test_what_is_given_up_goes_to_a_queue_as_it_was(cluster, make_topic, new_group, new_queue, join) -> None:
     topic, queue = make_topic(cluster)(3), new_queue()
     producer = Producer({"bootstrap.servers": cluster.bootstrap, "log_level": 0})
@@ -363,6 +372,7 @@ def test_what_is_given_up_goes_to_a_queue_as_it_was(cluster, make_topic, new_gro
     ]
 
 
+@pytest.mark.long
 def test_a_record_that_kills_its_consumers_is_given_up_and_no_other(
     cluster, make_topic, new_group, new_queue, join
 ) -> None:
@@ -391,6 +401,7 @@ def test_a_record_that_kills_its_consumers_is_given_up_and_no_other(
     assert (letter.record.value, letter.deliveries) == (b"7", 5)
 
 
+@pytest.mark.long
 def test_records_that_lie_apart_are_read_together(cluster, make_topic, new_group, new_queue, join, monkeypatch) -> None:
     topic, queue = make_topic(cluster)(1), new_queue()
     produce(cluster, topic, numbered(200))
@@ -410,6 +421,7 @@ def test_records_that_lie_apart_are_read_together(cluster, make_topic, new_group
     assert sum(reads) == 1
 
 
+@pytest.mark.long
 def test_letters_are_as_large_as_the_queue_allows(cluster, make_topic, new_group, new_queue, join) -> None:
     """One that is too large even when compressed says where its record is."""
     topic, queue = make_topic(cluster)(1, max_message_bytes="3000000"), new_queue()
@@ -429,6 +441,7 @@ def test_letters_are_as_large_as_the_queue_allows(cluster, make_topic, new_group
     assert kept == [*values[:3], None, values[4]]
 
 
+@pytest.mark.long
 def test_a_queue_that_refuses_letters_gets_them_once_it_is_mended(
     cluster, make_topic, new_group, new_queue, join, monkeypatch
 ) -> None:
@@ -457,6 +470,7 @@ def waits_of(monkeypatch, queue: str) -> threading.Event:
     return waits
 
 
+@pytest.mark.long
 def test_dead_records_wait_for_their_queue_and_come_once(
     cluster, make_topic, new_group, new_queue, join, monkeypatch
 ) -> None:
@@ -485,6 +499,7 @@ def test_dead_records_wait_for_their_queue_and_come_once(
     assert answered == [ErrorCode.none]
 
 
+@pytest.mark.long
 def test_a_queue_is_created_where_the_cluster_allows_it(cluster, make_topic, new_group, join) -> None:
     topic = make_topic(cluster)(1)
     queue = f"dlq.new-{topic}"
@@ -545,6 +560,7 @@ class Reader(threading.Thread):
         return self
 
 
+@pytest.mark.long
 def test_many_members_share_a_partition_while_its_leaders_die_and_it_moves(cluster, make_topic, new_group) -> None:
     topic = make_topic(cluster)(1)
     group = new_group()
@@ -574,6 +590,7 @@ def test_many_members_share_a_partition_while_its_leaders_die_and_it_moves(clust
         reader.stop()
 
 
+@pytest.mark.long
 def test_an_outage_drains_in_batches_and_a_new_record_does_not_wait(cluster, make_topic, new_group, join) -> None:
     topic = make_topic(cluster)(1)
     produce(cluster, topic, numbered(600))

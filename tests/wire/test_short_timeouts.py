@@ -12,6 +12,8 @@ from tests.kafka_answers.timeouts import AMPLE_TIMEOUT_MS, TIMEOUT_ANSWERS, TIME
 
 from .test_confluent import produce
 
+pytestmark = pytest.mark.long
+
 CONTROLLER_APIS = {"CreateTopics", "CreatePartitions", "DeleteTopics", "ElectLeaders", "AlterPartitionReassignments"}
 """With no time left, Kafka's KRaft controller times these out. Raylog carries them out."""
 

@@ -33,6 +33,8 @@ from tests.harness.s3_servers import MotoServer
 from tests.harness.standby import BY_HAND, OFTEN, admin_of, done, ends, fill, objects, promote, replicate, status
 from tests.harness.steady_producer import PARTITIONS, PacedProducer, commit, committed_offsets, read_all
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture
 def parent(make_cluster):
@@ -64,7 +66,6 @@ def consume(cluster, topic, found, is_enough):
     consumer.close()
 
 
-@pytest.mark.long
 def test_a_group_gets_each_record_once_through_kills_and_moves_and_the_loss_of_the_parent(parent, follow, make_topic):
     topic, found = make_topic(parent)(PARTITIONS), defaultdict(list)
     with PacedProducer(parent.bootstrap, topic) as producer:
@@ -107,7 +108,6 @@ def test_a_group_gets_each_record_once_through_kills_and_moves_and_the_loss_of_t
     done(follower, "create_topics", [NewTopic("own", 1)])
 
 
-@pytest.mark.long
 def test_topics_come_change_and_go_as_in_the_parent(parent, follow):
     follower = follow(parent.store_url)
     done(parent, "create_topics", [NewTopic("a", 1), NewTopic("b", 1), NewTopic("c", 1)])
@@ -137,7 +137,6 @@ def test_topics_come_change_and_go_as_in_the_parent(parent, follow):
     )
 
 
-@pytest.mark.long
 def test_a_file_wals_records_come_with_their_slots_and_rights_and_quotas_at_the_end(
     make_cluster, make_topic, tmp_path, capsys
 ):
@@ -175,7 +174,6 @@ def s3(tmp_path, monkeypatch):
         yield server
 
 
-@pytest.mark.long
 def test_both_buckets_are_on_s3(s3, make_cluster, make_topic, tmp_path):
     options = {"default_wal": "object", "leaders_per_class": 1}
     options["broker_configs"] = {"offsets.topic.num.partitions": "2"}
@@ -279,7 +277,6 @@ def test_a_log_that_the_parent_has_cleaned_keeps_its_offsets(parent, follow, mak
     assert log(follower) == [(number, b"%d" % number) for number in (0, 1, 2, 3, 9, 10, 11)]
 
 
-@pytest.mark.long
 def test_transactions_end_as_the_parent_has_decided_even_if_it_wrote_no_markers(
     parent, follow, make_topic, monkeypatch
 ):
@@ -321,7 +318,6 @@ def test_transactions_end_as_the_parent_has_decided_even_if_it_wrote_no_markers(
     assert committed_offsets(follower.bootstrap, topic) == [3] * PARTITIONS
 
 
-@pytest.mark.long
 def test_a_replica_gets_its_objects_in_any_order(parent, follow, make_topic, tmp_path):
     folder, replica = tmp_path / "bucket", tmp_path / "replica"
     topic = make_topic(parent)(PARTITIONS)
@@ -350,7 +346,6 @@ def test_a_replica_gets_its_objects_in_any_order(parent, follow, make_topic, tmp
     assert objects(replica) == objects(folder)
 
 
-@pytest.mark.long
 def test_a_replica_that_has_less_takes_nothing_away(parent, follow, make_topic, tmp_path):
     old = make_topic(parent)(PARTITIONS)
     values = fill(parent, old)
@@ -372,7 +367,6 @@ def test_a_replica_that_has_less_takes_nothing_away(parent, follow, make_topic, 
     assert committed_offsets(follower.bootstrap, old) == [15] * PARTITIONS
 
 
-@pytest.mark.long
 def test_without_the_parents_bucket_it_is_detached_by_force(parent, follow, make_topic, tmp_path, monkeypatch, capsys):
     topic = make_topic(parent)(PARTITIONS)
     values = fill(parent, topic)

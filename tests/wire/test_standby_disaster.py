@@ -26,6 +26,8 @@ from tests.harness.load import assert_eventually, until
 from tests.harness.standby import OFTEN, admin_of, done, ends, fill, objects, promote, replicate, status
 from tests.harness.steady_producer import PARTITIONS, commit, committed_offsets
 
+pytestmark = pytest.mark.long
+
 WITH_ACLS = {"allow.everyone.if.no.acl.found": "true"}
 
 
@@ -154,7 +156,6 @@ def test_a_replicated_user_resumes_at_the_committed_offset(wal, make_cluster, fo
     until(lambda: [path.parts[0] for path in objects(kept)] == ["report"], "the credentials are deleted")
 
 
-@pytest.mark.long
 def test_deletions_are_replicated_and_an_older_replica_does_not_undo_them(
     source, follow, make_topic, tmp_path, cli, force
 ):
@@ -189,7 +190,6 @@ def test_deletions_are_replicated_and_an_older_replica_does_not_undo_them(
     assert [group["group"] for group in json.loads(cli(follower, "status", "--json"))["groups"]] == ["alice"]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("is_ordered_first", [False, True])
 def test_offsets_end_where_the_copy_ends(is_ordered_first, source, follow, make_topic, tmp_path, monkeypatch, force):
     async def copy_nothing(*_):
@@ -222,7 +222,6 @@ def test_offsets_end_where_the_copy_ends(is_ordered_first, source, follow, make_
     assert committed_offsets(follower.bootstrap, topic) == [10] * PARTITIONS
 
 
-@pytest.mark.long
 def test_a_partly_deleted_bucket_does_not_erase_the_replicated_offsets(source, follow, make_topic, tmp_path, force):
     """Without its last slots, the metadata log describes a valid cluster that has fewer topics."""
     commit_as(source, "early", make_topic(source)(PARTITIONS), 0)
@@ -247,7 +246,6 @@ def test_a_partly_deleted_bucket_does_not_erase_the_replicated_offsets(source, f
     assert committed_offsets(follower.bootstrap, topic) == [7] * PARTITIONS
 
 
-@pytest.mark.long
 def test_a_commit_without_markers_counts_with_its_offsets(source, follow, make_topic, tmp_path, monkeypatch, force):
     topic = make_topic(source)(PARTITIONS)
     values = fill(source, topic)
@@ -265,7 +263,6 @@ def test_a_commit_without_markers_counts_with_its_offsets(source, follow, make_t
     assert committed_offsets(follower.bootstrap, topic) == [3] * PARTITIONS
 
 
-@pytest.mark.long
 def test_a_detach_continues_after_a_restart(source, follow, make_topic, tmp_path, monkeypatch, force):
     async def ignore(_):
         pass
@@ -292,7 +289,6 @@ def test_a_detach_continues_after_a_restart(source, follow, make_topic, tmp_path
     assert committed_offsets(follower.bootstrap, topic) == [7] * PARTITIONS
 
 
-@pytest.mark.long
 def test_own_offsets_stay_and_an_idle_follower_writes_nothing(source, follow, make_topic, tmp_path, force):
     topic = make_topic(source)(PARTITIONS)
     fill(source, topic)
@@ -311,7 +307,6 @@ def test_own_offsets_stay_and_an_idle_follower_writes_nothing(source, follow, ma
     assert committed_offsets(follower.bootstrap, topic) == [2, 7, 7, 7]
 
 
-@pytest.mark.long
 def test_during_an_upgrade_a_detach_does_not_wait_for_earlier_leaders(make_cluster, source, follow, monkeypatch, force):
     async def ignore(_):
         pass
@@ -340,7 +335,6 @@ def metric(follower, name):
     return getattr(controller._context.metrics, f"_source_{name}")._value.get()
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("accident", "fault"),
     [("moved", "There is no folder"), ("emptied", "There is no Raylog cluster"), ("replaced", "holds another cluster")],

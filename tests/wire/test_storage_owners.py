@@ -27,6 +27,8 @@ from raylog.storage.wals.wal_format import encode_fence_mark
 from raylog.storage.wals.wal_owner import ForeignWalError
 from tests.harness.steady_producer import read_all
 
+pytestmark = pytest.mark.long
+
 TOPIC = "orders"
 NEVER = "flush_interval_ms=3600000"
 GOLDEN_BUCKETS = Path(tests.golden.__path__[0]) / "buckets"
@@ -199,7 +201,6 @@ def test_a_backup_adopts_the_wal_of_a_lost_bucket_with_its_records(serve, tmp_pa
         check(tmp_path / "prod", wal)
 
 
-@pytest.mark.long
 def test_a_new_branch_has_nothing_of_a_deleted_one_in_its_folder(make_cluster, tmp_path):
     def serve_with_defaults(name):
         config = with_default_wals(ClusterConfig(store=str(tmp_path / name)))
@@ -219,7 +220,6 @@ def test_a_new_branch_has_nothing_of_a_deleted_one_in_its_folder(make_cluster, t
     assert records(serve_with_defaults("try")) == [b"real"]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("has_records", [True, False])
 def test_deleting_a_branch_leaves_another_clusters_wal_beside_it_alone(serve, tmp_path, capsys, has_records):
     mount = tmp_path / "try-wal"

@@ -22,6 +22,7 @@ SCRIPTED = {
 """Scripts, with the events that they are meant to cause."""
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", ["standby_defaults/0", "branch_defaults/0"])
 def test_combined_features_damage_nothing(seed: str) -> None:
     report = run_seed(f"combined/{seed}")

@@ -8,6 +8,8 @@ from raylog.lab.history.history import Part, key_of
 from tests.sim.combined.lineage import Commit, Fork, Topic, Transaction, Write
 from tests.sim.combined.oracle import check_complete, check_offset, check_served
 
+pytestmark = pytest.mark.long
+
 PART = Part("orders", 0)
 NOW_S = 100.0
 

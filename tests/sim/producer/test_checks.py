@@ -10,6 +10,8 @@ from tests.sim.producer.checks import check_order, check_timeouts
 from tests.sim.producer.deliveries import DISCONNECTED, Attempt, Copy, Delivery, Identity, Request
 from tests.sim.producer.wiretap import Wiretap
 
+pytestmark = pytest.mark.long
+
 PART = Part("orders", 0)
 OK, REFUSED, TIMED_OUT = ErrorCode.none, ErrorCode.not_leader_or_follower, ErrorCode.request_timed_out
 

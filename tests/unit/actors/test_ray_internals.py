@@ -29,6 +29,7 @@ def test_ray_has_every_private_name():
         resolve_name(name)
 
 
+@pytest.mark.long
 def test_no_other_module_uses_private_names():
     sources = {
         path.resolve() for top in ("raylog", "actors", "gateway", "controller") for path in (ROOT / top).rglob("*.py")

@@ -53,6 +53,7 @@ def test_roles_that_start_together_forget_the_same_gauges(tmp_path: Path, monkey
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.long
 def test_a_process_counts_in_files_even_if_it_had_imported_prometheus_before_it_had_a_role(tmp_path: Path) -> None:
     program = f"""
 import prometheus_client

@@ -57,6 +57,7 @@ def test_a_refusal_is_one_sentence() -> None:
     assert run("--size=13") == (1, "There is no such size.\n")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", BENCHMARKS)
 def test_every_benchmark_is_a_command(name: str) -> None:
     """They are too large to run here."""

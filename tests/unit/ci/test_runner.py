@@ -3,6 +3,7 @@ second."""
 
 import sys
 from collections import defaultdict
+from dataclasses import replace
 
 import pytest
 
@@ -144,9 +145,14 @@ def test_shares_divide_the_tests(runner):
 
 
 def test_shares_can_keep_files_together(runner, tmp_path):
-    (tmp_path / "test_other.py").write_text("def test_one(): pass\ndef test_two(): pass")
-    result = result_of(runner, step_of(options=("--share=2/2", "--whole-files")))
-    assert (result.status, result.passed_count) == (Status.PASSED, 2)
+    (tmp_path / "other").mkdir()
+    for name in "abcdefgh":
+        (tmp_path / f"other/test_{name}.py").write_text(
+            "def test_one(): pass\ndef test_two(): pass\ndef test_3(): pass"
+        )
+    shares = [step_of(options=(f"--share={number}/2", "--whole-files", "other")) for number in (1, 2)]
+    counts = [result_of(runner, replace(share, name=f"test/{n}")).passed_count for n, share in enumerate(shares)]
+    assert sum(counts) == 24 and all(count and count % 3 == 0 for count in counts)
 
 
 def test_a_run_continues_after_a_failure_and_resumes_behind_what_passed(runner, tmp_path):

@@ -30,6 +30,7 @@ def test_every_make_target_that_tests_is_a_step():
     assert len({step.name for step in STEPS}) == len(STEPS)
 
 
+@pytest.mark.long
 def test_every_test_file_is_run_by_a_step():
     """Add a file that this test names to ``testpaths`` in pyproject.toml, or give it a step."""
     settings = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["pytest"]["ini_options"]

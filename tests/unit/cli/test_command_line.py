@@ -10,6 +10,7 @@ import pytest
 AWAY = ("--bootstrap-server", "127.0.0.1:1", "--timeout", "0.5")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("arguments", "sentence"),
     [
@@ -31,6 +32,7 @@ def test_a_wrong_command_line_is_told_where_help_is(cli: Any, arguments: list[st
     assert outcome.out == ""
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("arguments", "sentence"),
     [
@@ -63,6 +65,7 @@ def test_options_that_do_not_fit_get_one_sentence(cli: Any, arguments: list[str]
     assert outcome.out == ""
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "arguments",
     [
@@ -96,6 +99,7 @@ def test_the_address_may_come_from_the_environment(cli: Any, monkeypatch: pytest
     assert "at 127.0.0.1:2 within" in cli("topics", "list", "--timeout", "0.3").err
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("arguments", [[], ["topics"], ["groups"]])
 def test_a_command_without_arguments_shows_its_help(cli: Any, arguments: list[str]) -> None:
     outcome = cli(*arguments)
@@ -104,6 +108,7 @@ def test_a_command_without_arguments_shows_its_help(cli: Any, arguments: list[st
     assert outcome.err == ""
 
 
+@pytest.mark.long
 def test_every_command_has_help(cli: Any) -> None:
     assert cli("--help").code == 0
     for command in (
@@ -131,6 +136,7 @@ def test_a_file_that_is_not_there_is_named(cli: Any, mock_kafka: str, tmp_path: 
     assert f"The file {tmp_path / 'absent'} cannot be read: No such file or directory." in outcome.err
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("light", ["raylog.cli.main", "raylog.data"])
 def test_help_and_imports_do_not_pay_for_what_comes_later(light: str) -> None:
     heavy = "{'confluent_kafka', 'ray', 'aioboto3', 'pyarrow', 'kio', 'uvloop', 'prometheus_client'}"

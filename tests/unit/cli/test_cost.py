@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 
+@pytest.mark.long
 def test_the_known_comparison_has_raylog_beside_it(cli: Any) -> None:
     outcome = cli("cost", "estimate", "--write", "300MiB/s", "--fanout", "2", "--retention", "72h", "--zones", "3")
     assert outcome.code == 0
@@ -17,6 +18,7 @@ def test_the_known_comparison_has_raylog_beside_it(cli: Any) -> None:
     assert "Add --explain" in outcome.err
 
 
+@pytest.mark.long
 def test_json_has_the_same_numbers_with_what_they_are_made_of(cli: Any) -> None:
     outcome = cli("cost", "estimate", "--write", "1GiB/s", "--average", "300MiB/s", "--retention", "3d", "--json")
     seen = json.loads(outcome.out)
@@ -36,6 +38,7 @@ def test_json_has_the_same_numbers_with_what_they_are_made_of(cli: Any) -> None:
         assert sum(parts) == pytest.approx(system["dollars_month"], abs=0.05)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("provider", "region"), [("gcp", "us-east1"), ("azure", "eastus")])
 def test_each_cloud_has_prices_and_their_date(cli: Any, provider: str, region: str) -> None:
     outcome = cli("cost", "estimate", "--write", "300MiB/s", "--provider", provider)
@@ -51,6 +54,7 @@ def test_explained_each_number_has_its_amount_and_price(cli: Any) -> None:
     assert "A NAT gateway would add $1" in out
 
 
+@pytest.mark.long
 def test_the_options_for_raylogs_setup_reach_its_bill(cli: Any) -> None:
     def raylog(*options: str) -> dict[str, Any]:
         return json.loads(cli("cost", "estimate", "--write", "30MiB/s", "--json", *options).out)["systems"][0]
@@ -71,6 +75,7 @@ def test_the_manual_has_the_table_that_the_command_prints(cli: Any) -> None:
     assert f"| **total** | **{seen[0]['dollars_month']:,.0f}** |" in page
 
 
+@pytest.mark.long
 def test_the_cold_storage_class_appears_only_on_request(cli: Any) -> None:
     arguments = ("cost", "estimate", "--write", "10MiB/s", "--retention", "365d", "--json")
     assert "cold" not in json.loads(cli(*arguments).out)["setup"]
@@ -87,6 +92,7 @@ def test_the_guide_to_long_retention_has_the_table_that_the_command_prints(cli: 
     assert [row for row in printed if row not in shown] == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("arguments", "sentence"),
     [

@@ -35,6 +35,7 @@ def test_a_folder_that_is_not_its_own_is_left_alone(cli: Any, tmp_path: Path, ma
     assert sentence in outcome.err
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("options", "sentence"),
     [

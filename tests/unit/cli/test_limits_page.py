@@ -3,6 +3,8 @@
 import re
 from dataclasses import asdict
 
+import pytest
+
 from raylog.cli.limits_page import _COMMONLY_TUNED, _INTRODUCTION, DOCUMENT, document
 from raylog.model.limits import Limits
 from raylog.model.settings.broker_config import BROKER_CONFIGS
@@ -14,6 +16,7 @@ def test_the_page_is_what_the_source_says() -> None:
     assert DOCUMENT.read_text(encoding="utf-8") == document(), "Run python -m raylog.cli.limits_page."
 
 
+@pytest.mark.long
 def test_every_limit_is_on_it_once() -> None:
     text = document()
     for name in LIMITS:

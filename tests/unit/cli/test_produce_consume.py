@@ -30,6 +30,7 @@ def test_lines_come_back_as_they_went(cli: Any, mock_kafka: str) -> None:
     assert read_all(cli, mock_kafka, "lines") == ["", "last without end", "one", "two words"]
 
 
+@pytest.mark.long
 def test_lines_saved_on_windows_are_the_same_records(cli: Any, mock_kafka: str) -> None:
     stdin = "café\r\nkept\rinside\r\n".encode("utf-8-sig")
     assert cli("produce", "windows", "-b", mock_kafka, stdin=stdin).code == 0
@@ -60,6 +61,7 @@ def test_keys_from_lines_go_to_the_same_partition_in_order(cli: Any, mock_kafka:
         assert [record["value"] for record in found] == [f"v{n}" for n in range(100) if f"k{n % 5}" == key]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("separator", [r"\t", "\t", "::"])
 def test_a_separator_may_be_an_escape(cli: Any, mock_kafka: str, separator: str) -> None:
     topic = f"separated-{separator.encode().hex()}"
@@ -77,6 +79,7 @@ def test_a_file_with_a_bad_line_writes_nothing(cli: Any, mock_kafka: str, tmp_pa
     assert read_all(cli, mock_kafka, "bad-file") == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("line", "problem"),
     [(b"nothing", "has no key separator"), (b"k:" + b"x" * 1_100_000, "is too large")],
@@ -91,6 +94,7 @@ def test_a_bad_line_in_a_stream_says_where_to_resume(cli: Any, mock_kafka: str, 
     assert read_all(cli, mock_kafka, topic) == ["1", "2"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("end", [b"\n", b"\r\n", b"\r"])
 def test_blank_lines_between_keyed_records_are_skipped(cli: Any, mock_kafka: str, tmp_path: Path, end: bytes) -> None:
     topic = f"blank-{end.hex()}"
@@ -119,12 +123,14 @@ def test_a_whole_file_is_one_record_with_key_headers_and_partition(cli: Any, moc
     assert base64.b64decode(record["value_base64"]) == content
 
 
+@pytest.mark.long
 def test_headers_with_the_same_name_are_all_sent_in_order(cli: Any, mock_kafka: str) -> None:
     assert cli("produce", "repeats", "-b", mock_kafka, "-H", "a=1", "-H", "b=2", "-H", "a=3", stdin=b"v").code == 0
     (record,) = map(json.loads, read_all(cli, mock_kafka, "repeats", "--json"))
     assert [(each["name"], each["value"]) for each in record["headers"]] == [("a", "1"), ("b", "2"), ("a", "3")]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("topic", "options", "hash_of"), [("crc32", (), crc32), ("murmur2", ("-X", "partitioner=murmur2_random"), murmur2)]
 )
@@ -138,6 +144,7 @@ def test_keys_are_hashed_as_the_help_says(
     assert {each["key"].encode(): each["partition"] for each in records} == {key: hash_of(key) % 4 for key in keys}
 
 
+@pytest.mark.long
 def test_where_reading_starts_and_ends(cli: Any, mock_kafka: str) -> None:
     stdin = b"".join(b"%d\n" % number for number in range(10))
     assert cli("produce", "starts", "-b", mock_kafka, "--partition", "1", stdin=stdin).code == 0
@@ -157,6 +164,7 @@ def test_where_reading_starts_and_ends(cli: Any, mock_kafka: str) -> None:
     assert "no partition 4: it has 0 to 3" in outcome.err
 
 
+@pytest.mark.long
 def test_a_group_commits_what_was_written_out(cli: Any, mock_kafka: str) -> None:
     from confluent_kafka import Consumer, TopicPartition
 
@@ -169,6 +177,7 @@ def test_a_group_commits_what_was_written_out(cli: Any, mock_kafka: str) -> None
     assert committed.offset == 3
 
 
+@pytest.mark.long
 def test_a_topic_that_is_not_there_is_not_made_by_reading(cli: Any, mock_kafka: str) -> None:
     for _ in range(2):
         outcome = cli("consume", "never-made", "-b", mock_kafka)
@@ -176,6 +185,7 @@ def test_a_topic_that_is_not_there_is_not_made_by_reading(cli: Any, mock_kafka: 
         assert "There is no topic 'never-made', or you are not authorised to see it: create it" in outcome.err
 
 
+@pytest.mark.long
 def test_a_reader_that_has_seen_enough_ends_the_command_quietly(cli: Any, mock_kafka: str) -> None:
     cli("produce", "long", "-b", mock_kafka, stdin=b"x" * 99 + b"\n" + b"y" * 99 + b"\n" * 20_000)
     command = f"'{sys.executable}' -m raylog.cli.main consume long -b {mock_kafka} --from-beginning | head -n 1"
@@ -184,6 +194,7 @@ def test_a_reader_that_has_seen_enough_ends_the_command_quietly(cli: Any, mock_k
     assert piped.stderr == b""
 
 
+@pytest.mark.long
 def test_topics_are_listed(cli: Any, mock_kafka: str) -> None:
     cli("produce", "listed", "-b", mock_kafka, stdin=b"x\n")
     assert {"name": "listed", "partitions": 4} in json.loads(cli("topics", "list", "-b", mock_kafka, "--json").out)

@@ -10,6 +10,8 @@ import pytest
 from tests.harness.load import until
 from tests.harness.standby import OFTEN, ends, objects
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture
 def primary(cli: Any, make_cluster: Any) -> Any:

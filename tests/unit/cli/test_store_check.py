@@ -56,6 +56,7 @@ def test_a_bucket_in_order_is_whole_and_every_object_has_its_name(bucket, capsys
     assert "nothing is missing" in capsys.readouterr().out
 
 
+@pytest.mark.long
 def test_a_byte_of_a_record_is_found_with_verify_alone(bucket, capsys):
     path = bucket / data_slot(bucket, capsys)
     content = bytearray(path.read_bytes())
@@ -69,6 +70,7 @@ def test_a_byte_of_a_record_is_found_with_verify_alone(bucket, capsys):
     ]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("place", [0, -1])
 def test_a_broken_header_or_footer_is_found(bucket, capsys, place):
     path = bucket / data_slot(bucket, capsys)

@@ -6,6 +6,8 @@ import pytest
 from raylog.model.admin import NewTopic
 from tests.failing_store import TIMES, FailingStore, Fault
 
+pytestmark = pytest.mark.long
+
 
 @pytest.mark.parametrize("fault", Fault)
 async def test_a_controller_starts_whatever_request_fails(cluster, fault):

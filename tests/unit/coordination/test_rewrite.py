@@ -40,6 +40,7 @@ def test_the_log_stays_short(make_driver: MakeDriver) -> None:
     assert len(driver.trims) > 10
 
 
+@pytest.mark.long
 def test_state_that_is_larger_than_the_limit_is_not_rewritten_all_the_time(make_driver: MakeDriver) -> None:
     driver = make_driver(**SMALL)
     for partition in range(500):
@@ -128,6 +129,7 @@ def test_nothing_is_rewritten_while_there_is_nothing(make_driver: MakeDriver) ->
     assert driver.crash().listed() == ()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(5))
 def test_a_crash_at_any_point_finds_what_was_durable(make_driver: MakeDriver, seed: int) -> None:
     import random

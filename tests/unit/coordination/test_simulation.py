@@ -14,6 +14,8 @@ from kio.schema.errors import ErrorCode
 
 from tests.harness import coordinator_requests as requests
 
+pytestmark = pytest.mark.long
+
 PARTITIONS = 6
 TICK_MS = 500
 SEEDS = 8

@@ -126,6 +126,7 @@ def deleted(driver: Any) -> None:
     assert driver.delete_offsets(WANTED).error_code is ErrorCode.none
 
 
+@pytest.mark.long
 @ways
 @pytest.mark.parametrize(
     ("steps", "expected"),

@@ -139,6 +139,7 @@ async def test_an_object_that_becomes_needed_between_two_batches_stays(monkeypat
     assert needed in store._keys
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("can_list_after", [True, False])
 async def test_memory_grows_only_by_the_compact_references(monkeypatch, can_list_after: bool):
     async def peak_bytes(live: int) -> int:

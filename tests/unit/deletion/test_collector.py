@@ -307,6 +307,7 @@ BOTH_WAYS = pytest.mark.parametrize(
 )
 
 
+@pytest.mark.long
 @BOTH_WAYS
 async def test_a_leader_that_does_anything_between_the_requests_never_loses_what_it_needs(store, clock, seed, limits):
     rng = random.Random(seed)
@@ -329,6 +330,7 @@ async def test_a_leader_that_does_anything_between_the_requests_never_loses_what
     assert left == needed | {slot_key(LOG, writer.slot)}
 
 
+@pytest.mark.long
 @BOTH_WAYS
 async def test_a_branch_that_is_created_between_the_requests_never_loses_what_it_needs(store, clock, seed, limits):
     """Its creation goes step by step, while the leader goes on, too."""

@@ -67,6 +67,7 @@ async def test_objects_written_or_collected_during_a_streamed_check_are_ignored(
     assert (report.problems, report.loose, report.object_count) == ([], [], 10)
 
 
+@pytest.mark.long
 async def test_the_memory_of_a_check_grows_only_by_the_compact_references(monkeypatch):
     monkeypatch.setattr(check, "_HELD_MAX", 10)
 

@@ -62,6 +62,7 @@ async def fill(store: MemoryStore, clock: ManualClock, rng: random.Random, count
             await store.put(key, [b"x"])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("count", [0, 40, 2500])
 @pytest.mark.parametrize("make", [Counted, FromTheStart])
 async def test_all_that_may_go_is_found(make: Any, count: int) -> None:

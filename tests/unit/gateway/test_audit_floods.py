@@ -86,6 +86,7 @@ FLOODS = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kinds_max", [5, 1000])
 @pytest.mark.parametrize("flood", FLOODS.values(), ids=FLOODS)
 async def test_a_flood_displaces_no_other_principals_record(flood, kinds_max):

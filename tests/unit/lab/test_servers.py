@@ -8,8 +8,11 @@ from contextlib import suppress
 from pathlib import Path
 
 import psutil
+import pytest
 
 from tests.harness.load import until
+
+pytestmark = pytest.mark.long
 
 PROGRAM = """
 import sys

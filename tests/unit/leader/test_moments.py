@@ -152,6 +152,7 @@ def played(scene, kind=MemoryStore, clock=LoopClock):
         runner.run(play())
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("kind", "clock"), [(MemoryStore, LoopClock), (MemoryStore, InSeconds), (CoarseHeads, LoopClock)]
 )

@@ -74,6 +74,7 @@ class TestFileWal:
         leader = await cluster.start(leader_limits=SMALL)
         return leader._parts, await cluster.client(), await cluster.client()
 
+    @pytest.mark.long
     async def test_bucket_away_acknowledges_until_the_wal_is_full_then_waits_and_goes_on_by_itself(
         self, cluster: Any, kit: Any, spilling: tuple[Any, Any, Any]
     ) -> None:
@@ -124,6 +125,7 @@ class TestFileWal:
         assert after.base_offset == len(values[::2])
         cluster.validate()
 
+    @pytest.mark.long
     async def test_offsets_by_time_are_found_in_the_wal(
         self, cluster: Any, kit: Any, spilling: tuple[Any, Any, Any]
     ) -> None:
@@ -154,6 +156,7 @@ class TestFileWal:
             assert answer.responses[0].partitions[0].error_code is ErrorCode.kafka_storage_error
         assert await values_from_start(cluster, kit, looker) == values
 
+    @pytest.mark.long
     async def test_full_disk_makes_producers_wait_without_an_error_until_there_is_room(
         self, cluster: Any, kit: Any, monkeypatch: pytest.MonkeyPatch
     ) -> None:
@@ -221,6 +224,7 @@ class TestObjectWal:
         assert only(await producer.ask(kit.produce_request({0: kit.batch(b"after")}))).base_offset == len(values)
         assert await values_from_start(cluster, kit, looker) == [*values, b"after"]
 
+    @pytest.mark.long
     async def test_duplicates_and_errors_that_time_out_leave_nothing_behind(
         self, cluster: Any, kit: Any, limited: tuple[Any, Any, Any]
     ) -> None:

@@ -8,6 +8,8 @@ from kio.schema.errors import ErrorCode
 
 from tests.failing_store import TIMES, FailingStore, Fault
 
+pytestmark = pytest.mark.long
+
 
 def only(response: Any) -> Any:
     ((partition,),) = (topic.partition_responses for topic in response.responses)

@@ -112,6 +112,7 @@ async def step(log, rng):
         log.restart_replay()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seeds", [range(5), pytest.param(range(5, 30), marks=pytest.mark.long)], ids=str)
 async def test_a_paged_index_behaves_like_a_list(seeds):
     heights = set()

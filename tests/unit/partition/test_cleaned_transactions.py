@@ -186,6 +186,7 @@ def random_history(rng, *, producers, drops_markers, restarts=False):
 SEEDS = range(40)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("drops_markers", [False, True])
 def test_consumers_and_replicas_see_the_committed_values(drops_markers):
     for seed in SEEDS:
@@ -197,6 +198,7 @@ def test_consumers_and_replicas_see_the_committed_values(drops_markers):
         assert_shows_committed(replayed(source.batches), source)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("drops_markers", [False, True])
 @pytest.mark.parametrize("producers", [1, pytest.param(3, marks=pytest.mark.long)])
 def test_a_copy_sees_the_committed_values_or_reports_a_fault(producers, drops_markers):
@@ -263,6 +265,7 @@ def check_restarts(seed, count):
     return is_complete
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seeds", [range(12), pytest.param(range(12, 60), marks=pytest.mark.long)], ids=["few", "many"])
 @pytest.mark.parametrize("count", [1, 3, 100])
 def test_a_restart_after_any_batch_leaves_a_correct_copy_or_a_fault(count, seeds):

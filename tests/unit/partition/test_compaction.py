@@ -231,6 +231,7 @@ def test_long_runs_of_old_slots_are_not_looked_at_but_short_runs_are(monkeypatch
     assert min(slot for partition, slot in copied if partition == 0) == 9
 
 
+@pytest.mark.long
 def test_the_coordinators_logs_stay_in_few_objects():
     log, rng = CompactedLog(CompactionLimits()), Random(1)
     log.append(dict.fromkeys(range(6), 100))

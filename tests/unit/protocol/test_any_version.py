@@ -16,6 +16,8 @@ from raylog.protocol.wire import (
 )
 from tests.unit.protocol.test_wire import REQUESTS, RESPONSES, example, frame_of
 
+pytestmark = pytest.mark.long
+
 
 @pytest.mark.parametrize(("key", "version"), REQUESTS)
 def test_a_request_of_any_version_has_its_messages_class_and_is_written_as_it_came(key: int, version: int) -> None:

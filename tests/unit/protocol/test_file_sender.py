@@ -83,6 +83,7 @@ def test_parts_of_files_and_bytes_arrive_in_the_order_written(runner: Callable[.
     run(scenario, runner, tmp_path)
 
 
+@pytest.mark.long
 @runners
 def test_a_peer_that_takes_nothing_is_noticed_and_what_it_takes_then_is_whole(
     runner: Callable[..., None], tmp_path: Path
@@ -106,6 +107,7 @@ def test_a_peer_that_takes_nothing_is_noticed_and_what_it_takes_then_is_whole(
     run(scenario, runner, tmp_path)
 
 
+@pytest.mark.long
 @runners
 def test_bytes_that_the_transport_has_yet_to_send_come_first(runner: Callable[..., None], tmp_path: Path) -> None:
     async def scenario(sender: Sender, reader: asyncio.StreamReader, file: Path) -> None:

@@ -126,6 +126,7 @@ def test_a_leader_that_comes_late_reads_nothing(memory, ends):
     assert other == b"two request"
 
 
+@pytest.mark.long
 def test_nothing_is_left_of_a_gateway_that_was_killed(ends):
     with subprocess.Popen([sys.executable, "-c", _GATEWAY], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as gateway:
         assert gateway.stdout is not None

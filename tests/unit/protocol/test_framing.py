@@ -312,6 +312,7 @@ async def _echoed(path: Path, sizes: list[int]) -> None:
     server.close()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("runner", [asyncio.run, uvloop.run])
 def test_over_a_real_socket(runner: Callable[..., None], tmp_path: Path) -> None:
     sizes = [0, 1, 100, 5_000, RECEIVE_BYTES - 4, RECEIVE_BYTES, 1_000_000, 5_000_000, 3] * 5

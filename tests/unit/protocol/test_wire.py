@@ -114,6 +114,7 @@ def test_every_response_comes_back(key: int, version: int) -> None:
         assert decode_response(key, version, frame_of(encode_response(78, response))) == (78, response)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "schema",
     sorted(
@@ -212,6 +213,7 @@ def test_long_arrays_and_strings_come_back(version: int, count: int) -> None:
     assert decode_request(frame_of(encode_request(request, correlation_id=1)))[1] == request
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("key", "version"), REQUESTS)
 def test_every_truncated_request_is_invalid(key: int, version: int) -> None:
     frame = frame_of(encode_request(example(request_schema(key, version), 1), correlation_id=1, client_id="c"))
@@ -220,6 +222,7 @@ def test_every_truncated_request_is_invalid(key: int, version: int) -> None:
             decode_request(frame[:size])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("key", "version"), RESPONSES)
 def test_every_truncated_response_is_invalid(key: int, version: int) -> None:
     frame = frame_of(encode_response(1, example(response_schema(key, version), 1)))

@@ -44,6 +44,7 @@ def test_a_link_gets_no_other_secret_of_the_node(folder, monkeypatch):
             password(place)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("settings", "checks_certificate", "checks_host"),
     [

@@ -137,6 +137,7 @@ class Run:
         self._send(number)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("saved_s", [0.0, 3600.0])
 @pytest.mark.parametrize(
     ("producers", "faster"),
@@ -159,6 +160,7 @@ def test_who_can_send_no_more_does_not_wait_for_the_interval(
     assert outcome.bytes_of_slot > 0.8 * held.bytes_of_slot, "a GiB costs as many PUTs"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("saved_s", [0.0, 3600.0])
 @pytest.mark.parametrize("request_bytes", [1 * KIB, 20 * KIB, 100 * KIB])
 def test_a_load_that_waits_for_nothing_has_one_slot_in_each_interval_on_average(

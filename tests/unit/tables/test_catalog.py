@@ -15,6 +15,7 @@ from tests.harness.json_server import Answers, serving
 from tests.harness.tables import OWNER, records
 
 
+@pytest.mark.long
 def test_beside_a_folder_no_catalog_need_be_named(open_catalog, tmp_path: Path) -> None:
     folder = tmp_path / "my data"
     catalog, namespace = open_catalog(f"{folder.as_uri()}?direct=true", {})
@@ -78,6 +79,7 @@ def test_tables_on_azure_use_the_endpoint_of_the_store(
     assert files.service_client.url.startswith(endpoint)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("named", [{}, {"warehouse": "sales"}])
 def test_a_rest_catalog_is_only_asked_for_a_warehouse_that_has_a_name(
     open_catalog, tmp_path: Path, named: dict[str, str]

@@ -57,6 +57,7 @@ def write(catalog: Any, namespace: str) -> Namespace:
     return levels
 
 
+@pytest.mark.long
 def test_a_dot_is_between_two_levels(real: Any) -> None:
     assert write(CatalogWithLevels(real), "prod.events") == ("prod", "events")
     assert write(CatalogWithLevels(real), "prod") == ("prod",)
@@ -67,6 +68,7 @@ def test_a_namespace_that_is_called_so_keeps_its_meaning(real: Any) -> None:
     assert write(CatalogWithLevels(real), "prod.events") == ("prod.events",)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", ["events", "prod.events"])
 def test_who_may_create_no_namespace_needs_none(real: Any, name: str) -> None:
     catalog = CatalogWithLevels(real, may_create=False)

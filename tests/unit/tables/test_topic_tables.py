@@ -64,6 +64,7 @@ def value(rng: random.Random) -> object:
     return rng.choice([{"a": 1}, {"a": 1}, {"a": 2, "new": "x"}, {"a": "text"}, b"no JSON", None])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
 def test_each_record_is_there_once_whoever_dies_and_however_many_write(catalog: Any, seed: int) -> None:
     rng = random.Random(seed)

@@ -113,6 +113,7 @@ def test_rounds_keep_what_they_know_and_ask_again_for_what_was_missing(registry:
     assert registry.asked == ["/schemas/ids/1", "/schemas/ids/2", "/schemas/ids/2"]
 
 
+@pytest.mark.long
 def test_values_without_a_known_schema_do_not_fit(registry: Registry) -> None:
     registry.add(1, {}, schemaType="PROTOBUF")
     registry.add(2, record_type(a=["int", "string"]))

@@ -34,16 +34,19 @@ def doubling_json() -> dict[str, Any]:
     return {**types[f"T{DEPTH}"], "definitions": types}
 
 
+@pytest.mark.long
 def test_an_avro_schema_is_not_expanded_without_limit() -> None:
     with pytest.raises(InvalidError, match=TOO_MANY):
         AvroSchema(doubling_avro())
 
 
+@pytest.mark.long
 def test_a_json_schema_is_not_expanded_without_limit() -> None:
     with pytest.raises(InvalidError, match=TOO_MANY):
         JsonSchema(doubling_json())
 
 
+@pytest.mark.long
 def test_values_of_an_oversized_json_schema_are_shown_and_get_inferred_columns() -> None:
     value = b'\0\0\0\0\1{"id": 7}'
     with schema_registry() as server:

@@ -2,10 +2,13 @@
 
 import threading
 
+import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 
 from tests.harness.load import until
 from tests.wire.links.conftest import copied
+
+pytestmark = pytest.mark.long
 
 
 def produce(cluster, topic, values, **settings):

@@ -13,6 +13,8 @@ from confluent_kafka.admin import AdminClient, OffsetSpec
 
 from raylog.cli.main import run
 
+pytestmark = pytest.mark.long
+
 Cli = Callable[..., str]
 
 
@@ -78,7 +80,6 @@ def test_what_changes_in_the_source_comes_along(orders: str, cli: Cli) -> None:
     assert "already" in link["not_linked"]["orders-own"]
 
 
-@pytest.mark.long
 def test_a_topic_that_is_deleted_here_stays_deleted(orders: str, cli: Cli) -> None:
     cli("topics", "create", "orders-old", at_source=True)
     until(lambda: topics_of(cli), lambda topics: "orders-old" in topics)

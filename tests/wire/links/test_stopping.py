@@ -2,8 +2,12 @@
 
 import asyncio
 
+import pytest
+
 from raylog.model.errors import RetryError
 from raylog.source.cluster import SourceCluster
+
+pytestmark = pytest.mark.long
 
 LIST_GROUPS = 16
 

@@ -25,6 +25,8 @@ from grpc_tools import protoc
 from tests.harness.command import run_command
 from tests.harness.schema_registry import record_type
 
+pytestmark = pytest.mark.long
+
 ORDER = {"count": 3, "customer": {"name": "Zoë"}, "stock": {"nails": 5}}
 LOOK_UP = {"auto.register.schemas": False}
 LATEST = {**LOOK_UP, "use.latest.version": True}
@@ -189,7 +191,6 @@ def test_the_client_and_the_command_decode_records_with_references(version, prod
     assert printed[0]["value_schema_id"] == int.from_bytes(records[0].value()[1:5])
 
 
-@pytest.mark.long
 def test_a_schema_evolves_and_an_incompatible_one_is_refused(version, produce, consume, client, name):
     first, second, with_note = version(), version(has_note=True), {**ORDER, "note": "urgent"}
     produce(first, ORDER)

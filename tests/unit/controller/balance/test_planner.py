@@ -245,6 +245,7 @@ def test_there_is_no_explanation_of_what_is_not_there():
     assert explain(cluster, GOALS, plan(cluster, GOALS), PartitionName("t", 1)) is None
 
 
+@pytest.mark.long
 def test_every_partition_of_any_cluster_can_be_explained():
     rng = Random(5)
     for _ in range(200):

@@ -260,6 +260,7 @@ def test_a_load_that_swings_faster_than_the_windows_moves_nothing(low):
     assert len(world.serving()) == 4
 
 
+@pytest.mark.long
 def test_a_node_that_ray_keeps_serves_again_and_its_group_is_left_alone():
     """Ray takes no node of a group that is at its minimum, and nobody says what that is."""
     world = World(nodes=3)

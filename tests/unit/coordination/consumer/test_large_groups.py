@@ -2,6 +2,8 @@
 
 from typing import Any
 
+import pytest
+
 from raylog.coordination.consumer import participation
 from raylog.coordination.effects import Reply, SetTimer
 from tests.harness import coordinator_requests as requests
@@ -9,6 +11,7 @@ from tests.harness import coordinator_requests as requests
 MEMBERS = 500
 
 
+@pytest.mark.long
 def test_many_members_come_and_stay(driver: Any, monkeypatch: Any) -> None:
     assigned = []
     assign = participation.assign

@@ -85,6 +85,7 @@ def test_the_next_coordinator_knows_what_was_found(group: Any) -> None:
     assert group.log.end_offset == size
 
 
+@pytest.mark.long
 def test_patterns_that_nobody_uses_any_more_are_forgotten(group: Any) -> None:
     for number in range(1000):
         enter(group, regex=f"orders-{number}.*")

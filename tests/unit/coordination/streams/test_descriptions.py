@@ -35,6 +35,7 @@ def describe(driver: Any, member_id: str = "a", epoch: int = 0, content: Topolog
     return driver.call(ClientRequest(None, client(), "app", request))
 
 
+@pytest.mark.long
 def test_one_member_is_asked_until_there_is_a_description(driver: Any) -> None:
     assert not driver.start("old").topology_description_required, "its version does not know the question"
     first = driver.start("a", can_describe=True)

@@ -83,6 +83,7 @@ def switch_topics(world, topics):
     world.gateway._leaders.routes.offer(world.controller.table)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("key", GUARDED, ids=api_name)
 async def test_acls_apply_to_a_connection_that_was_open_before(world, key):
     client = await world.client()
@@ -98,6 +99,7 @@ async def test_acls_apply_to_a_connection_that_was_open_before(world, key):
     assert bool(world.leaders[1].requests) == (key in LISTS)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("key", "version"), [*versions([0]), *(each for each in versions([1]) if each[1] >= 13)])
 async def test_acls_apply_to_a_connection_on_the_fast_path(world, monkeypatch, key, version):
     seen = []
@@ -120,6 +122,7 @@ def by_id(key, version):
     return request_by_id(key, version, MINE, IDS[MINE])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("catches_up", [False, True])
 @pytest.mark.parametrize("key", sorted(set(GUARDED) - LISTS), ids=api_name)
 async def test_an_old_routing_table_gives_no_access_to_a_new_topic(world, monkeypatch, key, catches_up):

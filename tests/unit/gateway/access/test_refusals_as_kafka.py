@@ -23,6 +23,7 @@ ANSWERED = {(key, version): answer for (situation, key, version), answer in kept
 REFUSALS = {(key, version): answer for (key, version), answer in ANSWERED.items() if key in _RULES and key != METADATA}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("key", "version"), REFUSALS)
 def test_a_refusal_has_kafkas_values(key, version):
     request = request_for(key, version, MINE)

@@ -136,6 +136,7 @@ async def test_clients_go_on_while_a_leader_registers(ask_all):
     assert error_codes(answers[1, 18]) == error_codes(answers[61, 0]) == {E.not_leader_or_follower}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "outcome",
     [

@@ -95,6 +95,7 @@ async def read_to_end(connection: socket.socket) -> bytes:
     return data
 
 
+@pytest.mark.long
 def test_a_header_is_consumed_exactly_however_it_is_split(run):
     async def check() -> None:
         async with Port() as port:

@@ -57,6 +57,7 @@ def test_what_clients_produce_and_consume_is_counted_by_itself():
     assert quotas.charge(PRODUCE, "u", "b", 100) == 0
 
 
+@pytest.mark.long
 def test_clients_of_long_ago_are_forgotten():
     clock = ManualClock()
     quotas = book(clock, producer_byte_rate=1000.0)
@@ -81,6 +82,7 @@ def test_an_answer_to_fetch_has_no_more_than_the_client_gets_in_a_window():
     assert quotas.answer_bytes_max("u", "other", 10**6) == 10**6
 
 
+@pytest.mark.long
 async def test_what_was_had_from_another_gateway_of_the_broker_counts(tmp_path):
     clock = SystemClock()
     books = [book(clock, producer_byte_rate=1.0) for _ in range(3)]

@@ -117,6 +117,7 @@ async def test_who_takes_no_answers_is_closed_when_the_memory_for_them_is_used_u
     assert server.services.fetches.response_budget.taken_bytes == 0
 
 
+@pytest.mark.long
 async def test_who_takes_its_answers_goes_on_in_small_bites_while_others_use_the_memory_up(make_world):
     world = await make_world(fetch_total_bytes_max=1 << 20, answer_bytes_max=100_000)
     leader = await world.leader(1, lambda head, request: fetched(min(20 << 20, request.max_bytes)))

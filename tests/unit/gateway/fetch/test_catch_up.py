@@ -16,6 +16,7 @@ from tests.unit.gateway.fetch.old_log import BATCH_VALUE_BYTES, BLOCK, HEAD, rea
 from tests.unit.gateway.fetch.test_fetch import errors_of, fetch, records_of
 
 
+@pytest.mark.long
 async def test_many_consumers_of_a_range_cost_one_get_of_each_block(old):
     world, store, log = await old(20)
     clients = [await world.client() for _ in range(12)]
@@ -53,6 +54,7 @@ async def test_a_consumer_that_reads_on_finds_its_next_blocks_read_ahead(old):
     assert records_of(answer)["t", 0] == b"".join(log.contents[0][offset : offset + 3])
 
 
+@pytest.mark.long
 async def test_the_cache_never_holds_more_than_its_budget(old):
     blocks = 4
     world, store, log = await old(*[14] * 6, block_cache_bytes=blocks * BLOCK)
@@ -226,6 +228,7 @@ async def test_only_what_has_no_plan_is_asked_for_and_nobody_waits_for_it(old):
     assert await ask(p0=5 * PER_FETCH, p1=PER_FETCH) == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("isolation", [0, 1])
 @pytest.mark.parametrize("has_files", [False, True])
 async def test_what_is_at_its_end_is_not_asked_for_at_once_again_while_others_have_records(

@@ -96,6 +96,7 @@ async def test_a_partition_at_its_end_does_not_keep_the_others_from_being_ready(
     assert log.asked > asked, "where all are at their end a leader knows first of more"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("sizes", "each"),
     [
@@ -128,6 +129,7 @@ async def test_what_had_no_room_in_an_answer_stays_ready_for_the_next(old, store
     assert log.asked == 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("offsets", "options", "expected", "asked"),
     [
@@ -149,6 +151,7 @@ async def test_a_fetch_that_is_not_the_expected_one_gets_what_it_asks_for(readin
     assert log.asked == asked
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(4))
 async def test_whatever_a_consumer_asks_next_it_gets_that(old, store, looked_up, seed):
     world, _, log = await old(30, 20, 10, store=store)

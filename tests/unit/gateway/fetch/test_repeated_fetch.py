@@ -43,6 +43,7 @@ def is_like(last, following, *, client_ids=("c", "c"), routes=ROUTES):
     return found is not None
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("version", range(4, 19))
 async def test_fetches_by_topic_id_are_recognised_and_others_answered_as_well(world, recognised, version):
     log = Log()

@@ -370,6 +370,7 @@ async def test_a_request_past_its_time_is_given_up_and_its_late_answer_dropped(w
     assert router.budget(LeaderId(1)).taken_bytes == 0
 
 
+@pytest.mark.long
 async def test_a_leader_that_takes_nothing_is_not_sent_more_than_its_limit_however_often_clients_give_up(world, router):
     """Each client that gives up and comes again would add its bytes to those that wait in the leader's socket."""
     leader = await world.leader(1, lambda head, request: None)

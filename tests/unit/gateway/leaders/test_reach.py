@@ -143,6 +143,7 @@ async def test_coordinators_out_of_reach_are_looked_for_elsewhere(world, network
     assert elsewhere.node_id in (2, 3)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_controller_away", [True, False])
 async def test_a_leader_that_may_have_gone_elsewhere_unheard_is_looked_for_there(world, network, is_controller_away):
     """Its successor may be on another node, and only the controller could say so. When it is back, all is as before."""

@@ -82,6 +82,7 @@ async def test_a_hung_leader_does_not_block_an_idempotent_producers_other_partit
     assert codes(await client.ask(produce({("t", 0): IDEMPOTENT}))) == {0: ErrorCode.none}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("records", "hangs", "requests"),
     [

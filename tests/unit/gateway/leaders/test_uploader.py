@@ -381,6 +381,7 @@ async def test_an_uploads_number_has_the_stores_time(far, store, store_ahead_s):
     assert uploaded_at_ms(reference.upload) == pytest.approx(clock.wall_ms(), abs=3_600_000)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("limits", [{"total_bytes_max": len(LARGE)}])
 async def test_requests_that_time_out_behind_a_stalled_upload_are_neither_kept_nor_written(far, store):
     leader = await far.leader(1, log())

@@ -32,12 +32,14 @@ _NOT_SLOWED = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
 @pytest.mark.parametrize("kind", _SLOWED)
 def test_a_client_that_always_waits_with_full_batches_is_slowed_by_its_settings(kind: str, seed: int) -> None:
     assert is_limited_by_settings(_SLOWED[kind].window(seed))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
 @pytest.mark.parametrize("kind", _NOT_SLOWED)
 def test_a_client_with_little_to_send_is_not(kind: str, seed: int) -> None:

@@ -4,6 +4,7 @@ import asyncio
 from random import Random
 from unittest.mock import Mock
 
+import pytest
 from prometheus_client import CollectorRegistry
 
 from raylog.gateway.zone_cache.bucket_reader import BLOCK_BYTES, BucketReader
@@ -14,6 +15,8 @@ from raylog.storage.stores.latency_model import S3_STANDARD
 from raylog.storage.stores.memory_store import MemoryStore
 from tests.harness.clocks import LoopClock, in_virtual_time
 from tests.harness.faulty_store import FaultyStore
+
+pytestmark = pytest.mark.long
 
 
 @in_virtual_time

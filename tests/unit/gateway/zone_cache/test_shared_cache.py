@@ -49,6 +49,7 @@ async def catch_up(member, key, size_bytes):
         member.prefetch(runs[number + 1 :], reader=key)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("groups", [1, 4])
 @pytest.mark.parametrize("gateways", [1, 2, 4])
 @in_a_zone
@@ -102,6 +103,7 @@ async def test_an_upload_that_its_owner_has_kept_takes_no_get(zone):
     assert not zone.bucket.gets
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("gateways", [1, 3])
 @in_a_zone
 async def test_a_segment_is_read_once_in_large_ranges(zone, gateways):
@@ -134,6 +136,7 @@ async def test_a_lone_reader_of_old_records_gets_one_block(zone):
     assert [key for key, _, length in zone.bucket.gets if length > MIB] == [slot(1000)]
 
 
+@pytest.mark.long
 @in_a_zone
 async def test_fresh_objects_outlive_a_catch_up_but_not_their_protection(zone):
     zone.limits = replace(zone.limits, block_cache_bytes=64 * MIB)
@@ -153,6 +156,7 @@ async def test_fresh_objects_outlive_a_catch_up_but_not_their_protection(zone):
     assert zone.bucket.gets == [(fresh[0], 0, MIB)], "an evicted object is not read whole again"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("cache_mib", [1, 8, 64])
 @in_a_zone
 async def test_random_ranges_are_right_and_stay_within_the_budget(zone, cache_mib):

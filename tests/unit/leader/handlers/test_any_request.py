@@ -13,6 +13,7 @@ from raylog.protocol.wire import encode_request
 from .any_request import AnyRequests
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
 async def test_no_request_ends_the_leader_nor_its_successor(cluster: Any, kit: Any, seed: int) -> None:
     good = await cluster.lead(

@@ -11,6 +11,7 @@ from raylog.model.errors import FencedError, RefusedError
 from tests.harness.clocks import LoopClock, in_virtual_time
 
 
+@pytest.mark.long
 async def test_an_idle_leader_exits_once_it_has_been_replaced(cluster, kit):
     cluster.limits = replace(cluster.limits, controller=replace(cluster.limits.controller, leader_poll_s_max=0.1))
     await cluster.lead(kit.assignment())

@@ -12,6 +12,8 @@ from raylog.protocol.batch import read_header
 from tests.unit.leader.kit import TOPIC_ID
 from tests.unit.leader.links.reading import batches_of, but_epochs
 
+pytestmark = pytest.mark.long
+
 BATCHES = 25
 TRY_AGAIN = {ErrorCode.not_leader_or_follower, ErrorCode.request_timed_out}
 

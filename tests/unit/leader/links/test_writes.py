@@ -114,6 +114,7 @@ async def test_a_producer_is_told_to_send_again_only_what_the_source_recognises(
     assert linked.logs[0].end_offset == 2
 
 
+@pytest.mark.long
 async def test_a_source_that_is_away_costs_only_producers_of_its_topics(linked, kit, caplog):
     client = await linked.begin()
     own = assignment(topic="own", topic_id=TopicId(UUID(int=7)))
@@ -143,6 +144,7 @@ async def test_a_producer_that_wants_no_answer(linked, kit):
     assert outcome(await client.ask(kit.produce_request({0: kit.batch(b"b")}))) == (ErrorCode.none, 1)
 
 
+@pytest.mark.long
 async def test_nothing_is_written_while_the_link_is_not_known(linked, kit):
     client = await linked.begin()
     await linked.cluster.controller.assign(assignment(**{LINK: linked.link.name}))
@@ -152,6 +154,7 @@ async def test_nothing_is_written_while_the_link_is_not_known(linked, kit):
     assert outcome(answer) == (NOT_LEADER, -1)
 
 
+@pytest.mark.long
 async def test_nothing_is_passed_on_before_the_copy_has_caught_up(linked, kit):
     client = await linked.begin()
     await linked.until_copied()
@@ -268,6 +271,7 @@ async def test_what_a_source_writes_over_copied_records_is_not_acknowledged(link
     assert outcome(answer) == (ErrorCode.request_timed_out, -1)
 
 
+@pytest.mark.long
 async def test_batches_whose_copies_never_come_take_no_room_for_ever(linked, kit):
     linked.limits = replace(linked.limits, write_bytes_max=1000)
     client = await linked.begin()

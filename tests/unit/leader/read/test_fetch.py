@@ -22,6 +22,7 @@ async def fill(client: Any, kit: Any, *values: bytes, number: int = 0) -> None:
         await client.ask(kit.produce_request({number: kit.batch(value)}))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("version", [4, 5, 7, 10, 11, 12, 13, 15, 17, 18])
 async def test_every_version_gets_the_records(cluster: Any, kit: Any, version: int) -> None:
     client = await cluster.lead(kit.assignment())
@@ -246,6 +247,7 @@ class TestReadPlans:
         assert await log.read_internal(partition, end, 1500) == b""
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("version", [1, 2, 5, 7, 10, 11])
 async def test_list_offsets_in_every_version(cluster: Any, kit: Any, version: int) -> None:
     client = await cluster.lead(kit.assignment())

@@ -118,6 +118,7 @@ async def test_the_socket_files_of_earlier_opens_are_removed(cluster: Any, kit: 
     await listener.close()
 
 
+@pytest.mark.long
 async def test_close_does_not_wait_for_a_peer_that_takes_no_answers(cluster: Any, kit: Any) -> None:
     await cluster.controller.assign(kit.assignment(**{"max.message.bytes": "20000000"}))
     leader = await cluster.start()

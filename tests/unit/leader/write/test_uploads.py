@@ -314,6 +314,7 @@ async def test_a_garbled_reference_is_refused(cluster: Any, kit: Any) -> None:
     assert (await send(client, kit, reference[:-1]))[0] is ErrorCode.corrupt_message
 
 
+@pytest.mark.long
 async def test_a_leader_whose_slot_is_late_gives_its_log_up(cluster: Any, kit: Any) -> None:
     """What the slot names might be gone by the time it is there: it must not come to be any more."""
     log = replace(cluster.limits.log, trim_grace_s=4.0)

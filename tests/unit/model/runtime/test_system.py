@@ -238,6 +238,7 @@ def test_a_platform_specific_call_is_found(source):
     assert len(platform_specific_names(source)) == 1
 
 
+@pytest.mark.long
 def test_only_the_system_module_makes_platform_specific_calls():
     package = Path(raylog.__file__).parent
     sources = [path for folder in package.iterdir() for path in folder.rglob("*.py")]

@@ -83,6 +83,7 @@ asyncio.run(LoopThread("role").call(fail_later("ActorCall")))
 """
 
 
+@pytest.mark.long
 def test_every_kind_of_exception_is_logged_and_counted_once(tmp_path: Path) -> None:
     ended = subprocess.run([sys.executable, "-c", _ROLE, tmp_path], capture_output=True, text=True, check=False)
     assert ended.stderr == ""

@@ -16,6 +16,7 @@ from raylog.model.settings.config_key import ConfigSource
 from raylog.model.settings.topic_config import TOPIC_CONFIGS
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", [name for name, key in BROKER_CONFIGS.items() if key.default is not None])
 def test_every_default_is_a_value_of_its_setting(name: str) -> None:
     key = BROKER_CONFIGS[name]

@@ -311,6 +311,7 @@ def _number(text: str, default: float) -> float:
     return int(text) if text else default
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("table", "name", "kind", "values"),
     [

@@ -46,6 +46,7 @@ def random_key(rng: Random) -> str:
     return "/".join(rng.choices(["a", "a-", "a.b", "a0", "-", "~"], k=rng.randint(1, 5)))
 
 
+@pytest.mark.long
 @BOTH_NAMESPACES
 @pytest.mark.parametrize("seed", range(3))
 async def test_a_listing_is_the_sorted_keys_that_match(is_hierarchical: bool, seed: int) -> None:

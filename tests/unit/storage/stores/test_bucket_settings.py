@@ -98,6 +98,7 @@ async def test_google_is_asked_for_the_buckets_settings() -> None:
     assert await bucket_settings(url) == BucketSettings(keeps_uploads=False)
 
 
+@pytest.mark.long
 async def test_what_s3_does_not_tell_is_not_known(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("AWS_ACCESS_KEY_ID", "test")
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "test")

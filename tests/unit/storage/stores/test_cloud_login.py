@@ -141,6 +141,7 @@ def no_backoff_at_google(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("google.auth._exponential_backoff.time", SimpleNamespace(sleep=lambda _: None))
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("no_backoff_at_google")
 @pytest.mark.parametrize("status", [429, 502, 503])
 async def test_an_outage_of_googles_token_service_is_retried(

@@ -26,6 +26,7 @@ def retrying(store: ObjectStore) -> RetryingStore:
     return RetryingStore(store, clock=SystemClock(), rng=Random(1), limits=limits)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("kind", "status", "code", "error", "sentence"),
     [

@@ -18,6 +18,7 @@ def asks_for_a_session(request: web.Request) -> bool:
     return "session" in request.query
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("bucket", BUCKETS)
 async def test_a_session_that_was_not_given_is_asked_for_again_and_one_that_was_is_kept(bucket: str) -> None:
     refusals = [answer(503, "SlowDown"), answer(403, "AccessDenied")]

@@ -142,6 +142,7 @@ def test_a_large_file_gets_its_blocks_first_unless_two_others_are_written(
     assert sizes == [5 << 20, 5 << 20, 0, 0]
 
 
+@pytest.mark.long
 def test_files_of_any_size_from_several_threads(tmp_path: Path) -> None:
     writer = DurableWriter()
 

@@ -23,6 +23,7 @@ from tests.harness.faulty_store import FaultModel, FaultyStore
 RunVirtual = Callable[[Coroutine[Any, Any, Any]], Any]
 
 
+@pytest.mark.long
 def test_drawn_latencies_have_the_percentiles_that_the_model_names() -> None:
     rng = Random(5)
     for model in LATENCY_MODELS.values():

@@ -332,6 +332,7 @@ def test_a_put_that_says_who_leads_is_sent_several_times_at_once_unless_it_is_la
     run_virtual(main())
 
 
+@pytest.mark.long
 def test_hedging_shortens_the_tail_under_the_s3_model_for_few_more_requests(
     run_virtual: RunVirtual, loop_clock: Clock
 ) -> None:

@@ -11,6 +11,8 @@ from raylog.model.runtime.clock import SystemClock
 from raylog.storage.stores.retrying_store import RetryingStore
 from tests.harness.stub_s3 import SESSION, answer, stub_s3
 
+pytestmark = pytest.mark.long
+
 
 def write_keys(path: Path, key: str) -> None:
     path.write_text(f"[default]\naws_access_key_id = {key}\naws_secret_access_key = s\naws_session_token = t\n")

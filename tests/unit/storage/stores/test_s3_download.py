@@ -29,6 +29,7 @@ async def _check(store: S3Store, start: int, length: int) -> None:
     assert await store.get("k", start=start, length=length) == CONTENT[start : start + length]
 
 
+@pytest.mark.long
 def test_bodies_of_all_sizes_come_whole_and_keep_their_connection(run: Run) -> None:
     peers = set()
 
@@ -48,6 +49,7 @@ def test_bodies_of_all_sizes_come_whole_and_keep_their_connection(run: Run) -> N
     run(read())
 
 
+@pytest.mark.long
 def test_a_connection_that_ends_within_a_body_is_an_error_to_try_again(run: Run) -> None:
     class Cut(web.Response):
         async def prepare(self, request: web.BaseRequest) -> None:
@@ -65,6 +67,7 @@ def test_a_connection_that_ends_within_a_body_is_an_error_to_try_again(run: Run)
     run(read())
 
 
+@pytest.mark.long
 def test_a_reader_that_gives_up_leaves_nothing_to_the_next(run: Run) -> None:
     async def read() -> None:
         async with stub_s3(lambda request: web.Response(status=206, body=CONTENT[request.http_range])) as (store, _):

@@ -38,6 +38,7 @@ async def create_templates(store: S3Store) -> None:
     await store.get("first key")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("token", ["token", ""])
 @pytest.mark.parametrize("location", [{}, {"sign_bodies": False, "prefix": "p q"}, {"bucket": DIRECTORY_BUCKET}])
 async def test_requests_and_their_signatures_equal_the_pipelines(
@@ -60,6 +61,7 @@ async def test_requests_and_their_signatures_equal_the_pipelines(
             assert await sent(seen[-2]) == await sent(seen[-1])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("call", CALLS[:2], ids=["put", "get"])
 async def test_errors_equal_the_pipelines_and_are_not_retried(call: Call) -> None:
     failures: list[web.Response] = []
@@ -117,6 +119,7 @@ async def test_any_failure_of_the_http_client_is_an_error_to_retry() -> None:
                 await call(store)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("status", "code"), [(301, "PermanentRedirect"), (400, "AuthorizationHeaderMalformed")])
 async def test_requests_follow_a_bucket_to_its_region(status: int, code: str) -> None:
     def handle(request: web.Request) -> web.Response:
@@ -172,6 +175,7 @@ async def test_a_proxy_receives_requests_for_a_virtual_host(monkeypatch: pytest.
         assert (str(seen[-1].url), used_pipeline(seen[-1])) == ("http://bucket.s3.localhost/k", False)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("case", ["rate limiter", "header", "body"])
 async def test_unusual_configurations_keep_using_the_pipeline(case: str, monkeypatch: pytest.MonkeyPatch) -> None:
     if case == "rate limiter":

@@ -28,6 +28,7 @@ def accept(request: web.Request) -> web.Response:
     return web.Response(text=body, headers={"Last-Modified": "Thu, 01 Jan 2026 00:00:00 GMT"})
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("operation", "has_template"), [*((name, False) for name in OPERATIONS), ("put", True), ("get", True)]
 )
@@ -51,6 +52,7 @@ async def test_a_redirected_request_is_signed_for_the_buckets_region(operation: 
         assert await seen[-1].read() == bytes(MIB)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("operation", OPERATIONS)
 async def test_a_redirect_without_a_region_is_an_error_to_retry(operation: str) -> None:
     async with stub_s3(lambda _: answer(307, "TemporaryRedirect", Location="/elsewhere")) as (store, seen):

@@ -23,6 +23,7 @@ from raylog.storage.stores.s3.s3_store import S3Store
 from tests.harness.stub_s3 import answer, stub_s3
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("status", "code", "error"),
     [
@@ -60,6 +61,7 @@ async def test_an_answer_becomes_the_error_that_says_what_to_do(
     assert "bucket" in sentence or "object" in sentence
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("aws_keys")
 @pytest.mark.parametrize("last", [b"345", bytes(MIB)])
 async def test_a_conditional_put_says_so_and_a_plain_one_does_not(last: bytes) -> None:
@@ -117,6 +119,7 @@ async def test_an_endpoint_that_is_no_url_is_refused(endpoint: str) -> None:
         await S3Store.open(S3Location(bucket="bucket", endpoint=endpoint), StoreLimits())
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("variables", "location", "url"),
     [
@@ -160,6 +163,7 @@ async def sent_request(location: S3Location) -> AWSPreparedRequest:
     return request
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("profile", "url"),
     [
@@ -207,6 +211,7 @@ async def test_an_upload_whose_part_fails_is_aborted() -> None:
         assert not [request for request in seen if request.method == "POST" and "uploadId" in request.query]
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("aws_keys")
 async def test_an_upload_that_is_cancelled_is_aborted() -> None:
     started = asyncio.Event()

@@ -78,6 +78,7 @@ def key_of(request: web.Request) -> str:
     return request.headers["Authorization"].partition("Credential=")[2].partition("/")[0]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("status", "code", "message", "error"),
     [
@@ -114,6 +115,7 @@ async def test_a_session_token_that_sts_quotes_is_not_repeated(
     assert "hush" not in f"{raised.value}{raised.value.__cause__}{caplog.text}"
 
 
+@pytest.mark.long
 async def test_valid_credentials_outlast_an_outage_of_sts(sts: TokenService, clock: ManualClock) -> None:
     async with stub_s3(lambda request: answer(403, "AccessDenied") if "denied" in request.path else web.Response()) as (
         store,
@@ -139,6 +141,7 @@ async def test_valid_credentials_outlast_an_outage_of_sts(sts: TokenService, clo
         assert key_of(seen[-1]) == "key-2"
 
 
+@pytest.mark.long
 async def test_a_container_endpoint_that_is_down_does_not_prevent_opening_the_store(
     sts: TokenService, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -26,6 +26,7 @@ async def test_an_object_is_what_was_put(store: ObjectStore) -> None:
     assert await store.get("a/b") == b"other"
 
 
+@pytest.mark.long
 async def test_a_body_of_many_kinds_of_buffers_is_their_concatenation(store: ObjectStore) -> None:
     body = [b"one", bytearray(b"two"), memoryview(b"-three-")[1:-1], b"", memoryview(bytes(8)).cast("q")]
     await store.put("k", body)
@@ -38,6 +39,7 @@ async def test_a_body_of_more_buffers_than_one_system_call_takes(store: ObjectSt
     assert await store.get("many", start=64) == b"".join(parts)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("body", [[], [b""]])
 async def test_an_empty_object(store: ObjectStore, body: Sequence[bytes]) -> None:
     await store.put("empty", body)
@@ -46,6 +48,7 @@ async def test_an_empty_object(store: ObjectStore, body: Sequence[bytes]) -> Non
     assert (await store.head("empty")).size == 0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("start", "length", "expected"),
     [
@@ -86,6 +89,7 @@ async def test_put_if_absent_never_overwrites(store: ObjectStore) -> None:
     assert await store.get("slot/1") == named("first")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("round_number", range(5))
 async def test_of_racing_writers_one_wins(store: ObjectStore, round_number: int) -> None:
     async def race(number: int) -> bytes | None:
@@ -100,6 +104,7 @@ async def test_of_racing_writers_one_wins(store: ObjectStore, round_number: int)
     assert winners == [await store.get("slot/2")]
 
 
+@pytest.mark.long
 async def test_a_large_body_appears_whole_and_is_not_overwritten(store: ObjectStore) -> None:
     piece = bytes(range(256)) * 4096
     body = [named("large"), *([piece] * 12), b"end"]
@@ -130,6 +135,7 @@ async def test_head_and_listing_say_the_same(store: ObjectStore) -> None:
     assert listed[0].modified_ms > 1_600_000_000_000
 
 
+@pytest.mark.long
 async def test_listing_is_in_byte_order_across_folders(store: ObjectStore) -> None:
     keys = ["a-b", "a.b", "a/b", "a/b-c", "a/c/d", "a0", "b", "ä/x", "z", "a/c-", "a/c0", "日本/1", "\U0001f600"]
     for key in keys:
@@ -166,6 +172,7 @@ async def test_more_keys_are_deleted_than_a_request_names(store: ObjectStore) ->
     assert await keys_of(store) == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("prefix", ["/", "//x", "../", "a/../b", "a//b"])
 async def test_a_prefix_that_no_key_can_have_lists_nothing(store: ObjectStore, prefix: str) -> None:
     await store.put("a/b", [b"x"])
@@ -183,6 +190,7 @@ async def test_deleting_is_repeatable_and_frees_the_key(store: ObjectStore) -> N
     assert await store.get("d/1") == named("again")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("key", ["", "/a", "a/", "a//b", "a/../b", ".", "a\0b", "a\nb", "x" * 1025, "a/" + "y" * 256])
 async def test_keys_that_some_backend_could_not_keep_are_refused_by_all(store: ObjectStore, key: str) -> None:
     with pytest.raises(InvalidError):
@@ -195,6 +203,7 @@ async def test_keys_that_some_backend_could_not_keep_are_refused_by_all(store: O
         await store.delete([key])
 
 
+@pytest.mark.long
 async def test_a_reader_sees_one_whole_object_or_the_other(store: ObjectStore) -> None:
     one, other = b"1" * 200_000, b"2" * 300_000
     await store.put("k", [one])

@@ -17,6 +17,7 @@ from raylog.storage.stores.store_selftest import self_test
 CLOCK = SystemClock()
 
 
+@pytest.mark.long
 async def test_every_backend_passes_and_nothing_is_left_behind(store: ObjectStore) -> None:
     await self_test(store, rng=Random(1))
     await self_test(RetryingStore(store, clock=CLOCK, rng=Random(2)), rng=Random(2))

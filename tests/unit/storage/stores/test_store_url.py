@@ -47,6 +47,7 @@ async def test_memory() -> None:
     assert local_folder("memory://") is None
 
 
+@pytest.mark.long
 async def test_s3_with_a_prefix(s3_endpoint: str, s3_bucket: str) -> None:
     registry = CollectorRegistry()
     options = f"endpoint={s3_endpoint}&region=eu-west-1&sign_bodies=false"

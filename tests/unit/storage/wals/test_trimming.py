@@ -28,6 +28,7 @@ async def test_trimmed_segments_are_used_again_and_their_old_content_never_comes
     await successor.wal.close()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("entries", "body_bytes"), [(65, 10), (2, 600_000)])
 async def test_a_restart_does_not_read_again_what_the_bucket_has(
     disk: PosixDisk, entries: int, body_bytes: int

@@ -106,6 +106,7 @@ async def test_a_copy_by_another_tool_is_refused_unless_the_wal_was_copied_too(s
     assert await site.run("prod") == RECORD
 
 
+@pytest.mark.long
 async def test_a_bucket_that_is_moved_or_spelled_differently_keeps_its_wal(site):
     await site.run("prod", writes=True)
     (site.folder / "link").symlink_to("prod")
@@ -140,6 +141,7 @@ async def test_two_leaders_of_one_cluster_agree_on_the_owner(site):
     assert all(outcome == [] or isinstance(outcome, FencedError) for outcome in outcomes)
 
 
+@pytest.mark.long
 async def test_a_wal_without_a_record_is_claimed_by_its_cluster_and_survives_a_rollback(site):
     await site.run("prod", writes=True, checks=False)
     before = site.files()
