@@ -226,8 +226,8 @@ class Run:
                 asked += 1
                 await client.rest(0.5)
             self.world.parts.append(Part(name, 0))
-            # One that was asked for more than once could come again after its deletion: a request that was given up may
-            # linger.
+            # A topic whose creation was retried could reappear after its deletion, because an abandoned request may
+            # still be in flight.
             if asked == 1 and self.rng.random() < 0.6:
                 await client.rest(self.trouble_s / 2)
                 await self._delete_topic(client, Part(name, 0))

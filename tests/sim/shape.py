@@ -33,7 +33,7 @@ PRODUCE_PATHS = ("bucket", "auto", "leader")
 EAGER_BALANCE = BalanceLimits(
     report_s=0.9, half_life_s=1.0, move_bytes_min=2_000, move_partitions_min=1, moves_max=2, rest_s=2.0, move_s_max=3.0
 )
-"""The load of a client that writes ten times a second is worth a move, and so is an idle partition."""
+"""Limits at which the balancer moves a partition that is written ten times a second, or even an idle one."""
 EAGER_BALANCE_CONFIGS = {"leader.imbalance.check.interval.seconds": "1", "leader.imbalance.per.broker.percentage": "5"}
 _DELAYS_S_MAX = (0.3, 0.3, 1.5, 1.5, 1.5, 4.0, 4.0, 8.0, 8.0, 14.0, 14.0, 42.0)
 """Each exceeds one more group of timeouts. The longest is rare, because a run's cost grows with its virtual time."""
@@ -157,7 +157,7 @@ class Shape:
     request_fault_interval_s: float = math.inf
     """The mean time between faults of single requests, in addition to those among the other faults."""
     move_interval_s: float = math.inf
-    """The same for partition moves."""
+    """The mean time between partition moves, in addition to those among the other faults."""
     operations: tuple[Operation, ...] = ()
     broker_configs: dict[str, str] = field(
         default_factory=lambda: {

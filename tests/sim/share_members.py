@@ -1,7 +1,7 @@
-"""Members of a share group (KIP-932), and what must hold of them: nobody else has a record while a member has it, each
-record is accepted once or is in the dead-letter queue, and none is stuck.
+"""Members of a share group (KIP-932), and their invariants: only one member holds a record at a time, each record is
+either accepted once or in the dead-letter queue, and no record is stuck.
 
-They take records, acknowledge, release or reject them, keep some for a while, leave, and die without a word.
+The members acquire records, accept, release or reject them, hold some for a while, leave the group, and crash.
 """
 
 from collections import defaultdict
@@ -39,7 +39,7 @@ _STUCK_S: Final = 45.0
 _ALTER_CONFIGS, _HEARTBEAT, _FETCH, _ACKNOWLEDGE, _OFFSETS = Api(44, 1), Api(76, 1), Api(78, 2), Api(79, 2), Api(90, 1)
 _ACCEPT, _RELEASE, _REJECT = 1, 2, 3
 _REFUSALS = {ErrorCode.invalid_config, ErrorCode.invalid_request, ErrorCode.policy_violation}
-"""Of settings. Asking again does not help."""
+"""The errors for invalid settings, which are not retriable."""
 Place = tuple[UUID, int]
 """A topic's id and a partition's number."""
 _SESSION_LOST = {ErrorCode.share_session_not_found, ErrorCode.invalid_share_session_epoch}
@@ -47,7 +47,7 @@ _SESSION_LOST = {ErrorCode.share_session_not_found, ErrorCode.invalid_share_sess
 
 @dataclass(slots=True, eq=False)
 class Grant:
-    """A record that a member has got."""
+    """A record that a member has acquired."""
 
     member: str
     place: Place
@@ -55,13 +55,13 @@ class Grant:
     offset: int
     value: str
     asked_s: float
-    """When its request left. The lock has begun later."""
+    """When the fetch request was sent. The record's lock started later."""
     got_s: float
     held_s: float
-    """Until then it surely had the record: a request that left then was answered in the same session."""
+    """The member held the record at least until this time: a request sent then got a response in the same session."""
     verdict: int = 0
     is_done: bool | None = False
-    """Whether the verdict counts. None: nobody knows."""
+    """Whether the acknowledgement took effect, or None if its outcome is unknown."""
     done_s: float = 0.0
 
     @property
@@ -70,22 +70,22 @@ class Grant:
 
     @property
     def is_surely(self) -> int:
-        """The verdict, if it came in time and was taken."""
+        """The acknowledgement type if it succeeded before the lock could expire, and otherwise 0."""
         return self.verdict if self.is_done and self.done_s < self.asked_s + LOCK_S else 0
 
 
 class Ledger:
-    """Everything that members were told."""
+    """Tracks every record that the members acquired, and the outcome of its acknowledgement."""
 
     def __init__(self, world: World, parts: Sequence[Part]) -> None:
         self.world = world
         self.parts = tuple(parts)
         self.names: dict[UUID, str] = {}
-        """Of the topics, by their ids."""
+        """The topic names by topic id."""
         self.grants: list[Grant] = []
 
     async def prepare(self, client: Client, wal: str) -> None:
-        """``wal``: the class for the dead-letter queue."""
+        """Create the dead-letter queue with the WAL class ``wal``, and configure the group."""
         configs = {"raylog.wal": wal, "errors.deadletterqueue.group.enable": "true"}
         changes = tuple(
             part_of(_ALTER_CONFIGS, "AlterableConfig", name=name, config_operation=0, value=value)
@@ -109,10 +109,10 @@ class Ledger:
                 if altered.error_code is ErrorCode.none and len(self.names) == len({part.topic for part in self.parts}):
                     break
             await client.rest(0.5)
-        await client.rest(1.0)  # until all gateways have heard of it
+        await client.rest(1.0)  # let the change reach all gateways
 
     async def judge(self, client: Client) -> None:
-        """Accept what is left, and say what is wrong."""
+        """Accept the remaining records, and report the anomalies."""
         await self._finish(client)
         dead = await self._dead(client)
         by_record: defaultdict[tuple[Part, int], list[Grant]] = defaultdict(list)
@@ -121,7 +121,7 @@ class Ledger:
         history = self.world.history
         for part in self.parts:
             if part.topic in history.compacted:
-                continue  # what was last in the log may have been cleaned since
+                continue  # log compaction may have removed records since the log was last read
             start = await self._start(client, part)
             for found in history.logs[part]:
                 if found.offset < start:
@@ -171,7 +171,7 @@ class Ledger:
         return [part.lag for topic in answer.groups[0].topics for part in topic.partitions]
 
     async def _dead(self, client: Client) -> set[str]:
-        """The values in the dead-letter queue."""
+        """Return the values in the dead-letter queue."""
         queue, position, values = Part(QUEUE, 0), 0, set[str]()
         while True:
             try:
@@ -187,7 +187,7 @@ class Ledger:
 
 
 def _complaints(grants: list[Grant], dead: set[str]) -> Iterator[str]:
-    """What is wrong with a record that these members had."""
+    """Yield the anomalies among the deliveries of one record."""
     grants.sort(key=lambda grant: grant.got_s)
     for number, grant in enumerate(grants):
         finished = grant.is_surely in (_ACCEPT, _REJECT)
@@ -223,11 +223,12 @@ class Member:
             await self._client.rest(0.3)
 
     def lose(self) -> None:
-        """The session is over, and others may have what the member had."""
+        """Drop the share session. Other members may now acquire the records that this member held."""
         self._session, self._held = 0, []
 
     async def live(self, *, is_patient: bool = False) -> None:
-        """Beat, fetch, and say what has become of the records that it has. ``is_patient``: accept all, and stay."""
+        """Send a heartbeat, acknowledge held records and fetch more. With ``is_patient``, accept every record, and
+        neither leave nor crash."""
         chance = 1.0 if is_patient else self._client.rng.random()
         connection = await self._client.connection()
         if connection is not self._connection:
@@ -239,7 +240,7 @@ class Member:
             self.lose()
             return
         if chance < 0.06:
-            raise Gone  # it dies without a word, and comes back
+            raise Gone  # the member crashes and then reconnects
         await self._beat(self._epoch)
         if self._assigned:
             judged = self._judged(is_patient=is_patient) if self._session else []
@@ -274,7 +275,7 @@ class Member:
             self._world.odd(f"{self._client.name} was told {error.name} by ShareGroupHeartbeat")
 
     def _judged(self, *, is_patient: bool) -> list[Grant]:
-        """The records that the member says something about now."""
+        """Choose the records to acknowledge now, and set their acknowledgement types."""
         judged = []
         for grant in self._held:
             chance = self._client.rng.random()
@@ -359,11 +360,11 @@ class Member:
         return True
 
     def _told(self, judged: list[Grant], errors: dict[Place, ErrorCode], asked_s: float) -> None:
-        """The answer to a request that left at ``asked_s``."""
+        """Process the acknowledgement results of a request that was sent at ``asked_s``."""
         now_s = self._world.clock.monotonic()
         for grant in self._held:
             grant.held_s = asked_s
-        # One record that the member has no longer is enough to have all of its partition refused.
+        # A single expired lock causes all acknowledgements for its partition to be rejected.
         late = {grant.part for grant in judged if now_s >= grant.asked_s + LOCK_S}
         for grant in judged:
             error = errors.get(grant.place, ErrorCode.none)
@@ -405,7 +406,7 @@ class Member:
         )
 
     def _take(self, place: Place, answered: Any, asked_s: float) -> None:
-        """The records that the member has got."""
+        """Track the records that the member has acquired from one partition."""
         topic_id, number = place
         part = Part(self._ledger.names[topic_id], number)
         now_s = self._world.clock.monotonic()
@@ -423,8 +424,8 @@ class Member:
             Grant(self._client.name, place, part, offset, values.get(offset, ""), asked_s, now_s, now_s)
             for offset in offsets
         ]
-        # After a lost answer a member may get records again that it has already. It keeps them once, as Kafka's client
-        # does.
+        # After a lost response, a member may receive records that it already holds. Like Kafka's client, it keeps only
+        # one copy.
         again = {(grant.place, grant.offset) for grant in new}
         self._held = [grant for grant in self._held if (grant.place, grant.offset) not in again] + new
         self._ledger.grants += new

@@ -1,8 +1,8 @@
-"""Members of a streams group (KIP-1071), and what must hold of them: no task has two active members, no process has a
-task twice, and in the end each task has a member.
+"""Members of a streams group (KIP-1071), and their invariants: no task is active on two members, no process has the
+same task twice, and every task is eventually assigned.
 
-They bring their application's topology, leave, die without a word, lose answers, and come back as its next version.
-They only have the tasks; there is nothing to process.
+The members send their application's topology, leave the group, crash, lose responses, and restart with the
+application's next version. They only hold tasks, and process no records.
 """
 
 from collections import Counter
@@ -27,7 +27,7 @@ BROKER_CONFIGS: Final = {
     "group.streams.num.standby.replicas": "1",
 }
 _PROCESSES: Final = ("a", "a", "b")
-"""Of each member."""
+"""The process id of each member."""
 _VERSIONS: Final = 2
 _TOPIC_PARTITIONS: Final = 2
 _STUCK_S: Final = 45.0
@@ -38,13 +38,13 @@ Task = tuple[str, int]
 
 
 class Application:
-    """What its members share. Each version has one more part, which keeps a store for a topic of its own."""
+    """The state that the members share. Each version adds a subtopology with its own source topic and state store."""
 
     def __init__(self, world: World, wal: str, make_client: Callable[[str], Client]) -> None:
         self.world = world
         self.wal = wal
         self.version = 1
-        """The latest one."""
+        """The latest version."""
         self.members = [Member(self, make_client(f"t{i}"), process) for i, process in enumerate(_PROCESSES)]
 
     def topology(self, version: int) -> Any:
@@ -74,7 +74,7 @@ class Application:
         return part_of(_HEARTBEAT, "Topology", epoch=version, subtopologies=tuple(parts))
 
     def compare(self, member: "Member") -> None:
-        """Say what is wrong with the tasks that the member has just got."""
+        """Report conflicts between the member's new tasks and those of the other members."""
         for other in self.members:
             if other is member or not (other.is_surely_in and member.is_surely_in):
                 continue
@@ -85,7 +85,7 @@ class Application:
                     self.world.odd(f"{member.name} got {task} while {other.name} had it in the same process")
 
     async def judge(self) -> None:
-        """The members go on until each task has one that is active, and a copy in the other process."""
+        """Run the members until each task is active on one member and has a standby in the other process."""
         wanted = Counter(
             ((str(part), number), role)
             for part in range(self.version)
@@ -105,7 +105,7 @@ class Member:
     def __init__(self, application: Application, client: Client, process: str) -> None:
         self.process = process
         self.tasks: dict[Task, str] = {}
-        """Each with its role."""
+        """The role of each assigned task."""
         self._application = application
         self._world = application.world
         self._client = client
@@ -113,13 +113,13 @@ class Member:
         self._begin()
 
     def _begin(self) -> None:
-        """It is started, as a member that nobody knows."""
+        """Start with a new member id and the application's latest version."""
         self._number += 1
         self._version = self._application.version
         self._forget()
 
     def _forget(self) -> None:
-        """It has no part in the group, and joins anew."""
+        """Discard the membership and the tasks, so that the next heartbeat rejoins the group."""
         self._epoch, self.tasks, self._says_all, self._in_until_s, self._lost = 0, {}, True, 0.0, 0
 
     @property
@@ -128,7 +128,7 @@ class Member:
 
     @property
     def is_surely_in(self) -> bool:
-        """Its coordinator cannot have given it up yet."""
+        """Whether the member's session cannot have expired at the coordinator yet."""
         return self._world.clock.monotonic() < self._in_until_s
 
     async def run(self) -> None:
@@ -136,7 +136,7 @@ class Member:
             await self.take_turn()
 
     async def take_turn(self, *, is_patient: bool = False) -> None:
-        """``is_patient``: it stays."""
+        """Run one heartbeat cycle. With ``is_patient``, the member does not leave, crash or rejoin at random."""
         try:
             await self._live(1.0 if is_patient else self._client.rng.random())
         except Gone:
@@ -151,11 +151,11 @@ class Member:
             try:
                 await self._ask(-1)
             finally:
-                self._begin()  # As the same member it could still be met by that request.
+                self._begin()  # A delayed leave request could remove a member that reused the id.
         elif chance < 0.04:
-            self._begin()  # It has died without a word.
+            self._begin()  # The member crashes and restarts.
         elif chance < 0.06:
-            self._forget()  # A client that was told so, or believes it.
+            self._forget()  # Like a client that was fenced, or assumes that it was.
         elif chance < 0.07:
             self._application.version = min(self._application.version + 1, _VERSIONS)
             self._begin()
@@ -165,13 +165,13 @@ class Member:
         asked_s = self._world.clock.monotonic()
         answer = await self._ask(self._epoch)
         if self._client.rng.random() < 0.1:
-            raise Gone  # The answer is lost.
+            raise Gone  # The response is lost.
         error = answer.error_code
         self._world.trace.event("streams-beat", f"{self.name} epoch {self._epoch} {error.name}")
         if error is ErrorCode.unknown_member_id or (error is ErrorCode.fenced_member_epoch and self._lost > 1):
-            self._forget()  # Coordinators know the epoch before the present one, but none before that.
+            self._forget()  # The coordinator accepts the previous epoch, but no older one.
         elif error is not ErrorCode.none:
-            self._says_all = True  # as Kafka's clients do: it may have been heard all the same
+            self._says_all = True  # as in Kafka's clients: the request may still have taken effect
             self._lost += 1
             if error not in GROUP_NOT_NOW:
                 self._world.odd(f"{self.name} was told {error.name} by StreamsGroupHeartbeat")
@@ -218,7 +218,7 @@ class Member:
             for number in one.partitions
         }
         if now != self.tasks:
-            self._says_all = True  # with its next heartbeat: what it has given up is free for others then.
+            self._says_all = True  # The next heartbeat reports the tasks, which frees revoked ones for others.
             self.tasks = now
             self._world.trace.event("tasks", f"{self.name} {sorted(now.items())}")
             self._application.compare(self)

@@ -1,4 +1,4 @@
-"""What happened, in order: for people when a seed fails, and as a digest for the comparison of two runs."""
+"""Records a run's events in order, for debugging a failed seed and for comparing two runs by their digests."""
 
 import hashlib
 from array import array
@@ -6,23 +6,23 @@ from collections.abc import Callable
 
 
 class Trace:
-    """Every event is a line; every callback that ran counts in the digest by its process and its time."""
+    """Stores one line per event. The digest also covers the process and time of every callback that ran."""
 
     def __init__(self) -> None:
         self.clock: Callable[[], float] = lambda: 0.0
         self.lines: list[str] = []
         self.steps = array("d")
-        """Of each callback the number of its process, 0 for the world's, and the time."""
+        """Each callback's process number (0 for the world) and time."""
 
     def event(self, what: str, text: object = "") -> None:
         self.lines.append(f"{self.clock():12.6f} {what:<12} {text}")
 
     def of(self, name: str) -> "Trace":
-        """The same trace for one of several clusters or buckets: its events end with the name."""
+        """Return a view of this trace for one of several clusters or buckets, which appends ``name`` to each event."""
         return _Named(self, name)
 
     def digest(self, *more: bytes) -> str:
-        """Of all lines, all steps, and ``more``."""
+        """Return a hash of all lines, all steps and ``more``."""
         found = hashlib.sha256()
         for line in self.lines:
             found.update(line.encode())

@@ -20,7 +20,7 @@ _NOT_ATOMIC = "is torn|committed it|ended with committed=|was read as committed|
 
 @mutation(anomaly=_NOT_ATOMIC, directed="undecided")
 def markers_wait_for_the_decision() -> Iterator[None]:
-    """Partitions are told how a transaction ends before that is durable."""
+    """The coordinator writes a transaction's markers before its outcome is durable."""
     right = StateLog.hold
 
     def hold(self: StateLog, effect: Any, ref: int) -> list[Any]:

@@ -130,7 +130,7 @@ class Transactor(Listener):
     async def _transaction(self) -> None:
         rng = self._client.rng
         if self._dialect.raises_epoch and rng.random() < 0.1:
-            await self._end(is_commit=False)  # of nothing
+            await self._end(is_commit=False)  # abort an empty transaction
         transaction = Transaction(producer=self._id, number=len(self._ledger), has_offset=rng.random() < 0.5)
         self._ledger.append(transaction)
         parts = rng.sample(self._parts, rng.randint(1, len(self._parts)))
@@ -144,7 +144,7 @@ class Transactor(Listener):
         if transaction.has_offset:
             await self._commit_offset(transaction)
         if rng.random() < 0.05:
-            await asyncio.sleep(1.5 * TIMEOUT_MS / 1000)  # too long
+            await asyncio.sleep(1.5 * TIMEOUT_MS / 1000)  # exceed the transaction timeout
         is_commit = transaction.may_be_committed = rng.random() < 0.7
         await self._end(is_commit=is_commit)
         transaction.is_committed = is_commit

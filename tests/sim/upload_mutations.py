@@ -1,4 +1,4 @@
-"""Guards of what goes by the bucket (docs/design/zones.md), as in ``tests.sim.mutations``."""
+"""Guards of the produce path through the bucket (docs/design/zones.md), as in ``tests.sim.mutations``."""
 
 import contextlib
 from collections.abc import Iterator
@@ -28,7 +28,7 @@ from tests.sim.mutations import young_ones_are_listed
 
 @mutation(anomaly=UNREADABLE, directed="zones")
 def references_follow_their_upload() -> Iterator[None]:
-    """References leave together with the upload, to save a round trip."""
+    """A gateway sends references before their upload has completed, to save a round trip."""
 
     async def put(self: Uploader, upload: Any) -> None:
         await self._store_clock.wait()
@@ -47,7 +47,7 @@ def references_follow_their_upload() -> Iterator[None]:
 
 @mutation(anomaly=UNREADABLE, directed="zones")
 def rows_lie_together_in_their_upload() -> Iterator[None]:
-    """A row that names an upload goes on whatever comes next, and wherever that lies."""
+    """A row that references an upload is extended by the next uploaded batch, wherever that batch is stored."""
     right = PartitionRuns.add
 
     def add(self: PartitionRuns, batch: PlacedBatch, *args: Any, is_spilled: bool) -> None:
@@ -62,7 +62,7 @@ def rows_lie_together_in_their_upload() -> Iterator[None]:
 
 @mutation(anomaly=UNREADABLE, directed="late_references")
 def uploads_that_rows_name_are_kept() -> Iterator[None]:
-    """Garbage collection takes an upload for something of a gateway's, that no log needs once it is old."""
+    """The garbage collector deletes old uploads even if a log references them."""
     right = collector.mark_leader_log
 
     async def mark_log(*args: Any, **values: Any) -> Any:
@@ -76,7 +76,7 @@ def uploads_that_rows_name_are_kept() -> Iterator[None]:
 
 @mutation(anomaly=f"{UNREADABLE}|accepted a reference to .* which was deleted", directed="late_references")
 def young_uploads_are_kept() -> Iterator[None]:
-    """An upload that no row names goes at once, though its reference may be on its way."""
+    """An unreferenced upload is deleted immediately, although a reference to it may be in flight."""
 
     def plan(listing: Any, marks: Any, *, now_ms: int, grace_ms: int) -> Any:
         without_grace = plan_sweep(listing, marks, now_ms=now_ms, grace_ms=-2_000)
@@ -90,7 +90,7 @@ def young_uploads_are_kept() -> Iterator[None]:
 
 @mutation(anomaly=f"{UNREADABLE}|accepted a reference to .* which was deleted", directed="skewed_uploads")
 def old_uploads_are_refused() -> Iterator[None]:
-    """A leader takes a reference to an upload of any age."""
+    """A leader accepts a reference to an upload of any age."""
     with patch("raylog.leader.write.append.uploaded_at_ms", lambda number: 1 << 62):
         yield
 
@@ -108,7 +108,7 @@ def upload_ages_go_by_the_stores_clock() -> Iterator[None]:
 
 @mutation(anomaly=UNREADABLE, directed="late_references")
 def slots_that_name_uploads_are_in_time() -> Iterator[None]:
-    """A slot is written whenever that may be, whatever it names."""
+    """A leader writes a slot without a deadline, even if the slot references uploads."""
     right = WriteBuffer.add
 
     def add(self: WriteBuffer, *args: Any, write_by_s: float | None = None) -> None:

@@ -1,4 +1,4 @@
-"""Directed trouble for records that go to leaders in other zones by the bucket."""
+"""Directed scenarios for records that reach leaders in other zones through the bucket."""
 
 import asyncio
 from dataclasses import replace
@@ -16,7 +16,8 @@ ZONES_SHAPE = Shape(
     changes_wals=True,
     limits=limits(checkpoint_slots=3, trim_grace_s=60.0, garbage_interval_s=2.0),
 )
-"""Nobody sleeps for a good part of the grace: whoever does may refer to uploads that are gone."""
+"""The grace period is far longer than any pause, because a process that pauses for much of it may reference deleted
+uploads."""
 _UPLOADS_GRACE_S = 4.0
 LATE_REFERENCES_SHAPE = Shape(
     gateways=3,
@@ -27,15 +28,15 @@ LATE_REFERENCES_SHAPE = Shape(
         controller=replace(limits().controller, leader_silence_s_max=30.0),
     ),
 )
-"""Nobody takes the place of a leader that sleeps for longer than the grace: only the time keeps it from naming what is
-gone."""
+"""A leader that pauses for longer than the grace period is not replaced, so only its deadline prevents it from
+referencing deleted uploads."""
 SKEWED_UPLOADS_SHAPE = replace(LATE_REFERENCES_SHAPE, clock_offsets_s=(600, -600, -1200))
 """Each node's clock differs from the store's and from the other nodes' by at least 150 grace periods, in both
 directions."""
 
 
 async def zones(run: Run) -> None:
-    """All kinds of trouble, and gateways end when an upload is in the bucket that no leader has heard of."""
+    """Inject random faults, and kill gateways after an upload, before any leader has received its references."""
     try:
         await amid_random_trouble(run, _strike_uploaders(run))
     finally:
@@ -57,8 +58,8 @@ async def _strike_uploaders(run: Run) -> None:
 
 
 async def late_references(run: Run) -> None:
-    """Gateways fall asleep when an upload is in the bucket, and leaders with references that are in no slot yet: for
-    less than a slot may take, or until garbage collection has taken what they are about to name."""
+    """Pause gateways after an upload, and leaders that hold references that are not yet in a slot. A pause either ends
+    within a slot's deadline, or lasts until the garbage collector has deleted the uploads."""
     cluster = run.cluster
     for _ in range(5):
         role, prefix = run.rng.choice((("gateway", UPLOADS_PREFIX), ("leader", LEADERS_PREFIX)))
@@ -99,7 +100,7 @@ async def skewed_uploads(run: Run) -> None:
 
 
 def _has_references(process: Process) -> bool:
-    """Whether the leader has batches in uploads that the next slots are going to name."""
+    """Return whether the leader has buffered references to uploads for its next slots."""
     parts = process.role._parts if isinstance(process.role, Leader) else None
     if parts is None:
         return False

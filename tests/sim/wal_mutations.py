@@ -16,7 +16,7 @@ from tests.sim.detection.mutation import mutation
 
 @mutation(anomaly=LOST_WRITE, directed="zone_takeovers")
 def most_buckets_have_it() -> Iterator[None]:
-    """The quickest bucket is enough for an acknowledgement."""
+    """A write is acknowledged as soon as the fastest bucket has it."""
     with patch.object(ZoneWal, "_held_lsn", lambda self: max(bucket.held_lsn for bucket in self._buckets)):
         yield
 

@@ -1,4 +1,4 @@
-"""Questions to Ray, which may block for long: what comes of them, and who waits for them."""
+"""Calls to Ray, which may block for a long time: their results and errors, and their isolation from other work."""
 
 import asyncio
 import threading
@@ -15,7 +15,7 @@ from raylog.model.errors import InvalidError, RetryError
 from tests.harness.clocks import in_virtual_time
 
 
-async def test_what_ray_says_instead_of_an_answer_is_one_error() -> None:
+async def test_a_ray_timeout_becomes_a_retry_error() -> None:
     def ask() -> None:
         raise GetTimeoutError("The GCS is away.")
 
@@ -23,7 +23,7 @@ async def test_what_ray_says_instead_of_an_answer_is_one_error() -> None:
         await ask_ray(ask)
 
 
-async def test_nobody_else_waits_for_questions() -> None:
+async def test_blocked_calls_do_not_exhaust_the_default_thread_pool() -> None:
     answers = threading.Event()
     questions = [asyncio.ensure_future(in_a_thread(answers.wait)) for _ in range(100)]
     await asyncio.sleep(0)
@@ -35,7 +35,7 @@ async def test_nobody_else_waits_for_questions() -> None:
 
 
 class Ref:
-    """What Ray gives for a result that is there already, or never comes."""
+    """A fake object reference whose result is either ready or never arrives."""
 
     def __init__(self, outcome: Outcome | Exception | None) -> None:
         self._answer: Future[Outcome] = Future()
@@ -64,7 +64,7 @@ class Results:
 GOOD, BAD = Outcome(value=1), Outcome.of_error(InvalidError("There is no catalog."))
 
 
-async def test_a_task_has_a_result_or_an_error_or_is_lost() -> None:
+async def test_a_task_returns_a_result_or_raises_its_error_or_is_reported_lost() -> None:
     assert await task_result(lambda: Ref(GOOD), "It was lost") == 1
     with pytest.raises(InvalidError, match="no catalog"):
         await task_result(lambda: Ref(BAD), "It was lost")
@@ -78,7 +78,7 @@ async def test_a_task_has_a_result_or_an_error_or_is_lost() -> None:
     ids=["error", "death", "hang"],
 )
 @in_virtual_time
-async def test_a_task_that_yields_is_killed_unless_it_ends(
+async def test_a_generator_task_is_killed_unless_it_completes(
     monkeypatch: pytest.MonkeyPatch, last: Any, error: type[Exception]
 ) -> None:
     async def inline(work, *args, **kwargs):
@@ -93,5 +93,5 @@ async def test_a_task_that_yields_is_killed_unless_it_ends(
     results = Results(GOOD, last, GOOD)
     with pytest.raises(error):
         async for each in task_results(lambda: results, "It was lost", 0.05):
-            found.append(each)  # noqa: PERF401  (what was told before counts)
+            found.append(each)  # noqa: PERF401  (keeps the results from before the error)
     assert (found, killed) == ([1], [results])

@@ -1,4 +1,4 @@
-"""Calls of the controller whose answers the network has lost."""
+"""Calls to the controller when a response is lost or the controller runs an older version."""
 
 from concurrent.futures import Future
 from types import SimpleNamespace
@@ -13,7 +13,7 @@ from raylog.model.runtime.clock import SystemClock
 
 
 class Controller:
-    """Its handle, and the answers that are under way."""
+    """A fake actor handle that tracks the pending responses."""
 
     def __init__(self) -> None:
         self.answers: list[Future[Outcome]] = []
@@ -25,7 +25,7 @@ class Controller:
 
 
 @pytest.mark.parametrize("call", ["watch_routes", "wake_leader"])
-async def test_nobody_waits_for_ever_for_an_answer_that_is_lost(monkeypatch, call) -> None:
+async def test_a_call_times_out_if_its_response_is_lost(monkeypatch, call) -> None:
     monkeypatch.setattr(controller_client, "_RESPONSE_S_MAX", 0.01)
     monkeypatch.setattr(controller_client, "_POLL_S_MAX", 0.01)
     client = RayControllerClient(SystemClock(), patience_s=0.0)
@@ -33,10 +33,10 @@ async def test_nobody_waits_for_ever_for_an_answer_that_is_lost(monkeypatch, cal
     with pytest.raises(RetryError, match="is not responding"):
         await getattr(client, call)(1)
     (lost,) = controller.answers
-    lost.set_result(Outcome(value=1))  # it comes all the same
+    lost.set_result(Outcome(value=1))  # the response arrives late
 
 
-async def test_a_controller_of_an_earlier_version_is_spared_arguments_that_say_nothing(monkeypatch) -> None:
+async def test_an_empty_optional_argument_is_omitted_for_older_controllers(monkeypatch) -> None:
     sent = []
 
     async def answer(_: object, *call: object) -> None:

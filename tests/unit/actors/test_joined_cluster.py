@@ -1,4 +1,4 @@
-"""Commands for a Ray that runs already, and what they say where its head is away."""
+"""The output of commands that join an existing Ray cluster when its head or another node is unavailable."""
 
 import socket
 import threading
@@ -14,7 +14,7 @@ from raylog.model.errors import InvalidError
 from raylog.model.runtime.clock import SystemClock
 
 
-def test_a_node_whose_head_is_away_is_told_what_to_do(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_error_for_an_unavailable_head_names_the_remedy(monkeypatch: pytest.MonkeyPatch) -> None:
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
         head = f"127.0.0.1:{closed.getsockname()[1]}"
@@ -23,7 +23,7 @@ def test_a_node_whose_head_is_away_is_told_what_to_do(monkeypatch: pytest.Monkey
             JoinedCluster("auto", SystemClock())._require_listener()
 
 
-def test_the_death_of_a_node_stays_out_of_a_commands_output(monkeypatch, capsys):
+def test_a_node_failure_is_printed_to_stderr_instead_of_stdout(monkeypatch, capsys):
     stopped = threading.Event()
 
     def poll():

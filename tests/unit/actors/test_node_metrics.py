@@ -1,4 +1,4 @@
-"""A node's ``/metrics``, and what happens when its port is somebody else's."""
+"""A node's ``/metrics`` endpoint, including when another process has its port."""
 
 import logging
 import socket
@@ -16,7 +16,7 @@ from raylog.model.runtime.logs import RoleLogger
 from tests.harness.clocks import ManualClock
 
 
-async def test_metrics_wait_for_a_port_in_use_and_say_so_once(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+async def test_metrics_wait_for_a_port_in_use_and_log_it_once(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     address = HostPort(host="127.0.0.1", port=free_port())
     taken = socket.create_server((address.host, address.port))
 

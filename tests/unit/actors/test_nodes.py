@@ -1,4 +1,4 @@
-"""What Raylog makes of Ray's table of nodes, and what it asks of Ray for a leader."""
+"""How Raylog interprets Ray's node table, probes nodes, and specifies a leader's placement."""
 
 import asyncio
 import socket
@@ -43,7 +43,7 @@ def read(*rows, draining=(), config=CONFIG, known=()):
     return read_nodes(rows, draining, config, known)
 
 
-def test_a_node_without_labels_goes_by_its_address():
+def test_a_node_without_labels_is_named_after_its_address():
     [found] = read(row("r1"))
     assert (found.ray_id, found.gateways) == ("r1", 4)
     assert (found.node.name, found.node.address, found.node.zone) == ("10.0.0.1", "10.0.0.1:9092", "home")
@@ -53,21 +53,21 @@ def test_a_node_without_labels_goes_by_its_address():
     assert head.node.is_head
 
 
-def test_labels_say_a_nodes_name_zone_and_port():
+def test_labels_set_a_nodes_name_zone_and_port():
     [found] = read(row("r1", raylog_io__node="a", raylog_io__port="9999", raylog_io__zone="eu-1a"))
     assert (found.node.name, found.node.address, found.node.zone) == ("a", "10.0.0.1:9999", "eu-1a")
     [named] = read(row("r1", name="given-at-start"))
     assert named.node.name == "given-at-start"
 
 
-def test_the_numbers_in_the_configuration_go_before_those_of_the_cpus():
+def test_configured_process_counts_override_those_derived_from_cpus():
     [found] = read(row("r1", cpus=0), config=ClusterConfig(wal=WAL, leaders=3, gateways=5))
     assert (found.node.leaders, found.gateways) == (3, 5)
     [least] = read(row("r1", cpus=0))
     assert (least.node.leaders, least.gateways) == (1, 1)
 
 
-def test_a_head_without_cpus_only_coordinates_once_others_can_lead():
+def test_a_head_without_cpus_gets_no_leaders_once_other_nodes_can_run_them():
     head = row("r1", "1", cpus=0, resources={"node:__internal_head__": 1.0})
     assert [each.node.leaders for each in read(head)] == [1]
     assert [each.node.leaders for each in read(head, row("r2", "2"))] == [0, 2]
@@ -77,7 +77,7 @@ def test_a_head_without_cpus_only_coordinates_once_others_can_lead():
     assert [each.node.leaders for each in read(serving, row("r2", "2"))] == [1, 2]
 
 
-def test_a_head_with_cpus_leads_nothing_while_two_others_can():
+def test_a_head_with_cpus_gets_no_leaders_by_default_while_two_other_nodes_can_run_them():
     nodes = row("r1", "1", cpus=4, resources={"node:__internal_head__": 1.0}), row("r2", "2"), row("r3", "3")
     assert [each.node.leaders for each in read(*nodes)] == [0, 2, 2]
     assert [each.node.leaders for each in read(*nodes, draining={"r3"})] == [1, 2, 2]
@@ -85,19 +85,19 @@ def test_a_head_with_cpus_leads_nothing_while_two_others_can():
     assert [each.node.leaders for each in read(*nodes, config=told)] == [3, 3, 3]
 
 
-def test_a_class_is_on_the_nodes_that_have_its_label_or_its_resource():
+def test_a_wal_class_is_available_on_nodes_with_its_label_or_resource():
     labelled, shared = read(row("r1", "1", disk="vol-7"), row("r2", "2", resources={"nfs": 1.0}))
     assert labelled.node.mounts == {"fast": "vol-7", "cheap": ""}
     assert shared.node.mounts == {"shared": "", "cheap": ""}
 
 
-def test_dead_nodes_are_left_out_and_draining_ones_are_said_to_be():
+def test_dead_nodes_are_omitted_and_draining_nodes_are_marked():
     alive, leaving = read(row("r1", "1"), row("r2", "2"), row("r3", "3", alive=False), draining={"r2"})
     assert [(each.node.name, each.node.is_draining) for each in (alive, leaving)] == [("1", False), ("2", True)]
 
 
-def test_of_two_nodes_of_one_name_the_known_one_is_meant():
-    """A node that has come back, before Ray has seen it go."""
+def test_the_known_node_is_preferred_among_live_nodes_with_the_same_name():
+    """This occurs when a node restarts before Ray has detected its failure."""
     for rows in ((row("old"), row("new")), (row("new"), row("old"))):
         assert [found.ray_id for found in read(*rows, known={"old"})] == ["old"]
     assert [found.ray_id for found in read(row("new"), row("old", alive=False), known={"old"})] == ["new"]
@@ -126,7 +126,7 @@ def life(name, started, lost=0, *, alive=False):
         "the other one has only come back",
     ],
 )
-def test_a_node_is_missing_that_was_lost_and_neither_is_back_nor_has_a_successor(lives, missing):
+def test_a_lost_node_is_missing_until_it_returns_or_is_replaced(lives, missing):
     assert missing_nodes(lives, now_ms=100) == missing
     assert missing_nodes(lives, now_ms=8 * 86_400_000) == ()
 
@@ -142,7 +142,7 @@ def test_a_node_is_missing_that_was_lost_and_neither_is_back_nor_has_a_successor
         ("0.0.0.0:9092", "", {"raylog.io/port": "7"}, HostPort(host="10.0.0.7", port=7)),
     ],
 )
-def test_what_clients_of_a_node_connect_to(listen, advertise, labels, expected):
+def test_the_advertised_address_follows_the_configuration_and_labels(listen, advertise, labels, expected):
     config = ClusterConfig(listen=listen, advertise=advertise)
     assert advertised_address(config, labels, "10.0.0.7") == expected
 
@@ -166,7 +166,7 @@ def test_a_leader_is_bound_to_its_mount_and_prefers_its_node():
     assert fallback == {"label_selector": {"ray.io/node-id": "!in(none)"}}, "any node"
 
 
-async def test_a_node_that_has_started_again_counts_before_ray_has_given_its_former_start_up():
+async def test_a_restarted_node_supersedes_its_stale_row_before_ray_marks_that_dead():
     with socket.create_server(("127.0.0.1", 0)) as raylet, socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
 
@@ -186,14 +186,14 @@ def sockets() -> Iterator[ExitStack]:
 
 
 def _closed(sockets: ExitStack) -> HostPort:
-    """Nobody listens there, and nobody else gets the port."""
+    """Return an address that refuses connections. The port stays bound, so that no other process takes it."""
     bound = sockets.enter_context(socket.socket())
     bound.bind(("127.0.0.1", 0))
     return HostPort(host="127.0.0.1", port=bound.getsockname()[1])
 
 
 def _hanging(sockets: ExitStack) -> HostPort:
-    """Its process accepts nothing, but its system does."""
+    """Return an address at which the kernel completes connections, but the process never accepts them."""
     server = sockets.enter_context(socket.create_server(("127.0.0.1", 0)))
     return HostPort(host="127.0.0.1", port=server.getsockname()[1])
 
@@ -202,7 +202,7 @@ def _hanging(sockets: ExitStack) -> HostPort:
     ("raylet", "gateways", "answers"),
     [(_hanging, _closed, True), (_closed, _hanging, True), (_closed, _closed, False)],
 )
-async def test_a_node_answers_if_any_of_its_listeners_does(sockets, raylet, gateways, answers) -> None:
+async def test_a_node_is_reachable_if_any_of_its_listeners_is(sockets, raylet, gateways, answers) -> None:
     nodes = RayNodes(ClusterConfig())
     node = RayNode(ray_id="1", raylet=raylet(sockets), gateways=1, node=Node(name="a", address=str(gateways(sockets))))
     nodes.present = (node,)
@@ -215,7 +215,7 @@ async def test_a_node_answers_if_any_of_its_listeners_does(sockets, raylet, gate
     ("said", "reaches"),
     [(True, True), (False, False), (None, True), (GetTimeoutError("no word"), True)],
 )
-async def test_a_nodes_gateway_says_whether_it_reaches_the_bucket(monkeypatch, said, reaches) -> None:
+async def test_a_nodes_gateway_reports_whether_it_reaches_the_bucket(monkeypatch, said, reaches) -> None:
     """``said`` is None for a gateway of an earlier version."""
 
     def get(asked, timeout):
@@ -237,7 +237,7 @@ async def test_a_nodes_gateway_says_whether_it_reaches_the_bucket(monkeypatch, s
     assert await RayNodeProbe(nodes).reaches_bucket("a") is reaches
 
 
-async def test_a_node_that_accepts_connections_and_says_nothing_stands_still(sockets, monkeypatch) -> None:
+async def test_a_node_that_accepts_connections_but_sends_nothing_counts_as_stalled(sockets, monkeypatch) -> None:
     monkeypatch.setattr("raylog.actors.nodes._STALL_S", 0.2)
     greets = asyncio.Event()
 

@@ -1,4 +1,4 @@
-"""Of Ray's logs only those go that nobody writes any more."""
+"""Ray's log files are deleted only if the process that wrote them has exited."""
 
 import os
 from pathlib import Path
@@ -10,7 +10,7 @@ GONE = 2**22 + 1
 """No process has such a high id."""
 
 
-def test_old_logs_of_workers_that_have_ended_are_deleted(tmp_path: Path) -> None:
+def test_old_logs_of_exited_workers_are_deleted(tmp_path: Path) -> None:
     (tmp_path / "old").mkdir()
     (tmp_path / "events").mkdir()
     gone = [

@@ -1,4 +1,4 @@
-"""What a role's process sets up: a log that does not grow without bound, and gauges of living processes only."""
+"""The setup of a role's process: log rotation, metrics files, the socket directory and the open file limit."""
 
 import os
 import re
@@ -29,7 +29,7 @@ def test_a_roles_log_is_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch)
     assert sum(file.stat().st_size for file in files) < 4000
 
 
-def test_gauges_of_ended_processes_are_forgotten_and_their_counters_kept(tmp_path: Path) -> None:
+def test_gauges_of_exited_processes_are_deleted_and_their_counters_kept(tmp_path: Path) -> None:
     dead = 2**22 + 7  # above Linux's highest process id
     kept = {f"gauge_livesum_{os.getpid()}.db", f"counter_{dead}.db"}
     for name in (*kept, f"gauge_livesum_{dead}.db", f"gauge_livemostrecent_{dead}.db"):
@@ -38,14 +38,16 @@ def test_gauges_of_ended_processes_are_forgotten_and_their_counters_kept(tmp_pat
     assert {path.name for path in tmp_path.iterdir()} == kept
 
 
-def test_roles_that_start_together_forget_the_same_gauges(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_concurrently_starting_roles_can_delete_the_same_gauges(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     dead = 2**22 + 7
     for kind in ("livesum", "livemostrecent"):
         (tmp_path / f"gauge_{kind}_{dead}.db").touch()
     unlink = Path.unlink
 
     def unlink_late(path: Path, missing_ok: bool = False) -> None:
-        unlink(path)  # the other one was quicker
+        unlink(path)  # another role deletes the file first
         unlink(path, missing_ok=missing_ok)
 
     monkeypatch.setattr(Path, "unlink", unlink_late)
@@ -54,7 +56,7 @@ def test_roles_that_start_together_forget_the_same_gauges(tmp_path: Path, monkey
 
 
 @pytest.mark.long
-def test_a_process_counts_in_files_even_if_it_had_imported_prometheus_before_it_had_a_role(tmp_path: Path) -> None:
+def test_metrics_are_written_to_files_even_if_prometheus_was_imported_before_role_setup(tmp_path: Path) -> None:
     program = f"""
 import prometheus_client
 from raylog.actors.role import metrics_dir, set_up_role
@@ -70,9 +72,7 @@ print(*(path.name for path in metrics_dir(config).iterdir()))
     assert re.fullmatch(r"counter_[0-9]+\.db", ended.stdout.strip())
 
 
-def test_only_the_roles_user_can_enter_the_folder_of_their_sockets(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_only_the_roles_user_can_access_the_socket_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     sockets = tmp_path / "sockets"
     sockets.mkdir(mode=0o755)
     role.make_private(sockets)
@@ -100,7 +100,9 @@ def test_the_soft_limit_is_raised_to_the_hard_one(
     assert not caplog.records
 
 
-def test_too_low_a_hard_limit_is_told(limits: dict[str, tuple[int, int]], caplog: pytest.LogCaptureFixture) -> None:
+def test_an_insufficient_hard_limit_is_logged(
+    limits: dict[str, tuple[int, int]], caplog: pytest.LogCaptureFixture
+) -> None:
     allow_open_files(10_000, role_logger("gateway"))
     assert "too low for gateway.connections_max" in caplog.text
     assert limits["now"] == (4096, 4096)

@@ -1,4 +1,4 @@
-"""Benchmarks become commands, and only runs of the usual size keep their tables."""
+"""Benchmarks run as commands, and only runs with default options save their tables."""
 
 import csv
 import importlib
@@ -34,7 +34,9 @@ def run(*options: str) -> tuple[int, str]:
     return result.exit_code, result.output
 
 
-def test_a_table_is_kept_after_a_run_of_the_usual_size(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_table_is_saved_only_after_a_run_with_default_options(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     kept = tmp_path / "sizes.csv"
     kept.write_text("old\n")
     monkeypatch.setattr(report, "RESULTS", tmp_path)
@@ -53,14 +55,14 @@ def test_a_table_is_kept_after_a_run_of_the_usual_size(tmp_path: Path, monkeypat
         ]
 
 
-def test_a_refusal_is_one_sentence() -> None:
+def test_a_server_error_is_printed_as_one_line() -> None:
     assert run("--size=13") == (1, "There is no such size.\n")
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("name", BENCHMARKS)
 def test_every_benchmark_is_a_command(name: str) -> None:
-    """They are too large to run here."""
+    """Only ``--help`` is checked, because the benchmarks are too large to run here."""
     app = typer.Typer()
     app.command()(frame.command(getattr(importlib.import_module(f"bench.{name}"), name)))
     result = CliRunner().invoke(app, ["--help"])

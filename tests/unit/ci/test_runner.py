@@ -155,7 +155,7 @@ def test_shares_can_keep_files_together(runner, tmp_path):
     assert sum(counts) == 24 and all(count and count % 3 == 0 for count in counts)
 
 
-def test_a_run_continues_after_a_failure_and_resumes_behind_what_passed(runner, tmp_path):
+def test_a_run_continues_after_a_failure_and_skips_passed_steps_on_resuming(runner, tmp_path):
     steps = [
         Step(name="fails", lane=Lane.ALONE, is_pytest=False),
         Step(name="passes/with-a-tool", lane=Lane.BACKGROUND, tools=("no-such-tool",), is_pytest=False),

@@ -1,4 +1,4 @@
-"""The steps cover every test, and a tree's hash alone picks those of continuous integration."""
+"""The steps cover every test, and the tree's hash alone selects the steps for continuous integration."""
 
 import re
 import subprocess
@@ -96,12 +96,12 @@ def test_a_pattern_that_selects_nothing_is_refused():
         (Status.FLAKY, False, False),
     ],
 )
-def test_what_lets_a_run_pass(status, if_required, if_rotating):
+def test_a_run_passes_only_if_required_steps_passed_and_no_step_failed_or_was_flaky(status, if_required, if_rotating):
     results = {STEPS[0]: Result(status=Status.PASSED), STEPS[1]: Result(status=status)}
     assert (has_passed(results, STEPS[:2]), has_passed(results, STEPS[:1])) == (if_required, if_rotating)
 
 
-def test_results_belong_to_the_files_and_not_to_the_history(tmp_path):
+def test_the_tree_hash_depends_on_the_files_and_not_on_the_history(tmp_path):
     origin, clone = tmp_path / "origin", tmp_path / "clone"
     git(tmp_path, "init", "--quiet", str(origin))
     (origin / "file").write_text("one")

@@ -1,4 +1,4 @@
-"""A wrong command line, or a cluster that is away, gets one sentence with the remedy and an exit code."""
+"""An invalid command line or an unavailable cluster produces a one-line error with the remedy, and an exit code."""
 
 import subprocess
 import sys
@@ -23,7 +23,7 @@ AWAY = ("--bootstrap-server", "127.0.0.1:1", "--timeout", "0.5")
         (["consume", "t", "--max", "many"], "Invalid value for '--max' / '-n'"),
     ],
 )
-def test_a_wrong_command_line_is_told_where_help_is(cli: Any, arguments: list[str], sentence: str) -> None:
+def test_a_usage_error_points_to_the_help(cli: Any, arguments: list[str], sentence: str) -> None:
     outcome = cli(*arguments)
     assert outcome.code == 2
     assert sentence in outcome.err
@@ -56,7 +56,7 @@ def test_a_wrong_command_line_is_told_where_help_is(cli: Any, arguments: list[st
         (["groups", "reset-offsets", "g", "--to", "latest"], "Specify which offsets to reset"),
     ],
 )
-def test_options_that_do_not_fit_get_one_sentence(cli: Any, arguments: list[str], sentence: str) -> None:
+def test_invalid_or_conflicting_options_produce_a_one_line_error(cli: Any, arguments: list[str], sentence: str) -> None:
     outcome = cli(*arguments)
     assert outcome.code == 1
     assert sentence in outcome.err
@@ -84,7 +84,7 @@ def test_options_that_do_not_fit_get_one_sentence(cli: Any, arguments: list[str]
         ["status"],
     ],
 )
-def test_a_cluster_that_is_away_is_said_to_be(cli: Any, arguments: list[str]) -> None:
+def test_an_unavailable_cluster_is_reported(cli: Any, arguments: list[str]) -> None:
     outcome = cli(*arguments, *AWAY, stdin=b"line\n")
     assert outcome.code == 1
     assert outcome.err == (
@@ -125,12 +125,12 @@ def test_every_command_has_help(cli: Any) -> None:
         assert f"raylog {command}" in outcome.out
 
 
-def test_help_tells_what_holds_where_an_option_is_left_out(cli: Any) -> None:
+def test_help_shows_the_defaults_of_options(cli: Any) -> None:
     for default in ("./raylog-data", "one per two CPUs", "127.0.0.1:9404"):
         assert default in " ".join(cli("serve", "--help").out.split())
 
 
-def test_a_file_that_is_not_there_is_named(cli: Any, mock_kafka: str, tmp_path: Path) -> None:
+def test_the_error_for_a_missing_file_names_it(cli: Any, mock_kafka: str, tmp_path: Path) -> None:
     outcome = cli("produce", "somewhere", "-b", mock_kafka, "--file", str(tmp_path / "absent"))
     assert outcome.code == 1
     assert f"The file {tmp_path / 'absent'} cannot be read: No such file or directory." in outcome.err
@@ -138,7 +138,7 @@ def test_a_file_that_is_not_there_is_named(cli: Any, mock_kafka: str, tmp_path: 
 
 @pytest.mark.long
 @pytest.mark.parametrize("light", ["raylog.cli.main", "raylog.data"])
-def test_help_and_imports_do_not_pay_for_what_comes_later(light: str) -> None:
+def test_entry_modules_do_not_import_heavy_dependencies(light: str) -> None:
     heavy = "{'confluent_kafka', 'ray', 'aioboto3', 'pyarrow', 'kio', 'uvloop', 'prometheus_client'}"
     code = f"import sys, {light}; sys.exit(str({heavy} & set(sys.modules)) if {heavy} & set(sys.modules) else 0)"
     subprocess.run([sys.executable, "-c", code], check=True)

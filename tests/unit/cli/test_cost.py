@@ -1,4 +1,4 @@
-"""``raylog cost``: the table, JSON for scripts, and mistakes."""
+"""``raylog cost``: the table, JSON output for scripts, and invalid input."""
 
 import json
 from pathlib import Path
@@ -8,7 +8,7 @@ import pytest
 
 
 @pytest.mark.long
-def test_the_known_comparison_has_raylog_beside_it(cli: Any) -> None:
+def test_the_published_comparison_is_shown_beside_raylog(cli: Any) -> None:
     outcome = cli("cost", "estimate", "--write", "300MiB/s", "--fanout", "2", "--retention", "72h", "--zones", "3")
     assert outcome.code == 0
     head, *rows = [line.split() for line in outcome.out.splitlines() if line.strip() and "─" not in line]
@@ -19,7 +19,7 @@ def test_the_known_comparison_has_raylog_beside_it(cli: Any) -> None:
 
 
 @pytest.mark.long
-def test_json_has_the_same_numbers_with_what_they_are_made_of(cli: Any) -> None:
+def test_json_has_the_load_and_a_breakdown_that_adds_up_to_each_total(cli: Any) -> None:
     outcome = cli("cost", "estimate", "--write", "1GiB/s", "--average", "300MiB/s", "--retention", "3d", "--json")
     seen = json.loads(outcome.out)
     assert seen["load"] == {
@@ -47,7 +47,7 @@ def test_each_cloud_has_prices_and_their_date(cli: Any, provider: str, region: s
     assert "published by AutoMQ" not in outcome.out
 
 
-def test_explained_each_number_has_its_amount_and_price(cli: Any) -> None:
+def test_explain_shows_quantities_prices_and_assumptions(cli: Any) -> None:
     out = cli("cost", "estimate", "--write", "300MiB/s", "--machine", "r6i.xlarge", "--explain").out
     assert "28 x r6i.xlarge, $0.252 an hour each" in out
     assert "- Each record has three replicas" in out
@@ -55,7 +55,7 @@ def test_explained_each_number_has_its_amount_and_price(cli: Any) -> None:
 
 
 @pytest.mark.long
-def test_the_options_for_raylogs_setup_reach_its_bill(cli: Any) -> None:
+def test_setup_options_affect_raylogs_estimate(cli: Any) -> None:
     def raylog(*options: str) -> dict[str, Any]:
         return json.loads(cli("cost", "estimate", "--write", "30MiB/s", "--json", *options).out)["systems"][0]
 
@@ -120,7 +120,7 @@ def test_the_guide_to_long_retention_has_the_table_that_the_command_prints(cli: 
         (["--write", "1MiB/s", "--prices", "/nowhere.toml"], "The price file /nowhere.toml cannot be read"),
     ],
 )
-def test_a_mistake_gets_one_sentence(cli: Any, arguments: list[str], sentence: str) -> None:
+def test_an_invalid_option_produces_a_one_line_error(cli: Any, arguments: list[str], sentence: str) -> None:
     outcome = cli("cost", "estimate", *arguments)
     assert outcome.code == 1
     assert sentence in outcome.err
@@ -140,7 +140,9 @@ def test_a_mistake_gets_one_sentence(cli: Any, arguments: list[str], sentence: s
         (["--region", "moon"], "has no prices for aws moon"),
     ],
 )
-def test_a_cluster_that_cannot_be_priced_gets_one_sentence(cli: Any, arguments: list[str], sentence: str) -> None:
+def test_a_cluster_that_cannot_be_priced_produces_a_one_line_error(
+    cli: Any, arguments: list[str], sentence: str
+) -> None:
     outcome = cli("cost", "show", "--timeout", "0.5", "--bootstrap-server", "127.0.0.1:1", *arguments)
     assert outcome.code == 1
     assert sentence in outcome.err

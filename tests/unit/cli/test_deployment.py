@@ -1,4 +1,4 @@
-"""``raylog start`` where Raylog runs already."""
+"""``raylog start`` on a cluster where Raylog is already running."""
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -15,7 +15,7 @@ from raylog.model.errors import AlreadyExistsError
 
 
 class Running:
-    """The cluster, and what becomes of its settings."""
+    """A fake running cluster that records changes to its settings."""
 
     is_deployed = True
 
@@ -47,12 +47,12 @@ def running(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Running:
 
 
 def _start(*options: str) -> str:
-    """The exit code, and what the command says."""
+    """Run ``raylog start``, and return its exit code and output as one string."""
     done = CliRunner().invoke(app, ["start", *options])
     return f"{done.exit_code} {done.output}{done.exception or ''}"
 
 
-def test_a_list_of_wal_classes_takes_the_place_of_the_list(running: Running) -> None:
+def test_new_wal_classes_replace_the_existing_list(running: Running) -> None:
     before = running.config
     said = _start("--wal", "fast=file:///mnt/fast?label=disk", "--default-wal", "fast")
     assert said.startswith("0") and "Applied new settings: default_wal, wal" in said
@@ -60,7 +60,7 @@ def test_a_list_of_wal_classes_takes_the_place_of_the_list(running: Running) -> 
     assert (running.config.store, running.config.leaders) == (before.store, before.leaders), "nobody has named these"
 
 
-def test_what_needs_a_new_start_is_named_and_nothing_else_changes(running: Running) -> None:
+def test_a_setting_that_needs_a_restart_is_reported_and_blocks_other_changes_by_default(running: Running) -> None:
     before = running.config
     assert "need a restart: metrics" in _start("--metrics", "0.0.0.0:9404", "--leaders", "3")
     assert running.config == before
@@ -69,6 +69,6 @@ def test_what_needs_a_new_start_is_named_and_nothing_else_changes(running: Runni
     assert (running.config.metrics, running.config.leaders) == (before.metrics, 3)
 
 
-def test_the_same_settings_are_no_change(running: Running) -> None:
+def test_unchanged_settings_report_that_raylog_is_already_running(running: Running) -> None:
     assert "Raylog runs." in _start("--leaders", "2")
     assert _start("--if-not-running", "--leaders", "2").startswith("0")

@@ -1,4 +1,4 @@
-"""What ``raylog export`` refuses."""
+"""``raylog export`` rejects invalid destinations and sources."""
 
 from pathlib import Path
 from typing import Any
@@ -28,7 +28,9 @@ def make_others(folder: Path) -> None:
         (make_others, "contains 'photos', which is not part of an export: choose an empty folder with --to."),
     ],
 )
-def test_a_folder_that_is_not_its_own_is_left_alone(cli: Any, tmp_path: Path, make: Any, sentence: str) -> None:
+def test_a_destination_that_is_not_an_export_folder_is_rejected(
+    cli: Any, tmp_path: Path, make: Any, sentence: str
+) -> None:
     make(tmp_path / "kafka")
     outcome = cli("export", "--store", str(tmp_path), "--to", str(tmp_path / "kafka"))
     assert (outcome.code, outcome.out) == (1, "")
@@ -45,7 +47,7 @@ def test_a_folder_that_is_not_its_own_is_left_alone(cli: Any, tmp_path: Path, ma
         (["--topics", "("], "The pattern '(' cannot be used"),
     ],
 )
-def test_a_wrong_source_gets_a_sentence(
+def test_an_invalid_source_is_reported(
     cli: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, options: list[str], sentence: str
 ) -> None:
     monkeypatch.chdir(tmp_path)

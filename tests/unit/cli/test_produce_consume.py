@@ -1,4 +1,4 @@
-"""What goes in by ``produce`` comes out by ``consume``, through real clients and librdkafka's mock cluster."""
+"""Round trips from ``produce`` to ``consume``, through real clients and librdkafka's mock cluster."""
 
 import json
 import subprocess
@@ -23,7 +23,7 @@ def read_all(cli: Any, kafka: str, topic: str, *options: str) -> list[str]:
     return lines_of(cli("consume", topic, "-b", kafka, "--from-beginning", "--exit", *options))
 
 
-def test_lines_come_back_as_they_went(cli: Any, mock_kafka: str) -> None:
+def test_lines_round_trip_unchanged(cli: Any, mock_kafka: str) -> None:
     outcome = cli("produce", "lines", "-b", mock_kafka, stdin=b"one\n\ntwo words\nlast without end")
     assert outcome.code == 0
     assert outcome.err.startswith("The value of 1 record is blank.\nWrote 4 records (28 bytes) to 'lines' in ")
@@ -31,7 +31,7 @@ def test_lines_come_back_as_they_went(cli: Any, mock_kafka: str) -> None:
 
 
 @pytest.mark.long
-def test_lines_saved_on_windows_are_the_same_records(cli: Any, mock_kafka: str) -> None:
+def test_windows_line_endings_and_byte_order_marks_are_handled(cli: Any, mock_kafka: str) -> None:
     stdin = "café\r\nkept\rinside\r\n".encode("utf-8-sig")
     assert cli("produce", "windows", "-b", mock_kafka, stdin=stdin).code == 0
     values = {json.loads(line)["value"] for line in read_all(cli, mock_kafka, "windows", "--json")}
@@ -42,7 +42,7 @@ def test_lines_saved_on_windows_are_the_same_records(cli: Any, mock_kafka: str) 
     assert "is saved in UTF-16: save it as UTF-8" in outcome.err
 
 
-def test_keys_from_lines_go_to_the_same_partition_in_order(cli: Any, mock_kafka: str) -> None:
+def test_lines_with_the_same_key_go_to_one_partition_in_order(cli: Any, mock_kafka: str) -> None:
     stdin = "".join(f"k{number % 5}|v{number}\n" for number in range(100)).encode()
     outcome = cli("produce", "keyed", "-b", mock_kafka, "--key-separator", "|", "--json", stdin=stdin)
     assert json.loads(outcome.out) == {
@@ -85,7 +85,9 @@ def test_a_file_with_a_bad_line_writes_nothing(cli: Any, mock_kafka: str, tmp_pa
     [(b"nothing", "has no key separator"), (b"k:" + b"x" * 1_100_000, "is too large")],
     ids=["key", "size"],
 )
-def test_a_bad_line_in_a_stream_says_where_to_resume(cli: Any, mock_kafka: str, line: bytes, problem: str) -> None:
+def test_the_error_for_a_bad_line_in_a_stream_says_where_to_resume(
+    cli: Any, mock_kafka: str, line: bytes, problem: str
+) -> None:
     topic = f"bad-stream-{len(line)}"
     outcome = cli("produce", topic, "-b", mock_kafka, "-K", ":", stdin=b"k:1\n\nk:2\n" + line + b"\nk:3\n")
     assert outcome.code == 1
@@ -145,7 +147,7 @@ def test_keys_are_hashed_as_the_help_says(
 
 
 @pytest.mark.long
-def test_where_reading_starts_and_ends(cli: Any, mock_kafka: str) -> None:
+def test_options_control_where_consuming_starts_and_ends(cli: Any, mock_kafka: str) -> None:
     stdin = b"".join(b"%d\n" % number for number in range(10))
     assert cli("produce", "starts", "-b", mock_kafka, "--partition", "1", stdin=stdin).code == 0
 
@@ -165,7 +167,7 @@ def test_where_reading_starts_and_ends(cli: Any, mock_kafka: str) -> None:
 
 
 @pytest.mark.long
-def test_a_group_commits_what_was_written_out(cli: Any, mock_kafka: str) -> None:
+def test_a_group_commits_only_the_printed_records(cli: Any, mock_kafka: str) -> None:
     from confluent_kafka import Consumer, TopicPartition
 
     cli("produce", "grouped", "-b", mock_kafka, "--partition", "1", stdin=b"a\nb\nc\nd\n")
@@ -178,7 +180,7 @@ def test_a_group_commits_what_was_written_out(cli: Any, mock_kafka: str) -> None
 
 
 @pytest.mark.long
-def test_a_topic_that_is_not_there_is_not_made_by_reading(cli: Any, mock_kafka: str) -> None:
+def test_consuming_does_not_create_a_missing_topic(cli: Any, mock_kafka: str) -> None:
     for _ in range(2):
         outcome = cli("consume", "never-made", "-b", mock_kafka)
         assert outcome.code == 1
@@ -186,7 +188,7 @@ def test_a_topic_that_is_not_there_is_not_made_by_reading(cli: Any, mock_kafka: 
 
 
 @pytest.mark.long
-def test_a_reader_that_has_seen_enough_ends_the_command_quietly(cli: Any, mock_kafka: str) -> None:
+def test_consume_exits_quietly_when_its_output_pipe_is_closed(cli: Any, mock_kafka: str) -> None:
     cli("produce", "long", "-b", mock_kafka, stdin=b"x" * 99 + b"\n" + b"y" * 99 + b"\n" * 20_000)
     command = f"'{sys.executable}' -m raylog.cli.main consume long -b {mock_kafka} --from-beginning | head -n 1"
     piped = subprocess.run(["bash", "-c", command], capture_output=True, check=False, timeout=60)

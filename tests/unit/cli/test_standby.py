@@ -45,7 +45,7 @@ def test_status_shows_the_primary_and_the_lag(cli: Any, primary: Any, standby: A
     assert [(topic["topic"], topic["records_behind"]) for topic in report["topics"]] == [("events", 0)]
 
 
-def test_status_tells_an_ordinary_cluster_from_an_unavailable_one(cli: Any, primary: Any) -> None:
+def test_status_distinguishes_an_ordinary_cluster_from_an_unavailable_one(cli: Any, primary: Any) -> None:
     address = primary.bootstrap
     outcome = cli("standby", "status", "-b", address)
     assert (outcome.code, outcome.out, outcome.err.count("\n")) == (1, "", 1)

@@ -1,4 +1,4 @@
-"""``raylog store check``: a bucket in order, and one in which something is missing, broken or loose."""
+"""``raylog store check`` on intact buckets, and on buckets with corrupt or unreferenced objects."""
 
 import json
 from pathlib import Path
@@ -12,7 +12,7 @@ from tests.harness.cluster import running
 
 @pytest.fixture(scope="module")
 def written(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The bucket of a small cluster that had a topic with records, and has stopped."""
+    """Return the bucket of a small, stopped cluster that has a topic with records."""
     from confluent_kafka import Producer
     from confluent_kafka.admin import AdminClient, NewTopic
 
@@ -29,7 +29,7 @@ def written(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture
 def bucket(written: Path, tmp_path: Path) -> Path:
-    """A copy to break."""
+    """Return a copy of the bucket that the test may corrupt."""
     import shutil
 
     return Path(shutil.copytree(written, tmp_path / "bucket"))
@@ -41,12 +41,12 @@ def check(bucket: Path, capsys: pytest.CaptureFixture[str], *options: str) -> tu
 
 
 def data_slot(bucket: Path, capsys: pytest.CaptureFixture[str]) -> str:
-    """The key of a slot with records."""
+    """Return the key of a slot that contains records."""
     _, report = check(bucket, capsys)
     return next(str(found["key"]) for found in report["objects"] if found["state"] == "data")
 
 
-def test_a_bucket_in_order_is_whole_and_every_object_has_its_name(bucket, capsys):
+def test_an_intact_bucket_passes_and_every_object_is_classified(bucket, capsys):
     before = {path: path.read_bytes() for path in bucket.rglob("*") if path.is_file()}
     code, report = check(bucket, capsys, "--verify")
     assert code == 0 and report["problems"] == [] and report["verified"]
@@ -57,7 +57,7 @@ def test_a_bucket_in_order_is_whole_and_every_object_has_its_name(bucket, capsys
 
 
 @pytest.mark.long
-def test_a_byte_of_a_record_is_found_with_verify_alone(bucket, capsys):
+def test_a_corrupt_record_byte_is_detected_only_with_verify(bucket, capsys):
     path = bucket / data_slot(bucket, capsys)
     content = bytearray(path.read_bytes())
     content[64 + 70] ^= 1
@@ -72,7 +72,7 @@ def test_a_byte_of_a_record_is_found_with_verify_alone(bucket, capsys):
 
 @pytest.mark.long
 @pytest.mark.parametrize("place", [0, -1])
-def test_a_broken_header_or_footer_is_found(bucket, capsys, place):
+def test_a_corrupt_header_or_footer_is_detected(bucket, capsys, place):
     path = bucket / data_slot(bucket, capsys)
     content = bytearray(path.read_bytes())
     content[place] ^= 1
@@ -81,7 +81,7 @@ def test_a_broken_header_or_footer_is_found(bucket, capsys, place):
     assert code == 1 and len(report["problems"]) >= 1
 
 
-def test_a_log_that_cannot_be_read_makes_nothing_loose(bucket, capsys):
+def test_objects_of_an_unreadable_log_are_not_reported_as_loose(bucket, capsys):
     path = bucket / data_slot(bucket, capsys)
     path.write_bytes(b"short")
     code, report = check(bucket, capsys)
@@ -91,7 +91,7 @@ def test_a_log_that_cannot_be_read_makes_nothing_loose(bucket, capsys):
     assert "unread" in {found["state"] for found in report["objects"]}
 
 
-def test_leftovers_and_strangers_are_named(bucket, capsys):
+def test_leftover_and_foreign_objects_are_reported(bucket, capsys):
     for key in ("self-test/00/alone", "notes.txt"):
         (bucket / key).parent.mkdir(parents=True, exist_ok=True)
         (bucket / key).write_bytes(b"x")
@@ -104,7 +104,7 @@ def test_leftovers_and_strangers_are_named(bucket, capsys):
 @pytest.mark.parametrize(
     ("store", "message"), [("no-such-folder", "There is no folder"), ("ftp://x", "Unknown store type")]
 )
-def test_a_wrong_address_is_one_sentence(tmp_path, monkeypatch, capsys, store, message):
+def test_an_invalid_store_address_produces_a_one_line_error(tmp_path, monkeypatch, capsys, store, message):
     monkeypatch.chdir(tmp_path)
     assert run(["store", "check", "--store", store]) == 1
     error = capsys.readouterr().err
@@ -112,8 +112,8 @@ def test_a_wrong_address_is_one_sentence(tmp_path, monkeypatch, capsys, store, m
     assert not list(tmp_path.iterdir()), "nothing was made"
 
 
-def test_a_bucket_in_which_a_partition_moved_is_in_order(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    """The handover is data as long as the next leader's log begins with it."""
+def test_a_bucket_passes_after_a_partition_move(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    """The handover counts as data while the next leader's log begins with it."""
     from confluent_kafka import Producer
     from confluent_kafka.admin import AdminClient, NewTopic
 

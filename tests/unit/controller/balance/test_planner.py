@@ -1,4 +1,4 @@
-"""What the planner moves, what it leaves alone, and what it says of both."""
+"""Which partitions the planner moves, and how it explains its decisions."""
 
 from random import Random
 
@@ -51,7 +51,7 @@ def stay(cluster, made, number, topic="t"):
 # -- loads
 
 
-def test_a_leader_with_all_the_load_gives_half_of_it_away():
+def test_half_of_the_load_moves_from_a_leader_that_has_all_of_it():
     cluster = view([leader(1), leader(2)], [led(n, 1, 2.0) for n in range(4)])
     made = plan(cluster, GOALS)
     assert [(move.source, move.target, move.reason) for move in made.moves] == [(1, 2, Reason.LOAD)] * 2
@@ -66,12 +66,12 @@ def test_leaders_within_the_band_are_left_alone():
     assert stay(cluster, made, 1) is Stay.BALANCED
 
 
-def test_what_is_out_of_the_band_by_almost_nothing_is_left_alone():
+def test_a_negligible_imbalance_causes_no_moves():
     made = plan(view([leader(1), leader(2)], [led(0, 1, 0.04), led(1, 1, 0.04)]), GOALS)
     assert not made.moves and verdicts(made) == {"file": Verdict.BALANCED}
 
 
-def test_a_partition_that_is_the_load_stays_and_its_neighbours_go():
+def test_a_dominant_partition_stays_and_the_leaders_other_partitions_move():
     partitions = [led(0, 1, 50.0), led(1, 1, 4.0), led(2, 1, 3.0), led(3, 2, 5.0)]
     cluster = view([leader(1), leader(2)], partitions)
     made = plan(cluster, GOALS)
@@ -81,26 +81,26 @@ def test_a_partition_that_is_the_load_stays_and_its_neighbours_go():
     assert stay(cluster, made, 3) is Stay.LEADER_HAS_NOT_TOO_MUCH
 
 
-def test_a_leader_above_its_capacity_gives_away_what_fits_elsewhere_though_it_is_within_the_band():
+def test_a_leader_over_capacity_sheds_load_even_within_the_band():
     partitions = [*(led(n, 1, 10.5) for n in range(10)), *(led(n, 2, 6.0) for n in range(10, 20))]
     made = plan(view([leader(1), leader(2)], partitions), Goals(band=0.5, load_min=MIB))
     assert [move.reason for move in made.moves] == [Reason.CAPACITY]
     assert not made.pools[0].is_full
 
 
-def test_a_pool_with_more_load_than_it_can_take_says_so():
+def test_an_overloaded_pool_is_reported_as_full():
     made = plan(view([leader(1), leader(2)], [led(0, 1, 120.0), led(1, 2, 110.0)]), GOALS)
     assert not made.moves and made.pools[0].is_full
 
 
-def test_a_slow_leader_gets_less():
+def test_a_slow_leader_gets_less_load():
     partitions = [led(n, 1 + n % 2, 1.0) for n in range(40)]
     made = plan(view([leader(1, capacity=25 * MIB), leader(2)], partitions), GOALS)
     assert all(move.source == 1 for move in made.moves)
     assert 20 - len(made.moves) == pytest.approx(40 * 25 / 125, abs=1)
 
 
-def test_a_leader_that_has_joined_is_filled_though_the_others_are_within_the_band():
+def test_a_new_leader_gets_partitions_even_if_the_others_are_within_the_band():
     partitions = [led(n, 1 + n % 10, 1.0) for n in range(100)]
     made = plan(view([leader(n) for n in range(1, 12)], partitions), GOALS)
     assert {move.target for move in made.moves} == {11}
@@ -122,14 +122,14 @@ def test_nothing_moves_by_load_while_a_leader_is_unmeasured():
         ({"is_settled": False}, Stay.ON_ITS_WAY),
     ],
 )
-def test_what_is_held_does_not_move(held, reason):
+def test_partitions_in_cooldown_or_in_transit_do_not_move(held, reason):
     cluster = view([leader(1), leader(2)], [led(n, 1, 2.0, **held) for n in range(4)])
     made = plan(cluster, GOALS)
     assert not made.moves and verdicts(made) == {"file": Verdict.NO_MOVE_PAYS}
     assert stay(cluster, made, 0) is reason
 
 
-def test_the_bound_counts_what_is_under_way():
+def test_the_move_limit_includes_moves_in_flight():
     cluster = view([leader(1), leader(2)], [led(n, 1, 2.0) for n in range(100)], moving=GOALS.moves_max - 3)
     made = plan(cluster, GOALS)
     assert len(made.moves) == 3 and verdicts(made) == {"file": Verdict.BOUND}
@@ -140,7 +140,7 @@ def test_the_bound_counts_what_is_under_way():
 # -- counts
 
 
-def test_idle_partitions_are_spread_by_number():
+def test_idle_partitions_are_balanced_by_count():
     cluster = view([leader(1), leader(2)], [led(n, 1) for n in range(40)])
     made = plan(cluster, GOALS)
     assert {move.reason for move in made.moves} == {Reason.COUNT}
@@ -148,14 +148,14 @@ def test_idle_partitions_are_spread_by_number():
     assert verdicts(made) == {"file": Verdict.BALANCED}
 
 
-def test_counts_yield_to_loads():
-    """One leader has a hot partition and few others, by good reason."""
+def test_load_balance_takes_precedence_over_partition_counts():
+    """The uneven counts are justified, because one leader has a single hot partition."""
     partitions = [led(0, 1, 20.0), *(led(n, 2, 0.5) for n in range(1, 41))]
     made = plan(view([leader(1), leader(2)], partitions), GOALS)
     assert not made.moves and verdicts(made) == {"file": Verdict.BALANCED}
 
 
-def test_a_few_more_are_no_reason():
+def test_a_small_difference_in_partition_counts_causes_no_moves():
     made = plan(view([leader(1), leader(2)], [led(n, 1) for n in range(8)]), GOALS)
     assert not made.moves
 
@@ -163,7 +163,7 @@ def test_a_few_more_are_no_reason():
 # -- constraints
 
 
-def test_a_leader_that_drains_is_emptied_heaviest_first_and_gets_nothing():
+def test_a_draining_leader_is_emptied_heaviest_first_and_receives_no_partitions():
     leaders = [leader(1, standing=Standing.DRAINING), leader(2), leader(3)]
     cluster = view(leaders, [led(0, 1, 1.0), led(1, 1, 3.0), led(2, 1), led(3, 2, 2.0)])
     made = plan(cluster, GOALS)
@@ -171,13 +171,13 @@ def test_a_leader_that_drains_is_emptied_heaviest_first_and_gets_nothing():
     assert {move.reason for move in made.moves} == {Reason.DRAINED} and len(made.moves) == 3
 
 
-def test_resting_partitions_leave_a_leader_that_drains_too():
+def test_partitions_in_cooldown_also_leave_a_draining_leader():
     leaders = [leader(1, standing=Standing.DRAINING), leader(2)]
     made = plan(view(leaders, [led(0, 1, cooldown_s=5.0), led(1, 1, cooldown_s=1.0)]), GOALS)
     assert len(made.moves) == 2
 
 
-def test_a_leader_that_is_away_keeps_what_it_has_and_gets_nothing():
+def test_an_unavailable_leader_neither_loses_nor_receives_partitions():
     leaders = [leader(1, standing=Standing.AWAY), leader(2), leader(3)]
     cluster = view(leaders, [*(led(n, 1, 5.0) for n in range(4)), *(led(n, 2, 5.0) for n in range(4, 8))])
     made = plan(cluster, GOALS)
@@ -185,7 +185,7 @@ def test_a_leader_that_is_away_keeps_what_it_has_and_gets_nothing():
     assert stay(cluster, made, 0) is Stay.LEADER_AWAY
 
 
-def test_a_wal_class_is_served_only_by_those_that_have_it():
+def test_partitions_move_only_to_leaders_of_their_wal_class():
     leaders = [leader(1), leader(2, wal="object"), leader(3)]
     cluster = view(leaders, [led(0, 2, 1.0), *(led(n, 1, 5.0) for n in range(1, 7))])
     made = plan(cluster, GOALS)
@@ -194,7 +194,7 @@ def test_a_wal_class_is_served_only_by_those_that_have_it():
     assert list(verdicts(made)) == ["file", "object"]
 
 
-def test_a_partition_whose_wal_nobody_has_stays_and_is_told_of():
+def test_a_partition_whose_wal_class_has_no_leader_stays_and_is_reported():
     cluster = view([leader(1), leader(2)], [led(0, 1, wal="nfs")])
     made = plan(cluster, GOALS)
     assert not made.moves
@@ -202,7 +202,7 @@ def test_a_partition_whose_wal_nobody_has_stays_and_is_told_of():
     assert stay(cluster, made, 0) is Stay.NOBODY_MAY_TAKE_IT
 
 
-def test_dedicated_partitions_get_leaders_of_their_own_as_far_as_there_are_some():
+def test_dedicated_partitions_get_their_own_leaders_while_any_are_free():
     leaders = [leader(1), leader(2, dedicated=True), leader(3, dedicated=True)]
     partitions = [*(led(n, 1, 1.0, dedicated=True) for n in range(3)), led(3, 2, topic="other")]
     cluster = view(leaders, partitions)
@@ -217,7 +217,7 @@ def test_dedicated_partitions_get_leaders_of_their_own_as_far_as_there_are_some(
     assert stay(cluster, made, 1) is Stay.NOBODY_MAY_TAKE_IT
 
 
-def test_two_on_one_dedicated_leader_part():
+def test_two_partitions_on_one_dedicated_leader_are_separated():
     leaders = [leader(1, dedicated=True), leader(2, dedicated=True)]
     cluster = view(leaders, [led(n, 1, 1.0, dedicated=True) for n in range(2)])
     made = plan(cluster, GOALS)
@@ -233,14 +233,14 @@ def test_a_dedicated_partition_stays_on_its_leader_however_hot():
     assert not made.moves
 
 
-def test_one_leader_has_nobody_to_give_to():
+def test_a_pool_with_one_leader_has_no_moves():
     cluster = view([leader(1)], [led(n, 1, 30.0) for n in range(4)])
     made = plan(cluster, GOALS)
     assert not made.moves and verdicts(made) == {"file": Verdict.ONE_LEADER}
     assert stay(cluster, made, 0) is Stay.ONE_LEADER
 
 
-def test_there_is_no_explanation_of_what_is_not_there():
+def test_an_unknown_partition_has_no_explanation():
     cluster = view([leader(1)], [led(0, 1)])
     assert explain(cluster, GOALS, plan(cluster, GOALS), PartitionName("t", 1)) is None
 

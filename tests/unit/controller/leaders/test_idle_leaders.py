@@ -21,7 +21,7 @@ EPOCH = LogEpoch(1)
 
 @dataclass
 class Ender:
-    """Ends leaders, as soon as it may."""
+    """Stops leaders once ``may_end`` is set."""
 
     ended: list[int] = field(default_factory=list)
     refusals: int = 0
@@ -37,7 +37,7 @@ class Ender:
 
 @pytest.fixture
 async def world(cluster):
-    """Leaders 1 and 2, which lead the partitions of the groups' topic."""
+    """Start leaders 1 and 2, which lead the partitions of ``__consumer_offsets``."""
     made = World(cluster)
     await made.start()
     return made
@@ -52,9 +52,9 @@ class World:
     async def start(self):
         self.controller = await self.cluster.start(broker_configs=CONFIGS, leader_ender=self.ender)
         await self.cluster.launcher.wait_for(2)
-        while (await self.controller.status())["unadopted_partitions"]:  # noqa: ASYNC110  (nobody tells)
+        while (await self.controller.status())["unadopted_partitions"]:  # noqa: ASYNC110  (no event to await)
             await asyncio.sleep(0)
-        for leader in self.cluster.leaders:  # from here on the test says what they do
+        for leader in self.cluster.leaders:  # from here on, the test acts as the leaders
             leader.cancel()
         await asyncio.gather(*self.cluster.leaders, return_exceptions=True)
         self.cluster.leaders.clear()
@@ -64,7 +64,7 @@ class World:
         await self.controller.watch_assignments(LeaderId(leader_id), EPOCH, 0, load)
 
     async def run_round(self):
-        """It looks all the time, as its clock does not wait."""
+        """Yield to the controller, which checks continuously because its clock never sleeps."""
         for _ in range(100):
             await asyncio.sleep(0)
 
@@ -77,15 +77,15 @@ class World:
         return [row["leader_id"] for row in (await self.controller.status())["leaders"] if row["rests"]]
 
     def started(self):
-        """After the first start."""
+        """Return the ids of the leaders that were started after the initial two."""
         return [leader_id for leader_id, _ in self.cluster.launcher.started[2:]]
 
     async def starts(self, leader_id):
-        while leader_id not in self.started():  # noqa: ASYNC110  (nobody tells)
+        while leader_id not in self.started():  # noqa: ASYNC110  (no event to await)
             await asyncio.sleep(0)
 
 
-async def test_who_was_asked_for_nothing_for_long_enough_is_ended(world):
+async def test_a_leader_is_stopped_after_the_idle_timeout(world):
     await world.report(1, 60.0)
     await world.report(2, 59.0)
     await world.run_round()
@@ -94,7 +94,7 @@ async def test_who_was_asked_for_nothing_for_long_enough_is_ended(world):
     assert world.ender.ended == [1], "once is enough"
 
 
-async def test_all_may_rest_and_the_one_that_is_needed_is_started(world):
+async def test_all_leaders_can_be_stopped_and_only_the_needed_one_restarts(world):
     await world.suspend(1, 2)
     assert (world.ender.ended, world.started()) == ([1, 2], [])
     await world.controller.wake_leader(LeaderId(2))
@@ -102,14 +102,14 @@ async def test_all_may_rest_and_the_one_that_is_needed_is_started(world):
     assert (await world.resting(), world.started()) == ([1], [2])
 
 
-async def test_one_that_does_not_rest_is_not_started_again_for_being_needed(world):
+async def test_waking_a_running_or_unknown_leader_starts_nothing(world):
     await world.controller.wake_leader(LeaderId(1))
     await world.controller.wake_leader(LeaderId(77))
     await world.run_round()
     assert world.started() == []
 
 
-async def test_one_that_is_needed_while_it_ends_is_started_when_it_has(world):
+async def test_a_leader_that_is_woken_while_stopping_restarts_after_it_has_stopped(world):
     world.ender.may_end.clear()
     await world.report(1, 60.0)
     await world.run_round()
@@ -122,7 +122,7 @@ async def test_one_that_is_needed_while_it_ends_is_started_when_it_has(world):
     assert await world.resting() == []
 
 
-async def test_one_that_cannot_be_ended_goes_on_and_may_rest_later(world):
+async def test_a_leader_that_cannot_be_stopped_resumes_and_can_be_stopped_later(world):
     world.ender.refusals = 1
     await world.suspend(1)
     await world.starts(1)
@@ -131,7 +131,7 @@ async def test_one_that_cannot_be_ended_goes_on_and_may_rest_later(world):
     assert world.ender.ended == [1]
 
 
-async def test_what_the_controller_has_for_a_leader_wakes_it(world):
+async def test_a_new_assignment_wakes_a_leader(world):
     await world.suspend(1, 2)
     await world.controller.create_topics([NewTopic(name="t", partitions=2)], timeout_ms=0)
     await world.starts(1)
@@ -139,7 +139,7 @@ async def test_what_the_controller_has_for_a_leader_wakes_it(world):
     assert await world.resting() == []
 
 
-async def test_one_that_something_moves_to_or_from_is_awake(world):
+async def test_the_source_and_target_of_a_move_are_woken_and_keep_running(world):
     table = await world.controller.watch_routes(0)
     [mine] = [n for n, p in enumerate(table.topics["__consumer_offsets"].partitions) if p.leader_id == 1]
     await world.suspend(1, 2)
@@ -165,7 +165,7 @@ async def test_no_leader_is_stopped_during_a_standbys_promotion(world, stage):
     assert bool(world.ender.ended) == (stage is Stage.FOLLOWING)
 
 
-async def test_a_controller_that_starts_has_all_started(world):
+async def test_a_new_controller_starts_all_stopped_leaders(world):
     await world.suspend(1, 2)
     await world.controller.close()
     world.controller = await world.cluster.start((), broker_configs=CONFIGS, leader_ender=world.ender)
@@ -173,7 +173,7 @@ async def test_a_controller_that_starts_has_all_started(world):
     await world.starts(2)
 
 
-async def test_nobody_rests_any_more_once_that_is_switched_off(world):
+async def test_disabling_the_idle_timeout_restarts_leaders_and_stops_no_more(world):
     await world.suspend(1)
     change = ConfigChange(key="raylog.leader.idle.ms", op=0, value="0")
     await world.controller.alter_configs([ConfigAlteration(resource_type=4, name="", changes=(change,))])

@@ -1,4 +1,4 @@
-"""What the controller remembers of loads and moves."""
+"""How the controller tracks loads and recent moves, and identifies slow leaders."""
 
 from dataclasses import replace
 from types import SimpleNamespace
@@ -33,7 +33,7 @@ def reports():
     return Reports()
 
 
-def test_the_newest_report_of_a_leader_counts(reports):
+def test_a_leaders_latest_report_replaces_the_previous_one(reports):
     reports.report(ONE, 500.0, 700.0)
     reports.report(ONE, 600.0)
     assert reports.loads.snapshot().load(PARTITION, ONE) == 600.0
@@ -41,7 +41,7 @@ def test_the_newest_report_of_a_leader_counts(reports):
     assert reports.loads.snapshot().load(PARTITION, TWO) == 0.0
 
 
-def test_a_report_is_of_one_open_of_its_leader(reports):
+def test_a_report_applies_only_to_its_log_epoch(reports):
     reports.report(ONE, 500.0)
     endpoint = LeaderEndpoint(leader_id=ONE, log_epoch=EPOCH, node_id="a", unix_path="", host="", port=1)
     seen = reports.loads.of(endpoint)
@@ -49,7 +49,7 @@ def test_a_report_is_of_one_open_of_its_leader(reports):
     assert reports.loads.of(replace(endpoint, log_epoch=LogEpoch(EPOCH + 1))) is None
 
 
-def test_a_partition_takes_its_load_along_until_it_is_measured_again(reports):
+def test_a_moved_partition_keeps_its_load_until_it_is_measured_again(reports):
     reports.report(ONE, 500.0)
     reports.loads.moving([(PARTITION, ONE)])
     reports.report(ONE)
@@ -59,7 +59,7 @@ def test_a_partition_takes_its_load_along_until_it_is_measured_again(reports):
     assert reports.loads.snapshot().load(PARTITION, TWO) == 650.0
 
 
-def test_a_load_that_nobody_measures_again_is_forgotten(reports):
+def test_a_moved_partitions_load_expires_if_it_is_not_measured_again(reports):
     reports.report(ONE, 500.0)
     reports.loads.moving([(PARTITION, ONE)])
     reports.now_s += 41
@@ -67,7 +67,7 @@ def test_a_load_that_nobody_measures_again_is_forgotten(reports):
     assert reports.loads.snapshot().load(PARTITION, TWO) == 0.0
 
 
-def test_what_has_moved_rests(reports):
+def test_a_moved_partition_has_a_cooldown(reports):
     assert reports.loads.snapshot().cooldown_s(PARTITION) == 0.0
     reports.loads.moving([(PARTITION, ONE)])
     reports.now_s += 40
@@ -78,7 +78,7 @@ def test_what_has_moved_rests(reports):
     assert not reports.loads.has_cooldowns
 
 
-def test_small_changes_are_no_news(reports):
+def test_small_load_changes_are_not_signalled(reports):
     reports.report(ONE, 100_000.0)
     assert reports.loads.take_load_changed()
     reports.report(ONE, 104_000.0)
@@ -89,29 +89,29 @@ def test_small_changes_are_no_news(reports):
 
 
 def judged(costs, before=None, cpu=0.5):
-    """``costs``: CPU for each unit of load, by leader."""
+    """Return the leaders' slowness levels. ``costs`` is each leader's CPU usage per unit of load."""
     return levels(before or {}, {leader: (cpu, cpu / cost) for leader, cost in costs.items()})
 
 
-def test_leaders_that_need_about_as_much_are_as_fast():
+def test_leaders_with_similar_cpu_costs_are_not_slow():
     assert judged({1: 1.0, 2: 1.3, 3: 0.8}) == {}
 
 
-def test_a_leader_that_needs_twice_or_four_times_as_much_is_slow():
+def test_a_leader_with_twice_or_four_times_the_cpu_cost_is_slow():
     assert judged({1: 1.0, 2: 2.0, 3: 1.1, 4: 4.2, 5: 0.9}) == {2: 1, 4: 2}
 
 
-def test_a_level_is_left_only_when_another_is_clearly_nearer():
+def test_a_level_changes_only_when_another_is_clearly_closer():
     before = {2: 1}
     assert judged({1: 1.0, 2: 1.3, 3: 1.0}, before) == {2: 1}
     assert judged({1: 1.0, 2: 1.05, 3: 1.0}, before) == {2: 0}
     assert judged({1: 1.0, 2: 3.2, 3: 1.0}, before) == {2: 1}
 
 
-def test_who_does_little_keeps_its_level_and_is_no_measure():
+def test_levels_do_not_change_under_light_load_or_with_only_two_leaders():
     assert judged({1: 1.0, 2: 1.0, 3: 9.0}, {2: 2}, cpu=0.1) == {2: 2}
     assert judged({1: 1.0, 2: 9.0}) == {}, "of two nobody knows which one is usual"
 
 
-def test_nobody_is_slower_than_there_are_levels():
+def test_levels_are_clamped_to_their_range():
     assert judged({1: 1.0, 2: 1000.0, 3: 1.0, 4: 0.001, 5: 1.0}) == {2: 3, 4: 0}

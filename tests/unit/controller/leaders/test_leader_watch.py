@@ -1,5 +1,5 @@
-"""Leaders that fall silent get a successor: first soon, then ever more rarely, and never because the controller was
-away."""
+"""The controller replaces silent leaders, promptly at first and then with backoff, but never because it was unavailable
+itself."""
 
 import asyncio
 from unittest.mock import patch
@@ -55,7 +55,7 @@ async def test_thousands_of_leaders_poll_less_often_and_may_be_silent_for_longer
     assert (2, "object") in cluster.launcher.replaced
 
 
-async def test_a_silent_leader_gets_one_successor_and_later_ones_ever_more_rarely(cluster, clock, watch):
+async def test_a_silent_leader_is_replaced_and_further_replacements_back_off(cluster, clock, watch):
     watch.record_heartbeat(1)
     watch.record_heartbeat(2)
     for _ in range(5):
@@ -75,7 +75,7 @@ async def test_a_silent_leader_gets_one_successor_and_later_ones_ever_more_rarel
     assert cluster.launcher.replaced.count((2, "object")) == 2
 
 
-async def test_a_successor_that_was_heard_is_judged_like_any_leader(cluster, clock, watch):
+async def test_a_successors_heartbeat_resets_the_backoff(cluster, clock, watch):
     watch.record_heartbeat(1)
     await clock.advance(12)
     watch.record_heartbeat(1)
@@ -83,14 +83,14 @@ async def test_a_successor_that_was_heard_is_judged_like_any_leader(cluster, clo
     assert cluster.launcher.replaced == [(1, "file")] * 2
 
 
-async def test_nobody_is_judged_who_was_never_heard_or_is_not_needed(cluster, clock, watch):
+async def test_unknown_and_unneeded_leaders_are_not_replaced(cluster, clock, watch):
     watch.record_heartbeat(2)
     watch.needed.pop(2)
     await clock.advance(100)
     assert cluster.launcher.replaced == []
 
 
-async def test_a_controller_that_was_away_judges_nobody(cluster, clock, watch):
+async def test_a_controller_pause_does_not_count_as_leader_silence(cluster, clock, watch):
     watch.record_heartbeat(1)
     await clock.jump(1000)
     assert cluster.launcher.replaced == []
@@ -98,7 +98,7 @@ async def test_a_controller_that_was_away_judges_nobody(cluster, clock, watch):
     assert cluster.launcher.replaced == [(1, "file")]
 
 
-async def test_a_controller_that_is_cut_off_judges_nobody(cluster, clock, watch):
+async def test_time_while_the_controller_is_cut_off_does_not_count_as_leader_silence(cluster, clock, watch):
     watch.record_heartbeat(1)
     watch.is_cut_off = True
     await clock.advance(60)
@@ -119,7 +119,7 @@ async def test_after_a_network_partition_a_leader_gets_no_partitions_until_it_ha
     assert watch.is_live(1)
 
 
-async def test_a_successor_that_cannot_be_started_is_tried_again(cluster, clock, watch):
+async def test_a_failed_start_of_a_successor_is_retried(cluster, clock, watch):
     cluster.launcher.refusals = 3
     watch.record_heartbeat(1)
     await clock.advance(12)
@@ -128,7 +128,7 @@ async def test_a_successor_that_cannot_be_started_is_tried_again(cluster, clock,
     assert cluster.launcher.replaced == [(1, "file")]
 
 
-async def test_a_leader_without_work_is_there_as_long_as_it_is_heard(watch, clock, cluster):
+async def test_an_unneeded_leader_is_live_while_it_sends_heartbeats(watch, clock, cluster):
     watch.record_heartbeat(1)
     del watch.needed[1]
     await clock.advance(SILENCE_S)
@@ -141,7 +141,7 @@ async def test_a_leader_without_work_is_there_as_long_as_it_is_heard(watch, cloc
     assert cluster.launcher.replaced == []
 
 
-async def test_a_leader_whose_node_is_gone_is_not_there_until_it_is_heard_again(watch):
+async def test_a_leader_on_a_lost_node_is_not_live_until_its_next_heartbeat(watch):
     watch.record_heartbeat(1)
     watch.lost_node(1)
     watch.lost_node(2)
@@ -179,7 +179,7 @@ async def test_a_leader_that_does_not_come_up_gets_a_successor(cluster, clock, w
     assert cluster.launcher.replaced == [(1, "file")]
 
 
-async def test_nobody_waits_for_a_start_on_a_node_that_is_away(cluster, clock, watch):
+async def test_the_controller_does_not_wait_for_a_start_on_an_unavailable_node(cluster, clock, watch):
     watch.record_heartbeat(1)
     cluster.launcher.starting[1] = "node"
     watch.away = frozenset({"node"})
@@ -194,7 +194,7 @@ async def test_a_lost_nodes_leader_is_replaced_even_if_only_an_earlier_controlle
 
 
 @pytest.mark.parametrize("is_back", [False, True])
-async def test_a_successor_is_tried_again_while_the_node_is_away_though_the_leader_polls(
+async def test_failover_is_retried_while_the_node_is_unavailable_even_if_the_leader_polls(
     cluster, clock, watch, is_back
 ):
     watch.away = frozenset({"without the bucket"})

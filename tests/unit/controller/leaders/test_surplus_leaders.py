@@ -1,4 +1,4 @@
-"""Leaders of whom a node has too many are ended once they lead nothing, and not before."""
+"""A node's surplus leaders are stopped only once they lead no partitions."""
 
 from dataclasses import dataclass, field
 from uuid import UUID
@@ -26,7 +26,7 @@ RULES = ClusterRules(
 
 @dataclass
 class World:
-    """Metadata without a log, the port that ends leaders, and the part that starts them again."""
+    """Fakes the metadata log and the port that stops leaders, and runs a ``LeaderKeeper`` against them."""
 
     durable: MetadataState = field(default_factory=MetadataState)
     ended: list[int] = field(default_factory=list)
@@ -73,7 +73,7 @@ class World:
 
 @pytest.fixture
 def world():
-    """Leader 2, of node b, was started on node a, which is to have one."""
+    """Return a cluster in which node b's leader 2 was started on node a, which should have only one leader."""
     made = World()
     made.create(2)
     made.submit(
@@ -82,12 +82,12 @@ def world():
     return made
 
 
-async def test_one_that_leads_something_goes_on(world):
+async def test_a_surplus_leader_with_partitions_keeps_running(world):
     await world.run_round()
     assert world.ended == world.forgotten == []
 
 
-async def test_one_that_leads_nothing_is_ended_and_belongs_nowhere(world):
+async def test_a_surplus_leader_without_partitions_is_stopped_and_unassigned_from_its_node(world):
     world.delete_all()
     await world.run_round()
     assert world.ended == world.forgotten == [2]
@@ -96,7 +96,7 @@ async def test_one_that_leads_nothing_is_ended_and_belongs_nowhere(world):
     assert world.ended == [2]
 
 
-async def test_a_dedicated_leader_is_ended_once_its_partition_is_gone_and_serves_again():
+async def test_a_dedicated_leader_is_stopped_once_its_partition_is_deleted_and_is_reused_later():
     world = World()
     world.create(1, **{"raylog.leader": "dedicated"})
     await world.run_round()
@@ -110,7 +110,7 @@ async def test_a_dedicated_leader_is_ended_once_its_partition_is_gone_and_serves
     assert world.durable.is_needed(1)
 
 
-async def test_one_that_cannot_be_ended_is_ended_later(world):
+async def test_a_failed_stop_is_retried(world):
     world.delete_all()
     world.fails = True
     await world.run_round()
@@ -120,13 +120,13 @@ async def test_one_that_cannot_be_ended_is_ended_later(world):
     assert world.ended == [2]
 
 
-async def test_one_that_is_needed_again_while_it_ends_is_started_again_where_it_was(world):
+async def test_a_leader_that_is_needed_again_while_stopping_stays_assigned_to_its_node(world):
     world.delete_all()
     end = world.end_leader
 
     async def end_leader(leader_id):
         await end(leader_id)
-        world.submit([LeaderPlaced(leader_id=1, node="b")])  # now leader 2 is the only one there
+        world.submit([LeaderPlaced(leader_id=1, node="b")])  # leader 2 is now the only leader on node a
         world.create(2)
 
     world.end_leader = end_leader

@@ -1,4 +1,4 @@
-"""Links as the controller keeps them, with a source that the test plays."""
+"""The controller's management of links, with a fake source cluster."""
 
 from dataclasses import replace
 
@@ -19,7 +19,8 @@ OLD = Link(name="old", bootstrap="kafka:9092", topics=("orders.*",))
 
 
 class Source:
-    """What the source says. ``names`` are its topics; those in ``new`` are only told to who asks for them by name."""
+    """A fake source cluster. ``names`` are its listed topics, and those in ``new`` are returned only when requested by
+    name."""
 
     def __init__(self):
         self.names, self.new, self.cluster_id, self.is_away = {"orders"}, set(), "there", False
@@ -44,10 +45,10 @@ def source(cluster, monkeypatch):
     return source
 
 
-async def test_a_link_can_be_made_again_but_not_another_of_its_name(cluster, source):
+async def test_creating_a_link_is_idempotent_but_a_different_link_cannot_reuse_its_name(cluster, source):
     controller = await cluster.start()
     await controller.create_link(OLD)
-    await controller.create_link(OLD)  # as a caller does whose answer was lost
+    await controller.create_link(OLD)  # a retry after a lost response
     [told] = await controller.links()
     assert [topic["topic"] for topic in told["topics"]] == ["orders"]
     assert told["notes"] == ["ACLs do not come along."]
@@ -55,7 +56,7 @@ async def test_a_link_can_be_made_again_but_not_another_of_its_name(cluster, sou
         await controller.create_link(Link(name="old", bootstrap="other:9092"))
 
 
-async def test_a_link_tells_what_the_source_deleted_before_it_was_copied(cluster, source, capsys):
+async def test_a_link_reports_offsets_that_the_source_deleted_before_they_were_copied(cluster, source, capsys):
     controller = await cluster.start()
     await controller.create_link(OLD)
     topic = (await controller.watch_routes(0)).topics["orders"]
@@ -79,7 +80,7 @@ async def test_a_client_cannot_create_a_topic_that_the_source_has(cluster, sourc
     assert result.error_code == ErrorCode.none
 
 
-async def test_another_cluster_at_the_same_address_is_not_the_source(cluster, source):
+async def test_a_different_cluster_at_the_sources_address_is_rejected(cluster, source):
     controller = await cluster.start()
     await controller.create_link(OLD)
     source.cluster_id = "elsewhere"
@@ -98,7 +99,7 @@ async def test_a_secret_in_a_url_is_not_reported_and_survives_a_change(cluster, 
     assert (link.settings, link.bytes_per_s) == ({name: url}, 1)
 
 
-async def test_a_link_ends_when_it_has_no_topics_or_is_told_what_becomes_of_them(cluster, source):
+async def test_deleting_a_link_with_topics_requires_a_choice_of_what_happens_to_them(cluster, source):
     controller = await cluster.start()
     await controller.create_link(OLD)
     with pytest.raises(InvalidError, match="still has the topic 'orders'"):

@@ -1,4 +1,4 @@
-"""What is told to be in the way of a promotion."""
+"""The obstacles that are reported for a promotion."""
 
 from uuid import UUID
 
@@ -12,7 +12,7 @@ NOW_MS = 1_000_000
 
 
 def told(*reports, is_in_source=True, transactional_ids=None, groups=()):
-    """``reports`` have what differs from a partition that is copied to its end. None: there is no report."""
+    """Return the obstacles. Each report overrides fields of a fully copied partition, or is None if it is missing."""
     copied = Copied(TopicPartition(UUID(int=1), 0), 10, source_end_offset=10)
     return obstacles(
         [None if report is None else copied._replace(**report) for report in reports],
@@ -24,7 +24,7 @@ def told(*reports, is_in_source=True, transactional_ids=None, groups=()):
     )
 
 
-def test_nothing_is_in_the_way_of_a_whole_copy_that_nobody_writes_past():
+def test_a_complete_copy_without_recent_direct_writes_has_no_obstacles():
     assert told({}, {"behind_ms": 50}, {"outside_ms": NOW_MS - 30_000, "outside_producers": (1,)}) == []
 
 
@@ -51,11 +51,11 @@ def test_each_obstacle_is_one_sentence(reports, said):
     assert sentence.endswith(".")
 
 
-def test_a_topic_that_the_source_has_no_more_waits_for_a_decision():
+def test_a_topic_that_was_deleted_from_the_source_requires_a_decision():
     assert "delete it here as well, or keep it with --force" in told({}, is_in_source=False)[0]
 
 
-def test_consumers_that_would_get_nothing_new_are_named():
+def test_consumers_that_still_read_from_the_source_are_named():
     group = LinkedGroup("billing", "legacy", outsiders=("app (10.0.0.1)", "app (10.0.0.1)"))
     [sentence] = told({}, groups=[group])
     assert "Group 'billing' has consumers" in sentence

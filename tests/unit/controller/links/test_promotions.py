@@ -1,4 +1,4 @@
-"""Promotions by a controller whose leaders are the test."""
+"""Promotions of linked topics by the controller, with the test acting as the leaders."""
 
 import asyncio
 from uuid import UUID
@@ -77,12 +77,12 @@ async def linked(cluster):
 
 @pytest.fixture
 async def hasty(cluster):
-    """It holds topics for a moment only."""
+    """Return a controller whose hold on a topic times out after 50 ms."""
     cluster.limits = Limits(links=LinkLimits(hold_s_max=0.05))
     return await Linked(cluster, await cluster.start()).link()
 
 
-async def test_a_topic_is_promoted_once_its_leader_has_everything(linked):
+async def test_a_topic_is_promoted_once_its_leader_has_copied_all_records(linked):
     await linked.report()
     promotion = linked.promote()
     await linked.until(lambda: linked.is_held)
@@ -93,7 +93,7 @@ async def test_a_topic_is_promoted_once_its_leader_has_everything(linked):
     await promotion
     assert linked.topic.link == ""
     assert not linked.is_held
-    await linked.promote()  # again, as a caller does whose answer was lost
+    await linked.promote()  # a retry after a lost response
 
 
 async def test_readiness_from_before_the_hold_does_not_count(linked):
@@ -117,7 +117,7 @@ async def test_readiness_from_before_the_hold_does_not_count(linked):
         ({"source_end_offset": -1}, "have not measured the lag"),
     ],
 )
-async def test_what_is_in_the_way_is_told_and_nothing_is_held(linked, values, said):
+async def test_obstacles_are_reported_and_the_topic_is_not_held(linked, values, said):
     await linked.report(**values)
     with pytest.raises(InvalidError, match=said):
         await linked.promote()
@@ -125,7 +125,7 @@ async def test_what_is_in_the_way_is_told_and_nothing_is_held(linked, values, sa
     assert linked.topic.link == "old"
 
 
-async def test_who_writes_to_the_source_while_the_topic_is_held_is_in_the_way(linked):
+async def test_a_direct_write_to_the_source_during_the_hold_aborts_the_promotion(linked):
     await linked.report()
     promotion = linked.promote()
     await linked.until(lambda: linked.is_held)
@@ -136,7 +136,7 @@ async def test_who_writes_to_the_source_while_the_topic_is_held_is_in_the_way(li
     assert linked.topic.link == "old"
 
 
-async def test_groups_of_a_leader_that_was_ended_are_in_nobodys_way(linked):
+async def test_groups_reported_by_a_stopped_leader_do_not_block_a_promotion(linked):
     await linked.report()
     leader_id = linked.topic.partitions[0].leader_id
     group = LinkedGroup("app", "old", outsiders=("app (10.0.0.1)",), waits_for=("orders",))
@@ -151,7 +151,7 @@ async def test_groups_of_a_leader_that_was_ended_are_in_nobodys_way(linked):
     await promotion
 
 
-async def test_producers_do_not_wait_for_long(hasty):
+async def test_the_hold_is_released_when_it_times_out(hasty):
     await hasty.report()
     with pytest.raises(InvalidError, match="partition 0 did not receive all of the source's records"):
         await hasty.promote()
@@ -159,13 +159,13 @@ async def test_producers_do_not_wait_for_long(hasty):
     assert hasty.topic.link == "old"
 
 
-async def test_a_source_that_is_dead_for_good_is_left_by_force(hasty):
+async def test_a_forced_promotion_succeeds_without_the_source(hasty):
     await hasty.report(fault="The source is away.")
     await hasty.promote(When.FORCED)
     assert hasty.topic.link == ""
 
 
-async def test_topics_are_promoted_when_ready_though_the_controller_restarts(linked):
+async def test_a_promotion_when_ready_survives_controller_restarts(linked):
     await linked.report(fault="The source is away.")
     await linked.promote(When.READY)
     await linked.restart()
@@ -177,13 +177,13 @@ async def test_topics_are_promoted_when_ready_though_the_controller_restarts(lin
     await linked.until(lambda: not linked.topic.link)
 
 
-async def test_an_order_to_promote_when_ready_can_be_called_off(linked):
+async def test_a_promotion_when_ready_can_be_cancelled(linked):
     await linked.promote(When.READY)
     await linked.promote(When.NEVER)
     assert not linked.metadata.durable.links["old"].to_promote
 
 
-async def test_a_source_follows_only_if_it_can(linked):
+async def test_the_source_can_follow_only_after_an_unforced_promotion_without_log_append_time(linked):
     def keep(when=When.NOW, *topics):
         return linked.controller.promote_topics(Promotion(link="old", topics=topics, when=when, keeps_source=True))
 
