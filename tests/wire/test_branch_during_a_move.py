@@ -1,4 +1,7 @@
-"""A branch begins at a point in time at which a partition is released by one leader and not yet adopted by the next."""
+"""A branch begins at a point in time at which a partition is released by one leader and not yet adopted by the next.
+
+The simulation's script ``moving_coordinator`` covers a move that stalls before the adoption.
+"""
 
 import asyncio
 import threading
@@ -22,19 +25,19 @@ OPTIONS = {"default_wal": "file", "broker_configs": {"transaction.state.log.num.
 
 
 class Pause:
-    """Holds up moves: before the next leader adopts a partition, or before the controller learns of its release."""
+    """Stalls moves before the controller learns that a partition has been released."""
 
-    def __init__(self, monkeypatch, step):
+    def __init__(self, monkeypatch):
         self.has_begun, self.ends = threading.Event(), threading.Event()
-        original = getattr(Leadership, step)
+        original = Leadership._report_released
 
         async def paused(leadership, partitions):
-            if partitions if step == "_adopt" else leadership.handovers.unconfirmed(partitions):
+            if leadership.handovers.unconfirmed(partitions):
                 self.has_begun.set()
                 await self.wait()
             await original(leadership, partitions)
 
-        monkeypatch.setattr(Leadership, step, paused)
+        monkeypatch.setattr(Leadership, "_report_released", paused)
 
     async def wait(self):
         while not self.ends.is_set():  # noqa: ASYNC110  (the test's thread sets it)
@@ -60,9 +63,9 @@ def producer(parent):
     return producer
 
 
-@pytest.fixture(params=["_adopt", "_report_released"], ids=["before the adoption", "before the report"])
-def pause(request, producer, monkeypatch):
-    made = Pause(monkeypatch, request.param)
+@pytest.fixture
+def pause(producer, monkeypatch):
+    made = Pause(monkeypatch)
     yield made
     made.ends.set()
 

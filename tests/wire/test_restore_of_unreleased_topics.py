@@ -1,9 +1,10 @@
-"""A topic is deleted while its leader is idle or stopped, or while a partition moves. It is restored, or its space is
-freed."""
+"""A topic is deleted while its leader is idle or stopped. It is restored, or its space is freed.
+
+The simulation's scripts ``idle_restore``, ``idle_deletion`` and ``moving_restore`` cover the other interleavings.
+"""
 
 import asyncio
 import os
-import threading
 from random import Random
 
 import pytest
@@ -11,7 +12,6 @@ from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from raylog.deletion.past import collect_bucket
-from raylog.leader.leadership.handovers import Handovers
 from raylog.leader.leadership.leadership import Leadership
 from raylog.model.limits import BalanceLimits, Limits
 from raylog.model.runtime.logs import role_logger
@@ -55,10 +55,9 @@ def restored(cluster):
     return read_all(cluster.bootstrap, TOPIC, [0])[0]
 
 
-@pytest.mark.parametrize("config", [SHARED, DEDICATED], ids=["shared", "dedicated"])
-def test_a_topic_of_an_idle_leader_is_restored(make_cluster, config):
+def test_a_topic_of_an_idle_leader_is_restored(make_cluster):
     cluster = make_cluster(broker_configs=IDLE, **OPTIONS)
-    admin = write(cluster, config)
+    admin = write(cluster, DEDICATED)
     wait_until_ended(cluster, cluster.leader_of(TOPIC, 0))
     delete(admin)
     assert restored(cluster) == RECORDS
@@ -79,43 +78,14 @@ def test_a_topic_is_restored_whose_leader_had_not_released_it_when_the_cluster_s
     assert restored(make_cluster(**OPTIONS)) == RECORDS
 
 
-@pytest.mark.parametrize(
-    ("owner", "step"), [(Handovers, "_offer"), (Leadership, "_adopt")], ids=["before its release", "after its release"]
-)
-def test_a_topic_that_was_deleted_while_its_partition_moved_is_restored(make_cluster, monkeypatch, owner, step):
-    cluster = make_cluster(**OPTIONS)
-    admin = write(cluster, {})
-    is_paused, resumes, original = threading.Event(), threading.Event(), getattr(owner, step)
-
-    async def paused(self, first, *others):
-        if first and not resumes.is_set():
-            is_paused.set()
-            await asyncio.to_thread(resumes.wait, 30)
-            if step == "_adopt":
-                return  # as if the next leader had restarted, and never seen this assignment
-        await original(self, first, *others)
-
-    monkeypatch.setattr(owner, step, paused)
-    (other,) = {1, 2} - {cluster.leader_of(TOPIC, 0)}
-    cluster.order_move({(TOPIC, 0): other})
-    assert is_paused.wait(30)
-    delete(admin)
-    resumes.set()
-    assert restored(cluster) == RECORDS
-
-
-@pytest.mark.parametrize("config", [SHARED, DEDICATED], ids=["shared", "dedicated"])
-@pytest.mark.parametrize("is_idle", [False, True], ids=["running", "idle"])
-def test_the_records_of_a_deleted_topic_leave_the_bucket(make_cluster, tmp_path, config, is_idle):
-    cluster = make_cluster(broker_configs=IDLE if is_idle else {}, **OPTIONS)
-    admin = write(cluster, config)
+def test_the_records_of_a_deleted_topic_leave_the_bucket(make_cluster, tmp_path):
+    cluster = make_cluster(broker_configs=IDLE, **OPTIONS)
+    admin = write(cluster, SHARED)
     leader_id = cluster.leader_of(TOPIC, 0)
-    if is_idle:
-        wait_until_ended(cluster, leader_id)
+    wait_until_ended(cluster, leader_id)
     delete(admin)
     wait_until_released(cluster)
-    if is_idle or config is DEDICATED:
-        wait_until_ended(cluster, leader_id)
+    wait_until_ended(cluster, leader_id)
 
     def objects():
         return [
