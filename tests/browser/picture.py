@@ -1,6 +1,6 @@
-"""``make picture``: the picture in the README, of the console's overview of a cluster under load.
+"""``make picture``: take the README's screenshot of the console's overview page for a cluster under load.
 
-A shop's topics are written to and read for some minutes, at rates that rise and fall, while a browser looks.
+Clients produce to and consume from a shop's topics for a few minutes, at varying rates, while a browser shows the page.
 """
 
 import asyncio
@@ -35,10 +35,10 @@ SIZE = (1280, 916)
 ZONES = ("eu-1a", "eu-1b", "eu-1c")
 MACHINE = "r6i.xlarge"
 MEMORY = Path("/dev/shm")
-"""The picture is of a cluster, not of how busy this machine's disk is."""
+"""Keeps the load on this machine's disk from affecting the screenshot."""
 STEP_S = 0.05
 SETTLED_S = 60
-"""By then all groups have their partitions, and the charts show a day like any other."""
+"""By this time, all groups have their assignments and the charts show a steady state."""
 
 
 class Topic(NamedTuple):
@@ -93,7 +93,7 @@ def read(bootstrap: str, stop: Event) -> None:
 
 @contextmanager
 def load(bootstrap: str) -> Iterator[None]:
-    """In processes of their own, so that clients and servers do not wait for each other."""
+    """Run the clients in separate processes, so that clients and servers do not block each other."""
     processes = multiprocessing.get_context("spawn")
     stop = processes.Event()
     clients = [processes.Process(target=work, args=(bootstrap, stop)) for work in (write, read)]
@@ -113,7 +113,7 @@ def load(bootstrap: str) -> Iterator[None]:
 
 
 def node_metrics(cluster: InProcessCluster, store: CollectorRegistry) -> Iterator[str]:
-    """An address for each node, as brokers have it. The first one counts the requests that all make to the bucket."""
+    """Yield a metrics URL for each node, as on real brokers. The first reports the bucket requests of all nodes."""
     for number, gateway in enumerate(cluster.gateway_registries):
         node = CollectorRegistry()
         node.register(gateway)
@@ -127,7 +127,7 @@ def node_metrics(cluster: InProcessCluster, store: CollectorRegistry) -> Iterato
 
 @contextmanager
 def running_console(bootstrap: str, metrics: list[str]) -> Iterator[str]:
-    """In a process of its own, too."""
+    """Run the console in a separate process."""
     port = free_port()
     named = [word for address in metrics for word in ("--metrics", address)]
     process = subprocess.Popen([*RAYLOG, "console", "-b", bootstrap, "--listen", f"127.0.0.1:{port}", *named])
@@ -159,7 +159,7 @@ async def take(console: str, folder: Path, seconds: float) -> bytes:
 def picture(
     seconds: Annotated[float, typer.Option(help="How long the load runs. The charts show 5 min.")] = 310,
 ) -> None:
-    """Take the picture anew."""
+    """Take a new screenshot."""
     with tempfile.TemporaryDirectory(dir=MEMORY if MEMORY.exists() else None) as name, ExitStack() as stack:
         folder, store = Path(name), CollectorRegistry()
         wal = {"file": f"file://{folder / 'wal'}?capacity=1GiB&flush_interval_ms=60000"}

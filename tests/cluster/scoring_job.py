@@ -1,4 +1,4 @@
-"""A job on Ray Data as a user writes it. It scores orders in windows as they come, and in the end all of them at once.
+"""A typical Ray Data job. It scores orders in windows as they arrive, and finally scores all of them together.
 
 python -m tests.cluster.scoring_job RAY_ADDRESS ORDERS
 """
@@ -16,7 +16,7 @@ WINDOW_RECORDS = 200
 
 
 def score(batch: dict[str, Any]) -> dict[str, Any]:
-    """Takes a while, so that there is somebody to kill."""
+    """Score a batch slowly, so that the test has a running worker to kill."""
     scores = [hashlib.pbkdf2_hmac("sha256", value, b"", 5000).hex() for value in batch["value"]]
     return {"key": batch["key"], "score": scores}
 

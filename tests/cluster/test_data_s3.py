@@ -1,4 +1,4 @@
-"""A job on a Ray of its own, beside a cluster whose bucket is on S3 but not on Amazon's."""
+"""Runs a job on a separate Ray cluster, against a Raylog cluster whose bucket is on an S3 service other than AWS."""
 
 import os
 import subprocess
@@ -17,7 +17,7 @@ pytestmark = pytest.mark.timeout(300)
 ORDERS = 2 * WINDOW_RECORDS
 
 
-def test_a_job_beside_the_cluster_needs_no_more_than_credentials(start_serve, tmp_path: Path) -> None:
+def test_a_job_on_a_separate_ray_cluster_needs_only_credentials(start_serve, tmp_path: Path) -> None:
     with MotoServer(tmp_path) as s3:
         wal = tmp_path / "wal"
         wal.mkdir()
@@ -29,7 +29,7 @@ def test_a_job_beside_the_cluster_needs_no_more_than_credentials(start_serve, tm
             **os.environ,
             **s3.environment,
             "RAYLOG_BOOTSTRAP_SERVER": server.bootstrap,
-            "AWS_ENDPOINT_URL": "http://127.0.0.1:1",  # nobody is there, and Amazon is not asked
+            "AWS_ENDPOINT_URL": "http://127.0.0.1:1",  # a closed port, so that no request goes to AWS
         }
         subprocess.run(
             [sys.executable, "-m", "tests.cluster.scoring_job", "local", str(ORDERS)], env=environment, check=True

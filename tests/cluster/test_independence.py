@@ -1,5 +1,5 @@
-"""Ray's GCS and the controller are away for a minute, on real Ray: connected clients do not notice, and all comes back,
-with either store that a GCS can have."""
+"""On real Ray, a one-minute outage of the GCS and the controller does not affect connected clients, and the cluster
+recovers afterwards. The tests cover both GCS storage backends."""
 
 import time
 
@@ -14,15 +14,15 @@ STORES = ["folder", pytest.param("redis", marks=pytest.mark.variant)]
 pytestmark = [pytest.mark.timeout(480), pytest.mark.parametrize("gcs_store", STORES, indirect=True)]
 
 AWAY_S = 60
-"""Longer than a raylet would live without a GCS by Ray's defaults is what counts; this is what is promised."""
+"""The promised outage duration. It must exceed the time that a raylet survives without a GCS by default."""
 
 
 def _serving(*nodes: RayNode) -> set[int]:
-    """Process ids of what clients need."""
+    """Return the process ids of the leaders and gateways, which clients depend on."""
     return {pid for node in nodes for role in ("LeaderActor", "GatewayActor") for pid in node.roles(role)}
 
 
-def test_clients_go_on_for_a_minute_without_gcs_and_controller_and_all_comes_back(
+def test_clients_continue_for_a_minute_without_gcs_and_controller_and_the_cluster_recovers(
     cluster: RayCluster, start_raylog: StartRaylog
 ) -> None:
     a = cluster.add_node("a", is_head=True)
@@ -39,7 +39,7 @@ def test_clients_go_on_for_a_minute_without_gcs_and_controller_and_all_comes_bac
         assert not cluster.processes("ControllerActor"), "nobody can have started it"
         start_again()
         until(lambda: cluster.processes("ControllerActor"), "the controller is back")
-        # Nothing else was started anew for all this, and Ray starts, takes and finds processes again.
+        # No leader or gateway was restarted, and Ray can again start processes, add nodes and look up actors.
         assert _serving(a, b) == serving
         create_topic(a.bootstrap, "later", "file")
         psutil.Process(b.roles("LeaderActor")[0]).kill()
@@ -49,7 +49,7 @@ def test_clients_go_on_for_a_minute_without_gcs_and_controller_and_all_comes_bac
         work.goes_on(500)
 
 
-def test_a_head_that_starts_again_on_its_store_brings_raylog_back_without_a_command(
+def test_a_head_restarted_on_its_store_restores_raylog_automatically(
     cluster: RayCluster, start_raylog: StartRaylog
 ) -> None:
     a = cluster.add_node("a", is_head=True)
@@ -57,7 +57,7 @@ def test_a_head_that_starts_again_on_its_store_brings_raylog_back_without_a_comm
     create_topic(a.bootstrap, "load", "file")
     with Load(a.bootstrap, "load", idempotent=True, gap_s=0.002) as load:
         load.acknowledges(500)
-        cluster.close()  # as if the machine lost its power
+        cluster.close()  # simulates a power failure
         cluster.add_node("a", is_head=True, port=a.port)
         load.acknowledges(500)
     load.check(read_all(a.bootstrap, "load"))

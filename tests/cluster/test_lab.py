@@ -1,5 +1,5 @@
-"""``raylog lab run`` on real Ray: nodes die and join under load, topics move in and out, and the report says what came
-of it."""
+"""``raylog lab run`` on real Ray: nodes fail and join under load, topics migrate in and out, and the report shows the
+outcome."""
 
 import os
 from pathlib import Path
@@ -71,7 +71,7 @@ events:
 with_kafka = pytest.mark.skipif(missing_tools() is not None, reason=str(missing_tools()))
 
 
-def test_an_experiment_runs_from_its_file_to_its_report(tmp_path: Path) -> None:
+def test_an_experiment_file_is_run_and_produces_a_report(tmp_path: Path) -> None:
     outcome = _run(EXPERIMENT, tmp_path)
     assert outcome.counts["acknowledged"] == outcome.counts["sent"] > 500
     assert outcome.counts["read"] >= outcome.counts["sent"], "a group whose coordinator has moved may read some again"
@@ -82,8 +82,8 @@ def test_an_experiment_runs_from_its_file_to_its_report(tmp_path: Path) -> None:
     assert {"a", "b"} <= outcome.led.keys()
 
 
-def test_an_experiment_runs_on_a_branch_and_leaves_the_real_bucket_as_it_was(tmp_path: Path) -> None:
-    """The real cluster has a topic of the experiment's name, in a WAL class that the lab does not have."""
+def test_an_experiment_runs_on_a_branch_and_leaves_the_real_bucket_unchanged(tmp_path: Path) -> None:
+    """The real cluster has a topic with the same name as the experiment's, in a WAL class that the lab lacks."""
     real = tmp_path / "real"
     with running(
         real, wal={"fast": f"file://{real / 'wal'}?capacity=1GiB&segment=16MiB"}, default_wal="fast"
@@ -98,7 +98,7 @@ def test_an_experiment_runs_on_a_branch_and_leaves_the_real_bucket_as_it_was(tmp
 
 
 @with_kafka
-def test_clients_and_topics_move_here_from_apache_kafka(tmp_path: Path) -> None:
+def test_clients_and_topics_migrate_from_apache_kafka(tmp_path: Path) -> None:
     outcome = _run(MOVE_IN, tmp_path)
     assert outcome.counts["acknowledged"] > 1000
     assert outcome.waits_s["promote"] > 0
@@ -106,14 +106,14 @@ def test_clients_and_topics_move_here_from_apache_kafka(tmp_path: Path) -> None:
 
 
 @with_kafka
-def test_clients_and_topics_move_to_apache_kafka(tmp_path: Path) -> None:
+def test_clients_and_topics_migrate_to_apache_kafka(tmp_path: Path) -> None:
     outcome = _run(MOVE_OUT, tmp_path)
     assert outcome.counts["acknowledged"] > 1000
     assert outcome.copy["exported_s"] > 0
 
 
 def _run(experiment: str, folder: Path, *options: str) -> Outcome:
-    """The outcome of a sound run, which has left no process behind."""
+    """Run an experiment, check that it passed and left no process behind, and return its outcome."""
     file, report, kept = folder / "mine.yaml", folder / "mine.html", folder / "kept"
     file.write_text(experiment)
     command = ("lab", "run", str(file), "--report", str(report), "--keep", str(kept), *options)

@@ -1,4 +1,4 @@
-"""``raylog start`` with other settings than those of the cluster that runs."""
+"""``raylog start`` with settings that differ from those of the running cluster."""
 
 from pathlib import Path
 
@@ -10,7 +10,7 @@ from tests.harness.load import Load, create_topic, read_all
 pytestmark = pytest.mark.timeout(480)
 
 
-def test_a_running_cluster_gets_another_wal_class(
+def test_a_wal_class_can_be_added_to_a_running_cluster(
     cluster: RayCluster, start_raylog: StartRaylog, tmp_path: Path
 ) -> None:
     (tmp_path / "volume").mkdir()

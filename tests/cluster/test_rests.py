@@ -1,4 +1,4 @@
-"""A real server that nobody uses has no leader's process, and has one again for the first request."""
+"""An idle server stops its leader processes, and starts one again for the next request."""
 
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
@@ -15,7 +15,7 @@ report_s = 0.5
 """
 
 
-def test_leaders_end_that_nobody_asks_for_anything_and_come_back(start_serve, tmp_path):
+def test_idle_leaders_exit_and_restart_on_demand(start_serve, tmp_path):
     config = tmp_path / "raylog.toml"
     config.write_text(CONFIG)
     server = start_serve(None, "--config", str(config))

@@ -1,5 +1,5 @@
-"""Ray's own autoscaler, of both versions, follows the load: nodes come and take part, nodes go, and no client notices
-it. With version 2 each node has a disk of its own for the WAL."""
+"""Both versions of Ray's autoscaler follow the load: nodes are added, lead partitions and are removed without affecting
+clients. With version 2, each node has its own disk for the WAL."""
 
 import json
 import subprocess
@@ -20,8 +20,8 @@ TOPIC = "load"
 PARTITIONS = range(6)
 NODES = ("x", "y")
 PATIENCE_S = 120
-# Paced requests and a consumer that waits long at the end are far above and far below what one leader is said to take
-# here, whatever the machine does.
+# Regardless of the machine's speed, the paced producer is far above the leader capacity configured here, and the final
+# load, a consumer with long fetch waits, is far below it.
 CONFIG = """
 leaders = 1
 spares = 0
@@ -65,14 +65,14 @@ def cluster(tmp_path: Path):
 
 
 @pytest.mark.parametrize("version", [pytest.param(1, marks=pytest.mark.variant), 2])
-def test_nodes_come_and_go_with_the_load_and_nobody_notices(
+def test_nodes_are_added_and_removed_with_the_load_without_affecting_clients(
     cluster: AutoscalingRay, start_raylog: StartRaylog, tmp_path: Path, version: int
 ) -> None:
     def status():
         return json.loads(cluster.raylog("status", "--address", cluster.address, "--json").stdout)
 
     def leading():
-        """Nodes with the topic's records: those whose leaders lead something."""
+        """Return the nodes that lead at least one partition."""
         return {row["node"] for row in status()["leaders"] if row["partitions"]}
 
     def nodes():
@@ -97,7 +97,7 @@ def test_nodes_come_and_go_with_the_load_and_nobody_notices(
         assert cluster.raylog("status", "--address", cluster.address).stdout.count("3 nodes are serving") == 1
         producer.advance(100, PATIENCE_S)
         producer.every_s = 5.0
-        # Not by 'raylog status': that is work to Ray, for whichever of this machine's nodes it comes to.
+        # Avoid 'raylog status' here: Ray counts it as activity on whichever local node it connects to.
         until(
             lambda: [*broker_ports(bootstrap).values()] == [cluster.ports["head"]], "clients are sent to the head alone"
         )

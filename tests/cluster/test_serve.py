@@ -1,4 +1,4 @@
-"""The ``serve`` command as a person meets it: starting, stopping, being killed, and being told what is wrong."""
+"""The ``serve`` command from a user's point of view: starting, stopping, being killed, and error messages."""
 
 import socket
 import urllib.request
@@ -33,7 +33,7 @@ def _runs_binaries(process: psutil.Process) -> bool:
     return any(mapped.path in FINDER.binaries.values() for mapped in process.memory_maps())
 
 
-def test_ctrl_c_stops_cleanly_and_a_start_has_everything_back(start_serve) -> None:
+def test_ctrl_c_stops_cleanly_and_a_restart_recovers_the_records(start_serve) -> None:
     server = start_serve()
     assert _produce(server.bootstrap, "kept", b"one") == (0, 0)
     roles = [process for process in server.processes() if "Actor" in " ".join(process.cmdline())]
@@ -45,13 +45,13 @@ def test_ctrl_c_stops_cleanly_and_a_start_has_everything_back(start_serve) -> No
 
 
 @pytest.mark.long
-def test_another_ray_on_the_machine_is_left_alone(start_serve) -> None:
+def test_the_ray_address_variable_is_ignored(start_serve) -> None:
     server = start_serve(env={"RAY_ADDRESS": "127.0.0.1:1"})
     assert _produce(server.bootstrap, "alone", b"one") == (0, 0)
 
 
 @pytest.mark.long
-def test_killing_only_the_command_ends_every_process_that_it_started(start_serve) -> None:
+def test_killing_only_the_command_stops_its_role_processes(start_serve) -> None:
     server = start_serve()
     family = server.processes()
     roles = [process for process in family if "Actor" in " ".join(process.cmdline())]
@@ -62,7 +62,7 @@ def test_killing_only_the_command_ends_every_process_that_it_started(start_serve
 
 
 @pytest.mark.long
-def test_metrics_of_all_roles_are_at_one_address_and_nothing_can_be_reached_from_elsewhere(start_serve) -> None:
+def test_metrics_of_all_roles_share_one_address_and_all_sockets_listen_on_loopback(start_serve) -> None:
     server = start_serve()
     _produce(server.bootstrap, "measured", b"x" * 1000)
     heard = {address for process in server.processes() for address in _listening(process)}
@@ -99,7 +99,7 @@ def test_topics_and_offsets_are_listed_after_a_kill(start_serve) -> None:
         (["--default-wal", "missing"], "is not declared"),
     ],
 )
-def test_wrong_input_is_one_sentence_and_a_failing_exit_code(
+def test_invalid_input_fails_with_a_message_and_no_traceback(
     tmp_path: Path, arguments: list[str], sentence: str
 ) -> None:
     done = _serve_that_fails(tmp_path, *arguments)
@@ -108,14 +108,14 @@ def test_wrong_input_is_one_sentence_and_a_failing_exit_code(
 
 
 @pytest.mark.long
-def test_a_port_in_use_is_named_with_the_remedy(tmp_path: Path) -> None:
+def test_the_error_for_a_port_in_use_suggests_the_listen_option(tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         done = _serve_that_fails(tmp_path, "--listen", f"127.0.0.1:{taken.getsockname()[1]}")
     assert "--listen" in done
 
 
 @pytest.mark.long
-def test_a_bucket_of_a_newer_raylog_is_refused_at_once_and_by_name(tmp_path: Path) -> None:
+def test_a_bucket_from_a_newer_raylog_is_rejected_at_startup_with_the_key_in_the_error(tmp_path: Path) -> None:
     golden = Path(metadata.__file__).parent / "files" / "metadata-slot-v4.bin"
     log = tmp_path / "bucket" / "metadata" / "log"
     log.mkdir(parents=True)
@@ -125,7 +125,7 @@ def test_a_bucket_of_a_newer_raylog_is_refused_at_once_and_by_name(tmp_path: Pat
 
 
 def _listening(process: psutil.Process) -> list[tuple[str, int]]:
-    """Where the process can be reached by TCP or UDP."""
+    """Return the TCP and UDP addresses on which the process listens."""
     found = process.net_connections("inet")
     return [(one.laddr.ip.removeprefix("::ffff:"), one.laddr.port) for one in found if one.laddr and not one.raddr]
 

@@ -1,4 +1,4 @@
-"""Spare workers: a leader that is killed starts again in one, and nobody else is given them."""
+"""Spare workers: a killed leader restarts in one, and they are not used for other work."""
 
 import os
 import signal
@@ -14,12 +14,13 @@ def pids(server: ServeProcess, title: str) -> set[int]:
 
 
 def waiting_spares(server: ServeProcess) -> set[int]:
-    """Once the leader is there: until then its own worker may be among those that wait for work."""
+    """Return the spare workers' process ids. Wait for the leader first, because its worker may look like a spare until
+    it has started."""
     until(lambda: pids(server, "LeaderActor"), "a leader")
     return until(lambda: pids(server, SPARE_TITLE), "a spare worker")
 
 
-def test_a_killed_leader_starts_again_in_a_spare_worker_which_is_replaced(start_serve) -> None:
+def test_a_killed_leader_restarts_in_a_spare_worker_which_is_replaced(start_serve) -> None:
     server = start_serve(None, "--spares", "1")
     create_topic(server.bootstrap, "load", "file")
 
@@ -35,7 +36,7 @@ def test_a_killed_leader_starts_again_in_a_spare_worker_which_is_replaced(start_
     load.check(read_all(server.bootstrap, "load"))
 
 
-def test_batch_work_leaves_the_spare_workers_to_leaders(start_serve, tmp_path: Path) -> None:
+def test_batch_work_does_not_use_spare_workers(start_serve, tmp_path: Path) -> None:
     settings = tmp_path / "raylog.toml"
     settings.write_text(f"run_dir = '{tmp_path}'\n[limits.garbage]\ninterval_s = 4.0\n")
     server = start_serve(None, "--spares", "1", "--config", str(settings))

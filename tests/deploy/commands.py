@@ -17,7 +17,7 @@ _END = {"|", "||", "&&", ">", ">>", "<", "&", ";", "2>"}
 
 
 def commands_in_shell(text: str) -> Iterator[list[str]]:
-    """The words of every ``raylog`` command in a shell script, those inside quotes (``bash -c '…'``) too."""
+    """Yield the arguments of every ``raylog`` command in a shell script, including quoted ones (``bash -c '…'``)."""
     for line in _CONTINUED.sub(" ", text).splitlines():
         yield from _commands(line)
 
@@ -33,7 +33,7 @@ def _commands(line: str) -> Iterator[list[str]]:
     lexer.whitespace_split = True
     words = list(lexer)
     if words[:1] == ["helm"]:
-        return  # "raylog" is the release's name there
+        return  # here, "raylog" is the name of the release
     for at, word in enumerate(words):
         if " " in word and "raylog " in word:
             yield from _commands(word)

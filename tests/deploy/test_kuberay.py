@@ -40,7 +40,7 @@ def of_kind(documents: list[Document], kind: str) -> list[Document]:
 
 
 def groups(documents: list[Document]) -> list[dict[str, Any]]:
-    """Head first, as KubeRay makes pods of them: with their groups' names and labels."""
+    """Return the named groups from which KubeRay creates pods, with the head group first."""
     (cluster,) = of_kind(documents, "RayCluster")
     spec = cluster["spec"]
     return [{**spec["headGroupSpec"], "groupName": "headgroup"}, *spec["workerGroupSpecs"]]
@@ -62,7 +62,7 @@ def is_selected(labels: dict[str, str], selector: dict[str, str]) -> bool:
 
 
 @pytest.mark.long
-def test_every_object_is_as_its_schema_wants_it(documents: list[Document]) -> None:
+def test_every_object_matches_its_schema(documents: list[Document]) -> None:
     assert {document["kind"]: problems(document) for document in documents if problems(document)} == {}
 
 
@@ -82,7 +82,9 @@ def test_every_object_is_as_its_schema_wants_it(documents: list[Document]) -> No
         ("NetworkPolicy", ("spec", "ingress", 0, "port"), 9092),
     ],
 )
-def test_the_schemas_refuse_what_kubernetes_would_pass_over(kind: str, path: tuple[Any, ...], value: object) -> None:
+def test_the_schemas_reject_mistakes_that_kubernetes_would_ignore(
+    kind: str, path: tuple[Any, ...], value: object
+) -> None:
     document = copy.deepcopy(of_kind(built(DEPLOY / "kuberay" / "base"), kind)[0])
     at: Any = document
     for step in path[:-1]:
@@ -92,7 +94,7 @@ def test_the_schemas_refuse_what_kubernetes_would_pass_over(kind: str, path: tup
 
 
 @pytest.mark.long
-def test_a_ray_cluster_keeps_kuberays_own_rules(documents: list[Document]) -> None:
+def test_a_ray_cluster_passes_kuberays_validation(documents: list[Document]) -> None:
     """The operator checks more than the schema does (ray-operator/controllers/ray/utils/validation.go, 1.5.1)."""
     (cluster,) = of_kind(documents, "RayCluster")
     assert len(cluster["metadata"]["name"]) <= 63
@@ -116,7 +118,7 @@ def test_a_ray_cluster_keeps_kuberays_own_rules(documents: list[Document]) -> No
 
 
 @pytest.mark.long
-def test_what_an_object_names_is_there(documents: list[Document]) -> None:
+def test_referenced_objects_exist(documents: list[Document]) -> None:
     there = {(document["kind"], document["metadata"]["name"]) for document in documents}
     for group in groups(documents):
         spec = group["template"]["spec"]
@@ -171,7 +173,7 @@ def test_prometheus_finds_every_pod(documents: list[Document]) -> None:
 
 
 @pytest.mark.long
-def test_the_configuration_is_raylogs_and_names_what_the_pods_have(documents: list[Document]) -> None:
+def test_the_raylog_configuration_is_valid_and_matches_the_pods(documents: list[Document]) -> None:
     (config_map,) = of_kind(documents, "ConfigMap")
     values = tomllib.loads(config_map["data"]["raylog.toml"])
     config = ClusterConfig().with_values(values, "raylog.toml")
@@ -197,8 +199,8 @@ def test_the_configuration_is_raylogs_and_names_what_the_pods_have(documents: li
 
 
 @pytest.mark.long
-def test_pods_log_in_where_their_bucket_is(documents: list[Document]) -> None:
-    """What each cloud makes of a pod's account is where its own login looks, which Raylog uses."""
+def test_pods_authenticate_with_the_cloud_of_their_bucket(documents: list[Document]) -> None:
+    """Each cloud turns a pod's service account into credentials for its default login, which Raylog uses."""
     (config_map,), (account,) = of_kind(documents, "ConfigMap"), of_kind(documents, "ServiceAccount")
     store = urlsplit(tomllib.loads(config_map["data"]["raylog.toml"])["store"])
     assert account["metadata"]["annotations"].keys() == {_ACCOUNTS[store.scheme]}
@@ -209,8 +211,8 @@ def test_pods_log_in_where_their_bucket_is(documents: list[Document]) -> None:
 
 
 @pytest.mark.long
-def test_brokers_say_in_which_zone_they_are(documents: list[Document]) -> None:
-    """A pod whose disk is in several zones prefers the one that it names."""
+def test_brokers_are_labelled_with_their_zone(documents: list[Document]) -> None:
+    """A pod whose disk spans several zones prefers the zone in its label."""
     for group in groups(documents)[1:]:
         spec = group["template"]["spec"]
         zone = group["labels"]["ray.io/availability-zone"]
@@ -235,14 +237,14 @@ def test_pods_are_not_privileged_and_carry_no_secret(documents: list[Document]) 
 
 @pytest.mark.long
 def test_images_have_a_registry(documents: list[Document]) -> None:
-    """Otherwise Docker Hub is asked for them."""
+    """Otherwise they are pulled from Docker Hub."""
     images = {container["image"] for _, container in containers(documents)}
     assert len(images) == 1 and all("." in image.partition("/")[0] for image in images), images
 
 
 @pytest.mark.long
-def test_the_autoscaler_alone_has_the_accounts_token(documents: list[Document]) -> None:
-    """KubeRay adds its container to the head's pod, which mounts no token by itself."""
+def test_only_the_autoscaler_has_the_service_account_token(documents: list[Document]) -> None:
+    """KubeRay adds the autoscaler's container to the head pod, which does not mount a token automatically."""
     from ray.autoscaler._private.kuberay.node_provider import IN_CLUSTER_CA_CERT_PATH, IN_CLUSTER_TOKEN_PATH
 
     (account,) = of_kind(documents, "ServiceAccount")
@@ -260,7 +262,7 @@ def test_the_autoscaler_alone_has_the_accounts_token(documents: list[Document]) 
 
 
 @pytest.mark.parametrize("answer", ["sleep 600", "exit 1", "exit 0"])
-def test_a_deleted_head_does_not_wait_for_whoever_starts_raylog(tmp_path: Path, answer: str) -> None:
+def test_a_deleted_head_does_not_wait_for_the_container_that_starts_raylog(tmp_path: Path, answer: str) -> None:
     """This holds whether Ray hangs, fails or has started Raylog. A container's PID 1 ignores unhandled signals."""
     (head, *_) = groups(built(DEPLOY / "kuberay" / "base"))
     (starter,) = [c for c in head["template"]["spec"]["containers"] if c["name"] == "raylog-start"]
@@ -287,8 +289,9 @@ def environment(container: dict[str, Any]) -> dict[str, Any]:
 
 
 @pytest.mark.long
-def test_whoever_gives_ray_orders_has_its_token(documents: list[Document]) -> None:
-    """KubeRay gives it to the first container of each pod (ray-operator/controllers/ray/common/pod.go, 1.5.1)."""
+def test_sidecar_containers_have_the_ray_auth_token(documents: list[Document]) -> None:
+    """KubeRay gives the token only to each pod's first container (ray-operator/controllers/ray/common/pod.go,
+    1.5.1)."""
     (cluster,) = of_kind(documents, "RayCluster")
     assert cluster["spec"]["authOptions"] == {"mode": "token"}
     for group in groups(documents):
@@ -301,15 +304,15 @@ def test_whoever_gives_ray_orders_has_its_token(documents: list[Document]) -> No
 
 
 @pytest.mark.long
-def test_brokers_go_on_without_rays_gcs_for_as_long_as_anywhere(documents: list[Document]) -> None:
-    """KubeRay has its own time for workers that say none."""
+def test_brokers_use_raylogs_gcs_reconnect_timeout(documents: list[Document]) -> None:
+    """KubeRay applies its own timeout to workers that do not set one."""
     settings: dict[str, str] = {}
     prepare_environment(settings)
     for group in groups(documents)[1:]:
         assert environment(group["template"]["spec"]["containers"][0])[_RECONNECT] == settings[_RECONNECT]
 
 
-def test_every_command_is_one_that_raylog_has(documents: list[Document]) -> None:
+def test_every_raylog_command_is_valid(documents: list[Document]) -> None:
     texts = [text for _, c in containers(documents) for text in c.get("args", ())]
     texts += [c["lifecycle"]["preStop"]["exec"]["command"][-1] for _, c in containers(documents) if "lifecycle" in c]
     found = [words for text in texts for words in commands.commands_in_shell(text)]
@@ -319,7 +322,7 @@ def test_every_command_is_one_that_raylog_has(documents: list[Document]) -> None
 
 
 @pytest.mark.long
-def test_a_broker_is_drained_within_its_grace_and_by_its_own_name(documents: list[Document]) -> None:
+def test_a_broker_drains_its_own_node_within_the_grace_period(documents: list[Document]) -> None:
     for group in groups(documents)[1:]:
         (container,) = group["template"]["spec"]["containers"]
         text = container["lifecycle"]["preStop"]["exec"]["command"][-1]
@@ -338,7 +341,7 @@ def test_only_the_readiness_of_brokers_depends_on_raylog(documents: list[Documen
         assert probes == ({} if group["groupName"] == "headgroup" else of_broker)
 
 
-def test_every_zone_has_a_service_of_its_own() -> None:
+def test_every_zone_has_its_own_service() -> None:
     documents = built(DEPLOY / "kuberay" / "base")
     pools = {service["spec"]["selector"].get("ray.io/group") for service in of_kind(documents, "Service")}
     assert pools >= {group["groupName"] for group in groups(documents)[1:]}
@@ -366,7 +369,7 @@ esac
         (["remove", "pod-of-b"], {"a": (1, None), "b": (2, ["pod-of-b"])}),
     ],
 )
-def test_kuberay_is_told_which_brokers_go(tmp_path: Path, order: list[str], changed: dict[str, Any]) -> None:
+def test_kuberay_is_told_which_brokers_to_delete(tmp_path: Path, order: list[str], changed: dict[str, Any]) -> None:
     (tmp_path / "kubectl").write_text(_KUBECTL, encoding="utf-8")
     (tmp_path / "kubectl").chmod(0o755)
     patches = tmp_path / "patches"

@@ -1,4 +1,4 @@
-"""deploy/systemd: the unit starts Ray again whenever it ends, with options that Ray has."""
+"""deploy/systemd: the unit restarts Ray whenever it exits, and uses only options that Ray supports."""
 
 import shlex
 from configparser import ConfigParser
@@ -21,12 +21,12 @@ def unit() -> ConfigParser:
     return parser
 
 
-def test_ray_is_started_again_whenever_it_ends(unit: ConfigParser) -> None:
+def test_ray_is_restarted_whenever_it_exits(unit: ConfigParser) -> None:
     assert unit["Service"]["Restart"] == "always"
     assert unit["Unit"]["StartLimitIntervalSec"] == "0", "else systemd gives up while the head is away"
 
 
-def test_the_command_is_one_that_raylog_and_ray_have(unit: ConfigParser) -> None:
+def test_the_command_is_valid_for_raylog_and_ray(unit: ConfigParser) -> None:
     lines = _ENVIRONMENT.read_text(encoding="utf-8").splitlines()
     environment = dict(line.split("=", 1) for line in lines if line and not line.startswith("#"))
     assert environment["RAY_AUTH_MODE"] == "token"

@@ -1,9 +1,8 @@
-"""Golden files: the bytes of every format that reaches the bucket, a WAL's volume or another process, as they were once
-written.
+"""Golden files: samples of every format that is written to the bucket or a WAL volume, or is sent to another process.
 
-A file is never made anew: what it holds lies in people's buckets. ``python -m tests.golden`` writes the files that are
-missing, and no other. So a format that changes gets a new version in the code, its ``Golden`` here gets the version
-after it, and the one before stays, read only (``write=None``), for as long as Raylog reads it.
+A golden file is never regenerated, because users' buckets contain data in its format. ``python -m tests.golden`` writes
+only the missing files. When a format changes, give it a new version in the code, and add a ``Golden`` for that version.
+Keep the previous one as read-only (``write=None``) for as long as Raylog reads it.
 """
 
 from collections.abc import Callable, Mapping
@@ -23,15 +22,16 @@ class Golden:
     section: str
     """The heading of docs/format.md under which it is described."""
     read: Callable[[bytes], Any]
-    """As Raylog reads it. Raises CorruptError."""
+    """Decodes the bytes with Raylog's reader. Raises CorruptError."""
     value: Any
-    """What ``read`` finds in it."""
+    """The expected result of ``read``."""
     write: Callable[[], bytes] | None = None
-    """As Raylog writes ``value`` today; None: it writes a later version."""
+    """Encodes ``value`` with Raylog's current writer. None if Raylog now writes a later version."""
     newer: Mapping[str, Callable[[bytes], bytes]] = field(default_factory=dict)
-    """By what is newer: the bytes as a newer Raylog might have written them, with good checksums."""
+    """Functions that produce bytes as a newer Raylog might write them, with valid checksums, keyed by the newer
+    part."""
     has_version: bool = True
-    """False: of a part that has the version of what it lies in."""
+    """False for a part that takes its version from the enclosing format."""
 
     @property
     def path(self) -> Path:
@@ -39,5 +39,5 @@ class Golden:
 
 
 def with_bytes(data: bytes, position: int, value: bytes) -> bytes:
-    """``data`` with ``value`` at ``position``."""
+    """Return ``data`` with the bytes at ``position`` overwritten by ``value``."""
     return data[:position] + value + data[position + len(value) :]

@@ -1,4 +1,4 @@
-"""Separate hosts, for all tests of a run. ``make test-hosts`` starts it in namespaces of its own."""
+"""Provides the separate hosts that all tests of a run share. ``make test-hosts`` runs them in their own namespaces."""
 
 from collections.abc import Iterator
 
@@ -39,7 +39,7 @@ def pytest_sessionstart() -> None:
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: pytest.Config) -> None:
-    """The table of docs/guides/failures.md."""
+    """Print the table for docs/guides/failures.md."""
     if rows := config.stash[_MEASURED]:
         terminalreporter.write_line("")
         terminalreporter.write_line(table(rows))
@@ -47,13 +47,13 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: p
 
 @pytest.fixture(scope="session")
 def measured(request: pytest.FixtureRequest) -> list[Measured]:
-    """Takes what is to be in the table."""
+    """Return the list that collects measurements for the summary table."""
     return request.config.stash[_MEASURED]
 
 
 @pytest.fixture(scope="session")
 def patience(request: pytest.FixtureRequest) -> float:
-    """Above 1 on machines whose speed nobody knows, such as those of continuous integration."""
+    """Return the factor for time limits. It is above 1 on machines of unknown speed, such as CI runners."""
     return float(request.config.getoption("patience"))
 
 
@@ -65,7 +65,7 @@ def bucket() -> Iterator[S3Server]:
 
 @pytest.fixture
 def raylog(bucket: S3Server) -> None:
-    """Raylog on all nodes. It is started anew after a test that has left it ill."""
+    """Ensure that Raylog runs on all nodes, and restart it if an earlier test left it unhealthy."""
     if not health.is_whole():
         cluster.stop()
         cluster.start(bucket)

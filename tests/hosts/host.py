@@ -1,5 +1,5 @@
-"""One host: its disk, its processes, and how to reach it by ssh. The system knows all of that, so any process here can
-ask."""
+"""Manages one host: its disk, its processes and ssh access. The operating system holds all of this state, so any local
+process can query it."""
 
 import os
 import shutil
@@ -21,7 +21,7 @@ USER = "ubuntu"
 PROJECT = Path(__file__).parents[2]
 _BOOT = Path(__file__).with_name("boot.sh")
 _SSHD_S_MAX = 60
-"""A busy machine starts it late."""
+"""sshd starts slowly on a busy machine."""
 _SSH_CONFIG = """\
 Host *
   User {user}
@@ -34,11 +34,11 @@ Host *
 
 
 class HostError(Exception):
-    """A command has failed on a host, or it does not start."""
+    """A command failed on a host, or the host did not start."""
 
 
 def prepare(sources: Path = PROJECT) -> None:
-    """Make what the hosts have in common: their names, and the operator's key, with which ``ssh n1`` works."""
+    """Set up what the hosts share: their names, and the operator's key that makes ``ssh n1`` work."""
     for shared in ("nfs", "pycache"):
         (folder() / shared).mkdir()
         (folder() / shared).chmod(0o777)
@@ -55,7 +55,7 @@ def prepare(sources: Path = PROJECT) -> None:
 
 
 def copy_project(target: Path, sources: Path = PROJECT) -> None:
-    """Copy this project's sources as they are, so that they can be worked on meanwhile."""
+    """Copy the project's current sources, so that the originals can be edited during a run."""
     listed = ["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard"]
     names = subprocess.run(listed, cwd=sources, capture_output=True, check=True).stdout
     copied = ["rsync", "-a", "--from0", "--files-from=-", "--ignore-missing-args", f"{sources}/", str(target)]
@@ -63,7 +63,7 @@ def copy_project(target: Path, sources: Path = PROJECT) -> None:
 
 
 def start(name: str) -> None:
-    """Start a host with its disk as it is, and wait for its sshd."""
+    """Start a host with its existing disk contents, and wait for its sshd."""
     disk = folder() / name
     disk.mkdir(exist_ok=True)
     namespaces = ("unshare", "--mount", "--uts", "--ipc", "--pid", "--fork", "--kill-child")
@@ -101,8 +101,8 @@ def run(name: str, command: str, *, check: bool = True, timeout_s: float = 300) 
 
 
 def freeze(name: str) -> None:
-    """Stop all of its processes, while its kernel answers."""
-    for _ in range(3):  # those that others have started meanwhile
+    """Suspend all of a host's processes. Its kernel still responds on the network."""
+    for _ in range(3):  # repeat to catch processes that were started in the meantime
         for process in processes(name):
             with suppress(psutil.NoSuchProcess):
                 process.suspend()
@@ -115,24 +115,24 @@ def thaw(name: str) -> None:
 
 
 def kill(name: str) -> None:
-    """End all of its processes at once, while its kernel answers for them."""
+    """Kill all of a host's processes together. Its kernel still responds on the network."""
     cut_power(processes(name))
 
 
 def power_off(name: str) -> None:
-    """End it so that nobody hears of it."""
+    """Disconnect a host and then kill its processes, so that its peers are not notified."""
     network.unplug(name)
     kill(name)
 
 
 def processes(name: str) -> list[psutil.Process]:
-    """All that run in the host's network."""
+    """Return all processes in the host's network namespace."""
     wanted = os.stat(f"/run/netns/{name}").st_ino
     return [process for process in psutil.process_iter() if _network_of(process) == wanted]
 
 
 def runs(name: str, program: str) -> bool:
-    """Whether a host has a process of that name."""
+    """Return whether a host runs a process with this name."""
     for process in processes(name):
         with suppress(psutil.NoSuchProcess):
             if process.name() == program:
@@ -141,7 +141,7 @@ def runs(name: str, program: str) -> bool:
 
 
 def titles(name: str) -> list[str]:
-    """What a host's processes call themselves."""
+    """Return the titles of a host's processes."""
     found = []
     for process in processes(name):
         with suppress(psutil.Error):
@@ -152,13 +152,13 @@ def titles(name: str) -> list[str]:
 def _network_of(process: psutil.Process) -> int:
     try:
         return os.stat(f"/proc/{process.pid}/ns/net").st_ino
-    except OSError:  # it has ended
+    except OSError:  # the process has exited
         return 0
 
 
 def _folders() -> Sequence[str]:
-    """What a host sees of this machine: the project, its virtual environment, and Python."""
+    """Return the folders of this machine that a host can see: the project, its virtual environment and Python."""
     project, venv, python = folder() / "project", Path(sys.prefix), Path(sys.base_prefix)
-    if venv.is_relative_to(PROJECT):  # where it is mounted
+    if venv.is_relative_to(PROJECT):  # its mount point
         (project / venv.relative_to(PROJECT)).mkdir(parents=True, exist_ok=True)
     return [f"{project}:{PROJECT}", f"{venv}:{venv}"] + [f"{python}:{python}"] * (not python.is_relative_to("/usr"))

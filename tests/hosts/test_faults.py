@@ -1,8 +1,7 @@
-"""Clients go on through each fault between hosts. They lose nothing and wait for seconds, and nobody has to mend a
-node.
+"""Clients continue through each fault between hosts. They lose no records and wait only seconds, and no node needs
+manual repair.
 
-Seconds of real time are what these tests are about. A busy machine gets more of them, by how long writes wait without a
-fault.
+These tests measure wall-clock time. On a busy machine, the limits grow with the write latency measured without a fault.
 """
 
 import time
@@ -18,32 +17,32 @@ from tests.hosts.load import CALM, Load, calm_wait_s, judge, open_journal, trans
 from tests.hosts.measured import Measured
 
 _WARM_UP_S = 10.0
-"""Leaders that have just started, and clients that have just come, are slow."""
+"""Newly started leaders and newly connected clients are slow."""
 _SETTLED_S_MAX = 60.0
 _CALM_S = 10.0
-"""Enough for hundreds of writes of each partition."""
+"""Long enough for hundreds of writes to each partition."""
 _STEPS = 2
-"""So many times does a fail-over ask the bucket or another role, one after another, and each may wait as long as a
+"""The number of sequential requests that a failover makes to the bucket or another role. Each may take as long as a
 write."""
 _GRACE_S_MAX = 10.0
-"""A machine that would need more for these steps cannot say anything about a fault."""
+"""A machine that needs longer for these steps is too slow to measure the effect of a fault."""
 _TRANSACTION_S_MAX = 10.0
 """The extra time allowed between commits: records arrive at random, and some transactions are aborted on purpose."""
 _BACK_S_MAX = 120.0
-"""Connections try again after up to a minute, and roles start in their own time. Clients have no part in this."""
+"""Reconnection can take up to a minute, and roles need time to start. Clients do not wait for this."""
 _AFTERWARDS_S = 10.0
-"""Of load, when nodes that are back get their share again."""
+"""How long the load continues while recovered nodes regain their share of it."""
 
 
 @pytest.mark.timeout(900)
 @pytest.mark.usefixtures("raylog")
 @pytest.mark.parametrize("fault", FAULTS, ids=lambda fault: fault.name)
-def test_clients_go_on(fault: Fault, measured: list[Measured], patience: float) -> None:
+def test_clients_continue_through_a_fault(fault: Fault, measured: list[Measured], patience: float) -> None:
     check(fault, measured, patience)
 
 
 @pytest.mark.timeout(900)
-def test_clients_go_on_without_a_zone(bucket: S3Server, measured: list[Measured], patience: float) -> None:
+def test_clients_continue_without_a_zone(bucket: S3Server, measured: list[Measured], patience: float) -> None:
     with cluster.with_zones_wal(bucket):
         check(ZONE_FROM_ALL, measured, patience)
 
@@ -59,7 +58,7 @@ def check(fault: Fault, measured: list[Measured], patience: float) -> None:
 
 
 def endure(fault: Fault, path: Path) -> Measured:
-    """Do a fault to a cluster at work, and heal it."""
+    """Inject a fault into a cluster under load, heal it, and return the measurements."""
     with open_journal(path) as journal:
         load = Load(journal)
         with load.at_work():

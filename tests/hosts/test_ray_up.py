@@ -1,4 +1,4 @@
-"""``ray up`` makes a cluster of hosts that are there already, and ``ray down`` ends it."""
+"""``ray up`` creates a cluster from existing hosts, and ``ray down`` stops it."""
 
 import pytest
 
@@ -8,7 +8,7 @@ from tests.hosts import cluster, health, host, network, ray_up
 
 _TOPIC = "orders"
 _WHOLE_S_MAX = 300
-"""The head starts the others one after another."""
+"""The head starts the workers one at a time."""
 
 
 @pytest.mark.timeout(900)

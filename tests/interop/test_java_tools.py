@@ -1,4 +1,4 @@
-"""Kafka's own tools do their work against Raylog, unchanged and without a special setting."""
+"""Kafka's own tools work against Raylog, unmodified and without special settings."""
 
 import json
 import re
@@ -40,7 +40,7 @@ def test_configs_are_altered_and_described(tool) -> None:
     )
 
 
-def test_a_brokers_own_configs_are_set_and_deleted_apart_from_the_clusters(tool) -> None:
+def test_per_broker_configs_are_set_and_deleted_independently_of_cluster_defaults(tool) -> None:
     one = ("--entity-type", "brokers", "--entity-name", "1")
     each = ("--entity-type", "brokers", "--entity-default")
     tool("kafka-configs", "--alter", *each, "--add-config", "log.cleaner.threads=2,max.connections.per.ip=50")
@@ -71,7 +71,7 @@ def test_client_quotas_are_altered_and_described(tool) -> None:
 
 
 def test_transactions_are_listed_described_and_aborted(tool, bootstrap) -> None:
-    """One that nobody ends, as its producer is gone and its time is long."""
+    """The transaction hangs, because its producer never ends it and its timeout is long."""
     tool("kafka-topics", "--create", "--topic", "hanging", "--partitions", "1")
     producer = Producer(
         {"bootstrap.servers": bootstrap, "transactional.id": "tools", "transaction.timeout.ms": 600_000}
@@ -84,7 +84,7 @@ def test_transactions_are_listed_described_and_aborted(tool, bootstrap) -> None:
     assert "hanging-0" in tool("kafka-transactions", "describe", "--transactional-id", "tools")
     where = ("--topic", "hanging", "--partition", "0")
     described = tool("kafka-transactions", "describe-producers", *where).splitlines()
-    assert described[-1].split()[-1] == "0", described  # where it begins
+    assert described[-1].split()[-1] == "0", described  # the transaction's start offset
     tool("kafka-transactions", "abort", *where, "--start-offset", "0")
     described = tool("kafka-transactions", "describe-producers", *where).splitlines()
     assert described[-1].split()[-1] == "None", described
@@ -95,7 +95,7 @@ def test_the_performance_tools_move_every_record(tool, bootstrap, tmp_path, wal:
     """The producer opts in to virtual broker ids, which it gets with an object WAL."""
     topic, settings = f"performance-{wal}", tmp_path / "producer.properties"
     settings.write_text("client.id=perf,brokers=12")  # the tool's command line rejects '=' in a value
-    admin = AdminClient({"bootstrap.servers": bootstrap})  # kafka-topics takes no settings that Kafka does not have
+    admin = AdminClient({"bootstrap.servers": bootstrap})  # kafka-topics rejects settings that Kafka does not know
     admin.create_topics([NewTopic(topic, partitions, config={"raylog.wal": wal})])[topic].result(30)
     printed = tool(
         "kafka-producer-perf-test",
@@ -144,7 +144,7 @@ def test_the_verifiable_clients_and_the_groups_tool(tool) -> None:
     assert "verifiers" not in tool("kafka-consumer-groups", "--list").split()
 
 
-def test_consumer_groups_are_seen_and_set_by_their_tools(tool) -> None:
+def test_consumer_groups_are_listed_described_configured_and_deleted(tool) -> None:
     tool("kafka-topics", "--create", "--topic", "shared", "--partitions", "2")
     tool("kafka-verifiable-producer", "--topic", "shared", "--max-messages", "10")
     reading = ("--topic", "shared", "--group-id", "sharers", "--max-messages", "10", "--reset-policy", "earliest")
@@ -162,7 +162,7 @@ def test_consumer_groups_are_seen_and_set_by_their_tools(tool) -> None:
     tool("kafka-consumer-groups", "--delete", "--group", "sharers")
 
 
-def test_share_groups_are_seen_and_deleted_by_their_tool(tool, bootstrap) -> None:
+def test_share_groups_are_shown_and_deleted(tool, bootstrap) -> None:
     tool("kafka-topics", "--create", "--topic", "queued", "--partitions", "1")
     tool("kafka-verifiable-producer", "--topic", "queued", "--max-messages", "10")
     group = ("--entity-type", "groups", "--entity-name", "workers")
@@ -199,7 +199,7 @@ def test_the_broker_shows_its_api_versions(tool) -> None:
 
 
 def test_partitions_are_reassigned_and_leaders_elected(tool, tmp_path) -> None:
-    """With one broker there is nowhere to go: the tools find all done."""
+    """With a single broker, no partition can move, so the tools report that the work is complete."""
     tool("kafka-topics", "--create", "--topic", "reassigned", "--partitions", "2")
     plan = tmp_path / "plan.json"
     partitions = [{"topic": "reassigned", "partition": number, "replicas": [1]} for number in (0, 1)]

@@ -1,7 +1,7 @@
-"""``python -m tests.kafka_answers FOLDER``: ask Apache Kafka again, and write its responses into the JSON files here.
+"""``python -m tests.kafka_answers FOLDER``: record Apache Kafka's responses again, in this package's JSON files.
 
-FOLDER has the broker's jars: ``mvn -f tests/interop/pom.xml dependency:copy-dependencies -DoutputDirectory=FOLDER``
-gets them.
+FOLDER contains the broker's jars. To download them, run
+``mvn -f tests/interop/pom.xml dependency:copy-dependencies -DoutputDirectory=FOLDER``.
 """
 
 import json
@@ -21,7 +21,7 @@ _LOGINS = " ".join(f'user_{name}="{name}"' for name in _USERS)
 
 @dataclass(kw_only=True)
 class _GuardedKafka(KafkaServer):
-    """A Kafka with ACLs, where ``nobody`` may do nothing."""
+    """A Kafka server with ACLs, under which the user ``nobody`` has no permissions."""
 
     def _addresses(self) -> dict[str, str]:
         controller, own = free_port(), free_port()

@@ -1,4 +1,4 @@
-"""The answers that are kept, and how they come about."""
+"""Kafka's recorded responses, and the situations that produce them."""
 
 import json
 from collections.abc import Iterator
@@ -14,8 +14,8 @@ from tests.unit.gateway.samples import IDS, MINE, versions
 
 ANSWERS: Final = Path(__file__).parent / "answers.json"
 SITUATIONS: Final = {"refused": ("nobody", MINE), "gone": ("root", "gone"), "wrong": ("root", MINE)}
-"""Each with who asks, and the name of all that is asked for. Topic ``mine`` has partition 0, and is asked for partition
-1."""
+"""The user and the resource name in each situation's requests. Topic ``mine`` has only partition 0, and the requests
+name partition 1."""
 BROKER_SETTINGS: Final = {
     "auto.create.topics.enable": "false",
     "offsets.topic.num.partitions": "1",
@@ -26,14 +26,14 @@ _WITHOUT_ERROR: Final = {("gone", _CREATE_TOPICS), ("wrong", _DELETE_TOPICS)}
 
 
 def asked(situation: str) -> Iterator[tuple[int, int]]:
-    """The APIs and versions that are asked in a situation."""
+    """Yield the API keys and versions that are requested in a situation."""
     for key, version in versions(sorted(served_apis())):
         if (situation, key) not in _WITHOUT_ERROR:
             yield key, version
 
 
 def prepare(connection: dict[str, Any]) -> dict[UUID, UUID]:
-    """Create the topic, and have coordinators start. Returns the topic's id there by its id here."""
+    """Create the topic and start the coordinators. Return a map from the topic's placeholder id to its real id."""
     admin = AdminClient(connection)
     admin.create_topics([NewTopic(MINE, 1)])[MINE].result()
     consumer = Consumer({**connection, "group.id": "first"})
@@ -52,7 +52,7 @@ def prepare(connection: dict[str, Any]) -> dict[UUID, UUID]:
 
 
 def kept() -> dict[tuple[str, int, int], Any]:
-    """The answers by situation, API and version. What has been served without an error is not kept."""
+    """Return the recorded responses by situation, API and version. Responses without an error are not recorded."""
     return {(situation, key, version): answer for situation, key, version, answer in json.loads(ANSWERS.read_text())}
 
 
@@ -63,8 +63,8 @@ def has_error(answer: Any) -> bool:
 
 
 def differences(kafkas: Any, ours: Any, place: str = "") -> dict[str, tuple[Any, Any]]:
-    """The fields of an answer that have another value than Kafka's, each with both. A message where Kafka has none is
-    none."""
+    """Return the response fields that differ from Kafka's, with both values. A non-empty error message of ours never
+    counts as a difference."""
     if isinstance(kafkas, dict) and isinstance(ours, dict) and kafkas.keys() == ours.keys():
         parts = [differences(kafkas[name], ours[name], f"{place}.{name}".lstrip(".")) for name in kafkas]
     elif isinstance(kafkas, list) and isinstance(ours, list) and len(kafkas) == len(ours):

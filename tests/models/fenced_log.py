@@ -1,13 +1,13 @@
-"""A model of the fenced log (``raylog/storage/fenced_log.py``): who may write, and what a replay finds.
+"""A model of the fenced log (``raylog/storage/fenced_log.py``): which writer may write, and what a replay finds.
 
-- A writer may stop at any step, or go on as a zombie at any later time.
-- A put that was sent takes its number whenever that is free, also much later and a second time. Its answer may never
-  come.
-- A read may be answered with what has been trimmed since.
-- There is no clock. A proof of recency is the number of the newest checkpoint at its time. A higher checkpoint was
-  written later, so once that one is older than the grace, the proof is too.
+- A writer may stop at any step, or resume as a zombie at any later time.
+- A PUT that was sent may take effect whenever its number is free, even much later or a second time. Its response may be
+  lost.
+- A read may return slots that have since been trimmed.
+- There is no clock. A proof of recency is the number of the newest checkpoint at the time of the proof. A higher
+  checkpoint was written later, so once that checkpoint is older than the grace period, the proof is too.
 
-Each step is a method, which returns None if the step is not possible. ``tests.models.traces`` calls them, too.
+Each step is a method, which returns None if the step is not possible. ``tests.models.traces`` also calls these methods.
 """
 
 from collections.abc import Iterator
@@ -19,23 +19,23 @@ class Slot(NamedTuple):
     epoch: int
     writer: int
     item: int = 0
-    """Which of its writer's appends it is. 0: an open slot."""
+    """The slot's position among its writer's appends, or 0 for an open slot."""
 
 
 Log = tuple[Slot, ...]
-"""From the beginning, without orphans."""
+"""The slots from the start of the log, without orphans."""
 
 
 class Writer(NamedTuple):
     log: Log
-    """What it has replayed or acknowledged."""
+    """The slots that the writer has replayed or acknowledged."""
     next: int
     """The next number to replay. Once the log is open, the next one to put."""
     proof: int
     first: int = 0
-    """While it opens: the first number that it replays."""
+    """While the writer opens the log, the first slot number that it replays."""
     puts: tuple[tuple[Slot, int], ...] = ()
-    """Under way, each with the proof of the time at which it was sent."""
+    """The PUTs in flight, each with the proof of recency from when it was sent."""
     serial_until: int = 0
 
     @property
@@ -47,13 +47,13 @@ class State(NamedTuple):
     writers: tuple[Writer, ...] = ()
     sent: frozenset[Slot] = frozenset()
     landed: frozenset[Slot] = frozenset()
-    """What the bucket has, or has had."""
+    """Every slot that the bucket has ever stored."""
     bucket: frozenset[Slot] = frozenset()
     checkpoints: frozenset[Log] = frozenset({()})
     aged: int = 0
-    """The highest checkpoint that is older than the grace."""
+    """The highest checkpoint that is older than the grace period."""
     shown: Log = ()
-    """The longest log that a writer has answered from."""
+    """The longest log that any writer has served."""
     is_forked: bool = False
 
     @property
@@ -65,7 +65,7 @@ class FencedLogModel:
     start = State()
 
     def __init__(self, appends: tuple[int, ...], *, checkpoints: int = 0, window: int = 2, without: str = "") -> None:
-        """``appends``: how many each writer may make. ``without`` names a guard that is off."""
+        """``appends`` is the number of appends that each writer may make. ``without`` names a guard to disable."""
         self._appends = appends
         self._checkpoints = checkpoints
         self._window = window
@@ -113,7 +113,7 @@ class FencedLogModel:
         return state._replace(writers=(*state.writers, writer))
 
     def replay(self, state: State, i: int, slot: Slot) -> State | None:
-        """Up to its own open slot. A writer that finds the log corrupt goes no further."""
+        """Replay a slot, up to the writer's own open slot. A writer that finds the log corrupt stops."""
         writer = state.writers[i]
         if writer.is_open or slot.number != writer.next or slot not in state.landed:
             return None
@@ -123,7 +123,7 @@ class FencedLogModel:
         return None if log is None else _with(state, i, writer._replace(log=log, next=slot.number + 1))
 
     def put(self, state: State, i: int) -> State | None:
-        """Its open slot, or the next append."""
+        """Send the writer's open slot, or its next append."""
         writer = state.writers[i]
         if not writer.is_open:
             return None if writer.puts else self._claim(state, i, Slot(writer.next, _epoch(writer.log) + 1, i))
@@ -140,7 +140,7 @@ class FencedLogModel:
         return state._replace(landed=state.landed | {slot}, bucket=state.bucket | {slot})
 
     def meet(self, state: State, i: int, holder: Slot) -> State | None:
-        """A put finds its number taken, and goes to the next free one. A writer that is fenced has no such step."""
+        """Retry a PUT whose number is taken at the next free number. A fenced writer cannot take this step."""
         writer = state.writers[i]
         own = next((slot for slot, _ in writer.puts if slot.number == holder.number), holder)
         if own == holder or holder not in state.landed:
@@ -156,7 +156,7 @@ class FencedLogModel:
         return _with(after, i, after.writers[i]._replace(puts=tuple(in_order)))
 
     def acknowledge(self, state: State, i: int) -> State | None:
-        """Its oldest put. With its open slot it begins to answer from what it has replayed."""
+        """Acknowledge the writer's oldest PUT. After its open slot, the writer starts to serve the replayed log."""
         writer = state.writers[i]
         place = len(writer.puts) - 1 if self._without == "order" else 0
         if not writer.puts or writer.puts[place][0] not in state.landed:
@@ -198,14 +198,14 @@ class FencedLogModel:
         )
 
     def _claim(self, state: State, i: int, slot: Slot) -> State | None:
-        """An opener sends its open slot, unless the slots that gave it the epoch may have been trimmed."""
+        """Send a new writer's open slot, unless the slots that determined its epoch may have been trimmed."""
         writer = state.writers[i]
         if state.aged > writer.proof and self._without not in ("claim", "recency"):
             return None
         return _send(state, i, writer._replace(puts=()), slot)
 
     def _replayed(self, log: Log, slot: Slot) -> Log | None:
-        """None: the log is corrupt."""
+        """Return the log after replaying a slot, or None if the log is corrupt."""
         if slot.epoch < _epoch(log):
             return (*log, slot) if self._without == "orphans" else log
         is_right = (slot.epoch, slot.writer) == log[-1][1:3] if slot.item and log else slot.epoch > _epoch(log)

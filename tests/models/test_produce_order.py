@@ -32,7 +32,7 @@ def test_batches_reach_the_log_once_and_in_order(bounds):
 
 
 @pytest.mark.parametrize("faults", [1, pytest.param(2, marks=long)])
-def test_a_client_that_keeps_to_one_connection_needs_no_proof_by_retry(monkeypatch, faults):
+def test_a_client_with_a_single_connection_needs_no_proof_by_retry(monkeypatch, faults):
     monkeypatch.setattr(AppendOrder, "admit_unknown", lambda *_: True)
     found = explore(ProduceOrderModel(**{**NEW, "faults": faults}))
     assert found.broken_rule is None, found

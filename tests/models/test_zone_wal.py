@@ -1,4 +1,4 @@
-"""The WAL in several buckets, in every order of its steps."""
+"""Checks the WAL in several buckets, in every interleaving of its steps."""
 
 import pytest
 
@@ -19,7 +19,7 @@ long = pytest.mark.long
         ((1, 0), {"loses_answers": True}),
     ],
 )
-def test_what_was_acknowledged_stays(appends, options):
+def test_acknowledged_entries_are_never_lost(appends, options):
     found = explore(ZoneWalModel(appends, **options))
     assert found.broken_rule is None, found
 

@@ -1,15 +1,15 @@
-"""A model of the WAL in several buckets (``raylog/storage/wals/zone_wal.py``): who may write, and what a take-over
-decides.
+"""A model of the WAL in several buckets (``raylog/storage/wals/zone_wal.py``): which writer may write, and what a
+takeover recovers.
 
-- A writer puts numbered objects into a folder of its epoch, in each bucket. The first is its claim. Each later one has
-  all of its entries that are not durable yet. Up to ``window`` puts are under way in a bucket.
-- A taker seals the folders of earlier epochs in most buckets: it puts a seal wherever the old writer could still put an
-  object.
-- A writer may stop at any step, its puts may arrive at any time, and a bucket is away if nothing arrives there.
-- Slots of the leader log have a part of the entries. Only the newest epoch writes slots, but a zombie may still trim by
-  them.
+- A writer puts numbered objects into its epoch's folder in each bucket. The first object is its claim. Each later one
+  contains all of the writer's entries that are not yet durable. Up to ``window`` PUTs are in flight per bucket.
+- A new writer seals the folders of earlier epochs in a majority of the buckets: it puts a seal wherever the old writer
+  could still put an object.
+- A writer may stop at any step, and its PUTs may arrive at any time. An unavailable bucket is one where none arrive.
+- The slots of the leader log contain some of the entries. Only the newest epoch writes slots, but a zombie may still
+  trim the WAL based on them.
 
-The public methods are the rules of the steps. ``tests.models.traces`` holds the code to them.
+The public methods define the rules of the steps. ``tests.models.traces`` checks that the implementation follows them.
 """
 
 from collections.abc import Iterable, Iterator
@@ -25,13 +25,13 @@ class Entry(NamedTuple):
 
 
 class Object(NamedTuple):
-    """An object that is not of its folder's epoch is a seal."""
+    """A WAL object. It is a seal if its epoch differs from its folder's."""
 
     epoch: int
     entries: tuple[Entry, ...] = ()
     durable: int = 0
     cuts: tuple[tuple[int, int], ...] | None = None
-    """Of a claim: up to which LSN the objects of earlier epochs count."""
+    """In a claim, the last valid LSN of each earlier epoch."""
 
 
 Place = tuple[int, int]
@@ -42,11 +42,11 @@ Bucket = frozenset[tuple[Place, Object]]
 class Process(NamedTuple):
     epoch: int
     log: tuple[Entry, ...]
-    """What it has in slots, from the WAL, and appended itself."""
+    """The entries that the process has in slots, has recovered from the WAL, or has appended."""
     known: tuple[Bucket | None, ...] = (None, None, None)
-    """While it opens: what it knows of each bucket."""
+    """While the process opens the WAL, the known contents of each bucket."""
     listed: tuple[frozenset[Place] | None, ...] = (None, None, None)
-    """While it opens: what earlier writers had in each bucket when it first looked."""
+    """While the process opens the WAL, the places of earlier writers' objects in its first listing of each bucket."""
     claim: Object | None = None
     lsn: int = 0
     durable: int = 0
@@ -58,9 +58,9 @@ class Process(NamedTuple):
     sent: tuple[int, ...] = (-1, -1, -1)
     """The last LSN that it has sent to each bucket."""
     under_way: tuple[frozenset[tuple[int, Object | None]], ...] = (frozenset(),) * 3
-    """The puts to each bucket that have no answer. None: it has met a seal, and never gets one."""
+    """The PUTs in flight to each bucket. None marks a PUT that hit a seal and never completes."""
     held: tuple[int, ...] = (-1, -1, -1)
-    """Up to which LSN each bucket has its entries. -1: not even the claim."""
+    """The last LSN of this process that each bucket has stored, or -1 if the bucket lacks even the claim."""
 
     @property
     def serves(self) -> bool:
@@ -72,7 +72,7 @@ class State(NamedTuple):
     processes: tuple[Process, ...]
     slots: tuple[Entry, ...] = ()
     shown: tuple[Entry, ...] = ()
-    """What clients know to be there."""
+    """The entries that clients have seen."""
     broken: str = ""
 
 
@@ -86,7 +86,7 @@ class ZoneWalModel:
         window: int = 2,
         without: str = "",
     ) -> None:
-        """``appends``: how many entries each epoch may append. ``without`` names a guard that is off."""
+        """``appends`` is the number of entries that each epoch may append. ``without`` names a guard to disable."""
         self._appends = appends
         self._flushes = flushes
         self._loses_answers = loses_answers
@@ -133,11 +133,12 @@ class ZoneWalModel:
             yield f"{newest.epoch} flushes", _show(_with(state, flushed)._replace(slots=newest.log), newest.log)
 
     def _open(self, state: State, process: Process) -> Iterator[tuple[str, State]]:
-        """Seal earlier epochs in most buckets, and then decide what of them counts. A third bucket would only tell
-        more.
+        """Seal earlier epochs in a majority of the buckets, and then decide which of their entries are valid. A third
+        bucket would only add information.
 
-        All seals of a bucket are one step here. What arrives meanwhile is found where a seal was to be, or meets the
-        seal. But what is trimmed is not found, so after a slot the listing is a step of its own.
+        Sealing a bucket is a single step here, because a concurrent PUT is either found in place of a seal or blocked
+        by the seal. Trimmed objects are not found, however, so the listing is a separate step once a slot has been
+        written.
         """
         sealed = sum(known is not None for known in process.known)
         if sealed == (1 if self._without == "majority" else 2):
@@ -162,8 +163,8 @@ class ZoneWalModel:
             yield f"{process.epoch} seals bucket {bucket}", _with(state, sealer)._replace(buckets=buckets)
 
     def to_seal(self, objects: Bucket, listed: frozenset[Place], own: int) -> Iterator[Place]:
-        """The free places where earlier writers could still put something, as far as the listing and these places
-        tell."""
+        """Yield the free places where earlier writers could still put an object, based on the listing and on the
+        objects found at the places after it."""
         taken, written = dict(objects), written_places(objects)
         last = dict(sorted(listed))
         for epoch in range(max(last, default=1), own):
@@ -176,7 +177,7 @@ class ZoneWalModel:
                     yield epoch, number
 
     def recovered(self, taker: int, own: Iterable[tuple[Place, Object]]) -> tuple[Object, list[Entry]]:
-        """The claim of a taker that has found these objects, and the entries that count."""
+        """Return the claim of a new writer that has found these objects, and the valid entries."""
         newest = max((epoch for (epoch, _), _ in own), default=0)
         claims = [found for (epoch, _), found in own if epoch == newest and found.cuts is not None]
         cuts = dict(claims[0].cuts or ()) if claims else {}
@@ -206,13 +207,13 @@ class ZoneWalModel:
         return self._send(decided._replace(held=(0, 0, 0) if self._without == "claim" else decided.held))
 
     def _send(self, process: Process) -> Process:
-        """Put what there is into all buckets that can take it."""
+        """Send the pending entries to every bucket that can accept another PUT."""
         for bucket in BUCKETS:
             process = self.sent(process, bucket) or process
         return process
 
     def sent(self, process: Process, bucket: int) -> Process | None:
-        """After its next put to the bucket has left. None: there may be none now."""
+        """Return the process after it has sent its next PUT to the bucket, or None if it cannot send one now."""
         waiting = [number for number, _ in process.under_way[bucket]]
         number = process.numbers[bucket] + 1
         is_first = number == 1
@@ -230,7 +231,7 @@ class ZoneWalModel:
         )
 
     def answered(self, process: Process, bucket: int, number: int, put: Object) -> Process:
-        """After it has heard that the bucket has the object."""
+        """Return the process after the bucket has confirmed the PUT."""
         held = _put(process.held, bucket, max(process.held[bucket], _last_lsn(put)))
         return process._replace(
             under_way=_put(process.under_way, bucket, process.under_way[bucket] - {(number, put)}),
@@ -254,8 +255,8 @@ class ZoneWalModel:
         return _show(after, process.log[: before + process.durable], is_whole=not served)
 
     def trimmed(self, process: Process, bucket: int, objects: Bucket) -> Bucket:
-        """The objects that may go: slots have their entries, and the kept one says that these were durable. Those of
-        earlier epochs go with the claim."""
+        """Return the objects that may be deleted: their entries are in slots, and the retained object records that they
+        were durable. Objects of earlier epochs are deleted together with the claim."""
         own = _own(objects, process.epoch)
         kept = max(own, default=0) if self._without == "kept" else process.kept[bucket]
         if kept not in own:
@@ -270,7 +271,7 @@ class ZoneWalModel:
 
 
 def written_places(objects: Bucket) -> frozenset[Place]:
-    """Those without a seal."""
+    """Return the places that hold an object other than a seal."""
     return frozenset(place for place, found in objects if found.epoch == place[0])
 
 
@@ -287,7 +288,7 @@ def _put(values, place, value):
 
 
 def _sorted(state: State) -> State:
-    """The buckets are alike, so their order makes no difference."""
+    """Normalise the order of the buckets, which are interchangeable."""
     columns = [
         hash(
             (
@@ -329,7 +330,7 @@ def _with(state: State, process: Process) -> State:
 
 
 def _show(state: State, log: tuple[Entry, ...], *, is_whole: bool = False) -> State:
-    """``is_whole``: the process begins to serve, and shows all that it has."""
+    """Expose a log to clients. ``is_whole`` means that the process is starting to serve, and exposes its whole log."""
     both = min(len(log), len(state.shown))
     if log[:both] != state.shown[:both]:
         return state._replace(broken="Clients have seen two different logs")

@@ -160,7 +160,7 @@ class SimCluster:
                 return
         self.loop.later(_MEMORY_CHECK_S, self._check_memory, check)
 
-    # What the nemesis does
+    # Fault injection
 
     def kill(self, process: Process, *, power_lost: bool = False, restart_s: float = 0.3) -> None:
         """Kill a process, as ``kill -9`` or a machine failure would. It restarts later, unless it has been replaced."""

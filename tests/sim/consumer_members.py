@@ -1,5 +1,5 @@
-"""Members of consumer groups (KIP-848): they join, read on from what is committed, commit, leave, restart, and lose
-answers."""
+"""Simulated members of consumer groups (KIP-848). They join, resume from the committed offsets, commit, leave, restart
+and lose responses."""
 
 from dataclasses import dataclass, field
 from typing import Any
@@ -18,12 +18,12 @@ HEARTBEAT = Api(68, 1)
 
 @dataclass
 class Uses:
-    """Who has used which partition, as the group's members say. Nobody may commit for one that somebody has used
-    since."""
+    """Tracks each assignment of a partition to a member (a *use*), as the members report it. A member must not commit
+    for a partition that another member has used since."""
 
     count: int = 0
     latest: dict[Part, tuple[int, float]] = field(default_factory=dict)
-    """By partition: the use that has committed last, and when that was acknowledged."""
+    """For each partition, the use that committed last, and when that commit was acknowledged."""
 
     def begin(self) -> int:
         self.count += 1
@@ -40,11 +40,11 @@ class ConsumerMember(Member):
         self._member_id = client.name
         self._generation = 0
         self._assigned: dict[Part, int] = {}
-        """The partitions that it has, each with the number of its use."""
+        """The member's assigned partitions, each with the number of its use."""
         self._names: dict[UUID, str] = {}
         self._says_all = True
         self._lost = 0
-        """The answers that it may have missed since the last one that it took."""
+        """The number of responses that the member may have missed since the last one that it applied."""
 
     async def run(self) -> None:
         while not self._world.is_over:
@@ -57,7 +57,7 @@ class ConsumerMember(Member):
             await self._client.rest(0.3)
 
     def _forget(self) -> None:
-        """It has no part in the group, and joins anew."""
+        """Discard the membership state, so that the member rejoins from scratch."""
         self._generation, self._owned, self._assigned, self._says_all, self._lost = 0, {}, {}, True, 0
 
     async def _live(self) -> None:
@@ -67,7 +67,7 @@ class ConsumerMember(Member):
             await self._ask(-1)
             self._forget()
         elif chance < 0.05:
-            self._forget()  # a client that was told so, or believes it
+            self._forget()  # like a client that was removed from the group, or assumes that it was
         await self._heartbeat()
         missing = [part for part in self._world.left(self._assigned) if part not in self._owned]
         if missing:
@@ -84,13 +84,13 @@ class ConsumerMember(Member):
     async def _heartbeat(self) -> bool:
         answer = await self._ask(self._generation)
         if self._client.rng.random() < 0.1:
-            raise Gone  # The answer is lost.
+            raise Gone  # Simulate a lost response.
         error = answer.error_code
         self._world.trace.event("beat", f"{self._client.name} epoch {self._generation} {error.name}")
         if error is ErrorCode.unknown_member_id or (error is ErrorCode.fenced_member_epoch and self._lost > 1):
-            self._forget()  # Coordinators know the epoch before the present one, but none before that.
+            self._forget()  # Coordinators accept the previous epoch, but no older one.
         elif error is not ErrorCode.none:
-            self._says_all = True  # as Kafka's clients do: it may have been heard all the same
+            self._says_all = True  # as Kafka's clients do, because the heartbeat may still have taken effect
             self._lost += 1
             if error not in GROUP_NOT_NOW:
                 self._world.odd(f"{self._client.name} was told {error.name} by ConsumerGroupHeartbeat")
@@ -128,10 +128,10 @@ class ConsumerMember(Member):
         if any(topic.topic_id not in self._names for topic in topics):
             await self._learn_names()
             if any(topic.topic_id not in self._names for topic in topics):
-                raise Gone  # The gateway does not know the topic yet. The next heartbeat asks for all again.
+                raise Gone  # The gateway does not know the topic yet. The next heartbeat is a full one.
         now = {Part(self._names[topic.topic_id], index) for topic in topics for index in topic.partitions}
         if now != self._assigned.keys():
-            # What it has given up it says with the next heartbeat. All that it has read of it is committed.
+            # The next heartbeat reports the revoked partitions. The records read from them are already committed.
             self._says_all = True
             self._assigned = {part: self._assigned.get(part) or self._uses.begin() for part in sorted(now)}
             self._owned = {part: offset for part, offset in self._owned.items() if part in now}

@@ -1,4 +1,5 @@
-"""Guards of clients whose broker is cut off from the others or from the bucket, as in ``tests.sim.mutations``."""
+"""Mutations of the guards that protect clients whose broker is cut off from the other brokers or from the bucket (see
+``tests.sim.mutations``)."""
 
 from collections.abc import Iterator
 from unittest.mock import patch
@@ -11,7 +12,7 @@ from tests.sim.detection.mutation import mutation
 
 @mutation(anomaly="had no acknowledgement for", directed="cut_off_zones")
 def a_cut_is_noticed() -> Iterator[None]:
-    """Connections to nodes that are out of reach stay in use."""
+    """Connections to unreachable nodes stay in use."""
 
     async def nothing(self: Reach) -> int:
         return 0
@@ -22,13 +23,13 @@ def a_cut_is_noticed() -> Iterator[None]:
 
 @mutation(anomaly="had no acknowledgement for", directed="cut_off_zones")
 def clients_are_sent_elsewhere() -> Iterator[None]:
-    """A gateway in another zone than a leader names itself, whether it reaches the leader or not."""
+    """A gateway advertises itself for a leader in another zone, even if it cannot reach that leader."""
     with patch.object(RouteIndex, "redirects_clients", lambda self, leader_id: False):
         yield
 
 
 @mutation(anomaly="had no acknowledgement for", directed="without_bucket")
 def a_node_needs_the_bucket() -> Iterator[None]:
-    """Leaders stay where none of their slots can be written."""
+    """Leaders stay on a node that cannot write their slots."""
     with patch.object(NodeWatch, "doubt", lambda self, node: None):
         yield

@@ -1,5 +1,5 @@
-"""Directed trouble for clients of a broker that the network cuts off from the others, or from the bucket, while its
-clients still reach it."""
+"""Directed scenarios in which a broker is cut off from the other brokers or from the bucket, while its clients can
+still reach it."""
 
 import asyncio
 from collections.abc import Callable, Sequence
@@ -20,15 +20,15 @@ CUT_OFF_ZONES_SHAPE = Shape(gateways=3, has_nodes=True, is_wal_shared=True, has_
 _CUT_S = 20.0
 _WAIT_S_MAX = 8.0
 _PATIENCE_S = 30.0
-"""As clients have it for a request."""
+"""The request timeout of real clients."""
 
 
 class Follower:
-    """Writes to a partition as clients do: to the broker that Metadata names, and it asks the broker to which it is
-    connected."""
+    """Produces to a partition as real clients do: it requests metadata from its current broker, and sends records to
+    the broker that the response names."""
 
     def __init__(self, run: Run, name: str, part: Part, broker: tuple[str, int]) -> None:
-        """``broker`` is the only one that it knows at first."""
+        """``broker`` is the only bootstrap broker."""
         self._run = run
         self.name = name
         self._part = part
@@ -50,7 +50,7 @@ class Follower:
             await asyncio.sleep(0.1)
 
     def longest_wait_s(self) -> float:
-        """The longest time without an acknowledgement, until now."""
+        """Return the longest interval without an acknowledgement so far."""
         return max(self._waited_s, self._run.loop.time() - self._acknowledged_at_s)
 
     async def _write(self) -> None:
@@ -73,12 +73,12 @@ class Follower:
             batch.is_acknowledged, batch.base_offset = True, offset
             self._waited_s = self.longest_wait_s()
             self._acknowledged_at_s = self._run.loop.time()
-        elif error is not ErrorCode.request_timed_out:  # for that one librdkafka asks for no metadata
+        elif error is not ErrorCode.request_timed_out:  # librdkafka does not refresh metadata after a timeout
             assert error in NOT_NOW, error
             self._has_news = False
 
     async def _leader(self) -> Connection:
-        """Connects to the broker that the present one names. Raises Gone, OSError."""
+        """Connect to the leader that the current broker names. Raises Gone or OSError."""
         while self._connection is None or not self._has_news:
             if self._connection is None:
                 made = await self._run.loop.create_connection(Connection, *self._broker)
@@ -110,12 +110,12 @@ class Follower:
 
 
 async def cut_off(run: Run) -> None:
-    """From the other nodes."""
+    """Cut a node off from the other nodes."""
     await _go_on(run, _cut_from_nodes, run.shape.nodes)
 
 
 async def without_bucket(run: Run) -> None:
-    """The controller's own node keeps it: without a bucket a controller decides nothing."""
+    """Cut a node off from the bucket. Spare the controller's node, because the controller needs the bucket to act."""
     nodes = [node for node in run.shape.nodes if run.cluster.controller is None or run.cluster.controller.node != node]
     await _go_on(run, lambda run, node: run.cluster.bucket.cut_off(node, _CUT_S), nodes)
 
@@ -131,7 +131,7 @@ def _cut_from_nodes(run: Run, node: str) -> None:
 
 
 async def _go_on(run: Run, cut: Callable[[Run, str], None], nodes: Sequence[str]) -> None:
-    """Each broker has clients that know no other at first. None of them waits for the cut's end."""
+    """Cut off one node, and check that no client waits for the cut to heal. Each client bootstraps from one broker."""
     cluster, rng = run.cluster, run.rng
     people = Process(cluster.loop, "followers", "clients")
     followers = [

@@ -1,11 +1,12 @@
-"""A leader's WAL folder on a simulated volume: what was written and not synced is in the page cache.
+"""Simulates the volume with a leader's WAL folder. Writes stay in the page cache until they are synced.
 
-- The page cache outlives a process (kill -9), not the machine (power loss): then any part of what was not synced may be
-  gone, and of what is there, any part may be torn.
-- On a shared mount (NFS) other machines see nothing of it before the sync, and what a dead process left may arrive
+- The page cache survives a process crash (kill -9), but not a power loss. After a power loss, any unsynced write may be
+  missing or torn.
+- On a shared mount (NFS), other machines do not see writes before the sync, and a dead process's writes may arrive
   later.
-- Blocking work of a process runs in one piece after a delay. Power may fail between any two of its calls, and the work
-  of another process on the same folder may come between them: a taker between a sync and the look at the fence.
+- A process's blocking work runs in one step after a delay. Power may fail between any two of its calls, and another
+  process's work on the same folder may run between them. For example, a new writer may take over between a sync and the
+  fence check.
 """
 
 import asyncio
@@ -24,7 +25,7 @@ _WORK_S_SELDOM = 0.5
 
 
 class PowerLoss(BaseException):
-    """The machine went off in the middle of a call."""
+    """The machine lost power during a call."""
 
 
 class _File:
@@ -79,11 +80,11 @@ class SimSegment:
         return bytes(self._file.cached[position : position + length])
 
     def close(self) -> None:
-        """Nothing is held."""
+        """Do nothing, because the segment holds no resources."""
 
 
 class SimDisk:
-    """See ``WalDisk``: one leader's folder, shared by all processes that ever are that leader."""
+    """One leader's folder, shared by all incarnations of that leader. See ``WalDisk``."""
 
     url = "file:///simulated"
 
@@ -94,17 +95,17 @@ class SimDisk:
         self._trace = trace
         self._files: dict[str, _File] = {}
         self._aside: list[str] = []
-        """Names before the renaming, of which the folder has not been synced since."""
+        """The original names of the files that were renamed since the folder was last synced."""
         self._fence: bytearray | None = None
         self._owner: bytes | None = None
         self._calls_left: int | None = None
         self._works: list[_Work] = []
         self._depth = 0
         self.ambush: Callable[[Process], None] | None = None
-        """Called with each process that takes the WAL over, when it is about to look at what is there."""
+        """Called with each process that takes over the WAL, just before it inspects the folder."""
         self._slow_until = 0.0
 
-    # What a process's storage code calls
+    # The interface for a process's storage code
 
     def exists(self) -> bool:
         self.call()
@@ -172,16 +173,16 @@ class SimDisk:
         self.call_between()
         return True
 
-    # What the world does to it
+    # The interface for the simulation
 
     def offload(self) -> "SimOffload":
-        """For the process that asks."""
+        """Return an ``Offload`` for the calling process."""
         process = this_process()
         assert process is not None
         return SimOffload(self, process)
 
     def stir(self, seconds: float) -> None:
-        """Calls take long for a while, so that those of different processes overlap."""
+        """Slow down calls for a while, so that calls from different processes overlap."""
         self._slow_until = self.loop.time() + seconds
 
     def delay_s(self) -> float:
@@ -192,14 +193,14 @@ class SimDisk:
         return rng.uniform(*_WORK_S) + (rng.uniform(0, _WORK_S_SELDOM) if rng.random() < 0.01 else 0.0)
 
     def cut_off(self, process: Process, *, power_lost: bool) -> None:
-        """The process ends, maybe in the middle of its work on this disk; its machine with it, or not."""
+        """Simulate the death of a process, possibly during its work on this disk, with or without a power loss."""
         for work in [work for work in self._works if work.process is process]:
             self._works.remove(work)
             if self.rng.random() < 0.5:
                 self._calls_left = self.rng.randrange(6)
                 try:
                     work.call()
-                except (PowerLoss, Exception) as error:  # noqa: BLE001  (nobody is left to be told)
+                except (PowerLoss, Exception) as error:  # noqa: BLE001  (the caller is dead)
                     self._trace.event("cut-off", f"{process.name} {type(error).__name__}")
                 self._calls_left = None
         if not power_lost:
@@ -214,20 +215,20 @@ class SimDisk:
             file.lose(self.rng)
 
     def _arrive_late(self, files: list[_File]) -> None:
-        """What the dead process's machine still had to write."""
+        """Write back data that the dead process left in its machine's page cache."""
         for file in files:
             if file.unsynced and self.rng.random() < 0.7:
                 file.sync()
 
     def call(self) -> None:
-        """One more call to the disk."""
+        """Count a disk call, and raise PowerLoss if the work is to be interrupted here."""
         if self._calls_left is not None:
             if not self._calls_left:
                 raise PowerLoss
             self._calls_left -= 1
 
     def call_between(self) -> None:
-        """Another process's work may come right here."""
+        """Let another process's work run at this point, at random."""
         if self._depth or self._calls_left is not None or not self._works or self.rng.random() < 0.5:
             return
         here = this_process()
@@ -243,7 +244,7 @@ class SimDisk:
         self._works.append(work)
 
     def leave(self, work: "_Work") -> bool:
-        """False when it has been done, or cut off, already."""
+        """Remove pending work. Return False if it has already run or been interrupted."""
         if work not in self._works:
             return False
         self._works.remove(work)
@@ -263,7 +264,7 @@ class _Work:
         result, error = None, None
         try:
             result = self.call()
-        except Exception as caught:  # noqa: BLE001  (the caller's, as with a thread)
+        except Exception as caught:  # noqa: BLE001  (passed to the caller, as a thread would do)
             error = caught
         delay_s = self._disk.rng.uniform(*_WORK_S)
         self._disk.loop.call_later(delay_s, self._answer, result, error, context=self.process.context())
@@ -293,4 +294,4 @@ class SimOffload:
         return done
 
     def close(self) -> None:
-        """No thread is held."""
+        """Do nothing, because there is no thread to stop."""

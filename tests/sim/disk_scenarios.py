@@ -1,4 +1,4 @@
-"""The disk with the bucket is full."""
+"""A directed scenario in which the disk that holds the bucket is full."""
 
 import asyncio
 
@@ -21,8 +21,8 @@ _DELETED_S_MAX = 20.0
 
 
 async def full_disk(run: Run) -> None:
-    """Somebody fills the disk, and leaders start again there. Then the topic is deleted: that alone makes room for the
-    others."""
+    """Fill the disk with one topic, and restart the leaders. Then delete that topic, which must be enough to free space
+    for the others."""
     await Process(run.loop, "filler", "clients").run(_fill_and_delete(run, run.client("filler")))
 
 
@@ -53,7 +53,7 @@ async def _produce(run: Run, client: Client) -> None:
 
 
 async def _order(order: "asyncio.Future[ErrorCode]") -> bool:
-    """Whether it has to be given again."""
+    """Await an admin request, and return whether it must be retried."""
     try:
         return await order not in (ErrorCode.none, ErrorCode.topic_already_exists, ErrorCode.unknown_topic_or_partition)
     except Gone:

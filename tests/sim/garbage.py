@@ -1,7 +1,7 @@
-"""Garbage collection as processes of their own: what the controller has Ray run as tasks.
+"""Runs garbage collection in separate processes, like the Ray tasks that the controller starts.
 
-A task goes on when the controller that asked for it is gone, so that two may collect at once; its own end reaches the
-controller as RetryError some time later. Nothing starts it again.
+A task continues after its controller has exited, so two collections may run concurrently. If a task dies, the
+controller receives RetryError some time later. The task is not restarted.
 """
 
 import asyncio
@@ -37,7 +37,8 @@ class GarbageTasks:
         trace: Trace,
         failures: list[str],
     ) -> None:
-        """``start`` runs what it is given as a new process of a role; ``failures`` is told what no bucket may cause."""
+        """``start`` runs a function as a new process of a role. ``failures`` collects the errors that a bucket fault
+        must never cause."""
         self._start = start
         self._roles = roles
         self._limits = limits
@@ -46,7 +47,7 @@ class GarbageTasks:
         self._failures = failures
 
     async def collect(self, led: frozenset[TopicPartition]) -> None:
-        """One round. Raises what ``collect_bucket`` does; RetryError also when the task was lost."""
+        """Run one round. Raises the errors of ``collect_bucket``, and RetryError if the task was lost."""
         told: asyncio.Future[None] = self._loop.create_future()
         process = self._start(ROLE, lambda process: self._life(process, led, told))
         process.on_death.append(partial(self._lost, told))

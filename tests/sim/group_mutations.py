@@ -1,4 +1,4 @@
-"""Guards of consumer groups, share groups and streams groups, as in ``tests.sim.mutations``."""
+"""Mutations of the guards in consumer groups, share groups and streams groups (see ``tests.sim.mutations``)."""
 
 from collections.abc import Iterator
 from typing import Any
@@ -24,7 +24,7 @@ from tests.sim.detection.mutation import mutation
 
 @mutation(anomaly="which another member has", directed="consumer_groups")
 def partitions_are_released_first() -> Iterator[None]:
-    """A partition is given out while its owner may still use it."""
+    """A partition is reassigned while its owner may still use it."""
     with patch.object(ConsumerGroup, "free", lambda self, member_id, topic_id, numbers: numbers):
         yield
 
@@ -46,7 +46,7 @@ def members_may_join_again() -> Iterator[None]:
 
 @mutation(anomaly="fenced_member_epoch by ConsumerGroupHeartbeat", directed="consumer_groups")
 def a_lost_answer_fences_nobody() -> Iterator[None]:
-    """The epoch before the present one is refused."""
+    """A member's previous epoch is rejected."""
     with patch.object(reconciliation, "_is_part", lambda *_: False):
         yield
 
@@ -88,7 +88,7 @@ def a_record_goes_to_one_member() -> Iterator[None]:
 
 @mutation(anomaly="went to .* while .* had it|invalid_record_state when it acknowledged", directed="share_groups")
 def locks_outlive_their_coordinator() -> Iterator[None]:
-    """The next coordinator does not know who has which records."""
+    """A new coordinator does not know which members have acquired which records."""
 
     right = ShareGroup.replay
 
@@ -117,7 +117,7 @@ def dead_records_wait_for_their_copy() -> Iterator[None]:
 
 @mutation(anomaly="records of the share group are stuck", directed="share_groups")
 def retention_may_pass_a_share_group() -> Iterator[None]:
-    """A group whose next record is gone waits for it."""
+    """A group waits for its next record even after that record has been deleted."""
     right = shared_records._records
 
     def records(reading: Any, offset: int, answer: Any, wanted: Any) -> SharedRecords:
@@ -130,14 +130,14 @@ def retention_may_pass_a_share_group() -> Iterator[None]:
 
 @mutation(anomaly="became active for .* while", directed="streams_groups")
 def tasks_are_released_first() -> Iterator[None]:
-    """A task is given out while its active member may still run it."""
+    """A task is reassigned while its active member may still run it."""
     with patch.object(StreamsGroup, "free", lambda self, member_id, duty, numbers: numbers):
         yield
 
 
 @mutation(anomaly="fenced_member_epoch by StreamsGroupHeartbeat", directed="streams_groups")
 def instances_may_join_again() -> Iterator[None]:
-    """As ``members_may_join_again``."""
+    """The equivalent of ``members_may_join_again`` for streams groups."""
     right = membership._join
 
     def join(collector: Any, group: StreamsGroup, request: Any) -> Any:

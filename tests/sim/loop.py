@@ -85,7 +85,7 @@ class Process:
         """Such as ``gateway`` or ``leader``."""
         self.node = node
         self.faults: RequestFaults | None = None
-        """Those of its cluster. None for clients and operators."""
+        """The request faults of the process's cluster, or None for clients and operators."""
         self.produce_bytes = 0
         """The size of all Produce requests that were sent to it."""
         self.is_dead = False
@@ -200,7 +200,7 @@ class SimLoop(asyncio.BaseEventLoop):
         def work() -> None:
             try:
                 result = func(*args)
-            except Exception as error:  # noqa: BLE001  (the caller's, as with a thread)
+            except Exception as error:  # noqa: BLE001  (passed to the caller, as a thread would do)
                 if not done.done():
                     done.set_exception(error)
             else:
@@ -284,7 +284,7 @@ class SimLoop(asyncio.BaseEventLoop):
                     context.run(handle.callback, *handle.args)
                 except (SystemExit, KeyboardInterrupt):
                     raise
-                except BaseException as error:  # noqa: BLE001  (as asyncio has it: the loop goes on)
+                except BaseException as error:  # noqa: BLE001  (the loop continues, as in asyncio)
                     context.run(
                         self._unhandled, self, {"message": f"Exception in {handle.callback}", "exception": error}
                     )

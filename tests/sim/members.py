@@ -1,4 +1,4 @@
-"""Group members: they join, read on from what is committed, commit, leave, and come again."""
+"""Simulated group members, which join, resume from the committed offsets, commit, leave and rejoin."""
 
 import json
 from typing import Any
@@ -28,7 +28,7 @@ _MEMBER_PATIENCE_S = 8.0
 
 
 class Member:
-    """A consumer of a group: joins, reads from what is committed, commits, leaves, and comes again."""
+    """A consumer that joins a group, reads from the committed offsets, commits, leaves and rejoins."""
 
     _COMMIT = kafka.OFFSET_COMMIT
 
@@ -47,7 +47,7 @@ class Member:
                 if await self._join():
                     await self._work()
             except Gone:
-                # What it asked for may yet happen: only as another member it can be sure not to meet it.
+                # The request may still take effect. Rejoin as a new member, so that it cannot interfere.
                 self._forget()
                 self._client.hang_up()
             await self._client.rest(0.2)
@@ -230,7 +230,7 @@ class Member:
 
 
 async def committed_offsets(world: World, client: Client, group: str, parts: list[Part]) -> dict[Part, int] | None:
-    """As ``fetch_offsets``; the checker hears of it, too."""
+    """Call ``fetch_offsets``, and record the result for the checker."""
     asked_at = world.clock.monotonic()
     found = await fetch_offsets(world, client, group, parts)
     for part, offset in (found or {}).items():
@@ -241,7 +241,7 @@ async def committed_offsets(world: World, client: Client, group: str, parts: lis
 
 
 async def fetch_offsets(world: World, client: Client, group: str, parts: list[Part]) -> dict[Part, int] | None:
-    """A group's offsets, -1 where there is none; None when nobody can say now. Raises Gone."""
+    """Return a group's offsets (-1 where none is committed), or None if they are currently unavailable. Raises Gone."""
     topics = tuple(
         part_of(
             kafka.OFFSET_FETCH,

@@ -39,7 +39,7 @@ class MemoryCheck:
         self._limits = limits
         self._network = network
         self._released_bytes: dict[Process, int] = {}
-        """How much of the requests that each process has received it no longer held when it was last measured."""
+        """For each process, the bytes of received requests that it had released when it was last measured."""
         self._overshoot_bytes: dict[Process, int] = {}
         """The peak of each gateway's allowance for its connections, whose last requests can outlive them."""
         self._request_bytes_max = 0

@@ -1,4 +1,4 @@
-"""Guards that keep waiting Produce requests within the memory limits."""
+"""Mutations of the guards that keep waiting Produce requests within the memory limits."""
 
 from collections.abc import Iterator
 from unittest.mock import patch

@@ -1,4 +1,4 @@
-"""Guards of moves from leader to leader (docs/design/moves.md), as in ``tests.sim.mutations``."""
+"""Mutations of the guards in partition moves (see docs/design/moves.md and ``tests.sim.mutations``)."""
 
 from collections.abc import Iterator
 from dataclasses import replace

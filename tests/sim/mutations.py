@@ -132,7 +132,7 @@ def segments_behind_one_that_is_gone() -> Iterator[None]:
 
 @mutation(anomaly=f"{BROKEN_OFFSETS}|{LOST_WRITE}", directed="live_takeovers")
 def cuts_of_fenced_epochs() -> Iterator[None]:
-    """A WAL's segments do not say up to where older epochs were recovered."""
+    """A WAL's segments do not record how far older epochs were recovered."""
     right = SegmentLog.__init__
 
     def init(self: SegmentLog, **values: Any) -> None:
@@ -181,7 +181,7 @@ def writer_id_check() -> Iterator[None]:
 
 @mutation(anomaly=f"{LOST_WRITE}|{TWO_WRITERS}")
 def answer_lost_check() -> Iterator[None]:
-    """A writer whose put finds the number taken believes that it was its own earlier attempt."""
+    """A writer whose PUT finds the slot number taken assumes that its own earlier attempt took it."""
 
     async def is_ours(self: RetryingStore, key: str, body: Any, priority: Any) -> bool:
         return True
@@ -223,7 +223,7 @@ def orphan_rule_of_the_opener() -> Iterator[None]:
 
 @mutation(anomaly=REUSED_PRODUCER_ID, directed="sleeping_controller")
 def proof_after_a_long_pause() -> Iterator[None]:
-    """A writer that has slept trusts a free number, though the log may have been trimmed past it."""
+    """After a long pause, a writer trusts a free slot number, although the log may have been trimmed past it."""
 
     async def prove(self: FencedLog) -> None:
         self._proven_at_s = self._clock.boottime()
@@ -289,7 +289,7 @@ def swap_looks_at_the_rows() -> Iterator[None]:
 
 @mutation(anomaly="was the last of its key", directed="compacted")
 def the_last_record_of_a_key_stays() -> Iterator[None]:
-    """A cleaning forgets which of a key's records is the last."""
+    """Log compaction loses track of which record is the latest for a key."""
     with patch.object(LatestOffsets, "has_later", lambda self, record: record.offset % 2 == 0):
         yield
 
@@ -350,7 +350,7 @@ def ages_go_by_the_stores_clock() -> Iterator[None]:
 
 
 def young_ones_are_listed() -> Any:
-    """Garbage collection gets to see objects of any age."""
+    """Make the garbage collector list objects of any age."""
 
     async def list_all(store: Any, *, aged_before_ms: int, **options: Any) -> Candidates:
         return await list_candidates(store, aged_before_ms=aged_before_ms + _LATER_MS, **options)

@@ -209,7 +209,7 @@ class Nemesis:
 
     @staticmethod
     async def _order(controller: Controller, moves: list[Move]) -> None:
-        with contextlib.suppress(RetryError):  # the controller ends meanwhile
+        with contextlib.suppress(RetryError):  # the controller may exit in the meantime
             await controller.move_partitions(moves)
 
     @staticmethod

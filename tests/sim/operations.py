@@ -1,4 +1,4 @@
-"""What happens to a cluster beside the nemesis's faults. Each operation repeats until it is cancelled."""
+"""Operations on a cluster that run alongside the nemesis's faults. Each one repeats until it is cancelled."""
 
 import asyncio
 from collections.abc import Callable, Coroutine

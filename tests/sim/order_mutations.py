@@ -1,4 +1,4 @@
-"""Guards between a producer and its leader (docs/design/produce-order.md)."""
+"""Mutations of the ordering guards between a producer and its leader (docs/design/produce-order.md)."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
