@@ -1,4 +1,4 @@
-"""Events happen, and what came of them is in the journal."""
+"""The scheduler runs events and records their outcomes in the journal."""
 
 import subprocess
 import threading
@@ -28,7 +28,7 @@ def _struck(journal: Journal) -> list[dict[str, Any]]:
     return [line for line in events_of(journal.path) if line["event"] == "struck"]
 
 
-def test_an_event_is_done_and_noted_with_its_label(journal: Journal) -> None:
+def test_an_event_is_run_and_recorded_with_its_label(journal: Journal) -> None:
     done: list[Event] = []
     said: list[str] = []
     event = Event(at_s=0, kind=Kind.KILL, node="b")
@@ -49,7 +49,7 @@ def test_an_event_is_done_and_noted_with_its_label(journal: Journal) -> None:
     assert line["ended"] >= disrupted_s >= line["at"] >= 0
 
 
-def test_why_an_event_could_not_be_done_is_noted(journal: Journal) -> None:
+def test_the_reason_for_a_failed_event_is_recorded(journal: Journal) -> None:
     begun = threading.Event()
 
     def fail(_event: Event, _on_disruption: Callable[[], None]) -> None:
@@ -63,7 +63,7 @@ def test_why_an_event_could_not_be_done_is_noted(journal: Journal) -> None:
 
 
 @pytest.mark.parametrize("error", [subprocess.TimeoutExpired("ray", 1), psutil.NoSuchProcess(7), TimeoutError()])
-def test_any_exception_is_noted_as_the_failure_of_its_event(journal: Journal, error: Exception) -> None:
+def test_any_exception_is_recorded_as_the_failure_of_its_event(journal: Journal, error: Exception) -> None:
     begun = threading.Event()
 
     def fail(_event: Event, _on_disruption: Callable[[], None]) -> None:
@@ -76,7 +76,7 @@ def test_any_exception_is_noted_as_the_failure_of_its_event(journal: Journal, er
     assert type(error).__name__ in line["failure"]
 
 
-def test_what_has_not_begun_when_the_load_ends_is_left_out(journal: Journal) -> None:
+def test_events_that_have_not_started_when_the_load_ends_are_skipped(journal: Journal) -> None:
     done: list[Event] = []
     late = Event(at_s=3600, kind=Kind.ADD, node="c")
     with EventScheduler([late], lambda event, _: done.append(event), journal, lambda _: None):

@@ -1,4 +1,4 @@
-"""What becomes of a server whose program is asked to end."""
+"""A program that is terminated stops the server that it started."""
 
 import os
 import signal
@@ -34,10 +34,10 @@ signal.sigwait([signal.SIGINT])
 print("asked", flush=True)
 signal.sigwait([signal.SIGINT])
 """
-"""It ends with the second signal. The signal is blocked, so that it stays pending if it arrives before the wait."""
+"""Exits on the second signal. The signal is blocked, so that it stays pending if it arrives before the wait."""
 
 
-def test_a_program_that_is_told_to_end_ends_its_server_first(tmp_path: Path) -> None:
+def test_a_terminated_program_stops_its_server_before_it_exits(tmp_path: Path) -> None:
     with subprocess.Popen(
         [sys.executable, "-c", PROGRAM, SERVER],
         env={**os.environ, "TMPDIR": str(tmp_path)},

@@ -1,4 +1,4 @@
-"""What is seen of a cluster once a second, also when it does not answer."""
+"""Sampling a cluster once a second, including when it does not respond."""
 
 import threading
 from pathlib import Path
@@ -12,7 +12,7 @@ from raylog.model.runtime.clock import SystemClock
 SEEN = ClusterSample(brokers=2, leaders=3, led={"a": 4, "b": 2}, moving=1)
 
 
-def test_a_look_is_in_the_journal(tmp_path: Path) -> None:
+def test_a_sample_is_recorded_in_the_journal(tmp_path: Path) -> None:
     looked = threading.Event()
     with (
         Journal(tmp_path / "journal", SystemClock()) as journal,
@@ -26,7 +26,7 @@ def test_a_look_is_in_the_journal(tmp_path: Path) -> None:
     assert first["requests"] == {"put": 5.0}
 
 
-def test_what_does_not_answer_is_left_out(tmp_path: Path) -> None:
+def test_unavailable_measurements_are_omitted(tmp_path: Path) -> None:
     def away() -> ClusterSample:
         raise RetryError("It is away.")
 

@@ -1,4 +1,4 @@
-"""What stands around a leader in its tests: a bucket, a controller and other leaders that do as the test says."""
+"""Fakes for testing a leader: a bucket, a controller and peer leaders, all controlled by the test."""
 
 import asyncio
 from collections.abc import Callable, Iterable, Sequence
@@ -22,7 +22,7 @@ from tests.unit.leader.kit import NO_WAIT_S
 
 
 class GatedStore(MemoryStore):
-    """A bucket whose conditional puts can be held: under way, not yet done."""
+    """A bucket whose conditional PUTs can be held in flight."""
 
     def __init__(self) -> None:
         super().__init__(SystemClock())
@@ -32,7 +32,7 @@ class GatedStore(MemoryStore):
         self._era = 0
 
     def discard_held(self) -> None:
-        """Puts that are held have never been sent."""
+        """Discard the held PUTs, as if they had never been sent."""
         self._era += 1
 
     def shut(self) -> None:
@@ -52,7 +52,7 @@ class GatedStore(MemoryStore):
 
 
 class FakeController:
-    """Assigns what a test says, and remembers what it is told."""
+    """A controller that serves the test's assignments and records the reports that it receives."""
 
     def __init__(self) -> None:
         self.assignments = LeaderAssignments(version=0, partitions=())
@@ -61,18 +61,18 @@ class FakeController:
         self.released: dict[TopicPartition, Released] = {}
         self.copied: dict[TopicPartition, Copied] = {}
         self.copied_version = -1
-        """Of the assignments by which the last report was made."""
+        """The version of the assignments on which the last report was based."""
         self.linked_groups: tuple[LinkedGroup, ...] = ()
         self.undeleted: set[TopicPartition] = set()
-        """Not assigned, and yet there."""
+        """Partitions that still exist although they are not assigned."""
         self.is_deaf = False
-        """Reports of releases do not arrive."""
+        """Whether reports of released partitions fail."""
         self.is_away = False
         self.may_answer = asyncio.Event()
-        """Leaders that register hear of their assignments then."""
+        """A registering leader receives its assignments only once this is set."""
         self.may_answer.set()
         self.stale_answers: list[LeaderAssignments] = []
-        """Given to those that register, before what is so."""
+        """Outdated assignments, returned to registering leaders before the current ones."""
         self.loads: list[LoadReport] = []
         self.offers: list[HandoverOffer] = []
         self._lost_watchers = 0
@@ -98,7 +98,7 @@ class FakeController:
             self._changed.notify_all()
 
     async def lose_watchers(self) -> None:
-        """End the polls under way, as a controller that restarts does."""
+        """Fail the polls in flight, as a controller restart does."""
         async with self._changed:
             self._lost_watchers += 1
             self._changed.notify_all()
@@ -166,7 +166,7 @@ class FakeController:
     async def offer_handover(
         self, leader_id: LeaderId, log_epoch: LogEpoch, handover: int, partitions: Sequence[TopicPartition]
     ) -> None:
-        """Nobody else is there to read it."""
+        """Do nothing, because there is no other leader to read the offer."""
 
     async def watch_offers(
         self, leader_id: LeaderId, log_epoch: LogEpoch, read: Sequence[HandoverOffer]
@@ -178,7 +178,7 @@ class FakeController:
             return tuple(self.offers)
 
     async def offer(self, *offers: HandoverOffer) -> None:
-        """Returns once the leader has read these."""
+        """Publish the offers, and wait until the leader has read them."""
         async with self._changed:
             self.offers += offers
             self._changed.notify_all()
@@ -192,14 +192,14 @@ class FakeController:
 
 
 class FakePeers:
-    """Coordinators that know what a test says, and no other leaders."""
+    """Peers that consist of coordinators with responses set by the test, and no other leaders."""
 
     def __init__(self) -> None:
         self.routes = EMPTY_ROUTING_TABLE
         self.asked: list[Any] = []
         self.is_asked = asyncio.Event()
         self.code = ErrorCode.none
-        """Of each partition that is to be part of a transaction."""
+        """The error code returned for each partition that is added to a transaction."""
         self.may_answer = asyncio.Event()
         self.may_answer.set()
 

@@ -1,5 +1,5 @@
-"""Producers that retry, a faulty bucket, leaders that crash, close and are fenced at random: what was acknowledged is
-there."""
+"""Acknowledged batches survive producer retries, bucket faults, and leaders that crash, close or are fenced at
+random."""
 
 import asyncio
 import random
@@ -24,7 +24,8 @@ FAULTS = FaultModel(slow_down=0.05, timed_out=0.02, answer_lost=0.05, timeout_s=
 
 
 class Producer:
-    """Idempotent: sends batch after batch to each partition, up to three under way, again until acknowledged."""
+    """An idempotent producer that sends batches to each partition, up to three in flight, and retries until they are
+    acknowledged."""
 
     def __init__(self, cluster: Any, kit: Any, producer_id: int) -> None:
         self._cluster = cluster
@@ -71,13 +72,13 @@ class Producer:
 RETRIABLE = {
     ErrorCode.not_leader_or_follower,
     ErrorCode.request_timed_out,
-    # A batch sent behind one that was lost with its leader.
+    # A batch sent after one that was lost with its leader.
     ErrorCode.out_of_order_sequence_number,
 }
 
 
 @pytest.mark.parametrize("seed", range(3))
-async def test_acknowledged_batches_are_there_once_and_in_order(cluster: Any, kit: Any, seed: int) -> None:
+async def test_acknowledged_batches_are_stored_exactly_once_and_in_order(cluster: Any, kit: Any, seed: int) -> None:
     rng = random.Random(seed)
     memory = cluster.store
     cluster.store = FaultyStore(memory, clock=SystemClock(), rng=rng, faults=FAULTS)
@@ -109,7 +110,7 @@ async def test_acknowledged_batches_are_there_once_and_in_order(cluster: Any, ki
         for producer in producers:
             for sequence, offset in producer.acknowledged[number].items():
                 assert values[offset] == b"%d:%d" % (producer._producer_id, sequence)
-        # Each producer's batches, once each, in their order.
+        # Each producer's batches appear exactly once and in order.
         assert len(values) == PRODUCERS * BATCHES
         for producer_id in range(PRODUCERS):
             own = [value for value in values if value.startswith(b"%d:" % producer_id)]

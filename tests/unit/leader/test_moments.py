@@ -1,4 +1,4 @@
-"""Leaders and whoever asks them for a common moment, on one bucket and in virtual time."""
+"""Consistent snapshots across leaders: the leaders and the requester share one bucket and run in virtual time."""
 
 import asyncio
 import itertools
@@ -26,7 +26,7 @@ from tests.harness.clocks import LoopClock, VirtualTimeLoop
 
 PARTITION = TopicPartition(UUID(int=1), 0)
 CLOCK = LoopClock()
-"""The true one, which the controller has."""
+"""The reference clock, which the controller uses."""
 
 
 class Controller:
@@ -45,7 +45,7 @@ class Controller:
 
 
 class Leader:
-    """A write buffer and its flusher, between a WAL that has each entry at once and a log that takes 0.3 s for a
+    """A write buffer and its flusher, with a WAL that persists entries immediately and a log that takes 0.3 s per
     slot."""
 
     epoch = 1
@@ -104,13 +104,13 @@ class Leader:
         return max(then - before for before, then in zip(self.appended_ms, self.acknowledged_ms, strict=False))
 
     def is_cut_at(self, present):
-        """Whether the log has all that was acknowledged before the moment, and nothing that came after it."""
+        """Return whether the log has every record acknowledged before the snapshot time, and none appended after it."""
         count = self.lsn_of_slot[present.ends.slots[leader_prefix(self._id)]]
         return self.appended_ms[count - 1] < present.moment_ms <= self.acknowledged_ms[count]
 
 
 class Late(LoopClock):
-    """That of a busy loop, whose timers come late."""
+    """The clock of a busy event loop, whose timers fire late."""
 
     def __init__(self, late_s, **options):
         super().__init__(**options)
@@ -121,14 +121,14 @@ class Late(LoopClock):
 
 
 class InSeconds(LoopClock):
-    """As S3 tells times."""
+    """A clock with a resolution of one second, like S3's timestamps."""
 
     def wall_ms(self):
         return super().wall_ms() // 1000 * 1000
 
 
 class CoarseHeads(MemoryStore):
-    """As MinIO, whose listings alone have milliseconds."""
+    """A store that reports milliseconds only in listings, like MinIO."""
 
     async def head(self, key):
         found = await super().head(key)
@@ -156,7 +156,7 @@ def played(scene, kind=MemoryStore, clock=LoopClock):
 @pytest.mark.parametrize(
     ("kind", "clock"), [(MemoryStore, LoopClock), (MemoryStore, InSeconds), (CoarseHeads, LoopClock)]
 )
-def test_logs_are_cut_at_one_moment_whatever_the_leaders_clocks_say_and_producers_hardly_wait(kind, clock):
+def test_logs_are_cut_at_the_same_time_despite_clock_skew_and_producers_barely_wait(kind, clock):
     async def scene(store):
         leaders = [Leader(store, Controller(), 1, skew_ms=-20_000), Leader(store, Controller(), 2, skew_ms=900)]
         present = await present_of(store, 1, 2)
@@ -175,7 +175,7 @@ def test_a_leader_whose_timers_are_late_cuts_in_time():
     played(scene)
 
 
-def test_an_event_that_comes_before_a_late_timer_spoils_the_moment():
+def test_an_event_before_a_late_timer_forces_a_later_snapshot():
     async def scene(store):
         leader = Leader(store, Controller(), 1, late_s=0.03, every_s=0.7)
         first_ms = CLOCK.wall_ms() + 1000 * NOTICE_S
@@ -189,7 +189,7 @@ def test_an_event_that_comes_before_a_late_timer_spoils_the_moment():
     played(scene)
 
 
-def test_a_change_of_the_metadata_spoils_the_moment():
+def test_a_metadata_change_just_before_the_cut_is_included_in_the_snapshot():
     async def scene(store):
         controller = Controller()
         leader = Leader(store, controller, 1)
@@ -201,7 +201,7 @@ def test_a_change_of_the_metadata_spoils_the_moment():
 
 
 @pytest.mark.parametrize("way_s", [None, 2 * PAUSE_S_MAX])
-def test_without_a_quick_controller_leaders_flush_but_neither_pause_nor_vouch(way_s):
+def test_leaders_flush_but_neither_pause_nor_confirm_if_the_controller_is_slow_or_down(way_s):
     async def scene(store):
         leader, began_ms = Leader(store, Controller(way_s), 1, every_s=0.02), CLOCK.wall_ms()
         present = await present_of(store, 1)
@@ -211,7 +211,7 @@ def test_without_a_quick_controller_leaders_flush_but_neither_pause_nor_vouch(wa
     played(scene)
 
 
-def test_a_leader_that_is_down_does_not_vouch_and_one_that_writes_without_an_answer_spoils_the_moment():
+def test_a_stopped_leader_does_not_confirm_and_a_silent_writer_invalidates_the_snapshot():
     async def scene(store):
         leader = Leader(store, Controller(), 1, every_s=0.02)
         present = await present_of(store, 1, 2)
@@ -222,7 +222,7 @@ def test_a_leader_that_is_down_does_not_vouch_and_one_that_writes_without_an_ans
     played(scene)
 
 
-def test_leaders_that_know_nothing_of_moments_are_given_the_time_to_flush():
+def test_leaders_without_snapshot_support_are_given_time_to_flush():
     async def scene(store):
         began_ms = CLOCK.wall_ms()
         assert (await present_of(store, 1)).moment_ms == began_ms + 1000 * PATIENCE_S
@@ -231,7 +231,7 @@ def test_leaders_that_know_nothing_of_moments_are_given_the_time_to_flush():
 
 
 @pytest.mark.parametrize("after_s", [0, 0.1, NOTICE_S - 1])
-def test_two_who_ask_both_get_a_moment_after_their_question(after_s):
+def test_a_concurrent_requester_gets_a_snapshot_later_than_its_request(after_s):
     async def scene(store):
         leader = Leader(store, Controller(), 1, every_s=0.02)
         first = asyncio.create_task(present_of(store, 1))
@@ -243,7 +243,7 @@ def test_two_who_ask_both_get_a_moment_after_their_question(after_s):
     played(scene)
 
 
-async def test_what_follows_the_cut_is_neither_acknowledged_nor_shown_during_the_pause(cluster, kit):
+async def test_records_after_the_cut_are_neither_acknowledged_nor_visible_during_the_pause(cluster, kit):
     producer = await cluster.lead(kit.assignment())
     looker, parts = await cluster.client(), cluster.parts
     await producer.ask(kit.produce_request({0: kit.batch(b"before")}))

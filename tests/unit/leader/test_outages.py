@@ -1,5 +1,5 @@
-"""The bucket or the WAL's disk is away, or slow: producers go on as long as the WAL has room, then they wait; memory is
-bounded, nothing is lost or half done, and all goes on by itself afterwards."""
+"""Outages and slowness of the bucket or the WAL's disk. Producers continue while the WAL has free space, and then wait.
+Memory stays bounded, no write is lost or partly applied, and the leader recovers automatically."""
 
 import asyncio
 import errno
@@ -23,8 +23,8 @@ SMALL = {
 }
 CAPACITY_BYTES = 4 << 20
 ENTRY_BYTES = 20 * 1024 - 32
-"""51 of them fill a segment, but for room for ticks, so that it does not matter for a WAL's room how many come at
-once."""
+"""51 entries fill a segment, leaving space only for ticks, so the WAL's capacity does not depend on how many entries
+arrive together."""
 _SIZED_BATCH = encode_batch([Record(value=bytes(ENTRY_BYTES // 2), timestamp_ms=0)])
 VALUE_BYTES = ENTRY_BYTES - ENTRY_HEADER_BYTES - (len(_SIZED_BATCH) - ENTRY_BYTES // 2) - len(b"0000")
 _LATEST = -1
@@ -36,7 +36,7 @@ def only(response: Any) -> Any:
 
 
 async def until(is_so: Any, client: Any, kit: Any) -> None:
-    """Wait for something inside the leader, a turn of whose loop each request to it is."""
+    """Wait for a condition inside the leader. Each request lets the leader's event loop run once more."""
     async with asyncio.timeout(kit.NO_WAIT_S):
         while not is_so():
             await client.ask(kit.list_offsets_request(0, _LATEST))
@@ -54,7 +54,7 @@ async def values_from_start(cluster: Any, kit: Any, client: Any, number: int = 0
 
 @pytest.fixture
 async def limited(cluster: Any, kit: Any) -> tuple[Any, Any, Any]:
-    """A leader that holds little: its parts, a producer's connection, and one for looking."""
+    """Start a leader with a small memory limit. Return its parts, a producer connection and an observer connection."""
     await cluster.controller.assign(kit.assignment())
     leader = await cluster.start(leader_limits={"unflushed_bytes_max": UNFLUSHED_BYTES})
     return leader._parts, await cluster.client(), await cluster.client()
@@ -69,13 +69,14 @@ class TestFileWal:
 
     @pytest.fixture
     async def spilling(self, cluster: Any, kit: Any) -> tuple[Any, Any, Any]:
-        """A leader that holds far less than its WAL: its parts, a producer's connection, and one for looking."""
+        """Start a leader with far less memory than WAL space. Return its parts, and producer and observer
+        connections."""
         await cluster.controller.assign(kit.assignment(0), kit.assignment(1))
         leader = await cluster.start(leader_limits=SMALL)
         return leader._parts, await cluster.client(), await cluster.client()
 
     @pytest.mark.long
-    async def test_bucket_away_acknowledges_until_the_wal_is_full_then_waits_and_goes_on_by_itself(
+    async def test_a_bucket_outage_blocks_producers_only_once_the_wal_is_full_and_they_resume_afterwards(
         self, cluster: Any, kit: Any, spilling: tuple[Any, Any, Any]
     ) -> None:
         parts, producer, looker = spilling
@@ -84,7 +85,7 @@ class TestFileWal:
         answers = [producer.send(kit.produce_request({0: kit.batch(value)}, timeout_ms=60_000)) for value in values]
         await until(lambda: parts.write.admission.held == 1 and not parts.write.acks.waiting, looker, kit)
         taken = next(iter(parts.partitions)).core.log_end_offset
-        # All that the WAL has room for is acknowledged, and can be read; memory has little of it.
+        # Everything that fits in the WAL is acknowledged and readable, but little of it is in memory.
         assert CAPACITY_BYTES - (1 << 20) < parts.write.appender.unflushed_bytes <= CAPACITY_BYTES
         assert parts.flush.buffer.held_bytes <= UNFLUSHED_BYTES
         assert {only(await answer).error_code for answer in answers[:taken]} == {ErrorCode.none}
@@ -105,7 +106,7 @@ class TestFileWal:
         assert len(cluster.wals[-1]._segments._live) == 1
         cluster.validate()
 
-    async def test_what_only_the_wal_has_comes_back_with_the_next_writer_in_bounded_memory(
+    async def test_the_next_writer_recovers_unflushed_records_in_bounded_memory(
         self, cluster: Any, kit: Any, spilling: tuple[Any, Any, Any]
     ) -> None:
         _, producer, _ = spilling
@@ -157,7 +158,7 @@ class TestFileWal:
         assert await values_from_start(cluster, kit, looker) == values
 
     @pytest.mark.long
-    async def test_full_disk_makes_producers_wait_without_an_error_until_there_is_room(
+    async def test_full_disk_makes_producers_wait_without_an_error_until_space_is_free(
         self, cluster: Any, kit: Any, monkeypatch: pytest.MonkeyPatch
     ) -> None:
         client = await cluster.lead(kit.assignment())
@@ -169,9 +170,9 @@ class TestFileWal:
             raise OSError(errno.ENOSPC, "No space left on device")
 
         wal = cluster.wals[-1]
-        values = [b"%02d" % n + bytes(100_000) for n in range(35)]  # the WAL has room for 40
+        values = [b"%02d" % n + bytes(100_000) for n in range(35)]  # the WAL has capacity for 40
         answers = [client.send(kit.produce_request({0: kit.batch(values[0])}, timeout_ms=60_000))]
-        await answers[0]  # the WAL has made its first segment
+        await answers[0]  # the WAL has created its first segment
         with monkeypatch.context() as disk:
             disk.setattr(PosixDisk, "create", full)
 
@@ -180,7 +181,7 @@ class TestFileWal:
                 answers.append(client.send(request))
 
             def is_settled() -> bool:
-                # An entry also queues while it is on its way into a segment that has room; then its writer has work.
+                # An entry also queues briefly when its segment has free space, but then the writer has work.
                 writer_waits = wal._queue and wal._pool._disk_full and not wal._work.is_set()
                 waits_for_room = parts.write.admission.held or writer_waits
                 return answers[-1].done() or bool(waits_for_room)
@@ -197,7 +198,7 @@ class TestFileWal:
             await until(lambda: parts.write.admission.held == 1, looker, kit)
             assert {only(await answer).error_code for answer in answers[:taken]} == {ErrorCode.none}
             assert not any(answer.done() for answer in answers[taken:])
-        # Room again, while the bucket is still away.
+        # The disk has free space again, while the bucket is still unavailable.
         async with asyncio.timeout(kit.NO_WAIT_S):
             assert [only(await answer).base_offset for answer in answers] == list(range(len(values)))
         assert not cluster.leaders[-1].closed.done()
@@ -208,7 +209,7 @@ class TestObjectWal:
     def wal_url(self) -> str:
         return "object:?interval_ms=5"
 
-    async def test_bucket_away_times_requests_out_and_none_is_half_done(
+    async def test_requests_time_out_during_a_bucket_outage_and_none_is_partly_applied(
         self, cluster: Any, kit: Any, limited: tuple[Any, Any, Any]
     ) -> None:
         parts, producer, looker = limited
@@ -217,7 +218,7 @@ class TestObjectWal:
         answers = [producer.send(kit.produce_request({0: kit.batch(value)}, timeout_ms=1)) for value in values]
         codes = {only(await answer).error_code for answer in answers}
         assert codes == {ErrorCode.request_timed_out}
-        # Nothing of them is shown, and nothing waits for them: clients that come again would add to it each time.
+        # The records are not visible, and no waiters remain: otherwise each client retry would add another.
         assert await values_from_start(cluster, kit, looker) == []
         assert parts.write.acks.waiting == 0
         cluster.store.release()
@@ -241,7 +242,7 @@ class TestObjectWal:
     async def test_slots_that_land_late_and_out_of_order_are_acknowledged_in_order_within_the_limit(
         self, cluster: Any, kit: Any, limited: tuple[Any, Any, Any]
     ) -> None:
-        """A slow bucket: many slots under way, each of whose PUTs takes as long as it likes."""
+        """A slow bucket: many slots are in flight, and each PUT takes an arbitrary time."""
         parts, producer, looker = limited
         cluster.store.shut()
         done: list[int] = []

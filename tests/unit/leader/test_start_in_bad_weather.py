@@ -1,5 +1,5 @@
-"""Each request of a leader's start fails a few times, in each way in which S3 fails; the leader comes up with
-everything."""
+"""A leader starts with all of its data even if each startup request fails a few times, in each of S3's failure
+modes."""
 
 from typing import Any
 
@@ -22,7 +22,7 @@ def wal_url() -> str:
 
 
 @pytest.mark.parametrize("fault", Fault)
-async def test_a_leader_starts_whatever_request_fails(cluster: Any, kit: Any, fault: Fault) -> None:
+async def test_a_leader_starts_whichever_request_fails(cluster: Any, kit: Any, fault: Fault) -> None:
     bucket, shut = FailingStore(), cluster.store
     cluster.store = bucket.retried()
     client = await cluster.lead(kit.assignment())

@@ -1,4 +1,4 @@
-"""Overrides reach their group, and a mistake in one is told in a sentence."""
+"""Overrides are applied to their group of limits, and an invalid override gets a clear error message."""
 
 import pickle
 
@@ -29,11 +29,11 @@ def test_a_name_without_its_group_gets_a_hint() -> None:
 
 
 @pytest.mark.parametrize("value", [0, -1, "7", None, True, 2.5])
-def test_a_value_that_is_no_positive_whole_number_is_refused(value: object) -> None:
+def test_a_value_that_is_not_a_positive_integer_is_refused(value: object) -> None:
     with pytest.raises(InvalidError, match="must be a whole number above 0"):
         Limits.from_mapping({"gateway.connections_max": value})
 
 
-def test_limits_travel_to_other_processes() -> None:
+def test_limits_can_be_passed_to_other_processes() -> None:
     limits = Limits.from_mapping({"log.trim_grace_s": 1.5})
     assert pickle.loads(pickle.dumps(limits)) == limits

@@ -1,5 +1,5 @@
-"""Every reader of a compacted, transactional log sees the committed latest values, whatever was cleaned and when it
-copied."""
+"""Every reader of a compacted, transactional log sees the latest committed values, regardless of what was cleaned and
+when the reader copied the log."""
 
 from collections import Counter
 from random import Random
@@ -71,7 +71,7 @@ class Source(Log):
         self.append(assigned(marker, self.core.log_end_offset, 0), self.now_ms)
 
     def aborted(self):
-        """The leader forgets those whose marker is in the cleaned part."""
+        """Return the aborted transactions. The leader forgets those whose marker is in the cleaned part."""
         return tuple(each for each in super().aborted() if each.last_offset >= self._clean_below)
 
     def clean(self, end_offset=None, *, drops_markers=False):
@@ -120,7 +120,7 @@ class Copy(Log):
         return self.markers.find_stall(0, self.source.core.last_stable_offset)
 
     def restarted(self, batch_count):
-        """What the next leader has, if only the first ``batch_count`` batches were durable."""
+        """Return the next leader's state if only the first ``batch_count`` batches were durable."""
         copy = Copy(self.source)
         copy.append(b"".join(self.batches[:batch_count]))
         copy.markers = MissingMarkers(copy.core)
@@ -293,7 +293,7 @@ def test_a_copy_stops_if_it_has_no_offset_left_for_a_marker():
     assert copy.core.last_stable_offset == 0
 
 
-def test_a_copy_that_an_earlier_version_left_stuck_says_so_and_hides_nothing():
+def test_a_copy_that_an_earlier_version_left_stuck_reports_it_and_hides_nothing():
     source = Source()
     source.write(1, b"a")
     source.end(1, commits=True)
@@ -330,7 +330,7 @@ def test_a_stuck_copy_does_not_commit_aborted_records_at_the_next_gap():
     assert copy.core.last_stable_offset == 0
 
 
-def test_a_transaction_that_is_open_in_the_source_is_no_stall():
+def test_a_transaction_that_is_open_in_the_source_is_not_a_stall():
     source = Source()
     source.write(1, b"a")
     copy = Copy(source)

@@ -215,7 +215,7 @@ def test_a_backlog_takes_several_rounds_so_that_cleaning_gets_its_turn(monkeypat
 
 
 @pytest.mark.parametrize("log_id", [LEADER, 9], ids=["own", "another leader's"])
-def test_long_runs_of_old_slots_are_not_looked_at_but_short_runs_are(monkeypatch, log_id):
+def test_the_planner_skips_long_runs_of_old_slots_but_not_short_runs(monkeypatch, log_id):
     """A leader has millions of slots with long runs, and plans after each checkpoint."""
     monkeypatch.setattr(compaction_runs, "RECENT_SLOTS", 8)
     log = CompactedLog(LIMITS)

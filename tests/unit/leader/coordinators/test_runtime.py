@@ -1,5 +1,5 @@
-"""The runtime of a group coordinator on a log in memory and a clock that the test moves: loading, durability, order,
-ends."""
+"""The group coordinator's runtime, with an in-memory log and a manual clock: loading, durability, ordering and
+shutdown."""
 
 import asyncio
 import logging
@@ -34,7 +34,7 @@ OLD, NEW = TopicId(UUID(int=1)), TopicId(UUID(int=2))
 
 
 class FakeLog:
-    """The leader's internal log: batches with offsets; appends are durable at once unless ``holds``."""
+    """The leader's internal log of batches with offsets. Appends are durable immediately unless ``holds`` is set."""
 
     def __init__(self) -> None:
         self.batches: list[tuple[int, bytes]] = []
@@ -90,7 +90,7 @@ class FakeLog:
 
 
 class Topics:
-    """Those of the cluster, as the controller knows them, and as the routing table of the leader shows them."""
+    """The cluster's topics, both as the controller knows them and as the leader's routing table shows them."""
 
     def __init__(self) -> None:
         self._table = EMPTY_ROUTING_TABLE
@@ -106,7 +106,7 @@ class Topics:
         await everybody_runs()
 
     async def routes_after(self, version: int, timeout_s: float) -> Any:
-        while self._table.version <= version and timeout_s > 1:  # Shorter times are over at once.
+        while self._table.version <= version and timeout_s > 1:  # Shorter timeouts expire immediately.
             await self._changed.wait()
         return self._table
 
@@ -171,7 +171,7 @@ async def fetched(answer: Awaitable[Any]) -> int:
     return found.committed_offset
 
 
-async def test_it_serves_what_the_one_before_has_acknowledged(world: World) -> None:
+async def test_a_new_coordinator_serves_the_offsets_that_its_predecessor_acknowledged(world: World) -> None:
     async with world.serving() as runtime:
         for partition in range(100):
             assert requests.codes(await runtime.ask(commit(partition, partition=partition))) == [ErrorCode.none]
@@ -190,7 +190,7 @@ async def test_a_long_log_is_read_in_parts(world: World, monkeypatch: pytest.Mon
     assert world.log.reads > 10
 
 
-async def test_it_decodes_no_record_that_a_later_one_replaces(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_loading_does_not_decode_superseded_records(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     async with world.serving() as coordinator:
         for offset in range(300):
             await coordinator.ask(commit(offset, partition=offset % 3))
@@ -214,7 +214,7 @@ async def test_a_log_that_begins_within_a_batch_is_read_from_there(world: World)
         assert await fetched(runtime.ask(fetch(partition=1))) == 9
 
 
-async def test_records_that_no_coordinator_wrote_are_left_out(world: World) -> None:
+async def test_records_that_no_coordinator_wrote_are_skipped(world: World) -> None:
     async with world.serving() as runtime:
         await runtime.ask(commit(1))
     for key, value in (
@@ -229,7 +229,7 @@ async def test_records_that_no_coordinator_wrote_are_left_out(world: World) -> N
         assert [await fetched(runtime.ask(fetch(partition=at))) for at in (0, 1)] == [1, 2]
 
 
-async def test_requests_wait_while_it_loads_unless_that_takes_long(world: World) -> None:
+async def test_requests_wait_during_loading_unless_it_is_slow(world: World) -> None:
     world.log.failure = RetryError("The bucket is away.")
     async with world.serving() as runtime:
         answer = runtime.ask(fetch())
@@ -252,7 +252,7 @@ async def test_requests_wait_while_it_loads_unless_that_takes_long(world: World)
         assert await fetched(runtime.ask(fetch())) == -1
 
 
-async def test_answers_wait_for_durability(world: World) -> None:
+async def test_responses_wait_for_durability(world: World) -> None:
     async with world.serving() as runtime:
         world.log.holds = True
         answer = runtime.ask(commit(1))
@@ -262,7 +262,7 @@ async def test_answers_wait_for_durability(world: World) -> None:
         assert requests.codes(await answer) == [ErrorCode.none]
 
 
-async def test_time_out_of_members(world: World) -> None:
+async def test_members_time_out(world: World) -> None:
     async with world.serving() as runtime:
         waiting = runtime.ask(join())
         await world.clock.advance(0.001)
@@ -275,7 +275,7 @@ async def test_time_out_of_members(world: World) -> None:
         assert answer.error_code is ErrorCode.unknown_member_id
 
 
-async def test_too_much_under_way_makes_requests_wait_in_line(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_requests_queue_while_too_many_bytes_are_in_flight(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(coordinator_runtime, "APPEND_BYTES_MAX", 1_000)
     async with world.serving() as runtime:
         world.log.holds = True
@@ -290,7 +290,7 @@ async def test_too_much_under_way_makes_requests_wait_in_line(world: World, monk
     assert len(values) == 100
 
 
-async def test_requests_wait_in_line_while_the_leader_has_no_room(world: World) -> None:
+async def test_requests_queue_while_the_leader_has_no_capacity(world: World) -> None:
     async with world.serving() as runtime:
         world.log.has_room = False
         committed = runtime.ask(commit(1))
@@ -304,7 +304,7 @@ async def test_requests_wait_in_line_while_the_leader_has_no_room(world: World) 
         assert await fetched(fetched_after) == 1
 
 
-async def test_requests_that_wait_when_it_ends_are_told_to_look_elsewhere(world: World) -> None:
+async def test_pending_requests_fail_with_a_stale_route_when_the_runtime_closes(world: World) -> None:
     async with world.serving() as runtime:
         world.log.holds = True
         waiting = [runtime.ask(commit(1)), runtime.ask(join())]
@@ -318,7 +318,7 @@ async def test_requests_that_wait_when_it_ends_are_told_to_look_elsewhere(world:
 
 
 @pytest.mark.parametrize("failure", [StaleRouteError("moved"), FencedError("fenced")])
-async def test_an_append_that_fails_ends_it(world: World, failure: Exception) -> None:
+async def test_a_failed_append_stops_the_runtime(world: World, failure: Exception) -> None:
     async with world.serving() as runtime:
         world.log.holds = True
         under_way = runtime.ask(commit(1))
@@ -330,13 +330,13 @@ async def test_an_append_that_fails_ends_it(world: World, failure: Exception) ->
             await runtime.ask(commit(2))
 
 
-async def test_a_log_that_cannot_be_read_is_a_failure_of_the_leader(world: World) -> None:
+async def test_an_unreadable_log_fails_the_leader(world: World) -> None:
     world.log.failure = CorruptError("bad bytes")
     with pytest.raises(CorruptError):
         await world.runtime().run()
 
 
-async def test_a_record_of_a_newer_coordinator_is_not_left_out(world: World) -> None:
+async def test_a_record_in_a_newer_format_is_an_error_instead_of_being_skipped(world: World) -> None:
     newer = Record(
         offset=0,
         timestamp_ms=0,
@@ -348,7 +348,7 @@ async def test_a_record_of_a_newer_coordinator_is_not_left_out(world: World) -> 
         await world.runtime().run()
 
 
-async def test_a_broken_invariant_is_a_failure_of_the_leader(world: World) -> None:
+async def test_a_broken_invariant_fails_the_leader(world: World) -> None:
     runtime = world.runtime()
     running = asyncio.create_task(runtime.run())
     await everybody_runs()
@@ -359,7 +359,7 @@ async def test_a_broken_invariant_is_a_failure_of_the_leader(world: World) -> No
         await running
 
 
-async def test_a_partition_that_is_gone_before_it_has_loaded_ends_quietly(world: World) -> None:
+async def test_the_runtime_exits_cleanly_if_its_partition_moves_during_loading(world: World) -> None:
     world.log.failure = StaleRouteError("moved")
     await world.runtime().run()
 
@@ -373,7 +373,7 @@ async def test_offsets_expire(world: World) -> None:
         assert await fetched(runtime.ask(fetch())) == -1
 
 
-async def test_offsets_of_a_deleted_topic_go_at_once(world: World) -> None:
+async def test_offsets_of_a_deleted_topic_are_removed_immediately(world: World) -> None:
     world.topics.known = {OLD}
     async with world.serving() as runtime:
         await world.topics.show(orders=OLD)
@@ -385,7 +385,7 @@ async def test_offsets_of_a_deleted_topic_go_at_once(world: World) -> None:
         assert await fetched(runtime.ask(fetch())) == -1
 
 
-async def test_a_topic_that_the_leader_has_not_heard_of_yet_keeps_its_offsets(world: World) -> None:
+async def test_a_topic_that_is_not_yet_in_the_routing_table_keeps_its_offsets(world: World) -> None:
     world.topics.known = {OLD}
     async with world.serving() as runtime:
         await runtime.ask(commit(1, topic_id=OLD))
@@ -394,7 +394,7 @@ async def test_a_topic_that_the_leader_has_not_heard_of_yet_keeps_its_offsets(wo
 
 
 @pytest.mark.parametrize("topic_id", [OLD, None])
-async def test_what_was_deleted_while_there_was_no_coordinator_goes_when_it_begins(
+async def test_a_new_coordinator_removes_the_offsets_of_topics_deleted_before_it_started(
     world: World, topic_id: TopicId | None
 ) -> None:
     async with world.serving() as runtime:

@@ -1,4 +1,4 @@
-"""The source of a link is asked for the end of a transaction until it has told it."""
+"""A request to end a transaction in a link's source is retried until the source reports the outcome."""
 
 import asyncio
 import logging
@@ -21,7 +21,7 @@ ASKED = EndInSource("payments", SourceProducer("old", 9, 3), is_commit=True)
 
 
 class Source:
-    """Its coordinator gives these answers, one after the other."""
+    """A source whose coordinator returns the given responses in order."""
 
     def __init__(self, *answers: ErrorCode | Exception) -> None:
         self.answers = list(answers)
@@ -40,7 +40,7 @@ class Source:
 
 
 class Peers:
-    """They know one topic, which is linked."""
+    """Peers whose routing table has a single, linked topic."""
 
     def __init__(self, link: str = "old") -> None:
         self._topic = SimpleNamespace(configs={LINK: link})
@@ -55,7 +55,7 @@ async def ends(sources: Sources, clock: ManualClock, link: str = "old") -> bool:
     return await end_in_source(context, ASKED)
 
 
-async def test_it_asks_until_there_is_an_outcome() -> None:
+async def test_the_request_is_retried_until_there_is_an_outcome() -> None:
     away, forbidden = RetryError("It is away."), InvalidError("The link's user may not log in.")
     source = Source(away, ErrorCode.coordinator_load_in_progress, forbidden, ErrorCode.not_coordinator, ErrorCode.none)
     sources = Sources(source.open)
@@ -79,7 +79,7 @@ async def test_a_transaction_whose_link_was_deleted_is_aborted() -> None:
     assert not await ends(sources, ManualClock())
 
 
-async def test_a_source_that_is_away_and_has_no_topics_left_decides_nothing() -> None:
+async def test_a_transaction_is_aborted_if_its_source_is_unavailable_and_has_no_linked_topics() -> None:
     sources = Sources(Source(*[InvalidError("Its broker is somebody else by now.")] * 3).open)
     sources.configure([OLD], 1)
     assert not await ends(sources, ManualClock(), link="another")

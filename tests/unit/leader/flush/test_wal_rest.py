@@ -1,4 +1,4 @@
-"""When a file WAL that shares a disk with the bucket rests."""
+"""The rules for bypassing a file WAL that shares a disk with the bucket."""
 
 import math
 
@@ -13,7 +13,7 @@ SLOT_BYTES = 64 << 20
 
 
 class Loads:
-    """What ``WalBypass`` sees of a WAL and a flusher, and what it tells them."""
+    """A fake WAL and flusher that report their load to ``WalBypass`` and record its decisions."""
 
     flush_policy = FlushPolicy(interval_ms=1000, max_bytes=SLOT_BYTES, immediate=False)
 
@@ -36,7 +36,8 @@ class Loads:
         self.is_hurried = is_on
 
     def check_load(self, waiting_commits: float = 0.0, *, for_s: float = 0.0) -> bool:
-        """Commits come during ``for_s``, while so many others wait."""
+        """Simulate commits for ``for_s`` seconds while ``waiting_commits`` others wait. Return whether the WAL is
+        bypassed."""
         self.waiting_commits = waiting_commits
         self.rule.check_load()
         self.clock.now_s += for_s
@@ -45,7 +46,7 @@ class Loads:
         return self.is_resting
 
     def pass_(self, seconds: int, *, busy_share: float = 1.0) -> bool:
-        """What its timer does in that time."""
+        """Advance the clock, and run the periodic review of the bypass as its timer would."""
         for _ in range(seconds):
             self.clock.now_s += 1
             self.busy_s += busy_share
@@ -59,7 +60,7 @@ async def loads() -> Loads:
     return Loads()
 
 
-async def test_it_rests_while_the_disk_has_much_to_do(loads: Loads) -> None:
+async def test_the_wal_is_bypassed_while_the_disk_is_busy(loads: Loads) -> None:
     assert not loads.check_load(1.9, for_s=9)
     assert not loads.check_load(2, for_s=0.2), "a disk may stand still for a moment"
     assert not loads.check_load(1) and not loads.check_load(2, for_s=0.2)
@@ -70,21 +71,21 @@ async def test_it_rests_while_the_disk_has_much_to_do(loads: Loads) -> None:
     assert loads.check_load(2, for_s=0.3), "it may rest again at once"
 
 
-async def test_it_rests_when_slots_fall_behind(loads: Loads) -> None:
+async def test_the_wal_is_bypassed_when_slots_fall_behind(loads: Loads) -> None:
     loads.in_flight_bytes = 2 * SLOT_BYTES - 1
     assert not loads.check_load(for_s=1)
     loads.in_flight_bytes += 1
     assert loads.check_load(for_s=1)
 
 
-async def test_it_does_not_rest_when_slots_are_far_behind(loads: Loads) -> None:
+async def test_the_wal_is_not_bypassed_when_slots_are_far_behind(loads: Loads) -> None:
     loads.waiting_bytes = 4 * SLOT_BYTES + 1
     assert not loads.check_load(9, for_s=1)
     loads.waiting_bytes -= 1
     assert loads.check_load(9)
 
 
-async def test_it_goes_on_when_a_slot_takes_long(loads: Loads) -> None:
+async def test_the_bypass_ends_when_a_slot_is_slow(loads: Loads) -> None:
     assert loads.check_load(2, for_s=1)
     loads.in_flight_since_s = loads.clock.now_s
     assert loads.pass_(5) and not loads.pass_(1)
@@ -94,12 +95,12 @@ async def test_it_goes_on_when_a_slot_takes_long(loads: Loads) -> None:
     assert loads.check_load(2)
 
 
-async def test_without_a_shared_disk_it_never_rests(loads: Loads) -> None:
+async def test_the_wal_is_never_bypassed_without_a_shared_disk(loads: Loads) -> None:
     loads.can_bypass = False
     assert not loads.check_load(9, for_s=1)
 
 
-async def test_nothing_happens_after_the_end(loads: Loads) -> None:
+async def test_stopping_cancels_the_timer(loads: Loads) -> None:
     assert loads.check_load(2, for_s=1)
     loads.rule.stop()
     assert loads.rule._timer is not None and loads.rule._timer.cancelled()

@@ -1,4 +1,4 @@
-"""Whatever a leader is asked, it goes on, and so does everybody else."""
+"""No request can crash a leader or disrupt its other clients."""
 
 from typing import Any
 from uuid import UUID
@@ -15,7 +15,7 @@ from .any_request import AnyRequests
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
-async def test_no_request_ends_the_leader_nor_its_successor(cluster: Any, kit: Any, seed: int) -> None:
+async def test_no_request_crashes_the_leader_or_its_successor(cluster: Any, kit: Any, seed: int) -> None:
     good = await cluster.lead(
         kit.assignment(),
         kit.assignment(0, GroupsTopic, TopicId(UUID(int=1))),
@@ -37,10 +37,10 @@ async def test_no_request_ends_the_leader_nor_its_successor(cluster: Any, kit: A
     await good.ask(kit.produce_request({0: kit.batch(b"here again")}))
 
 
-async def test_a_batch_that_would_end_before_it_begins_is_refused(cluster: Any, kit: Any) -> None:
+async def test_a_batch_with_a_negative_last_offset_delta_is_rejected(cluster: Any, kit: Any) -> None:
     client = await cluster.lead(kit.assignment())
     batch = bytearray(kit.batch(b"v"))
-    batch[23:27] = (-1).to_bytes(4, "big", signed=True)  # the last offset's distance from the first
+    batch[23:27] = (-1).to_bytes(4, "big", signed=True)  # lastOffsetDelta
     response = await client.ask(kit.produce_request({0: bytes(batch)}))
     assert response.responses[0].partition_responses[0].error_code is ErrorCode.invalid_record
     response = await client.ask(kit.produce_request({0: kit.batch(b"v")}))

@@ -1,4 +1,4 @@
-"""A source for leaders in tests: a few brokers, whose logs a test writes batch by batch, gaps included."""
+"""A fake source cluster for leader tests: a few brokers whose logs the test writes batch by batch, including gaps."""
 
 import asyncio
 from collections import deque
@@ -33,13 +33,13 @@ class SourceLog:
     """(leader epoch, its first offset)."""
     error_code: ErrorCode = ErrorCode.none
     refusals: deque[ErrorCode] = field(default_factory=deque)
-    """What the next batches of producers get, one after the other. ``none``: the log decides."""
+    """The error codes for the next produced batches, in order. With ``none``, the batch is handled normally."""
     leader: int = 7
-    """The broker that has it."""
+    """The broker that leads the partition."""
     producers: ProducerStates = field(default_factory=lambda: ProducerStates(100))
 
     def produce(self, batch: bytes) -> tuple[ErrorCode, int]:
-        """As Kafka's leader does; returns the offset with it."""
+        """Handle a produced batch as a Kafka leader does. Return the error code and the offset."""
         code = self.error_code or (self.refusals.popleft() if self.refusals else ErrorCode.none)
         if code:
             return code, -1
@@ -56,11 +56,11 @@ class SourceLog:
         return ErrorCode.none, offset
 
     def error_of(self, broker: int) -> ErrorCode:
-        """What this broker answers."""
+        """Return the error code with which ``broker`` responds for this partition."""
         return self.error_code if broker == self.leader else ErrorCode.not_leader_or_follower
 
     def append(self, batch: bytes, *, gap: int = 0) -> int:
-        """Returns the batch's offset."""
+        """Append the batch and return its offset."""
         header, offset = read_header(batch), self.end_offset + gap
         self.batches.append(b"".join(patched(batch, header, offset, self.epochs[-1][0])))
         self.end_offset = offset + header.last_offset_delta + 1
@@ -71,7 +71,7 @@ class SourceLog:
         self.batches = [batch for batch in self.batches if read_header(batch).last_offset >= offset]
 
     def truncate_to(self, offset: int) -> None:
-        """An unclean election: the new leader has less."""
+        """Simulate an unclean election of a leader with a shorter log."""
         self.batches = [batch for batch in self.batches if read_header(batch).last_offset < offset]
         self.end_offset = offset
         self.epochs.append((self.epochs[-1][0] + 1, offset))
@@ -85,7 +85,7 @@ class SourceLog:
 
 
 class Source:
-    """What leaders are given in the place of ``SourceCluster``: each gets a client of the same logs."""
+    """A replacement for ``SourceCluster``. Each leader gets its own client, and all clients share the same logs."""
 
     def __init__(self) -> None:
         self.logs: dict[tuple[str, int], SourceLog] = {}
@@ -93,15 +93,15 @@ class Source:
         self.clients: list[SourceClient] = []
         self.requests = 0
         self.has_sessions = True
-        """Fetch requests and answers only name partitions that have changed (KIP-227)."""
+        """Whether Fetch requests and responses list only the partitions that have changed (KIP-227)."""
         self.answer: dict[str, Any] = {}
-        """Fields of the answers to Produce, in place of what the log says."""
+        """Fields that override the log's result in Produce responses."""
         self.loses_answers = False
-        """Connections end when a Produce request has been served."""
+        """Whether the connection closes after a Produce request is handled, so that the response is lost."""
         self.produced = asyncio.Semaphore(0)
         """Released by each Produce request."""
         self.produces_at_once = 0
-        """The most Produce requests that were under way on a connection."""
+        """The largest number of Produce requests that were in flight on one connection."""
         self.changed = asyncio.Condition()
 
     def open(self, link: Link) -> "SourceClient":
@@ -110,7 +110,7 @@ class Source:
         return client
 
     async def tell(self) -> None:
-        """Answer requests that wait, after a change."""
+        """Wake the waiting requests after a change."""
         async with self.changed:
             self.changed.notify_all()
 
@@ -129,7 +129,7 @@ class SourceClient:
         self.link = link
         self._source = source
         self.sessions: dict[tuple[int, int], Session] = {}
-        """By broker and id."""
+        """Fetch sessions by broker and session id."""
         self._leaders: dict[tuple[str, int], int] = {}
 
     async def leaders(self, topics: Collection[str] = ()) -> dict[tuple[str, int], int]:
@@ -258,7 +258,7 @@ class SourceClient:
 
 
 class ProduceConnection:
-    """It serves one request after the other, a turn of the loop later."""
+    """A connection that serves requests in order, one event loop iteration after they are sent."""
 
     def __init__(self, source: Source) -> None:
         self._source = source

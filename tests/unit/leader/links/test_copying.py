@@ -30,7 +30,7 @@ async def test_a_log_with_gaps_is_copied_byte_for_byte(linked: Any, kit: Any) ->
     assert but_epochs(await batches_of(linked, client, kit)) == but_epochs(log.batches)
 
 
-async def test_the_start_of_the_sources_log_is_that_of_the_copy(linked: Any, kit: Any) -> None:
+async def test_the_copy_follows_the_sources_log_start_offset(linked: Any, kit: Any) -> None:
     await linked.begin()
     (log,) = linked.logs
     for _ in range(5):
@@ -44,7 +44,7 @@ async def test_the_start_of_the_sources_log_is_that_of_the_copy(linked: Any, kit
     await linked.until(lambda _: core.log_start_offset == 8)
 
 
-async def test_what_the_source_has_deleted_before_it_was_copied_is_told(linked: Any, kit: Any) -> None:
+async def test_records_that_the_source_deleted_before_they_were_copied_are_reported(linked: Any, kit: Any) -> None:
     await linked.begin()
     (log,) = linked.logs
     log.append(kit.batch(b"a"))
@@ -62,7 +62,7 @@ async def test_what_the_source_has_deleted_before_it_was_copied_is_told(linked: 
 
 
 @pytest.mark.parametrize(("start_ms", "first"), [(-1, 0), (-2, 6), (NOW_MS + 3, 2), (NOW_MS + 99, 6)])
-async def test_a_link_begins_where_it_is_told(linked: Any, kit: Any, start_ms: int, first: int) -> None:
+async def test_a_link_starts_at_the_configured_position(linked: Any, kit: Any, start_ms: int, first: int) -> None:
     log = linked.source.logs["events", 0] = SourceLog()
     for place in range(3):
         log.append(kit.batch(b"a", b"b", timestamp_ms=NOW_MS + 2 * place + 1))
@@ -75,7 +75,7 @@ async def test_a_link_begins_where_it_is_told(linked: Any, kit: Any, start_ms: i
     assert but_epochs(await batches_of(linked, client, kit, offset=first)) == but_epochs(wanted)
 
 
-async def test_a_broken_batch_stops_its_partition_alone_until_it_is_mended(linked: Any, kit: Any) -> None:
+async def test_a_corrupt_batch_stops_only_its_partition_until_it_is_fixed(linked: Any, kit: Any) -> None:
     client = await linked.begin(2)
     log, other = linked.logs
     log.append(kit.batch(b"good"))
@@ -95,7 +95,7 @@ async def test_a_broken_batch_stops_its_partition_alone_until_it_is_mended(linke
 
 @pytest.mark.parametrize("is_restarted", [False, True])
 @pytest.mark.parametrize("written_since", [0, 1, 3])
-async def test_a_source_that_was_truncated_is_a_fault_for_good(
+async def test_a_truncated_source_is_a_permanent_fault(
     linked: Any, kit: Any, caplog: pytest.LogCaptureFixture, is_restarted: bool, written_since: int
 ) -> None:
     await linked.begin()
@@ -113,7 +113,7 @@ async def test_a_source_that_was_truncated_is_a_fault_for_good(
     await linked.source.tell()
     copied = await linked.until(lambda copied: "has lost copied records" in copied.fault)
     requests = linked.source.requests
-    await linked.until(lambda _: linked.source.requests > requests + 2)  # it is tried again
+    await linked.until(lambda _: linked.source.requests > requests + 2)  # the leader retries
     assert "copy ends at 6" in copied.fault
     assert " 4" in copied.fault, "both offsets are named"
     log.append(kit.batch(b"more"))
@@ -148,7 +148,7 @@ async def test_a_log_that_changed_during_an_outage_is_not_appended_to_the_copy(
     assert copied.end_offset == 3
 
 
-async def test_partitions_that_the_source_does_not_have_hold_up_no_others(linked: Any, kit: Any) -> None:
+async def test_partitions_missing_from_the_source_do_not_block_others(linked: Any, kit: Any) -> None:
     await linked.begin(3)
     logs = linked.source.logs
     gone = [logs.pop(("events", number)) for number in (0, 1)]
@@ -164,7 +164,7 @@ async def test_partitions_that_the_source_does_not_have_hold_up_no_others(linked
     await linked.until(lambda copied: not copied.fault, 1)
 
 
-async def test_a_promoted_topic_is_copied_no_longer(linked: Any, kit: Any) -> None:
+async def test_a_promoted_topic_is_no_longer_copied(linked: Any, kit: Any) -> None:
     client = await linked.begin()
     (log,) = linked.logs
     log.append(kit.batch(b"a", producer_id=5, epoch=0, sequence=0))
@@ -178,8 +178,8 @@ async def test_a_promoted_topic_is_copied_no_longer(linked: Any, kit: Any) -> No
     assert answer.responses[0].partition_responses[0].base_offset == 1, "its producer goes on with its sequence"
 
 
-async def test_consumers_wait_for_what_the_source_has(linked: Any, kit: Any) -> None:
-    """They come with offsets that their group has committed there."""
+async def test_consumers_wait_for_offsets_that_are_not_yet_copied(linked: Any, kit: Any) -> None:
+    """Consumers arrive with offsets that their group committed in the source."""
     client = await linked.begin()
     (log,) = linked.logs
     log.append(kit.batch(b"a"))
@@ -191,7 +191,7 @@ async def test_consumers_wait_for_what_the_source_has(linked: Any, kit: Any) -> 
     assert kit.values_of(only(await client.ask(kit.fetch_request({0: 3}))).records) == [b"b", b"c", b"d"]
 
 
-async def test_a_topic_that_was_quiet_for_long_is_not_behind_for_as_long(linked: Any, kit: Any) -> None:
+async def test_the_time_for_which_a_topic_was_idle_does_not_count_as_lag(linked: Any, kit: Any) -> None:
     await linked.begin()
     (log,) = linked.logs
     log.append(kit.batch(b"old", timestamp_ms=NOW_MS))
@@ -199,18 +199,18 @@ async def test_a_topic_that_was_quiet_for_long_is_not_behind_for_as_long(linked:
     assert copied.behind_ms == 0
     (partition,) = linked.cluster.parts.links.partitions.values()
     now_ms = SystemClock().wall_ms()
-    partition.source_end_offset += 1  # a record that has come this moment
+    partition.source_end_offset += 1  # a record has just arrived
     assert 0 < partition.report(now_ms + 100).behind_ms < 60_000
 
 
 async def test_a_leader_that_copies_is_not_idle(linked: Any, kit: Any) -> None:
-    """It has no requests, and yet its process must not be ended."""
+    """The leader receives no requests, but its process must not be stopped."""
     linked.cluster.limits = replace(linked.cluster.limits, balance=BalanceLimits(report_s=0.0))
     client = await linked.begin()
     loads = linked.cluster.parts.loads
 
     def idle_s() -> float:
-        for _ in range(3):  # the first one may see requests
+        for _ in range(3):  # the first sample may include requests
             loads.sample()
         return float(loads.take().idle_s)
 
@@ -221,7 +221,7 @@ async def test_a_leader_that_copies_is_not_idle(linked: Any, kit: Any) -> None:
     assert idle_s() > 0
 
 
-async def test_a_link_keeps_to_its_rate(linked: Any, kit: Any) -> None:
+async def test_a_link_respects_its_rate_limit(linked: Any, kit: Any) -> None:
     client = await linked.begin(bytes_per_s=1_000_000)
     (log,) = linked.logs
     began_s = SystemClock().monotonic()

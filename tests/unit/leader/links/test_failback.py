@@ -1,4 +1,4 @@
-"""A source follows a promoted topic, whatever happens to it. This cluster never waits for it."""
+"""A promoted topic is replicated back to its source despite failures there. This cluster never waits for the source."""
 
 from dataclasses import replace
 
@@ -13,7 +13,7 @@ pytestmark = pytest.mark.parametrize("wal_url", ["file"], indirect=True)
 
 @pytest.fixture
 async def kept(linked, kit):
-    """The topic was promoted with three records in it. Returns a connection, and a call that appends one more."""
+    """Promote a topic with three records. Return a connection, and a function that appends another record."""
     linked.limits = replace(linked.limits, answer_s_max=2.0)
     client = await linked.begin()
     linked.logs[0].append(kit.batch(b"a", b"b", b"c"))
@@ -34,7 +34,7 @@ async def until_followed(linked, end_offset):
     assert linked.logs[0].end_offset == end_offset
 
 
-async def test_a_source_that_is_away_costs_nothing_and_catches_up(linked, kit, kept):
+async def test_an_unavailable_source_does_not_block_writes_and_catches_up(linked, kit, kept):
     client, append = kept
     linked.source.is_away = True
     for number in range(5):
@@ -49,20 +49,20 @@ async def test_a_source_that_is_away_costs_nothing_and_catches_up(linked, kit, k
     assert but_epochs(await batches_of(linked, client, kit)) == but_epochs(linked.logs[0].batches)
 
 
-async def test_a_producers_batches_follow_each_other_at_once_and_stay_in_order(linked, kit, kept):
+async def test_a_producers_batches_are_pipelined_and_stay_in_order(linked, kit, kept):
     client, append = kept
     linked.source.is_away = True
     for number in range(40):
         await append(b"%d" % number, producer_id=5, epoch=0, sequence=number)
     await linked.until(lambda copied: copied.fault)
-    linked.logs[0].refusals += [ErrorCode.none] * 10 + [ErrorCode.not_enough_replicas]  # then there are enough again
+    linked.logs[0].refusals += [ErrorCode.none] * 10 + [ErrorCode.not_enough_replicas]  # a single transient error
     linked.source.is_away = False
     await until_followed(linked, 43)
     assert linked.source.produces_at_once == linked.limits.write_requests_max
     assert but_epochs(await batches_of(linked, client, kit)) == but_epochs(linked.logs[0].batches)
 
 
-async def test_a_lost_answer_doubles_nothing(linked, kept):
+async def test_a_lost_response_causes_no_duplicates(linked, kept):
     _, append = kept
     linked.source.loses_answers = True
     await append(b"plain")
@@ -72,17 +72,17 @@ async def test_a_lost_answer_doubles_nothing(linked, kept):
     await until_followed(linked, 5)
 
 
-async def test_a_producer_whose_sequence_the_source_does_not_take_is_followed_all_the_same(linked, kept):
+async def test_a_batch_is_replicated_even_if_the_source_rejects_its_producer_state(linked, kept):
     _, append = kept
     await append(b"first", producer_id=5, epoch=1, sequence=0)
     await until_followed(linked, 4)
     known = linked.logs[0].producers.get(5)
-    known.epoch = 7  # as if another one had used the id there
+    known.epoch = 7  # as if another producer had used the id in the source
     await append(b"second", producer_id=5, epoch=1, sequence=1)
     await until_followed(linked, 5)
 
 
-async def test_somebody_who_writes_to_the_source_is_noticed(linked, kit, kept):
+async def test_a_direct_write_to_the_source_is_detected(linked, kit, kept):
     _, append = kept
     linked.logs[0].append(kit.batch(b"past this cluster"))
     await append(b"here")

@@ -1,4 +1,4 @@
-"""Transactions as the leader of a linked partition sees them: whom the source knows, and for how long that holds."""
+"""Transactions on the leader of a linked partition: which producer the source knows, and how long that stays valid."""
 
 import asyncio
 from dataclasses import replace
@@ -21,7 +21,7 @@ THERE = SourceProducer("old", 9, 5)
 
 
 class Coordinator:
-    """Answers when the test says so."""
+    """A coordinator that responds when the test allows it."""
 
     def __init__(self) -> None:
         self.asked: list[JoinsInSource] = []
@@ -40,7 +40,7 @@ class Coordinator:
 
 
 class Partition:
-    """``LinkedPartition``, as far as it matters."""
+    """A minimal stand-in for ``LinkedPartition``."""
 
     def __init__(self) -> None:
         self.link = "old"
@@ -63,8 +63,8 @@ async def test_a_partition_enters_each_transaction_once() -> None:
     assert transactions.known(linked, HEADER) is None and linked.left == [70]
 
 
-async def test_an_answer_about_a_transaction_that_has_ended_is_void() -> None:
-    """The next one may have begun, and has nothing in the source."""
+async def test_a_response_about_a_finished_transaction_is_discarded() -> None:
+    """The next transaction may have started, and it does not exist in the source yet."""
     coordinator, linked = Coordinator(), Partition()
     transactions: Any = LinkedTransactions(coordinator)  # type: ignore[arg-type]
     coordinator.may_answer.clear()
@@ -77,7 +77,7 @@ async def test_an_answer_about_a_transaction_that_has_ended_is_void() -> None:
     assert transactions.known(linked, HEADER) is None
 
 
-async def test_refusals_are_such_as_producers_know() -> None:
+async def test_coordinator_errors_are_mapped_to_codes_that_producers_understand() -> None:
     coordinator, linked = Coordinator(), Partition()
     transactions: Any = LinkedTransactions(coordinator)  # type: ignore[arg-type]
     for code, told in (

@@ -1,5 +1,5 @@
-"""Random lives of producers that write to a linked topic: the source fails, the leader is killed, and promotions are
-called off or come true. In the end each batch is in the log once and in order."""
+"""Randomised histories of producers that write to a linked topic: the source fails, the leader is killed, and
+promotions are cancelled or completed. At the end, each batch is in the log exactly once and in order."""
 
 import asyncio
 import random
@@ -19,7 +19,7 @@ TRY_AGAIN = {ErrorCode.not_leader_or_follower, ErrorCode.request_timed_out}
 
 
 class Life:
-    """A linked partition, and the leader that clients find now."""
+    """A linked partition and its current leader."""
 
     def __init__(self, linked, kit, rng):
         self.linked = linked
@@ -45,7 +45,7 @@ class Life:
         await self.linked.assign(1, is_linked=not self.is_promoted)
 
     async def happen(self):
-        """Something happens."""
+        """Inject a random event: a fault, a restart, a change to the promotion or a recovery."""
         source, log = self.linked.source, self.linked.logs[0]
         match self.rng.randrange(7):
             case 0:
@@ -78,7 +78,7 @@ class Life:
 
 
 async def write(life, producer_id):
-    """An idempotent client with up to five requests under way. Returns the offsets that it was told."""
+    """Act as an idempotent producer with up to five requests in flight. Return the acknowledged offsets."""
     offsets, left = {}, list(range(BATCHES))
     while left:
         asked = {}
@@ -90,7 +90,7 @@ async def write(life, producer_id):
         has_failed = False
         for sequence, answer in asked.items():
             if answer.cancelled():
-                has_failed = True  # the leader has ended
+                has_failed = True  # the leader has exited
                 continue
             (topic,) = answer.result().responses
             (partition,) = topic.partition_responses
@@ -104,7 +104,7 @@ async def write(life, producer_id):
 
 
 @pytest.mark.parametrize("seed", range(4))
-async def test_random_lives_of_producers(linked, kit, seed):
+async def test_random_producer_histories(linked, kit, seed):
     rng = random.Random(seed)
     life = Life(linked, kit, rng)
     await life.start()

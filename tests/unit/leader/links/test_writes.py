@@ -1,4 +1,4 @@
-"""What producers are told when they write to a linked topic, whatever the source does."""
+"""The responses that producers receive when they write to a linked topic, however the source behaves."""
 
 from dataclasses import replace
 from datetime import UTC, datetime
@@ -28,13 +28,13 @@ def outcome(answer):
 
 
 async def until_taken(client, request):
-    """The outcome for a producer that sends its batch again and again."""
+    """Resend the request while it fails with NOT_LEADER_OR_FOLLOWER, and return the final outcome."""
     while (found := outcome(await client.ask(request)))[0] is NOT_LEADER:
         pass
     return found
 
 
-async def test_a_batch_is_answered_with_the_sources_offset_once_its_copy_is_durable(linked, kit, wal_url):
+async def test_a_batch_is_acknowledged_with_the_sources_offset_once_its_copy_is_durable(linked, kit, wal_url):
     client = await linked.begin()
     linked.logs[0].append(kit.batch(b"a", b"b"))
     await linked.until_copied()
@@ -52,7 +52,7 @@ async def test_a_batch_is_answered_with_the_sources_offset_once_its_copy_is_dura
     assert but_epochs(await batches_of(linked, client, kit)) == but_epochs(linked.logs[0].batches)
 
 
-async def test_requests_for_several_partitions_are_answered_alike_the_first_time_and_later(linked, kit):
+async def test_first_and_later_requests_for_several_partitions_get_consistent_responses(linked, kit):
     client = await linked.begin(partitions=2)
     for offset in (0, 1):
         answer = await client.ask(kit.produce_request({0: kit.batch(b"a"), 1: kit.batch(b"b")}))
@@ -80,7 +80,7 @@ async def test_the_sources_errors_reach_the_producer(linked, kit, version):
         assert [(each.batch_index, each.batch_index_error_message) for each in found.record_errors] == [(1, "too old")]
 
 
-async def test_a_source_that_stamps_records(linked, kit):
+async def test_the_sources_log_append_time_reaches_the_producer(linked, kit):
     client = await linked.begin()
     linked.source.answer = {"log_append_time": datetime(2026, 1, 1, tzinfo=UTC)}
     found = partition_of(await client.ask(kit.produce_request({0: kit.batch(b"c")}, version=11)))
@@ -88,7 +88,7 @@ async def test_a_source_that_stamps_records(linked, kit):
     assert found.log_append_time == datetime(2026, 1, 1, tzinfo=UTC)
 
 
-async def test_what_the_source_has_not_taken_comes_again_before_what_is_behind_it(linked, kit):
+async def test_batches_that_the_source_rejected_must_be_resent_before_later_ones(linked, kit):
     client = await linked.begin()
     linked.source.answer = {"error_code": NOT_LEADER}
     requests = [
@@ -102,7 +102,7 @@ async def test_what_the_source_has_not_taken_comes_again_before_what_is_behind_i
     ]
 
 
-async def test_a_producer_is_told_to_send_again_only_what_the_source_recognises(linked, kit):
+async def test_a_producer_is_told_to_resend_only_batches_that_the_source_can_deduplicate(linked, kit):
     client = await linked.begin()
     linked.source.loses_answers = True
     plain = client.send(kit.produce_request({0: kit.batch(b"plain")}))
@@ -115,7 +115,7 @@ async def test_a_producer_is_told_to_send_again_only_what_the_source_recognises(
 
 
 @pytest.mark.long
-async def test_a_source_that_is_away_costs_only_producers_of_its_topics(linked, kit, caplog):
+async def test_an_unavailable_source_affects_only_producers_of_its_topics(linked, kit, caplog):
     client = await linked.begin()
     own = assignment(topic="own", topic_id=TopicId(UUID(int=7)))
     await linked.cluster.controller.assign(assignment(**{LINK: linked.link.name}), own, links=(linked.link,))
@@ -131,14 +131,14 @@ async def test_a_source_that_is_away_costs_only_producers_of_its_topics(linked, 
 
 
 def both(request, topic, records):
-    """The request with another topic's partition 0 in it."""
+    """Return the request with partition 0 of another topic added."""
     (first,) = request.topic_data
     (part,) = first.partition_data
     other = replace(first, name=topic, partition_data=(replace(part, records=records),))
     return replace(request, topic_data=(first, other))
 
 
-async def test_a_producer_that_wants_no_answer(linked, kit):
+async def test_a_batch_with_acks_0_is_written(linked, kit):
     client = await linked.begin()
     client.send(kit.produce_request({0: kit.batch(b"a")}, acks=0))
     assert outcome(await client.ask(kit.produce_request({0: kit.batch(b"b")}))) == (ErrorCode.none, 1)
@@ -149,16 +149,16 @@ async def test_nothing_is_written_while_the_link_is_not_known(linked, kit):
     client = await linked.begin()
     await linked.cluster.controller.assign(assignment(**{LINK: linked.link.name}))
     answer = await client.ask(kit.produce_request({0: kit.batch(b"a")}, timeout_ms=300))
-    while outcome(answer)[0] is ErrorCode.none:  # it has not heard yet
+    while outcome(answer)[0] is ErrorCode.none:  # the leader has not seen the change yet
         answer = await client.ask(kit.produce_request({0: kit.batch(b"a")}, timeout_ms=300))
     assert outcome(answer) == (NOT_LEADER, -1)
 
 
 @pytest.mark.long
-async def test_nothing_is_passed_on_before_the_copy_has_caught_up(linked, kit):
+async def test_nothing_is_forwarded_before_the_copy_has_caught_up(linked, kit):
     client = await linked.begin()
     await linked.until_copied()
-    linked.logs[0].error_code = ErrorCode.unknown_server_error  # of the copy alone: it cannot go on
+    linked.logs[0].error_code = ErrorCode.unknown_server_error  # stalls only the copying
     await linked.source.tell()
     await linked.until(lambda copied: copied.fault)
     linked.source.answer = {"error_code": ErrorCode.none, "base_offset": 0}
@@ -167,7 +167,7 @@ async def test_nothing_is_passed_on_before_the_copy_has_caught_up(linked, kit):
     assert linked.source.produced.locked(), "the source has not been asked"
 
 
-async def test_more_than_a_leader_may_keep_is_told_to_come_again(linked, kit):
+async def test_writes_beyond_the_leaders_buffer_limit_get_a_retriable_error(linked, kit):
     linked.limits = replace(linked.limits, write_bytes_max=1000)
     client = await linked.begin()
     linked.source.is_away = True
@@ -182,14 +182,14 @@ async def hold(linked, *, is_held=True):
     await linked.assign(1)
 
 
-async def test_producers_go_on_here_after_a_promotion(linked, kit):
+async def test_producers_continue_locally_after_a_promotion(linked, kit):
     client = await linked.begin()
 
     def write(number):
         return client.send(kit.produce_request({0: kit.batch(b"x", producer_id=1, epoch=0, sequence=number)}))
 
     assert outcome(await write(0)) == (ErrorCode.none, 0)
-    linked.logs[0].produce(kit.batch(b"x", producer_id=1, epoch=0, sequence=1))  # passed on before, its answer was lost
+    linked.logs[0].produce(kit.batch(b"x", producer_id=1, epoch=0, sequence=1))  # forwarded earlier; response lost
     await hold(linked)
     await linked.until(lambda copied: copied.is_ready)
     assert linked.hosted().core.log_end_offset == 2
@@ -202,7 +202,7 @@ async def test_producers_go_on_here_after_a_promotion(linked, kit):
     assert linked.logs[0].end_offset == 2
 
 
-async def test_a_promotion_that_is_called_off_lets_producers_go_on_in_the_source(linked, kit):
+async def test_producers_continue_in_the_source_after_a_cancelled_promotion(linked, kit):
     client = await linked.begin()
     await hold(linked)
     await linked.until(lambda copied: copied.is_ready)
@@ -221,7 +221,7 @@ async def test_a_topic_is_not_ready_before_its_transactions_have_ended(linked, k
     assert not linked.copied().is_ready
 
 
-async def test_a_source_that_has_died_for_good_leaves_nothing_open(linked, kit):
+async def test_promotion_without_the_source_leaves_no_write_or_transaction_open(linked, kit):
     client = await linked.begin()
     log = linked.logs[0]
     log.append(kit.batch(b"a", producer_id=9, epoch=0, sequence=0, attributes=TRANSACTIONAL))
@@ -237,7 +237,7 @@ async def test_a_source_that_has_died_for_good_leaves_nothing_open(linked, kit):
     assert core.last_stable_offset == core.high_watermark == 4
 
 
-async def test_a_leader_that_hears_of_a_promotion_once_more_leaves_this_clusters_transactions_open(linked, kit):
+async def test_a_leader_that_sees_a_promotion_again_leaves_local_transactions_open(linked, kit):
     client = await linked.begin()
     linked.logs[0].append(kit.batch(b"there"))
     await linked.until_copied()
@@ -245,7 +245,7 @@ async def test_a_leader_that_hears_of_a_promotion_once_more_leaves_this_clusters
     await linked.cluster.controller.assign(assignment(), links=(linked.link,), next_producer_id=producer + 1)
     begun = kit.batch(b"a", producer_id=producer, epoch=0, sequence=0, attributes=TRANSACTIONAL)
     while outcome(await client.ask(kit.produce_request({0: begun}, transactional_id="tx"))) != (ErrorCode.none, 1):
-        pass  # it has not heard of the promotion yet
+        pass  # the leader has not seen the promotion yet
     await linked.cluster.crash()
     await linked.cluster.start()
     client = await linked.cluster.client()
@@ -253,7 +253,7 @@ async def test_a_leader_that_hears_of_a_promotion_once_more_leaves_this_clusters
     assert linked.hosted().core.last_stable_offset == 1
 
 
-async def test_a_batch_of_no_transaction_is_not_passed_on_with_those_of_others(linked, kit):
+async def test_a_transactional_batch_without_a_transactional_id_is_not_forwarded(linked, kit):
     client = await linked.begin()
     batch = kit.batch(b"a", producer_id=1, epoch=0, sequence=0, attributes=TRANSACTIONAL)
     assert outcome(await client.ask(kit.produce_request({0: batch}))) == (ErrorCode.invalid_txn_state, -1)
@@ -261,8 +261,8 @@ async def test_a_batch_of_no_transaction_is_not_passed_on_with_those_of_others(l
 
 
 @pytest.mark.parametrize("producer", [{}, {"producer_id": 1, "epoch": 0, "sequence": 0}])
-async def test_what_a_source_writes_over_copied_records_is_not_acknowledged(linked, kit, producer):
-    """It has lost them, or the topic was made anew there."""
+async def test_a_write_at_an_offset_that_was_already_copied_is_not_acknowledged(linked, kit, producer):
+    """The source has lost the copied records, or the topic was recreated there."""
     client = await linked.begin()
     linked.logs[0].append(kit.batch(b"a", b"b"))
     await linked.until_copied()
@@ -272,7 +272,7 @@ async def test_what_a_source_writes_over_copied_records_is_not_acknowledged(link
 
 
 @pytest.mark.long
-async def test_batches_whose_copies_never_come_take_no_room_for_ever(linked, kit):
+async def test_batches_that_are_never_copied_back_release_their_buffer_space(linked, kit):
     linked.limits = replace(linked.limits, write_bytes_max=1000)
     client = await linked.begin()
     linked.source.answer = {"error_code": ErrorCode.none, "base_offset": 9}
@@ -281,7 +281,7 @@ async def test_batches_whose_copies_never_come_take_no_room_for_ever(linked, kit
         assert outcome(answer) == (ErrorCode.request_timed_out, -1)
 
 
-async def test_a_leader_that_has_been_replaced_and_does_not_know_it_acknowledges_nothing(linked, kit):
+async def test_a_zombie_leader_acknowledges_nothing(linked, kit):
     client = await linked.begin()
     linked.logs[0].append(kit.batch(b"before"))
     await linked.until_copied()
@@ -289,7 +289,7 @@ async def test_a_leader_that_has_been_replaced_and_does_not_know_it_acknowledges
     await linked.cluster.start(run_dir="successor")
     successor = await linked.cluster.client()
     answer = client.send(request)
-    await linked.source.produced.acquire()  # it is in the source
+    await linked.source.produced.acquire()  # the batch has reached the source
     await linked.source.tell()
     await client.gone()
     assert answer.cancelled()
@@ -297,13 +297,13 @@ async def test_a_leader_that_has_been_replaced_and_does_not_know_it_acknowledges
     assert linked.logs[0].end_offset == 2
 
 
-async def test_a_source_that_was_killed_does_not_recognise_what_it_has(linked, kit, monkeypatch):
-    """Kafka's broker only remembers the last batch of each producer then."""
+async def test_retries_are_deduplicated_even_if_a_killed_source_does_not_recognise_them(linked, kit, monkeypatch):
+    """After being killed, a Kafka broker remembers only the last batch of each producer."""
     monkeypatch.setattr("raylog.leader.links.partition_writes._DOUBT_S", kit.NO_WAIT_S)
     client = await linked.begin()
     batches = [kit.batch(b"x", producer_id=1, epoch=0, sequence=sequence) for sequence in range(3)]
     for batch in batches:
-        linked.logs[0].produce(batch)  # passed on before, and the answers were lost
+        linked.logs[0].produce(batch)  # forwarded earlier, but the responses were lost
     known = linked.logs[0].producers.get(1)
     known.batches = type(known.batches)([known.batches[-1]], maxlen=5)
     for offset, batch in enumerate(batches):

@@ -1,5 +1,5 @@
-"""Compaction on a real leader: readers see the same records from segments, whatever happens between a job and its
-swap."""
+"""Object compaction on a real leader: readers see the same records from segments, whatever happens between a job and
+its swap."""
 
 import asyncio
 import contextlib
@@ -32,7 +32,7 @@ LIMITS = Limits(
 
 
 class Hand:
-    """A compactor that does something of the test's before it gives its answer."""
+    """A compactor that runs the test's ``meanwhile`` callback before it returns its result."""
 
     def __init__(self, cluster: Any) -> None:
         self._compactor = StoreCompactor(cluster.store, LIMITS)
@@ -60,14 +60,14 @@ def compaction_of(cluster: Any) -> Compaction:
 
 
 def use(cluster: Any) -> Hand:
-    """The newest leader's compactor is in the test's hand from now on."""
+    """Replace the newest leader's compactor with one that the test controls."""
     hand = Hand(cluster)
     compaction_of(cluster)._compactor = hand
     return hand
 
 
 async def fill(cluster: Any, client: Any, kit: Any, slots: int, partitions: int = 2) -> None:
-    """So many slots with a batch of each partition, covered by a checkpoint."""
+    """Write ``slots`` slots with one batch per partition, and cover them with a checkpoint."""
     for slot in range(slots):
         batches = {number: kit.batch(b"%d in slot %d" % (number, slot)) for number in range(partitions)}
         answer = await client.ask(kit.produce_request(batches))
@@ -85,7 +85,7 @@ async def segments(cluster: Any) -> list[str]:
 
 
 async def read_all(cluster: Any, client: Any, kit: Any, number: int = 0, start: int = 0) -> list[bytes | None]:
-    """From the bucket."""
+    """Read all of the partition's values from the bucket."""
     reader = cluster.parts.read.batches
     hosted = cluster.parts.partitions[kit.assignment(number).partition]
     end = hosted.core.flushed_end_offset
@@ -103,7 +103,7 @@ async def read_all(cluster: Any, client: Any, kit: Any, number: int = 0, start: 
 
 @pytest.mark.parametrize(("own_bytes_max", "tasks"), [(1 << 20, 0), (1, 1)])
 async def test_a_small_job_needs_no_task(cluster, kit, own_bytes_max, tasks):
-    """To start a process for it would be most of the work."""
+    """Starting a process would cost more than the job itself."""
     cluster.limits = replace(LIMITS, compaction=replace(LIMITS.compaction, own_bytes_max=own_bytes_max))
     large = cluster.compactor = Hand(cluster)
     client = await cluster.lead(kit.assignment(0))
@@ -191,7 +191,7 @@ async def test_slots_above_the_newest_checkpoint_wait_for_the_next(cluster, kit)
     assert [row.record_count for row in index_of(cluster, kit)] == [4, 1]
 
 
-async def test_a_partition_whose_log_start_moves_meanwhile_keeps_its_rows_and_the_others_are_swapped(cluster, kit):
+async def test_a_partition_whose_log_start_moves_during_a_job_keeps_its_rows_and_others_are_swapped(cluster, kit):
     client = await cluster.lead(kit.assignment(0), kit.assignment(1))
     await fill(cluster, client, kit, 4)
     hand = use(cluster)
@@ -211,7 +211,7 @@ async def test_a_partition_whose_log_start_moves_meanwhile_keeps_its_rows_and_th
     assert [index_of(cluster, kit, number) for number in (0, 1)] == rows
 
 
-async def test_a_partition_that_is_released_meanwhile_is_passed_over(cluster, kit):
+async def test_a_partition_that_is_released_during_a_job_is_skipped(cluster, kit):
     client = await cluster.lead(kit.assignment(0), kit.assignment(1))
     await fill(cluster, client, kit, 4)
     hand = use(cluster)
@@ -220,7 +220,7 @@ async def test_a_partition_that_is_released_meanwhile_is_passed_over(cluster, ki
     async def release() -> None:
         await cluster.controller.assign(kit.assignment(1))
         async with asyncio.timeout(kit.NO_WAIT_S):
-            while kit.assignment(0).partition in partitions:  # noqa: ASYNC110  (nobody tells)
+            while kit.assignment(0).partition in partitions:  # noqa: ASYNC110  (no event to wait for)
                 await asyncio.sleep(0)
 
     hand.meanwhile = release
@@ -231,7 +231,7 @@ async def test_a_partition_that_is_released_meanwhile_is_passed_over(cluster, ki
     assert [row.source for row in index_of(cluster, kit, 1)] == [SEGMENT]
 
 
-async def test_a_corrupt_batch_ends_the_job_is_told_and_not_tried_again(cluster, kit, caplog):
+async def test_a_corrupt_batch_fails_the_job_which_is_logged_and_not_retried(cluster, kit, caplog):
     client = await cluster.lead(kit.assignment(0), kit.assignment(1))
     await fill(cluster, client, kit, 4)
     rows = index_of(cluster, kit)
@@ -246,8 +246,8 @@ async def test_a_corrupt_batch_ends_the_job_is_told_and_not_tried_again(cluster,
     assert await compaction_of(cluster).run_due_jobs() == 0 and len(hand.jobs) == 1
 
 
-async def test_a_job_may_take_longer_than_any_grace(cluster, kit):
-    """Collections come, and checkpoints pass the announcement, between the segment's put and the swap that names it."""
+async def test_a_job_may_outlast_every_grace_period(cluster, kit):
+    """Between the segment's PUT and its swap, garbage collection runs and checkpoints advance past the announcement."""
     cluster.limits = replace(
         LIMITS, log=LogLimits(trim_grace_s=0.001), garbage=GarbageLimits(grace_s=0.001, interval_s=3600.0)
     )
@@ -279,7 +279,7 @@ async def test_a_job_may_take_longer_than_any_grace(cluster, kit):
 
 
 async def test_a_partition_that_is_leaving_keeps_its_rows(cluster, kit):
-    """What its next leader begins with has been written, and says where they lie."""
+    """The next leader's initial state has already been written, and it refers to the rows' current locations."""
     client = await cluster.lead(kit.assignment(0), kit.assignment(1))
     await fill(cluster, client, kit, 4)
     rows = index_of(cluster, kit)
@@ -312,7 +312,7 @@ async def test_the_remaining_jobs_of_partitions_that_have_left_are_skipped(clust
     assert len(hand.jobs) == 1
 
 
-async def test_a_worker_that_is_lost_is_asked_again_at_the_next_look(cluster, kit):
+async def test_a_job_whose_worker_is_lost_is_retried_in_the_next_round(cluster, kit):
     client = await cluster.lead(kit.assignment(0), kit.assignment(1))
     await fill(cluster, client, kit, 4)
     hand = use(cluster)
@@ -327,7 +327,7 @@ async def test_a_worker_that_is_lost_is_asked_again_at_the_next_look(cluster, ki
     assert len({job.number for job in hand.jobs}) == 2
 
 
-async def test_a_log_that_is_read_at_any_time_keeps_the_segment_and_no_checkpoint_comes_between(cluster, kit):
+async def test_the_log_protects_the_segment_before_and_after_the_swap_which_blocks_checkpoints(cluster, kit):
     client = await cluster.lead(kit.assignment(0), kit.assignment(1))
     await fill(cluster, client, kit, 4)
     checkpoints = cluster.parts.checkpoints
@@ -354,7 +354,7 @@ async def test_a_log_that_is_read_at_any_time_keeps_the_segment_and_no_checkpoin
     assert named == [True, False]
 
 
-async def test_a_fenced_leader_ends_while_it_compacts(cluster, kit):
+async def test_a_leader_that_is_fenced_during_compaction_exits(cluster, kit):
     client = await cluster.lead(kit.assignment(0), kit.assignment(1))
     await fill(cluster, client, kit, 4)
     hand = use(cluster)
@@ -374,14 +374,14 @@ async def test_a_fenced_leader_ends_while_it_compacts(cluster, kit):
         await old.close()
 
 
-async def test_compaction_runs_by_itself(wal_url, make_cluster, kit):
+async def test_compaction_runs_automatically(wal_url, make_cluster, kit):
     cluster = make_cluster(wal_url)
     cluster.limits = replace(LIMITS, compaction=replace(LIMITS.compaction, interval_s=0.01))
     try:
         client = await cluster.lead(kit.assignment(0), kit.assignment(1))
         await fill(cluster, client, kit, 4)
         async with asyncio.timeout(kit.NO_WAIT_S):
-            while len(index_of(cluster, kit)) > 1:  # noqa: ASYNC110  (nobody tells)
+            while len(index_of(cluster, kit)) > 1:  # noqa: ASYNC110  (no event to wait for)
                 await asyncio.sleep(0.01)
     finally:
         await cluster.stop()

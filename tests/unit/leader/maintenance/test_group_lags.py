@@ -1,4 +1,4 @@
-"""Measuring the lag of groups: what is asked of whom, and what is shown when somebody does not answer."""
+"""Measuring group lag: which requests go to which leaders, and what is reported when a leader does not respond."""
 
 import math
 from collections import Counter
@@ -26,7 +26,7 @@ ENDS = {EARLIEST, LATEST}
 
 
 class Leaders:
-    """Two of them: partition 0 of each topic is led by the first one, partition 1 by the second."""
+    """Two leaders. The first leads partition 0 of each topic, and the second leads partition 1."""
 
     def __init__(self, clock):
         self.clock = clock
@@ -75,7 +75,8 @@ class Setting:
             own.put(topic, partition, CommittedOffset(offset=offset, commit_timestamp_ms=1))
 
     async def measured(self):
-        """Each group's records and seconds, and what the leaders were asked for it."""
+        """Return each group's lag in records and seconds. ``leaders.questions`` then holds this measurement's
+        lookups."""
         self.leaders.questions.clear()
         await self.meter.measure()
         records, seconds, _, _ = self.metrics.group_lags.collect()
@@ -83,7 +84,7 @@ class Setting:
         return {sample.labels["group"]: (sample.value, ages[sample.labels["group"]]) for sample in records.samples}
 
 
-async def test_the_oldest_record_of_all_partitions_counts_and_its_time_is_asked_for_once():
+async def test_lag_uses_the_oldest_record_of_all_partitions_and_looks_up_its_timestamp_once():
     setting = Setting()
     setting.commit("etl", "orders", 90, 95)
     assert await setting.measured() == {"etl": (15, 2 * AGE_S)}
@@ -102,7 +103,7 @@ async def test_the_oldest_record_of_all_partitions_counts_and_its_time_is_asked_
     assert await setting.measured() == {"etl": (0, 0)}
 
 
-async def test_a_record_behind_the_marker_of_a_transaction_is_found_when_it_comes():
+async def test_a_record_after_a_transaction_marker_is_found_once_it_arrives():
     setting = Setting()
     setting.commit("etl", "orders", END - 1)
     setting.leaders.has_records = False
@@ -111,7 +112,7 @@ async def test_a_record_behind_the_marker_of_a_transaction_is_found_when_it_come
     assert await setting.measured() == {"etl": (1, AGE_S)}
 
 
-async def test_a_leader_that_is_away_changes_nothing_that_is_known():
+async def test_known_values_are_kept_while_a_leader_is_unavailable():
     setting = Setting()
     setting.commit("etl", "orders", 90, 95)
     before = await setting.measured()
@@ -126,7 +127,7 @@ async def test_a_leader_that_is_away_changes_nothing_that_is_known():
     assert math.isnan(seconds)
 
 
-async def test_deleted_records_are_no_lag_however_old_they_were():
+async def test_deleted_records_do_not_count_as_lag():
     setting = Setting()
     setting.commit("etl", "orders", 10)
     setting.leaders.start = END - 5
@@ -136,7 +137,7 @@ async def test_deleted_records_are_no_lag_however_old_they_were():
     assert await setting.measured() == {"etl": (0, 0)}
 
 
-async def test_a_share_groups_lag_is_what_it_has_not_finished():
+async def test_a_share_groups_lag_counts_its_unfinished_records():
     setting = Setting()
     setting.offsets["workers"] = group = ShareGroup("workers", Counter())
     rules = Rules(keeps_dead=True)
@@ -150,7 +151,7 @@ async def test_a_share_groups_lag_is_what_it_has_not_finished():
     assert held == [4, 2], "four records are locked, and two are dead"
 
 
-async def test_with_many_groups_there_are_few_questions_and_few_series():
+async def test_many_groups_need_few_lookups_and_few_series():
     setting = Setting(group_lags_max=5)
     for number in range(2000):
         setting.commit(f"group-{number}", "orders", number % 100, END)
@@ -161,14 +162,14 @@ async def test_with_many_groups_there_are_few_questions_and_few_series():
 
 
 @pytest.mark.parametrize(("idle_ms", "asks"), [("0", True), ("60000", False)])
-async def test_where_leaders_may_rest_nobody_is_asked(idle_ms, asks):
+async def test_lag_is_not_measured_if_idle_leaders_may_stop(idle_ms, asks):
     setting = Setting()
     setting.commit("etl", "orders", 90)
     setting.meter.configure({"raylog.leader.idle.ms": idle_ms})
     assert bool(await setting.measured()) == bool(setting.leaders.questions) == asks
 
 
-async def test_a_topic_that_nobody_leads_has_no_lag():
+async def test_a_topic_without_a_leader_has_no_lag():
     setting = Setting()
     setting.commit("etl", "gone", 90)
 

@@ -1,9 +1,9 @@
-"""Records whose index rows tell of too early a time, or of none, as they lie in buckets: found by time, kept, and gone
-one day.
+"""Stored records whose index rows have too early a timestamp, or none, are found by time, retained, and finally
+expired.
 
-The bucket was written by a Raylog that believed its producers (e163bbd): a log with three partitions, of one batch
-each. One says what kafkajs does (the time of its older record), one what Sarama did (-1), one is truly old. It keeps a
-day.
+The bucket was written by a Raylog version that trusted producers' batch headers (e163bbd). Its log has three partitions
+with one batch each. One batch has the timestamp of its older record, as kafkajs sends it. One has -1, as Sarama used to
+send it. The third really is old. Retention is one day.
 """
 
 import asyncio
@@ -25,13 +25,13 @@ MIXED, WITHOUT, OLD = range(3)
 
 @pytest.fixture
 def wal_url() -> str:
-    """The bucket is all that there is of the log."""
+    """Use the object WAL, because the log exists only in the bucket."""
     return "object:?interval_ms=5"
 
 
 @pytest.fixture
 async def open_bucket(cluster: Any, kit: Any) -> Any:
-    """Has a leader on the bucket, whose objects were written now."""
+    """Fill the bucket with freshly written objects, and return a function that starts a leader on it."""
     with zipfile.ZipFile(BUCKET) as bucket:
         for name in bucket.namelist():
             await cluster.store.put(name, [bucket.read(name)])
@@ -51,7 +51,9 @@ async def starts(client: Any, kit: Any) -> list[int]:
     return [await listed(client, kit, number, -2) for number in range(3)]
 
 
-async def test_what_only_seems_old_stays_and_is_found_by_time(cluster: Any, kit: Any, open_bucket: Any) -> None:
+async def test_records_that_only_seem_old_are_retained_and_found_by_time(
+    cluster: Any, kit: Any, open_bucket: Any
+) -> None:
     client = await open_bucket(DAY_MS)
     assert await cluster.parts.maintenance.retention.enforce() == 1
     assert await starts(client, kit) == [0, 0, 1]
@@ -64,14 +66,14 @@ async def test_what_only_seems_old_stays_and_is_found_by_time(cluster: Any, kit:
     assert await cluster.parts.maintenance.retention.enforce() == 0
 
 
-async def test_all_go_once_their_object_is_old_enough(cluster: Any, kit: Any, open_bucket: Any) -> None:
+async def test_all_records_expire_once_their_object_is_old_enough(cluster: Any, kit: Any, open_bucket: Any) -> None:
     client = await open_bucket(1)
     async with asyncio.timeout(kit.NO_WAIT_S):
         while await starts(client, kit) != [2, 2, 1]:
             await cluster.parts.maintenance.retention.enforce()
 
 
-async def test_what_the_bucket_cannot_tell_of_stays(
+async def test_records_are_retained_while_the_age_of_their_object_is_unavailable(
     cluster: Any, kit: Any, open_bucket: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     client = await open_bucket(DAY_MS)
@@ -86,7 +88,7 @@ async def test_what_the_bucket_cannot_tell_of_stays(
     assert await starts(client, kit) == [0, 0, 1]
 
 
-async def test_what_compaction_has_just_moved_is_read(
+async def test_records_are_read_for_their_age_if_compaction_has_just_replaced_their_object(
     cluster: Any, kit: Any, open_bucket: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     client = await open_bucket(DAY_MS)
@@ -99,10 +101,10 @@ async def test_what_compaction_has_just_moved_is_read(
     assert await starts(client, kit) == [0, 0, 1]
 
 
-async def test_records_that_were_there_before_are_read_only_where_their_object_is_younger(
+async def test_existing_records_expire_without_being_read_if_their_object_is_old_enough(
     cluster: Any, kit: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Normal traffic: a partition's leader starts anew, and what it has written itself expires."""
+    """The normal case: a partition's leader restarts, and the records that it wrote itself expire."""
     client = await cluster.lead(kit.assignment(**{"retention.ms": "1"}))
     for _ in range(5):
         await client.ask(kit.produce_request({0: kit.batch(b"x", timestamp_ms=SystemClock().wall_ms() - 1000)}))

@@ -1,4 +1,4 @@
-"""A compaction job by itself: what it reads, what it writes, and what it refuses to write."""
+"""A compaction job in isolation: what it reads, what it writes, and what it refuses to write."""
 
 import asyncio
 from itertools import pairwise
@@ -50,8 +50,8 @@ def batch(offset: int, epoch: int = 0) -> bytes:
 
 
 async def slots(store: MemoryStore, count: int, *, gap: int = 0, epoch_of: Any = lambda slot: 0) -> CompactionPlan:
-    """So many slots with a batch of each partition, and ``gap`` bytes of somebody else's between them; a plan for all
-    of them."""
+    """Write ``count`` slots with one batch per partition, separated by ``gap`` bytes of unrelated data. Return a plan
+    that covers all of them."""
     rows: dict[TopicPartition, list[IndexEntry]] = {partition: [] for partition in PARTITIONS}
     for slot in range(1, count + 1):
         body = bytearray()
@@ -71,7 +71,7 @@ async def write(store: MemoryStore, plan: CompactionPlan) -> Swap:
     return await SegmentWriter(store=store, limits=limits, epoch=LogEpoch(2), writer_id=bytes(16)).merge(plan, NUMBER)
 
 
-async def test_each_source_is_read_once_and_rows_name_the_same_batches(store):
+async def test_each_source_is_read_once_and_rows_refer_to_the_same_batches(store):
     plan = await slots(store, 5)
     swap = await write(store, plan)
     assert sorted(key for key, _, _ in store.gets) == [slot_key(leader_prefix(LeaderId(1)), n) for n in range(1, 6)]
@@ -100,7 +100,7 @@ async def test_the_index_has_a_partitions_rows_by_offset_even_if_the_body_does_n
 
 
 async def test_batches_of_uploads_get_their_offsets_and_epochs(store):
-    """They and those of slots are the same afterwards."""
+    """After compaction, batches from uploads are indistinguishable from batches from slots."""
     values = [[b"a", b"b"], [b"c"]]
     run = b"".join(encode_batch([Record(value=v, timestamp_ms=9) for v in batch]) for batch in values)
     await store.put(upload_key(7), [bytes(64), run])
@@ -141,7 +141,7 @@ async def test_rows_end_at_a_leader_epoch_and_at_the_size_limit(store):
     assert all(at + size == after for (at, size), (after, _) in pairwise(positions))
 
 
-async def test_what_is_far_apart_is_read_by_itself(store, monkeypatch):
+async def test_distant_ranges_are_read_separately(store, monkeypatch):
     monkeypatch.setattr("raylog.leader_log.run_reader.GAP_BYTES_MAX", 100)
     await write(store, await slots(store, 2, gap=101))
     assert len(store.gets) == 6
@@ -164,7 +164,7 @@ async def test_a_flipped_byte_anywhere_in_a_batch_stops_the_job(store, seed):
     assert not [found async for found in store.list(SEGMENTS_PREFIX)]
 
 
-async def test_a_source_that_is_gone_or_short_is_told(store):
+async def test_a_missing_or_truncated_source_is_an_error(store):
     plan = await slots(store, 3)
     key = slot_key(leader_prefix(LeaderId(1)), 2)
     content = await store.get(key)

@@ -1,4 +1,4 @@
-"""The partitions of a leader, as requests name them."""
+"""Looking up a leader's partitions by the topic names and ids that requests use."""
 
 from uuid import UUID
 
@@ -41,8 +41,8 @@ def test_partition_is_found_by_name_and_by_id_while_it_serves(partitions, lead):
 
 
 @pytest.mark.parametrize("last", [OLD, NEW])
-def test_name_is_that_of_the_newest_topic(partitions, lead, last):
-    """A topic may be created anew while the one before it is still being released."""
+def test_a_name_resolves_to_the_newest_topic(partitions, lead, last):
+    """A topic may be recreated while its predecessor is still being released."""
     hosted = {OLD: lead(OLD, 0), NEW: lead(NEW, 0)}
     assert partitions.find("t", 0) is hosted[NEW]
     first = OLD if last is NEW else NEW

@@ -3,7 +3,7 @@
 from raylog.leader.partitions.hosted import ReadAhead
 
 
-def test_they_wait_while_the_source_may_have_the_offset():
+def test_consumers_wait_while_the_source_may_have_the_offset():
     ahead, answered_s = ReadAhead(), [0.0]
     assert ahead.may_wait(7, 0.0), "nothing is known of the source yet"
     ahead.update_source_end(10, lambda: answered_s[-1])

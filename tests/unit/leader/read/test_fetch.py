@@ -49,7 +49,7 @@ async def test_offset_outside_the_log_is_out_of_range_and_at_its_end_empty(clust
     assert only(await client.ask(kit.fetch_request({3: 0}))).error_code is ErrorCode.not_leader_or_follower
 
 
-async def test_limits_are_kept_but_the_first_batch_comes_whole(cluster: Any, kit: Any) -> None:
+async def test_limits_are_respected_but_the_first_batch_is_returned_whole(cluster: Any, kit: Any) -> None:
     client = await cluster.lead(kit.assignment(0), kit.assignment(1))
     await fill(client, kit, bytes(1000), bytes(1000), bytes(1000))
     await fill(client, kit, bytes(1000), number=1)
@@ -96,7 +96,7 @@ async def test_min_bytes_above_max_bytes_waits_for_no_more_than_max_bytes(cluste
     assert len(kit.values_of(only(response).records)) == 1
 
 
-async def test_a_partition_that_has_more_than_fits_counts_with_its_limit(cluster: Any, kit: Any) -> None:
+async def test_a_partition_with_more_data_than_fits_counts_its_limit_towards_min_bytes(cluster: Any, kit: Any) -> None:
     client = await cluster.lead(kit.assignment(0), kit.assignment(1))
     await fill(client, kit, *[bytes(300)] * 4)
     limits: dict[str, int] = {"partition_max_bytes": 1300, "max_wait_ms": 30_000}
@@ -123,7 +123,7 @@ async def test_wait_ends_with_max_wait(cluster: Any, kit: Any) -> None:
     assert kit.values_of(only(response).records) == [b"a"]
 
 
-async def test_wait_only_fetch_tells_watermarks_without_records(cluster: Any, kit: Any) -> None:
+async def test_wait_only_fetch_returns_watermarks_without_records(cluster: Any, kit: Any) -> None:
     client = await cluster.lead(kit.assignment())
     waiting = client.send(kit.fetch_request({0: 0}, max_bytes=0, max_wait_ms=30_000))
     await client.ask(kit.fetch_request({0: 0}))
@@ -136,7 +136,7 @@ async def test_wait_only_fetch_tells_watermarks_without_records(cluster: Any, ki
     assert again.high_watermark == 1
 
 
-async def test_waiting_fetch_hears_of_a_released_partition_and_of_deleted_records(cluster: Any, kit: Any) -> None:
+async def test_waiting_fetch_is_woken_by_a_released_partition_and_by_deleted_records(cluster: Any, kit: Any) -> None:
     client = await cluster.lead(kit.assignment(0), kit.assignment(1))
     await fill(client, kit, b"a", b"b")
     moved = client.send(kit.fetch_request({1: 0}, max_wait_ms=30_000))
@@ -151,7 +151,7 @@ async def test_waiting_fetch_hears_of_a_released_partition_and_of_deleted_record
 @pytest.mark.parametrize(
     ("is_in_memory", "age_ms", "is_planned"), [(True, 0, True), (False, 0, False), (False, 60_000, True)]
 )
-async def test_batches_come_from_a_file_unless_they_are_recent_and_it_would_have_to_be_read(
+async def test_batches_are_served_from_a_file_unless_they_are_recent_and_the_file_is_not_cached(
     cluster: Any, kit: Any, monkeypatch: pytest.MonkeyPatch, is_in_memory: bool, age_ms: int, is_planned: bool
 ) -> None:
     monkeypatch.setattr(type(cluster.store), "has_files", True)
@@ -184,7 +184,7 @@ class TestReadPlans:
                 await leader._parts.flush.flusher.flush()
         return client
 
-    async def test_old_offsets_get_a_plan_that_holds_them_and_recent_ones_records(
+    async def test_old_offsets_get_a_read_plan_and_recent_offsets_get_records(
         self, cluster: Any, kit: Any, client: Any
     ) -> None:
         seen: list[bytes] = []
@@ -207,7 +207,7 @@ class TestReadPlans:
         assert told == [decode_read_plan(only(response).records)[0].key]
 
     @pytest.mark.parametrize("plan_ahead_bytes", [10_000])
-    async def test_plan_leads_further_than_the_fetch_asks_and_counts_what_it_asks(
+    async def test_plan_extends_beyond_the_fetch_limit_by_the_read_ahead(
         self, cluster: Any, kit: Any, client: Any
     ) -> None:
         response = await client.ask(kit.fetch_request({0: 0}, partition_max_bytes=2500))
@@ -222,7 +222,7 @@ class TestReadPlans:
         records = await cluster.records_of(client, response)
         assert b"01" in [value[:2] for value in kit.values_of(records)]
 
-    async def test_older_batches_are_answered_at_once_whatever_min_bytes_says(self, client: Any, kit: Any) -> None:
+    async def test_older_batches_are_returned_immediately_regardless_of_min_bytes(self, client: Any, kit: Any) -> None:
         response = await client.ask(kit.fetch_request({0: 0}, min_bytes=1_000_000, max_wait_ms=30_000))
         assert client.has_plan(response)
         waited = await client.ask(kit.fetch_request({0: 0}, min_bytes=1_000_000, max_bytes=0, max_wait_ms=30_000))
@@ -234,7 +234,7 @@ class TestReadPlans:
         found = await client.ask(kit.list_offsets_request(0, first))
         assert found.topics[0].partitions[0].offset == 0
 
-    async def test_internal_read_reaches_from_the_bucket_into_memory(self, cluster: Any, kit: Any, client: Any) -> None:
+    async def test_internal_read_spans_the_bucket_and_memory(self, cluster: Any, kit: Any, client: Any) -> None:
         log = cluster.leaders[-1]._parts.coordinators.log
         partition = kit.assignment().partition
         start, end = log.bounds_internal(partition)
@@ -263,7 +263,7 @@ async def test_list_offsets_in_every_version(cluster: Any, kit: Any, version: in
         assert await offset_of(-3) == 3
 
 
-async def test_delete_records_refuses_what_is_not_there(cluster: Any, kit: Any) -> None:
+async def test_delete_records_rejects_an_offset_that_does_not_exist(cluster: Any, kit: Any) -> None:
     client = await cluster.lead(kit.assignment())
     await fill(client, kit, b"a")
     beyond = (await client.ask(kit.delete_records_request(0, 2))).topics[0].partitions[0]
@@ -272,7 +272,7 @@ async def test_delete_records_refuses_what_is_not_there(cluster: Any, kit: Any) 
     assert unknown.error_code is ErrorCode.not_leader_or_follower
 
 
-async def test_delete_records_times_out_while_the_bucket_is_away_and_takes_effect_later(cluster: Any, kit: Any) -> None:
+async def test_delete_records_times_out_during_a_bucket_outage_and_takes_effect_later(cluster: Any, kit: Any) -> None:
     client = await cluster.lead(kit.assignment())
     await fill(client, kit, b"a", b"b")
     cluster.store.shut()

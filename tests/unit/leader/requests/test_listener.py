@@ -1,4 +1,5 @@
-"""The listener: bad frames close one connection only; TCP and unix socket alike; a stopped leader drops all."""
+"""The leader's listener: a bad frame closes only its own connection, TCP and Unix sockets behave alike, and a stopped
+leader closes all connections."""
 
 import asyncio
 import struct
@@ -14,7 +15,7 @@ from raylog.model.routing import leader_socket
 from raylog.protocol.wire import encode_request
 
 
-async def test_tcp_and_unix_socket_serve_the_same(cluster: Any, kit: Any) -> None:
+async def test_tcp_and_unix_sockets_behave_alike(cluster: Any, kit: Any) -> None:
     await cluster.lead(kit.assignment())
     tcp, unix = await cluster.client(tcp=True), await cluster.client()
     await tcp.ask(kit.produce_request({0: kit.batch(b"by tcp")}))
@@ -60,7 +61,7 @@ async def test_handler_that_fails_closes_its_connection_and_is_logged(
     await good.ask(kit.produce_request({0: kit.batch(b"still here")}))
 
 
-async def test_broken_invariant_ends_the_leader(cluster: Any, kit: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_broken_invariant_stops_the_leader(cluster: Any, kit: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     client = await cluster.lead(kit.assignment())
     leader = cluster.leaders[-1]
 
@@ -74,7 +75,7 @@ async def test_broken_invariant_ends_the_leader(cluster: Any, kit: Any, monkeypa
             await leader.closed
 
 
-async def test_close_answers_what_was_appended_and_ends_idle_connections(cluster: Any, kit: Any) -> None:
+async def test_close_acknowledges_appended_batches_and_closes_idle_connections(cluster: Any, kit: Any) -> None:
     client = await cluster.lead(kit.assignment())
     answers = [client.send(kit.produce_request({0: kit.batch(b"v")})) for _ in range(5)]
     await answers[0]
@@ -90,10 +91,10 @@ async def test_close_answers_what_was_appended_and_ends_idle_connections(cluster
     await leader.close()
 
 
-async def test_a_fenced_open_that_listens_last_takes_nothing_from_its_successor(
+async def test_a_fenced_leader_that_listens_last_leaves_its_successors_socket_intact(
     cluster: Any, kit: Any, tmp_path: Path
 ) -> None:
-    """Two incarnations on one node: the fenced one was slower, and ends."""
+    """Two incarnations run on one node. The fenced one starts listening later, and then exits."""
     await cluster.lead(kit.assignment())
     parts = cluster.leaders[-1]._parts
     newer, fenced = (Listener(parts.environment, None, served_apis()) for _ in range(2))
@@ -106,7 +107,7 @@ async def test_a_fenced_open_that_listens_last_takes_nothing_from_its_successor(
     await newer.close()
 
 
-async def test_the_socket_files_of_earlier_opens_are_removed(cluster: Any, kit: Any, tmp_path: Path) -> None:
+async def test_the_socket_files_of_earlier_epochs_are_removed(cluster: Any, kit: Any, tmp_path: Path) -> None:
     await cluster.lead(kit.assignment())
     left = [leader_socket(tmp_path, LeaderId(1), LogEpoch(epoch)) for epoch in (2, 9, 10)]
     other = leader_socket(tmp_path, LeaderId(11), LogEpoch(2))
@@ -119,7 +120,7 @@ async def test_the_socket_files_of_earlier_opens_are_removed(cluster: Any, kit: 
 
 
 @pytest.mark.long
-async def test_close_does_not_wait_for_a_peer_that_takes_no_answers(cluster: Any, kit: Any) -> None:
+async def test_close_does_not_wait_for_a_peer_that_reads_no_responses(cluster: Any, kit: Any) -> None:
     await cluster.controller.assign(kit.assignment(**{"max.message.bytes": "20000000"}))
     leader = await cluster.start()
     good = await cluster.client()
@@ -134,7 +135,7 @@ async def test_close_does_not_wait_for_a_peer_that_takes_no_answers(cluster: Any
     lazy_writer.close()
 
 
-async def test_peer_that_takes_no_answers_is_not_read_and_hinders_nobody(cluster: Any, kit: Any) -> None:
+async def test_peer_that_reads_no_responses_is_paused_and_does_not_block_others(cluster: Any, kit: Any) -> None:
     await cluster.controller.assign(kit.assignment(**{"max.message.bytes": "2000000"}))
     leader = await cluster.start(leader_limits={"answer_bytes_max": 100_000})
     good = await cluster.client()
@@ -174,7 +175,7 @@ async def test_counts_reach_the_registry(cluster: Any, kit: Any) -> None:
     assert sample("raylog_leader_produce_seconds_count", stage="wal") == 1
 
 
-async def test_a_client_of_kafkas_is_turned_away_from_the_port_of_other_nodes(
+async def test_a_kafka_client_is_rejected_on_the_inter_node_port(
     cluster: Any, kit: Any, caplog: pytest.LogCaptureFixture
 ) -> None:
     good = await cluster.lead(kit.assignment())
@@ -188,14 +189,14 @@ async def test_a_client_of_kafkas_is_turned_away_from_the_port_of_other_nodes(
     assert "has not proved" in caplog.text
 
 
-async def test_who_proves_nothing_keeps_nobody_out(cluster: Any, kit: Any) -> None:
+async def test_unauthenticated_connections_do_not_lock_out_other_peers(cluster: Any, kit: Any) -> None:
     await cluster.lead(kit.assignment())
     endpoint = cluster.controller.registered[-1]
     silent = [await asyncio.open_connection(endpoint.host, endpoint.port) for _ in range(80)]
     good = await cluster.client(tcp=True)
     await good.ask(kit.produce_request({0: kit.batch(b"by tcp")}))
     async with asyncio.timeout(kit.NO_WAIT_S):
-        while await silent[0][0].read(1 << 10):  # the oldest has made room
+        while await silent[0][0].read(1 << 10):  # the oldest connection has been evicted
             pass
     node_listener = cluster.parts.listener._node_listener
     assert len(node_listener._unproven) <= 64

@@ -1,4 +1,4 @@
-"""Requests that come before their partitions: they wait for these, in their order, and not for long."""
+"""Requests that arrive before their partitions wait for them, in order and for a limited time."""
 
 import asyncio
 from typing import Any
@@ -36,7 +36,7 @@ class Kit:
         self.has_served.set()
 
 
-async def test_only_what_asks_for_a_partition_on_its_way_waits() -> None:
+async def test_only_requests_for_an_incoming_partition_wait() -> None:
     kit = Kit()
     assert not kit.early.is_active
     kit.early.expect(FIRST, "t")
@@ -92,7 +92,7 @@ async def test_a_full_queue_is_not_overtaken_on_a_partition_that_arrived_before_
     kit.early.stop()
 
 
-async def test_there_is_a_limit_to_what_waits() -> None:
+async def test_the_size_of_the_queue_is_limited() -> None:
     kit = Kit(bytes_max=25)
     kit.early.expect(FIRST, "t")
     assert [kit.hold(str(n), ("t", 0)) for n in range(3)] == [True, True, False]
@@ -103,7 +103,7 @@ async def test_there_is_a_limit_to_what_waits() -> None:
     kit.early.stop()
 
 
-async def test_a_partition_that_does_not_come_is_not_waited_for_again() -> None:
+async def test_a_partition_that_does_not_arrive_is_not_waited_for_again() -> None:
     kit = Kit(s_max=0.0)
     kit.early.expect(FIRST, "t")
     assert kit.hold("early", ("t", 0))
@@ -116,7 +116,7 @@ async def test_a_partition_that_does_not_come_is_not_waited_for_again() -> None:
 
 
 @pytest.mark.parametrize("is_held", [False, True])
-async def test_nothing_is_served_once_it_is_stopped(is_held: bool) -> None:
+async def test_nothing_is_served_after_the_queue_is_stopped(is_held: bool) -> None:
     kit = Kit()
     kit.early.expect(FIRST, "t")
     if is_held:

@@ -1,5 +1,5 @@
-"""Transactions on a real leader: the first batch in a partition waits for the coordinator, and the marker ends what it
-began."""
+"""Transactions on a real leader: the first batch in a partition waits for the coordinator, and a marker ends the
+transaction."""
 
 from dataclasses import replace
 from typing import Any
@@ -20,7 +20,7 @@ PRODUCER = 7
 
 
 def write(kit: Any, *sequences: int, epoch: int = 0, version: int = 12, numbers: tuple[int, ...] = (0,)) -> Any:
-    """A request with a transactional batch for each partition."""
+    """Build a request with a transactional batch for each partition."""
     (sequence,) = sequences or (0,)
     batch = kit.batch(b"%d" % sequence, producer_id=PRODUCER, epoch=epoch, sequence=sequence, attributes=TRANSACTIONAL)
     return kit.produce_request(dict.fromkeys(numbers, batch), version=version, transactional_id="tx")
@@ -36,7 +36,7 @@ def codes(response: Any) -> dict[int, ErrorCode]:
 
 
 async def read(kit: Any, client: Any) -> tuple[list[bytes], int]:
-    """What a read_committed consumer gets of partition 0, and the last stable offset."""
+    """Return the values that a read_committed consumer gets from partition 0, and the last stable offset."""
     response = await client.ask(kit.fetch_request({0: 0}, isolation_level=1))
     (partition,) = response.responses[0].partitions
     records = partition.records
@@ -44,7 +44,7 @@ async def read(kit: Any, client: Any) -> tuple[list[bytes], int]:
     return values, partition.last_stable_offset
 
 
-async def test_the_first_batch_in_a_partition_is_announced_and_the_others_are_not(cluster: Any, kit: Any) -> None:
+async def test_only_the_first_batch_adds_its_partition_to_the_transaction(cluster: Any, kit: Any) -> None:
     client = await cluster.lead(kit.assignment(0), kit.assignment(1))
     assert codes(await client.ask(write(kit, 0, numbers=(0, 1)))) == {0: ErrorCode.none, 1: ErrorCode.none}
     assert codes(await client.ask(write(kit, 1, numbers=(0, 1)))) == {0: ErrorCode.none, 1: ErrorCode.none}
@@ -54,17 +54,17 @@ async def test_the_first_batch_in_a_partition_is_announced_and_the_others_are_no
     assert [(topic.name, topic.partitions) for topic in transaction.topics] == [("events", (0, 1))]
 
 
-async def test_clients_that_have_announced_it_are_only_verified(cluster: Any, kit: Any) -> None:
+async def test_partitions_that_older_clients_add_themselves_are_only_verified(cluster: Any, kit: Any) -> None:
     client = await cluster.lead(kit.assignment())
     await client.ask(write(kit, version=11))
     assert cluster.peers.asked[0].transactions[0].verify_only
 
 
-async def test_what_comes_meanwhile_waits_behind_it(cluster: Any, kit: Any) -> None:
+async def test_later_batches_wait_behind_the_one_that_awaits_the_coordinator(cluster: Any, kit: Any) -> None:
     client = await cluster.lead(kit.assignment(0), kit.assignment(1))
     cluster.peers.may_answer.clear()
     answers = [client.send(write(kit, sequence)) for sequence in range(4)]
-    # Nobody else does.
+    # Other producers do not wait.
     assert codes(await client.ask(kit.produce_request({0: kit.batch(b"plain")}))) == {0: ErrorCode.none}
     assert not any(answer.done() for answer in answers)
     cluster.peers.may_answer.set()
@@ -72,19 +72,19 @@ async def test_what_comes_meanwhile_waits_behind_it(cluster: Any, kit: Any) -> N
     assert offsets == [1, 2, 3, 4]
 
 
-async def test_one_question_is_about_all_requests_that_wait(cluster: Any, kit: Any) -> None:
+async def test_one_coordinator_request_covers_all_waiting_requests(cluster: Any, kit: Any) -> None:
     client = await cluster.lead(*map(kit.assignment, range(4)))
     cluster.peers.may_answer.clear()
     answers = [client.send(write(kit, numbers=(0,)))]
     await cluster.peers.is_asked.wait()
     answers += [client.send(write(kit, numbers=(number,))) for number in (1, 2, 3)]
-    await client.ask(kit.fetch_request({}))  # so the leader has read them
+    await client.ask(kit.fetch_request({}))  # ensures that the leader has read the requests
     cluster.peers.may_answer.set()
     assert [codes(await answer) for answer in answers] == [{number: ErrorCode.none} for number in range(4)]
     assert [asked.transactions[0].topics[0].partitions for asked in cluster.peers.asked] == [(0,), (1, 2, 3)]
 
 
-async def test_a_transaction_with_its_coordinator_here_takes_two_slots(make_cluster: Any, kit: Any) -> None:
+async def test_a_transaction_with_a_local_coordinator_takes_two_slots(make_cluster: Any, kit: Any) -> None:
     cluster = make_cluster("object:?interval_ms=5")
     route = PartitionRoute(leader_id=1, epoch_base=0, adopted=True)
     topic = TopicRoute(topic_id=UUID(int=99), name=TransactionsTopic, partitions=(route,))
@@ -122,7 +122,7 @@ async def test_a_transaction_with_its_coordinator_here_takes_two_slots(make_clus
         (10, ErrorCode.transaction_abortable, ErrorCode.invalid_txn_state),
     ],
 )
-async def test_what_the_coordinator_refuses_is_not_written(
+async def test_a_batch_that_the_coordinator_rejects_is_not_written(
     cluster: Any, kit: Any, version: int, said: ErrorCode, told: ErrorCode
 ) -> None:
     client = await cluster.lead(kit.assignment())
@@ -132,7 +132,9 @@ async def test_what_the_coordinator_refuses_is_not_written(
     assert (await client.ask(write(kit, version=version))).responses[0].partition_responses[0].base_offset == 0
 
 
-async def test_an_answer_from_before_the_transactions_end_is_worth_nothing(cluster: Any, kit: Any) -> None:
+async def test_a_batch_whose_transaction_ends_while_it_awaits_the_coordinator_is_not_written(
+    cluster: Any, kit: Any
+) -> None:
     client = await cluster.lead(kit.assignment())
     cluster.peers.may_answer.clear()
     late = client.send(write(kit))
@@ -144,7 +146,7 @@ async def test_an_answer_from_before_the_transactions_end_is_worth_nothing(clust
     assert await read(kit, client) == ([], 1)
 
 
-async def test_readers_of_what_is_committed_see_it_with_its_marker(cluster: Any, kit: Any) -> None:
+async def test_read_committed_consumers_see_records_once_the_commit_marker_is_written(cluster: Any, kit: Any) -> None:
     client = await cluster.lead(kit.assignment())
     await client.ask(write(kit))
     assert await read(kit, client) == ([], 0)
@@ -154,7 +156,7 @@ async def test_readers_of_what_is_committed_see_it_with_its_marker(cluster: Any,
 
 
 async def test_an_open_transaction_outlives_its_leader(cluster: Any, kit: Any) -> None:
-    """By the WAL, where there is one, and by the leader log."""
+    """The transaction is recovered from the WAL, if there is one, and from the leader log."""
     client = await cluster.lead(kit.assignment())
     await client.ask(write(kit))
     await cluster.crash()
@@ -173,7 +175,7 @@ async def test_an_open_transaction_outlives_its_leader(cluster: Any, kit: Any) -
     cluster.validate()
 
 
-async def test_a_partition_that_is_not_here_has_no_marker(cluster: Any, kit: Any) -> None:
+async def test_a_marker_for_a_partition_led_elsewhere_is_rejected(cluster: Any, kit: Any) -> None:
     client = await cluster.lead(kit.assignment())
     answer = await client.ask(end(0, 5))
     assert dict(marker_codes(answer)) == {

@@ -1,5 +1,5 @@
-"""Batches that come by reference to an upload: sequenced as any other, durable with their slot, read from where they
-lie."""
+"""Batches sent as references to an upload are sequenced like any other, become durable with their slot, and are read
+from the upload."""
 
 import asyncio
 from collections.abc import Callable
@@ -45,7 +45,7 @@ def wal_url() -> str:
 
 
 class Gateway:
-    """What one does before it sends references."""
+    """The part of a gateway that uploads batches before it sends references to them."""
 
     def __init__(self, cluster: Any, kit: Any) -> None:
         self.store = cluster.store
@@ -53,7 +53,7 @@ class Gateway:
         self.rng = Random(5)
 
     async def upload(self, *batches: bytes, age_ms: int = 0, is_spread: bool = True, flags: int = 0) -> list[bytes]:
-        """References to them."""
+        """Upload the batches and return references to them."""
         number = upload_number(self.store._clock.wall_ms() - age_ms, self.rng, is_spread=is_spread)
         parts = [UploadBatch(self.partition, records, read_header(records)) for records in batches]
         content, positions = encode_upload(number, self.rng.randbytes(16), parts)
@@ -62,7 +62,7 @@ class Gateway:
 
 
 async def read(cluster: Any, client: Any, kit: Any) -> list[bytes]:
-    """All that the partition has, as gateways read it: tail and plans."""
+    """Read the whole partition as a gateway does, from the tail and through read plans."""
     values: list[bytes] = []
     offset = 0
     while True:
@@ -88,7 +88,7 @@ def key_of(reference: bytes) -> str:
 
 
 async def states_of_uploads(cluster: Any) -> dict[str, State]:
-    """What ``raylog store check`` says of each, once it has verified every batch."""
+    """Return the state that ``raylog store check`` reports for each upload after verifying every batch."""
     report = await check_bucket(
         cluster.store,
         verify=True,
@@ -107,7 +107,7 @@ async def send(client: Any, kit: Any, records: bytes) -> tuple[ErrorCode, int]:
     return answer.error_code, answer.base_offset
 
 
-async def test_references_and_batches_get_offsets_in_the_order_in_which_they_come(cluster: Any, kit: Any) -> None:
+async def test_references_and_batches_get_offsets_in_arrival_order(cluster: Any, kit: Any) -> None:
     client = await cluster.lead(kit.assignment())
     gateway = Gateway(cluster, kit)
     references = await gateway.upload(kit.batch(b"a", b"b"), kit.batch(b"c"), kit.batch(b"e", b"f"))
@@ -118,7 +118,7 @@ async def test_references_and_batches_get_offsets_in_the_order_in_which_they_com
     cluster.validate()
 
 
-async def test_a_successor_has_them_from_slots_and_from_a_checkpoint(cluster: Any, kit: Any) -> None:
+async def test_a_successor_recovers_references_from_slots_and_from_a_checkpoint(cluster: Any, kit: Any) -> None:
     client = await cluster.lead(kit.assignment())
     gateway = Gateway(cluster, kit)
     for number in range(4):
@@ -131,13 +131,13 @@ async def test_a_successor_has_them_from_slots_and_from_a_checkpoint(cluster: An
         assert await read(cluster, client, kit) == [b"0", b"1", b"2", b"3"]
         if leader_limits:
             await send(client, kit, kit.batch(b"!", producer_id=9, epoch=0, sequence=3))
-            while not await cluster.has_checkpoint():  # noqa: ASYNC110  (nobody tells)
+            while not await cluster.has_checkpoint():  # noqa: ASYNC110  (no event to wait for)
                 await asyncio.sleep(0)
         assert await send(client, kit, reference) == (ErrorCode.none, 3), "a duplicate, whoever took it"
 
 
-async def test_a_partition_goes_on_when_uploads_begin_to_spread(cluster: Any, kit: Any) -> None:
-    """Some have been written before an upgrade was finished, and some after it. All are read, and counted as data."""
+async def test_a_partition_can_mix_uploads_with_spread_and_unspread_keys(cluster: Any, kit: Any) -> None:
+    """Some uploads were written before an upgrade was finalised, and some after. All are read and counted as data."""
     client = await cluster.lead(kit.assignment())
     gateway = Gateway(cluster, kit)
     for number in range(6):
@@ -151,7 +151,7 @@ async def test_a_partition_goes_on_when_uploads_begin_to_spread(cluster: Any, ki
     assert [key >= upload_key(2**62) for key in sorted(states)] == [False] * 3 + [True] * 3
 
 
-async def test_duplicates_and_gaps_are_found_whichever_way_they_come(cluster: Any, kit: Any) -> None:
+async def test_duplicates_and_gaps_are_detected_across_references_and_inline_batches(cluster: Any, kit: Any) -> None:
     client = await cluster.lead(kit.assignment())
     gateway = Gateway(cluster, kit)
 
@@ -169,7 +169,7 @@ async def test_duplicates_and_gaps_are_found_whichever_way_they_come(cluster: An
     assert await read(cluster, client, kit) == [b"0", b"1"]
 
 
-async def test_a_duplicate_between_two_batches_of_an_upload_is_passed_over(cluster: Any, kit: Any) -> None:
+async def test_a_duplicate_between_two_batches_of_an_upload_is_skipped(cluster: Any, kit: Any) -> None:
     client = await cluster.lead(kit.assignment())
     gateway = Gateway(cluster, kit)
     again = kit.batch(b"0", producer_id=5, epoch=0, sequence=0)
@@ -180,13 +180,13 @@ async def test_a_duplicate_between_two_batches_of_an_upload_is_passed_over(clust
     assert await read(cluster, client, kit) == [b"0", b"1", b"2"]
 
 
-async def test_nothing_is_answered_before_the_slot_is_durable(cluster: Any, kit: Any) -> None:
+async def test_nothing_is_acknowledged_before_the_slot_is_durable(cluster: Any, kit: Any) -> None:
     client = await cluster.lead(kit.assignment())
     (reference,) = await Gateway(cluster, kit).upload(kit.batch(b"a"))
     waiting = client.send(kit.fetch_request({0: 0}, max_wait_ms=20_000, min_bytes=1))
     cluster.store.shut()
     answer = client.send(kit.produce_request({0: reference}))
-    while not cluster.store.held:  # noqa: ASYNC110  (nobody tells)
+    while not cluster.store.held:  # noqa: ASYNC110  (no event to wait for)
         await asyncio.sleep(0)
     assert not answer.done() and not waiting.done()
     cluster.store.release()
@@ -203,7 +203,7 @@ async def test_nothing_is_answered_before_the_slot_is_durable(cluster: Any, kit:
     ],
 )
 async def test_a_reference_needs_the_flag_that_the_topics_settings_ask_for(cluster, kit, configs, flag):
-    """It lacks the flag if the settings have changed since the gateway checked the batch."""
+    """A reference lacks the flag if the settings have changed since the gateway checked the batch."""
     client = await cluster.lead(kit.assignment(**configs))
     gateway = Gateway(cluster, kit)
     for flags in (0, (KEYS_CHECKED | OLDEST_CHECKED | MAY_BE_STAMPED) & ~flag):
@@ -241,7 +241,7 @@ async def test_readers_and_duplicates_get_the_log_append_time_that_the_producer_
         for again in (references[2], batches[2]):
             duplicate = only(await client.ask(kit.produce_request({0: again})))
             assert (duplicate.base_offset, duplicate.log_append_time) == (2, told[2])
-        while leader_limits and not await cluster.has_checkpoint():  # noqa: ASYNC110  (nobody tells)
+        while leader_limits and not await cluster.has_checkpoint():  # noqa: ASYNC110  (no event to wait for)
             await asyncio.sleep(0)
 
 
@@ -299,7 +299,9 @@ async def test_a_request_that_waited_for_its_partition_stays_ahead_of_one_that_w
     assert [only(await answer).base_offset for answer in sent] == [0, 1]
 
 
-async def test_a_leader_with_a_file_wal_takes_none(make_cluster: Callable[[str], Any], kit: Any, tmp_path: Any) -> None:
+async def test_a_leader_with_a_file_wal_rejects_references(
+    make_cluster: Callable[[str], Any], kit: Any, tmp_path: Any
+) -> None:
     (tmp_path / "wal").mkdir()
     cluster = make_cluster(f"file://{tmp_path}/wal?segment=1MiB&capacity=256MiB")
     client = await cluster.lead(kit.assignment())
@@ -315,8 +317,8 @@ async def test_a_garbled_reference_is_refused(cluster: Any, kit: Any) -> None:
 
 
 @pytest.mark.long
-async def test_a_leader_whose_slot_is_late_gives_its_log_up(cluster: Any, kit: Any) -> None:
-    """What the slot names might be gone by the time it is there: it must not come to be any more."""
+async def test_a_leader_whose_slot_is_late_gives_up_its_log(cluster: Any, kit: Any) -> None:
+    """The uploads that the slot refers to might be deleted before it lands, so the slot must never take effect."""
     log = replace(cluster.limits.log, trim_grace_s=4.0)
     cluster.limits = replace(cluster.limits, garbage=GarbageLimits(grace_s=4.0), log=log)
     client = await cluster.lead(kit.assignment())
@@ -336,7 +338,7 @@ async def test_a_leader_whose_slot_is_late_gives_its_log_up(cluster: Any, kit: A
     assert await read(cluster, await cluster.client(), kit) == [b"a"]
 
 
-async def test_the_bucket_is_whole_and_every_batch_is_verified(cluster: Any, kit: Any) -> None:
+async def test_the_bucket_is_consistent_and_every_batch_is_verified(cluster: Any, kit: Any) -> None:
     client = await cluster.lead(kit.assignment())
     gateway = Gateway(cluster, kit)
     used, unused = await gateway.upload(kit.batch(b"a"), kit.batch(b"b")), await gateway.upload(kit.batch(b"orphan"))
@@ -346,7 +348,7 @@ async def test_the_bucket_is_whole_and_every_batch_is_verified(cluster: Any, kit
     assert states == {key_of(used[0]): State.DATA, key_of(unused[0]): State.LOOSE}
 
 
-async def test_garbage_collection_takes_the_uploads_that_nobody_refers_to(cluster: Any, kit: Any) -> None:
+async def test_garbage_collection_deletes_unreferenced_uploads(cluster: Any, kit: Any) -> None:
     client = await cluster.lead(kit.assignment())
     gateway = Gateway(cluster, kit)
     orphans = []

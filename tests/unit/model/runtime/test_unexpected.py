@@ -140,7 +140,7 @@ def test_counts_continue_after_a_restart_and_have_a_bounded_number_of_series(tmp
     assert role.counts[OTHER] == 3
 
 
-def test_what_is_no_bug_is_logged_but_not_counted(tmp_path: Path) -> None:
+def test_exceptions_that_are_not_bugs_are_logged_but_not_counted(tmp_path: Path) -> None:
     role = RoleLog(tmp_path)
     role.log(FencedError())
     role.log(RetryError(), "asyncio", "Future exception was never retrieved")

@@ -1,4 +1,4 @@
-"""Broker settings: what a cluster takes, what is only shown, and that they agree with the topics' defaults."""
+"""Broker settings: which ones a cluster accepts, which are only displayed, and their agreement with topic defaults."""
 
 import pytest
 
@@ -18,7 +18,7 @@ from raylog.model.settings.topic_config import TOPIC_CONFIGS
 
 @pytest.mark.long
 @pytest.mark.parametrize("name", [name for name, key in BROKER_CONFIGS.items() if key.default is not None])
-def test_every_default_is_a_value_of_its_setting(name: str) -> None:
+def test_every_default_is_valid_for_its_setting(name: str) -> None:
     key = BROKER_CONFIGS[name]
     assert key.default is not None
     key.parse(key.default)
@@ -52,20 +52,20 @@ def test_typed_values() -> None:
         ("default.replication.factor", "0", "at least 1"),
     ],
 )
-def test_what_a_cluster_does_not_take(name: str, value: str, reason: str) -> None:
+def test_invalid_settings_are_rejected(name: str, value: str, reason: str) -> None:
     with pytest.raises(InvalidError, match=reason):
         validate({name: value})
     with pytest.raises(InvalidError):
         altered({}, [ConfigChange(key=name, op=0, value=value)])
 
 
-def test_a_change_and_its_undoing() -> None:
+def test_a_setting_can_be_changed_and_reverted() -> None:
     changed = altered({}, [ConfigChange(key="num.partitions", op=0, value="6")])
     assert changed == {"num.partitions": "6"}
     assert altered(changed, [ConfigChange(key="num.partitions", op=1, value=None)]) == {}
 
 
-def test_tools_are_shown_facts_overrides_and_defaults() -> None:
+def test_describe_shows_static_values_overrides_and_defaults() -> None:
     entries = {entry.name: entry for entry in describe({}, {"num.partitions": "6"}, {"broker.id": "4"})}
     assert list(entries) == sorted(BROKER_CONFIGS)
     assert (entries["num.partitions"].value, entries["num.partitions"].source) == (
@@ -79,5 +79,5 @@ def test_tools_are_shown_facts_overrides_and_defaults() -> None:
     assert entries["broker.rack"].value is None
 
 
-def test_the_nameless_broker_shows_what_was_set() -> None:
+def test_the_cluster_defaults_list_only_settings_that_were_set() -> None:
     assert [entry.name for entry in describe_cluster_defaults({"num.partitions": "6"})] == ["num.partitions"]

@@ -1,7 +1,8 @@
-"""Each setting has the type and takes the values that it has and takes in Apache Kafka 4.4.
+"""Each setting has the same type and accepts the same values as in Apache Kafka 4.4.
 
-A row is what Kafka's ConfigDefs say (LogConfig, KafkaConfig, QuotaConfig), and what KafkaConfig checks besides when it
-starts: name, type, and the values that are taken, as ranges or words; without any all of the type are.
+Each row comes from Kafka's ConfigDefs (LogConfig, KafkaConfig, QuotaConfig) and from the additional checks that
+KafkaConfig makes at startup. It gives the name, the type and the accepted values, as ranges or words. If it lists no
+values, every value of the type is accepted.
 """
 
 import re
@@ -124,7 +125,7 @@ replica.alter.log.dirs.io.max.bytes.per.second LONG 0..
 transaction.partition.verification.enable BOOLEAN
 unclean.leader.election.enable BOOLEAN
 """
-"""What a running Kafka takes for the whole cluster."""
+"""The settings that a running Kafka accepts cluster-wide."""
 
 ONE_BROKER = """
 cordoned.log.dirs LIST
@@ -146,7 +147,7 @@ ssl.provider STRING
 ssl.secure.random.implementation STRING
 ssl.trustmanager.algorithm STRING
 """
-"""What it takes for one broker only."""
+"""The settings that a running Kafka accepts only per broker."""
 
 AT_START = """
 advertised.listeners STRING
@@ -253,10 +254,11 @@ transaction.state.log.num.partitions INT 1..
 transaction.state.log.replication.factor SHORT 1..
 transactional.id.expiration.ms INT 1..
 """
-"""Of what Kafka reads from its file alone, and Raylog knows. Those that Raylog only shows are here for their type."""
+"""The settings that Kafka reads only from its file and that Raylog knows. Those that Raylog only displays are listed to
+check their type."""
 
 RAYLOGS_OWN = {
-    "allow.everyone.if.no.acl.found",  # these two are the authorizer's
+    "allow.everyone.if.no.acl.found",  # these two belong to the authorizer
     "super.users",
     "leader.imbalance.per.broker.percentage",
     "raylog.audit.enable",
@@ -284,7 +286,7 @@ def rows(*tables):
 
 
 def taken_and_refused(kind: str, values: str) -> tuple[list[str], list[str]]:
-    """What to try: the ends of each range and the words, and what is just outside of them or of the type."""
+    """Return valid values (the ends of each range, and the words) and invalid ones (just outside those or the type)."""
     if kind not in {*BITS, "DOUBLE"}:
         refused = ["yes", ""] if kind == "BOOLEAN" else ["colour", "0:1:2"] if values else []
         return values.split("|") if values else WORDS[kind], refused
@@ -320,7 +322,7 @@ def _number(text: str, default: float) -> float:
     ],
     ids=lambda value: value if isinstance(value, str) else "",
 )
-def test_a_setting_takes_what_kafka_takes(table, name: str, kind: str, values: str) -> None:
+def test_a_setting_accepts_the_same_values_as_in_kafka(table, name: str, kind: str, values: str) -> None:
     key = table[name]
     assert key.type is ConfigType[kind]
     taken, refused = taken_and_refused(kind, values)
@@ -337,26 +339,26 @@ def test_no_setting_is_left_out() -> None:
 
 
 @pytest.mark.parametrize("name", [name for name, *_ in rows(CLUSTER_WIDE, ONE_BROKER)])
-def test_what_kafka_takes_while_it_runs_is_taken(name: str) -> None:
+def test_kafkas_dynamic_settings_can_be_altered(name: str) -> None:
     value = BROKER_CONFIGS[name].default or "1"
     assert altered({}, [ConfigChange(key=name, op=0, value=value)]) == {name: value}
 
 
-def test_what_kafka_takes_for_one_broker_only_is_known_as_such() -> None:
+def test_kafkas_per_broker_settings_are_marked_as_such() -> None:
     assert [name for name, key in BROKER_CONFIGS.items() if key.of_one_broker] == [
         name for name, *_ in rows(ONE_BROKER)
     ]
     assert known("listener.name.external.gssapi.sasl.kerberos.kinit.cmd").of_one_broker
 
 
-def test_who_copies_a_setting_of_kafkas_listeners_is_told_its_name_here() -> None:
+def test_the_error_for_a_listener_prefixed_setting_gives_its_name_in_raylog() -> None:
     name = "listener.name.sasl_ssl.oauthbearer.sasl.oauthbearer.expected.audience"
     with pytest.raises(InvalidError, match=r"set sasl\.oauthbearer\.expected\.audience"):
         validate({name: "raylog"}, at_start=True)
 
 
 @pytest.mark.parametrize("name", ["max.connections", "max.connection.creation.rate", "num.network.threads"])
-def test_a_listeners_own_bounds_are_known(name: str) -> None:
+def test_per_listener_limits_are_known_and_validated(name: str) -> None:
     of_listener = f"listener.name.external.{name}"
     assert known(of_listener).type is ConfigType.INT
     with pytest.raises(InvalidError, match=f"{of_listener}: Value must be at least"):
@@ -374,7 +376,7 @@ def test_a_listeners_own_bounds_are_known(name: str) -> None:
         "principal.builder.class",
     ],
 )
-def test_how_clients_connect_is_not_changed_by_one_of_them(name: str) -> None:
+def test_clients_cannot_alter_connection_security_settings(name: str) -> None:
     with pytest.raises(InvalidError, match=r"tls_certificate|configuration file") as refusal:
         validate({name: "a secret"})
     assert "a secret" not in str(refusal.value)

@@ -1,4 +1,4 @@
-"""Whose group is it? The rules of ``homes``, with sources that say what a test wants."""
+"""The rules by which ``homes`` decides which cluster coordinates a group, tested with fake sources."""
 
 import asyncio
 from dataclasses import replace
@@ -25,12 +25,12 @@ from tests.harness import coordinator_requests as requests
 OWN, LINKED, PROMOTED = "own", "linked", "promoted"
 IDS = {name: TopicId(UUID(int=number)) for number, name in enumerate((OWN, LINKED, PROMOTED), 1)}
 METADATA = {"workers": b"\0", "joining": b""}
-"""What a source says of a member instead of its topics."""
+"""Member metadata that a source returns in place of a topic subscription."""
 
 
 class Cluster:
-    """The topics of this cluster, and two links. ``there`` has the topics for which a source has offsets of the group,
-    or who its only member is: see ``METADATA``."""
+    """This cluster's topics, and two links. For each source, ``there`` holds either the topics for which it has offsets
+    of the group, or the kind of the group's only member (see ``METADATA``)."""
 
     def __init__(self, *, has_received_links=True):
         self.there = {"a": (), "b": ()}
@@ -84,7 +84,7 @@ def coordinator(homes=None, groups=()):
     return SimpleNamespace(homes=homes or {}, groups=dict.fromkeys(groups))
 
 
-def test_a_group_that_is_known_here_needs_no_source():
+def test_a_locally_known_group_needs_no_request_to_a_source():
     known = Cluster().homes.known
     assert known(coordinator(groups=["g"]), "g") == HERE
     assert known(coordinator({"g": Home("a")}, ["g"]), "g") == "a"
@@ -93,7 +93,7 @@ def test_a_group_that_is_known_here_needs_no_source():
     assert known(coordinator(), "g") is None
 
 
-def test_until_the_links_are_told_only_groups_that_never_were_elsewhere_are_served():
+def test_only_groups_that_were_always_local_are_served_until_the_links_arrive():
     known = Cluster(has_received_links=False).homes.known
     assert known(coordinator({"other": Home("a")}, ["g"]), "g") == HERE
     assert known(coordinator(), "g") == HERE
@@ -105,33 +105,33 @@ def test_until_the_links_are_told_only_groups_that_never_were_elsewhere_are_serv
 @pytest.mark.parametrize(
     ("there", "home"),
     [
-        ({"a": (PROMOTED,), "b": (LINKED,)}, "a"),  # the first by the links' names
+        ({"a": (PROMOTED,), "b": (LINKED,)}, "a"),  # the first link by name wins
         ({"b": (LINKED,)}, "b"),
-        ({"a": (OWN,), "b": ("elsewhere",)}, HERE),  # topics that have only the name in common
-        ({"b": "workers"}, "b"),  # nobody knows what they use
+        ({"a": (OWN,), "b": ("elsewhere",)}, HERE),  # topics that only share a name
+        ({"b": "workers"}, "b"),  # the topics that they use are unknown
     ],
 )
-async def test_a_group_lives_in_the_source_that_knows_it_for_a_topic_of_the_link(there, home):
+async def test_a_groups_home_is_the_source_that_knows_it_for_a_topic_of_the_link(there, home):
     cluster = Cluster()
     cluster.there |= there
     assert await cluster.find(OWN) == home
 
 
-async def test_a_group_that_nobody_knows_begins_where_its_topics_are():
+async def test_a_new_group_starts_in_the_cluster_that_owns_its_topics():
     cluster = Cluster()
     assert await cluster.find(OWN, LINKED) == "b"
     assert await cluster.find(OWN, PROMOTED) == HERE
 
 
-async def test_a_member_that_waits_for_its_partitions_is_at_home_where_it_is_known():
-    """What it asks for then does not name topics, and its source does not say which ones it uses."""
+async def test_a_member_awaiting_its_assignment_is_routed_to_the_source_that_knows_it():
+    """At that stage its requests name no topics, and the source does not report its subscription."""
     cluster = Cluster()
     cluster.there["b"] = "joining"
     assert await cluster.homes.find(requests.heartbeat("m", 1, group_id="g")) == "b"
     assert await cluster.homes.find(requests.heartbeat("another", 1, group_id="g")) == HERE
 
 
-async def test_consumers_of_the_newer_protocol_need_no_source_that_is_too_old_for_them():
+async def test_consumers_of_the_newer_protocol_are_not_routed_to_a_source_that_lacks_it():
     cluster = Cluster()
     joining = requests.consumer_heartbeat("m", 0, group_id="g", topic_regex="link.*")
     assert await cluster.homes.find(joining) == HERE
@@ -139,7 +139,7 @@ async def test_consumers_of_the_newer_protocol_need_no_source_that_is_too_old_fo
     assert await cluster.homes.find(joining) == "b"
 
 
-async def test_an_unknown_group_waits_for_a_source_as_long_as_it_decides_for_a_topic():
+async def test_an_unknown_group_waits_for_an_unavailable_source_while_it_has_linked_topics():
     cluster = Cluster()
     cluster.away.add("b")
     with pytest.raises(RetryError):
@@ -148,8 +148,8 @@ async def test_an_unknown_group_waits_for_a_source_as_long_as_it_decides_for_a_t
     assert await cluster.find(OWN) == HERE
 
 
-async def test_a_source_that_has_nothing_to_decide_is_not_waited_for(monkeypatch):
-    """It may have been switched off, and packets to it get lost."""
+async def test_a_source_without_linked_topics_is_not_waited_for(monkeypatch):
+    """The source may have been switched off, so that packets sent to it are lost."""
     monkeypatch.setattr("raylog.leader.links.groups.homes._PROMOTED_S_MAX", 0.01)
     cluster = Cluster()
     cluster.silent.add("a")
