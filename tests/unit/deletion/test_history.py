@@ -18,7 +18,7 @@ from tests.harness.clocks import ManualClock
 DAY_S = 86_400
 
 
-async def test_moments_stay_for_as_long_as_was_asked_and_no_longer_than_since_then():
+async def test_history_covers_the_window_but_not_the_time_before_it_was_set():
     clock, rng = ManualClock(), Random(1)
     store = MemoryStore(clock)
 
@@ -34,7 +34,7 @@ async def test_moments_stay_for_as_long_as_was_asked_and_no_longer_than_since_th
 
     week_ms = await oldest()
     await keep_history(store, 14 * DAY_S, rng)
-    assert await oldest() == week_ms  # more is there only as time passes
+    assert await oldest() == week_ms  # the history grows only as time passes
     clock.now_s += 10 * DAY_S
     assert await oldest() == clock.wall_ms() - 10 * DAY_S * 1000 + CLOCK_SKEW_MS
 
@@ -54,7 +54,7 @@ async def test_returning_to_an_earlier_shorter_window_keeps_its_history():
     assert await kept_since(store, clock.wall_ms()) == clock.wall_ms() - DAY_S * 1000
 
 
-async def test_a_deletion_keeps_its_moment_until_it_is_forgotten():
+async def test_a_deletion_keeps_its_point_in_time_until_it_is_forgotten():
     clock, rng = ManualClock(), Random(1)
     store = MemoryStore(clock)
     first_ms = clock.wall_ms()
@@ -76,7 +76,7 @@ async def test_a_deletion_keeps_its_moment_until_it_is_forgotten():
 
 
 @pytest.mark.parametrize("put_intent", [announce_deletion, lambda store, rng: keep_history(store, DAY_S, rng)])
-async def test_a_collection_that_has_not_heard_of_it_deletes_nothing(put_intent):
+async def test_a_collection_that_is_unaware_of_extended_history_deletes_nothing(put_intent):
     clock = ManualClock()
     store = MemoryStore(clock)
     await store.put(segment_key(1), [b"nothing needs it"])
@@ -90,8 +90,8 @@ async def test_a_collection_that_has_not_heard_of_it_deletes_nothing(put_intent)
     assert (await collect_garbage(store, past=Past(oldest_ms=kept_ms), **tools)).deleted == 1
 
 
-async def test_a_deletion_holds_the_floors_for_the_grace_and_no_longer():
-    """On a disk a round begins when they rise."""
+async def test_a_deletion_holds_the_floors_only_for_the_grace_period():
+    """On a disk, a collection round starts when the floors rise."""
     clock, limits = ManualClock(), Limits()
     store = MemoryStore(clock)
     await store.put(checkpoint_key(METADATA_PREFIX, 7), [b"state"])
@@ -103,7 +103,7 @@ async def test_a_deletion_holds_the_floors_for_the_grace_and_no_longer():
     assert await collectable(store, limits=limits) == {METADATA_PREFIX: 7}
 
 
-async def test_what_a_restored_topic_has_kept_is_news_until_it_is_gone():
+async def test_a_restored_topics_pin_triggers_collections_until_its_objects_are_deleted():
     clock, limits, rng = ManualClock(), Limits(), Random(1)
     store = MemoryStore(clock)
     await store.put(segment_key(1), [b"its topic was deleted again"])

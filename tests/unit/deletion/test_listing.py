@@ -1,4 +1,4 @@
-"""What garbage collection looks at: all that may go, and little of what may not."""
+"""The garbage collector's listing includes every deletable object, and few others."""
 
 import random
 from collections.abc import AsyncIterator
@@ -27,7 +27,7 @@ GRACE_S = 3600
 
 
 class Counted(MemoryStore):
-    """It counts the keys that it has given."""
+    """A store that counts the keys that it lists."""
 
     def __init__(self, clock: ManualClock) -> None:
         super().__init__(clock)
@@ -44,7 +44,7 @@ class FromTheStart(Counted):
 
 
 async def fill(store: MemoryStore, clock: ManualClock, rng: random.Random, count: int) -> None:
-    """Objects of every kind, some before and some after the end of the grace."""
+    """Write objects of every kind, some older and some younger than the grace period."""
     logs = [METADATA_PREFIX, *(leader_prefix(LeaderId(leader)) for leader in (1, 2, 17, 1_000_000))]
     for at in range(count):
         clock.now_s += 2 * GRACE_S / count
@@ -65,7 +65,7 @@ async def fill(store: MemoryStore, clock: ManualClock, rng: random.Random, count
 @pytest.mark.long
 @pytest.mark.parametrize("count", [0, 40, 2500])
 @pytest.mark.parametrize("make", [Counted, FromTheStart])
-async def test_all_that_may_go_is_found(make: Any, count: int) -> None:
+async def test_every_deletable_object_is_listed(make: Any, count: int) -> None:
     clock = ManualClock()
     store = make(clock)
     await fill(store, clock, random.Random(count), count)
@@ -81,7 +81,7 @@ async def test_all_that_may_go_is_found(make: Any, count: int) -> None:
     assert bool(due) == bool(count)
 
 
-async def test_young_objects_of_a_large_bucket_are_passed_over() -> None:
+async def test_young_objects_of_a_large_bucket_are_skipped() -> None:
     clock = ManualClock()
     store, rng = Counted(clock), random.Random(1)
     for number in range(1, 6001):

@@ -1,4 +1,4 @@
-"""Each check fires on what it looks for, and is silent on what only looks like it."""
+"""Each check fires on its problem, and stays silent on similar but healthy facts."""
 
 from dataclasses import replace
 from typing import Any
@@ -61,7 +61,7 @@ def transaction(state: str, open_s: float) -> ClusterFacts:
 
 
 def topic(own: str = "", *, name: str = "orders", replicas: int = 1, **settings: str) -> ClusterFacts:
-    """A topic with these settings, of which ``own`` was set for it."""
+    """Return a topic with these settings, of which ``own`` is a topic-level override."""
     found = {key.replace("_", "."): value for key, value in settings.items()}
     broker_settings = {"log.retention.check.interval.ms": "300000", "socket.request.max.bytes": "104857600"}
     topics = {name: Topic(replicas=replicas, settings=found, own_settings=frozenset(own.split()))}
@@ -134,7 +134,7 @@ def crossing(rate: float, zone: str) -> ClusterFacts:
 
 
 def caused(cause: str, *rates: tuple[str | None, float], price: float = 0.02) -> ClusterFacts:
-    """Client ids with their MiB/s between zones."""
+    """Return facts with these client ids and their cross-zone traffic in MiB/s."""
     found = [Crossing(cause=cause, client_id=name, topic="orders", bytes_per_s=rate * 2**20) for name, rate in rates]
     return ClusterFacts(zone_costs=zone_costs(found, price))
 
@@ -160,7 +160,7 @@ def tables(**changes: Any) -> ClusterFacts:
 
 
 def producer(**changes: Any) -> ClusterFacts:
-    """A producer like Java's, as it comes, to twelve partitions of a topic on the bucket."""
+    """Return a producer with Java's default settings that writes to twelve partitions of a topic on the bucket."""
     usual = {"client_id": "billing", "host": "10.0.0.7", "software": "apache-kafka-java", "topic": "orders"}
     seen = {"partitions": 12, "is_on_bucket": True, "under_way": 5, "request_bytes": 76_800, "latency_s": 0.12}
     rate = {"bytes_per_s": 3.2e6, "waiting_s": 20.0}
@@ -176,7 +176,7 @@ def bucket(**facts: Any) -> BucketFacts:
 
 
 def on_google(*found: LifecycleRule, **settings: Any) -> BucketFacts:
-    """Where uploads that were given up go by themselves."""
+    """Return a Google Cloud Storage bucket, where abandoned uploads expire automatically."""
     settings = {"rules": found, "keeps_versions": True, "keeps_uploads": False, **settings}
     return BucketFacts(url="gs://my bucket/raylog", settings=BucketSettings(**settings))
 
@@ -445,7 +445,7 @@ CASES: list[tuple[str, Any, str, Any]] = [
 
 
 @pytest.mark.parametrize(("check", "facts", "says", "similar"), CASES)
-def test_a_check_fires_on_what_it_is_for(check: str, facts: Any, says: str, similar: Any) -> None:
+def test_a_check_fires_only_on_its_problem(check: str, facts: Any, says: str, similar: Any) -> None:
     (finding,) = (finding for finding in examine(facts) if finding.check == check)
     assert says in f"{finding.what}\n{finding.evidence}\n{finding.advice}\n{finding.command}"
     assert finding.what.endswith(".")
@@ -457,7 +457,7 @@ def test_every_check_is_in_the_table() -> None:
     assert {case[0] for case in CASES} == {*registered(ClusterFacts), *registered(BucketFacts)}
 
 
-def test_nothing_known_is_nothing_found() -> None:
+def test_empty_facts_produce_no_findings() -> None:
     assert examine(ClusterFacts()) == examine(bucket()) == []
 
 
@@ -469,7 +469,7 @@ def test_a_group_without_consumers_may_be_started_or_deleted() -> None:
     assert finding.command.endswith("raylog groups delete -b kafka-1:9092 billing")
 
 
-def test_producers_that_need_the_same_are_one_finding() -> None:
+def test_producers_that_need_the_same_fix_share_one_finding() -> None:
     found = [replace(producer().producers[0], client_id=name) for name in ("a", "b", "c", "d", "e")]
     (finding,) = examine(ClusterFacts(producers=found))
     assert finding.what.startswith("The throughput of producers 'a', 'b', 'c' and 2 more is limited")
@@ -502,7 +502,7 @@ def test_faults_come_first() -> None:
 
 
 @pytest.mark.parametrize(("has_one_node", "command"), [(True, "raylog serve"), (False, "raylog start")])
-def test_a_cluster_is_to_be_started_anew_as_it_was_started(has_one_node: bool, command: str) -> None:
+def test_the_suggested_restart_command_matches_how_the_cluster_was_started(has_one_node: bool, command: str) -> None:
     facts = replace(access(), balance={**BALANCE, "has_one_node": has_one_node})
     [found] = [finding for finding in examine(facts) if finding.check == "nobody-has-to-log-in"]
     assert command in found.command

@@ -1,7 +1,8 @@
-"""Every format is held to the bytes that were once written, and what a newer Raylog wrote is refused with a sentence.
+"""Every format must match its golden bytes, and data from a newer Raylog is rejected with a clear message.
 
-The files are never made anew (``tests.golden.golden`` says how a format gets a new version). A library that encodes the
-same Arrow table in other bytes breaks these tests as well: whether older readers understand them is to be seen first.
+The files are never regenerated (``tests.golden.golden`` explains how a format gets a new version). These tests also
+fail if a library encodes the same Arrow table differently. In that case, first check that older readers can read the
+new bytes.
 """
 
 import re
@@ -22,19 +23,19 @@ every = pytest.mark.parametrize("golden", GOLDEN, ids=lambda golden: golden.file
 
 
 @every
-def test_what_was_written_once_is_read(golden):
+def test_the_golden_file_can_be_read(golden):
     assert golden.read(golden.path.read_bytes()) == golden.value
 
 
 @pytest.mark.parametrize("golden", [g for g in GOLDEN if g.write], ids=lambda golden: golden.file)
-def test_it_is_written_as_it_always_was(golden):
+def test_the_writer_reproduces_the_golden_file(golden):
     assert golden.write() == golden.path.read_bytes()
 
 
 @pytest.mark.parametrize(
     ("golden", "what"), [(g, what) for g in GOLDEN for what in g.newer], ids=lambda value: getattr(value, "file", value)
 )
-def test_what_is_newer_is_refused_with_what_to_do(golden, what):
+def test_a_newer_format_is_rejected_with_advice(golden, what):
     newer = golden.newer[what](golden.path.read_bytes())
     assert newer != golden.path.read_bytes()
     with pytest.raises(NewerFormatError, match="use a newer Raylog"):
@@ -42,11 +43,11 @@ def test_what_is_newer_is_refused_with_what_to_do(golden, what):
 
 
 @every
-def test_the_document_describes_it(golden):
+def test_the_format_is_documented(golden):
     assert golden.section in HEADINGS
 
 
-def test_every_version_that_is_written_can_be_refused():
+def test_every_written_version_has_a_rejection_case():
     assert [g.file for g in GOLDEN if g.write and g.has_version and not g.newer] == []
 
 
@@ -54,9 +55,8 @@ def test_no_file_is_left_over():
     assert sorted(path.name for path in FILES.iterdir()) == sorted([*(golden.file for golden in GOLDEN), *EARLIER])
 
 
-def test_every_kind_of_object_and_slot_is_there():
-    """An object kind that is added needs a golden file; its name begins as the key's folder does, or as the kind is
-    called."""
+def test_every_kind_of_object_and_slot_has_a_golden_file():
+    """A new object kind needs a golden file, whose name starts with the key's folder or with the name of the kind."""
     names = " ".join(golden.file for golden in GOLDEN)
     without_format = {ObjectKind.MOMENT, ObjectKind.SELF_TEST, ObjectKind.UNKNOWN}
     assert [kind for kind in ObjectKind if kind not in without_format and f"{kind}-v" not in names] == []

@@ -1,4 +1,4 @@
-"""What a newer Raylog has left in the bucket or on a WAL: whoever reads it there ends with a sentence that names it."""
+"""A reader that finds data from a newer Raylog in the bucket or on a WAL fails with an error that names the data."""
 
 from pathlib import Path
 
@@ -80,7 +80,7 @@ async def read_page(store: MemoryStore) -> None:
 
 
 def opened(prefix: str, meta: bytes) -> dict[str, bytes]:
-    """A log of two slots, the second with this meta."""
+    """Return a log of two slots, the second with this metadata."""
     return {
         slot_key(prefix, 1): objects.slot(SlotKind.OPEN, 1, b"", b""),
         slot_key(prefix, 2): objects.slot(SlotKind.APPEND, 2, b"", meta),
@@ -121,7 +121,7 @@ HANDOVERS = [
         *((read_page, *case) for case in INDEX_SEGMENTS),
     ],
 )
-async def test_the_object_is_named_and_nothing_is_written(read, key, bucket):
+async def test_the_error_names_the_object_and_nothing_is_written(read, key, bucket):
     store = await store_with(bucket)
     with pytest.raises(NewerFormatError, match=rf"'{key}'.*use a newer Raylog"):
         await read(store)
@@ -135,7 +135,9 @@ async def test_the_object_is_named_and_nothing_is_written(read, key, bucket):
         ("wal-fence-v0.bin", "fence", "The WAL's fence"),
     ],
 )
-async def test_a_wal_is_named_and_not_taken(tmp_path: Path, file: str, name: str, named: str) -> None:
+async def test_a_newer_wal_is_named_in_the_error_and_not_opened(
+    tmp_path: Path, file: str, name: str, named: str
+) -> None:
     folder = tmp_path / leader_folder(wal.LEADER)
     folder.mkdir()
     (what,) = BY_FILE[file].newer

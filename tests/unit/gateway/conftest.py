@@ -1,5 +1,4 @@
-"""A gateway between a client that speaks frames and leaders scripted at the wire: what lies between is the real
-thing."""
+"""Fixtures that run a real gateway between a client that sends raw frames and leaders scripted at the wire level."""
 
 import asyncio
 import itertools
@@ -45,14 +44,14 @@ OBJECT_POLICY = FlushPolicy(interval_ms=5, max_bytes=1 << 20, immediate=True)
 
 @dataclass
 class Controller:
-    """The controller's port, as far as gateways use it: a table that tests replace."""
+    """The part of the controller's port that gateways use, with a routing table that tests replace."""
 
     table: RoutingTable = EMPTY_ROUTING_TABLE
     is_away: bool = False
     changed: asyncio.Event = field(default_factory=asyncio.Event)
     woken: list[LeaderId] = field(default_factory=list)
     producer_ids: int = 0
-    """So many are given out."""
+    """The number of producer ids allocated so far."""
 
     def publish(self, **changes: Any) -> None:
         self.table = replace(self.table, version=self.table.version + 1, **changes)
@@ -103,11 +102,11 @@ class Controller:
 
 
 Script = Callable[[Any, Any], Any | Awaitable[Any]]
-"""(head, request) -> response entity, None for no answer; or an awaitable of it."""
+"""(head, request) -> a response entity, None for no response, or an awaitable of either."""
 
 
 class ScriptedLeader:
-    """A leader's internal listener that answers as its script says, out of order when the script waits."""
+    """A leader's internal listener that responds according to its script, out of order if the script waits."""
 
     def __init__(self, leader_id: int, script: Script, unix_path: Path) -> None:
         self.script = script
@@ -175,7 +174,7 @@ class _LeaderConnection(FrameProtocol):
         if decode_chain(frame) is not None:
             return
         head, request = decode_request(frame)
-        if head.correlation_id & OFFER_BIT:  # answered as by a version without compression
+        if head.correlation_id & OFFER_BIT:  # respond like a version without compression
             self.leader.compression_offers += 1
             nothing = OffsetForLeaderEpochResponse(throttle_time=NO_THROTTLE, topics=())
             self.write(encode_response(head.correlation_id, nothing))
@@ -206,7 +205,7 @@ class Client:
         self._sent: dict[int, tuple[int, int]] = {}
 
     def send(self, *requests: Any) -> list[int]:
-        """Write requests in one go; their correlation ids."""
+        """Send the requests in one write, and return their correlation ids."""
         ids = []
         for request in requests:
             correlation_id = next(self._ids)
@@ -216,7 +215,7 @@ class Client:
         return ids
 
     async def receive(self) -> tuple[int, Any]:
-        """The next answer, as correlation id and entity."""
+        """Return the correlation id and entity of the next response."""
         frame = await self.receive_frame()
         correlation_id = int.from_bytes(frame[:4], "big")
         return decode_response(*self._sent.pop(correlation_id), frame)
@@ -230,7 +229,7 @@ class Client:
         return (await self.receive())[1]
 
     async def is_closed(self) -> bool:
-        """Whether the other side closes (waits for it), with nothing more sent."""
+        """Wait for the peer, and return whether it closed the connection without sending more data."""
         try:
             return await self.reader.read(1) == b""
         except ConnectionResetError:
@@ -292,7 +291,7 @@ class World:
         return self
 
     async def leader(self, leader_id: int, script: Script) -> ScriptedLeader:
-        """A leader that listens and is in the table."""
+        """Start a leader and add it to the routing table."""
         leader = ScriptedLeader(leader_id, script, self.folder / f"leader-{leader_id}.sock")
         await leader.start()
         self.stack.push_async_callback(leader.kill)
@@ -301,7 +300,7 @@ class World:
         return leader
 
     async def topic(self, name: str, leaders: Sequence[int], **configs: str) -> TopicId:
-        """A topic whose partitions are led by these; returns once the gateway knows it."""
+        """Create a topic with these partition leaders, and wait until the gateway knows it."""
         route = TopicRoute(
             topic_id=topic_id(name),
             name=name,
@@ -321,7 +320,7 @@ class World:
             await routes.newer_than(routes.table.version, 10)
 
     async def until(self, is_so: Callable[[], bool]) -> None:
-        """Let the loop run until something is so that nobody tells of."""
+        """Run the event loop until a condition holds, for conditions that have no event to wait on."""
         while not is_so():  # noqa: ASYNC110
             await asyncio.sleep(0)
 

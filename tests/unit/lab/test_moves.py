@@ -1,4 +1,4 @@
-"""Clients that are stopped and go on, and the steps of a move in their order."""
+"""Stopping and resuming clients, and the order of the steps of a move."""
 
 import threading
 from collections.abc import Callable, Iterator
@@ -25,7 +25,7 @@ def journal(tmp_path: Path) -> Iterator[Journal]:
         yield opened
 
 
-def test_a_producer_that_was_stopped_goes_on_with_its_next_number(journal: Journal) -> None:
+def test_a_stopped_producer_resumes_with_its_next_number(journal: Journal) -> None:
     arrivals = [Arrival(0.0, 0, 1), Arrival(0.0, 0, 1), Arrival(3600.0, 0, 1)]
     producer = NumberedProducer(
         "p", Place("x:1"), journal, partitions=[Part("t", 0)], arrivals=arrivals, is_idempotent=True
@@ -85,7 +85,7 @@ def test_a_step_whose_turn_never_comes_ends_with_the_run() -> None:
         move.wait_for_turn(Event(at_s=0, kind=Kind.PROMOTE))
 
 
-def test_no_step_follows_one_that_has_failed() -> None:
+def test_no_step_runs_after_a_failed_one() -> None:
     def fail(_: Any) -> None:
         raise RetryError("The source is away.")
 

@@ -1,4 +1,5 @@
-"""A cluster's processes are known by a mark in their environment, and none outlives it, or whoever started it."""
+"""A cluster's processes are identified by a marker in their environment, and outlive neither the cluster nor the
+process that started it."""
 
 import os
 import signal
@@ -20,7 +21,7 @@ os.kill(os.getpid(), 9)
 """
 
 
-def test_what_was_started_for_a_cluster_ends_with_it_and_nothing_else(tmp_path: Path) -> None:
+def test_stopping_a_cluster_ends_its_processes_and_no_others(tmp_path: Path) -> None:
     cluster, other = RayCluster(tmp_path), RayCluster(tmp_path)
     mine, theirs = (
         subprocess.Popen(["sleep", "600"], env={**os.environ, MARK_VARIABLE: f"{os.getpid()}-{one.gcs_port}"})
@@ -40,7 +41,7 @@ def test_what_was_started_for_a_cluster_ends_with_it_and_nothing_else(tmp_path: 
     assert other.processes() == []
 
 
-def test_what_was_started_ends_when_the_one_who_started_it_is_killed() -> None:
+def test_a_clusters_processes_exit_when_the_process_that_started_them_is_killed() -> None:
     mark = f"{os.getpid()}-guarded"
     started = subprocess.Popen(["sleep", "600"], env={**os.environ, MARK_VARIABLE: mark})
     subprocess.run([sys.executable, "-c", GUARDED_AND_KILLED, mark], check=False)

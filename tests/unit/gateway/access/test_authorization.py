@@ -1,4 +1,4 @@
-"""What clients get that may not have all they ask for: of each API, in each of its versions."""
+"""Responses to clients that lack permission for all or part of a request, for every API and version."""
 
 from dataclasses import replace
 from types import SimpleNamespace
@@ -34,7 +34,7 @@ REFUSALS = {
 }
 OPEN_TO_ALL = {17, 18, 36, 60, 71, 72}
 WITHOUT_ERRORS = {(35, 1), (35, 2), (43, 0), (9, 1)}
-"""Versions whose answers have no place for one: they are empty."""
+"""Versions whose responses have no field for the error, and are empty instead."""
 
 
 def context_of(request, *acls, creates=False):
@@ -51,13 +51,13 @@ def context_of(request, *acls, creates=False):
 
 
 def given(request):
-    """The request as its handler gets it."""
+    """Return the request as its handler receives it."""
     frame = b"".join(encode_request(request, correlation_id=7))[4:]
     return read_request(frame, request_head(frame))
 
 
 def read(request, answer):
-    """The answer as the client gets it."""
+    """Return the response as the client receives it."""
     frame = b"".join(encode_response(7, answer, type(request).__version__))[4:]
     return decode_response(type(request).__api_key__, type(request).__version__, frame)[1]
 
@@ -72,7 +72,7 @@ def test_each_api_has_a_rule_or_is_open_to_all():
 
 
 @pytest.mark.parametrize(("key", "version"), versions(sorted(_RULES.keys() - {3, 16, 66})))
-def test_who_may_do_nothing_gets_an_answer_that_says_so(key, version):
+def test_a_client_without_permissions_gets_an_authorization_error(key, version):
     request = sample(request_schema(key, version))
     api = replace(served_apis()[key], handler=unused)
     answer = read(request, authorize(api, context_of(request), given(request)))
@@ -84,8 +84,8 @@ def test_who_may_do_nothing_gets_an_answer_that_says_so(key, version):
 @pytest.mark.parametrize(
     ("key", "asked", "answered"), [(30, "creations", "results"), (31, "filters", "filter_results")]
 )
-def test_each_acl_gets_a_refusal_of_its_own(key, asked, answered):
-    """These refusals name nothing, so clients count them."""
+def test_each_acl_in_a_denied_request_gets_its_own_error(key, asked, answered):
+    """These results do not identify their ACL, so clients match them by position."""
     request = sample(request_schema(key, 3))
     (one,) = getattr(request, asked)
     request = replace(request, **{asked: (one, replace(one, operation=Operation.WRITE))})
@@ -94,7 +94,7 @@ def test_each_acl_gets_a_refusal_of_its_own(key, asked, answered):
 
 
 @pytest.mark.parametrize(("key", "version"), versions(sorted(_RULES)))
-def test_who_may_do_everything_reaches_the_handler_with_the_request_as_it_is(key, version):
+def test_a_fully_authorized_request_reaches_the_handler_unchanged(key, version):
     request = sample(request_schema(key, version))
     everything = [Acl(type_, "*", 3, "User:alice", "*", Operation.ALL, 3) for type_ in (2, 3, 4, 5)]
     seen = []
@@ -115,11 +115,11 @@ SPLIT = {
     37: ("topics", "results", 7),
     44: ("resources", "responses", 11),
 }
-"""Where a request has its topics, where the answer has them, and the operation."""
+"""The request's topics field, the response's topics field, and the operation."""
 
 
 @pytest.mark.parametrize(("key", "version"), versions(SPLIT))
-async def test_of_many_topics_those_that_are_allowed_are_answered(key, version):
+async def test_only_the_allowed_topics_of_a_request_reach_the_handler(key, version):
     asked, answered, operation = SPLIT[key]
     mine, others = (sample(request_schema(key, version), name) for name in (MINE, OTHERS))
     request = replace(mine, **{asked: (*getattr(others, asked), *getattr(mine, asked))})
@@ -134,7 +134,7 @@ async def test_of_many_topics_those_that_are_allowed_are_answered(key, version):
     async def handler(context, seen):
         assert seen == given(mine)
         assert context.frame == nobody.frame
-        # Any answer will do: what is refused has the shape of one.
+        # Any response will do, and a denial has the right shape.
         refused = authorize(replace(api, handler=unused), nobody, given(mine))
         return replace(refused, **{answered: getattr(refused, answered)[:1]})
 
@@ -146,7 +146,7 @@ async def test_of_many_topics_those_that_are_allowed_are_answered(key, version):
 
 
 @pytest.mark.parametrize("creates", [False, True])
-async def test_metadata_names_what_may_be_described_and_a_topic_to_be_made_takes_more(creates):
+async def test_metadata_needs_describe_permission_and_auto_creation_needs_more(creates):
     request = sample(request_schema(3, 9), "new")
     request = replace(request, topics=(*request.topics, *sample(request_schema(3, 9), OTHERS).topics))
     acls = [Acl(2, "new", 3, "User:alice", "*", Operation.READ, 3)]
@@ -221,7 +221,7 @@ def test_a_group_is_described_only_with_topics_that_the_client_may_describe():
 
 
 def _topology(module, topic):
-    """An application that reads one topic, and has a changelog."""
+    """Return the topology of an application that reads one topic and has a changelog."""
     log = module.TopicInfo(name=f"{MINE}-log", partitions=0, replication_factor=0, topic_configs=())
     parts = {"source_topics": (topic,), "repartition_source_topics": (), "state_changelog_topics": (log,)}
     known = {"copartition_groups": ()} if hasattr(module, "CopartitionGroup") else {}
@@ -229,7 +229,7 @@ def _topology(module, topic):
     return module.Topology(epoch=0, subtopologies=(part,))
 
 
-def test_an_application_of_kafka_streams_needs_all_its_topics() -> None:
+def test_a_kafka_streams_application_needs_access_to_all_its_topics() -> None:
     acls = [Acl(3, "*", 3, "User:alice", "*", Operation.READ, 3), Acl(2, MINE, 4, "User:alice", "*", Operation.READ, 3)]
     seen = []
 

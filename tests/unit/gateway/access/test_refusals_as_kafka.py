@@ -1,5 +1,5 @@
-"""Who may do nothing gets the answers of Apache Kafka, field by field. Clients take an answer with other values for a
-broken one, or wait for ever for what it does not name."""
+"""A client without permissions gets the same responses as from Apache Kafka, field by field. Clients treat other values
+as a malformed response, or wait for ever for an entry that the response omits."""
 
 from dataclasses import replace
 
@@ -35,7 +35,7 @@ def test_a_refusal_has_kafkas_values(key, version):
 
 
 @pytest.mark.parametrize(("key", "version"), versions([METADATA]))
-def test_so_has_a_topic_among_the_brokers_that_everybody_may_know(key, version):
+def test_a_denied_topic_in_a_metadata_response_has_kafkas_values(key, version):
     request = request_for(key, version, MINE)
     nothing = replace(sample(response_schema(key, version)), topics=())
     api = replace(served_apis()[key], handler=lambda context, asked: nothing)

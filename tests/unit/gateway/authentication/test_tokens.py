@@ -1,4 +1,4 @@
-"""Logins with tokens of an identity provider: which ones are accepted, and what is said about the others."""
+"""Authentication with an identity provider's tokens: which are accepted, and the errors for the others."""
 
 import asyncio
 import base64
@@ -60,7 +60,7 @@ async def validator():
 
 @pytest.mark.filterwarnings("ignore::joserfc.errors.SecurityWarning")
 @pytest.mark.parametrize("algorithm", KEYS)
-async def test_a_token_by_a_published_key_names_its_user(validator, algorithm):
+async def test_a_token_signed_with_a_published_key_identifies_its_user(validator, algorithm):
     user, lifetime_ms = await validator.validate(signed(claims(), algorithm))
     assert user == "alice"
     assert 620_000 < lifetime_ms <= 631_000, "the clock's skew counts in the end, too"
@@ -98,7 +98,7 @@ async def test_a_token_that_breaks_a_rule_is_refused_for_that_reason(validator, 
     assert not any(part in str(refusal.value) for part in token.split("."))
 
 
-async def test_a_token_that_ends_after_all_time_is_no_trouble(validator):
+async def test_the_lifetime_of_a_token_with_a_huge_expiry_time_is_capped(validator):
     for exp in (10**30, 1e300):
         assert (await validator.validate(signed(claims(exp=exp)))).lifetime_ms == 366 * 24 * 3600 * 1000
 
@@ -112,7 +112,7 @@ def unsigned():
 
 
 def signed_with_the_public_key():
-    """As if it were a shared one, for a validator that lets the token choose the algorithm."""
+    """Use the public key as a shared secret, which fools a validator that lets the token choose the algorithm."""
     said = f"{_part({'alg': 'HS256', 'kid': 'rsa'})}.{_part(claims())}"
     proof = hmac.digest(KEYS["RS256"].as_pem(private=False), said.encode(), "sha256")
     return f"{said}.{base64.urlsafe_b64encode(proof).rstrip(b'=').decode()}"
@@ -151,7 +151,7 @@ async def test_no_token_is_accepted_without_a_signature_by_the_provider(validato
 
 
 class Provider:
-    """Its keys, and how often they were read. None: it is away."""
+    """An identity provider's keys (None while it is unavailable), and how often they were read."""
 
     def __init__(self, *keys):
         self.keys = keys
@@ -168,7 +168,7 @@ class Provider:
 
 @pytest.fixture
 async def followed():
-    """Follows a provider, and gives its validator."""
+    """Provide a function that starts tracking a provider's keys and returns its validator."""
     tasks = []
 
     def follow(provider):
@@ -193,7 +193,7 @@ async def test_a_new_key_of_the_provider_is_fetched_when_a_token_names_it(follow
         await validator.validate(signed(claims()))  # the provider has withdrawn the first one
 
 
-async def test_forged_key_ids_do_not_make_the_gateway_ask_for_each(followed):
+async def test_forged_key_ids_do_not_each_cause_a_key_fetch(followed):
     provider = Provider(KEYS["RS256"])
     validator = followed(provider)
     await validator.validate(signed(claims()))
@@ -207,7 +207,7 @@ async def test_forged_key_ids_do_not_make_the_gateway_ask_for_each(followed):
     assert provider.reads <= 3
 
 
-async def test_while_the_provider_is_away_known_keys_go_on_and_others_are_to_come_again(followed):
+async def test_during_a_provider_outage_known_keys_work_and_unknown_keys_are_retriable(followed):
     provider = Provider(KEYS["RS256"])
     validator = followed(provider)
     await validator.validate(signed(claims()))
@@ -238,7 +238,7 @@ async def test_while_the_provider_is_away_known_keys_go_on_and_others_are_to_com
         (b"[" * 100_000, "not a JSON web key set"),
     ],
 )
-def test_what_is_no_set_of_public_keys_is_refused_with_a_sentence(data, reason):
+def test_an_invalid_public_key_set_is_rejected_with_a_reason(data, reason):
     with pytest.raises(InvalidError, match=reason):
         keys_in(data)
 
@@ -295,7 +295,7 @@ async def test_the_clients_message_is_read_as_kafka_reads_it(validator):
             await bearer_exchange(validator)(text)
 
 
-async def test_a_refused_client_gets_the_error_answers_it_and_is_told_why(make_world, tmp_path):
+async def test_a_rejected_client_acknowledges_the_error_and_receives_the_reason(make_world, tmp_path):
     (tmp_path / "keys.json").write_bytes(PUBLISHED)
     rules = TokenRules(keys_url=(tmp_path / "keys.json").as_uri())
     world = await make_world(security=ListenerSecurity(sasl=True, plain_without_tls=True, tokens=rules))

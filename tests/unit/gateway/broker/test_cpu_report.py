@@ -1,4 +1,4 @@
-"""What a gateway tells of the processor that it takes."""
+"""A gateway's reports of its CPU usage."""
 
 import asyncio
 from dataclasses import dataclass, field
@@ -13,7 +13,7 @@ from raylog.model.load import ProcessUsage
 
 @dataclass
 class World:
-    """A controller that is told, and a clock that an event of the test moves on."""
+    """A fake controller that records reports, and a clock that advances on each sleep."""
 
     used_s: list[float]
     told: list[tuple[str, int, float]] = field(default_factory=list)
@@ -45,9 +45,9 @@ class World:
         return [cpu for _, _, cpu in self.told]
 
 
-async def test_the_rate_is_smoothed_and_what_came_before_is_not_in_it() -> None:
+async def test_the_rate_is_smoothed_and_excludes_earlier_usage() -> None:
     assert await World([100.0, 108.0, 108.0, 108.0]).run() == pytest.approx([0.8, 0.4, 0.2])
 
 
-async def test_a_report_that_gets_lost_is_made_up_for_by_the_next() -> None:
+async def test_the_next_report_makes_up_for_a_lost_one() -> None:
     assert await World([0.0, 8.0, 8.0], away=1).run() == pytest.approx([0.4])

@@ -1,4 +1,4 @@
-"""Ids for new producers, also while the controller is away."""
+"""Ids for new producers, including while the controller is unavailable."""
 
 import asyncio
 
@@ -10,7 +10,7 @@ from tests.harness.clocks import MachineClock, everybody_runs
 from tests.unit.gateway.conftest import Controller
 
 
-async def test_new_producers_begin_while_the_controller_is_away():
+async def test_new_producers_get_ids_while_the_controller_is_unavailable():
     controller = Controller()
     ids = ProducerIds(controller, block_size=2)
     keeping = asyncio.ensure_future(ids.run(MachineClock(sleeps=False)))

@@ -1,4 +1,4 @@
-"""What producers see after opting in: as many brokers as they need, and partitions that take turns at them."""
+"""The metadata for producers that opt in: as many brokers as they need, with partitions assigned round-robin."""
 
 from collections import Counter
 from dataclasses import replace
@@ -75,7 +75,7 @@ def test_twelve_partitions_use_many_ids_however_many_nodes_there_are(nodes):
     assert [own_broker_id(view.leader_id) for view in seen] == [view.leader_id for view in plain]
 
 
-def test_an_id_leads_to_the_address_of_its_broker():
+def test_an_id_resolves_to_the_address_of_its_broker():
     index = routes(topic(), nodes=3)
     for broker in TWELVE.brokers(index):
         assert broker.port == own_broker_id(broker.broker_id)
@@ -93,7 +93,7 @@ def test_each_zone_has_enough_ids_for_the_clients_that_stay_in_it():
 
 @pytest.mark.parametrize("partitions", [1, 6, 11, 12, 40, 200])
 def test_an_id_leads_enough_partitions_for_librdkafka(partitions):
-    """It spins while it could send, but has a request under way for each partition."""
+    """librdkafka busy-loops when it could send another request but every partition already has one in flight."""
     shown = topic(partitions=partitions)
     seen = views(routes(shown), shown, view=BrokerView(ids=12, partitions_per_id_min=6))[1]
     led = Counter(view.leader_id for view in seen)
@@ -128,7 +128,7 @@ def test_the_leader_is_among_the_replicas_that_producers_see():
         assert len(view.replica_nodes) == 3
 
 
-def test_a_partition_that_nobody_leads_has_no_broker():
+def test_a_leaderless_partition_has_no_broker():
     shown = topic(partitions=2, leaders=2)
     seen = views(routes(shown, nodes=1), shown)[1]
     assert [view.leader_id == BROKER_ID_NONE for view in seen] == [False, True]
@@ -137,7 +137,7 @@ def test_a_partition_that_nobody_leads_has_no_broker():
 @pytest.mark.parametrize(
     ("shown", "view"), [(topic(wal="file"), TWELVE), (topic(internal=True), TWELVE), (topic(), BrokerView())]
 )
-def test_there_are_no_virtual_ids_where_they_are_of_no_use(shown, view):
+def test_virtual_ids_are_omitted_where_they_do_not_help(shown, view):
     index = routes(shown)
     assert [broker.broker_id for broker in view.brokers(index)] == [1]
     assert view.ids_for(index, shown) == 1

@@ -1,4 +1,4 @@
-"""What clients are told of each API while something that it needs is away: to go on, by codes for which they do."""
+"""While a dependency is unavailable, each API returns error codes that clients retry."""
 
 import asyncio
 from dataclasses import replace
@@ -28,7 +28,7 @@ _LEADERS = {E.not_leader_or_follower, E.kafka_storage_error, E.unknown_topic_or_
 _COORDINATORS = {E.coordinator_not_available, E.not_coordinator, E.coordinator_load_in_progress}
 _CONTROLLERS = {E.request_timed_out}
 GOES_ON = {
-    0: _LEADERS | {E.request_timed_out, E.not_enough_replicas},  # Sender: whatever is retriable
+    0: _LEADERS | {E.request_timed_out, E.not_enough_replicas},  # Sender: any retriable error
     1: _LEADERS | {E.fenced_leader_epoch},  # FetchCollector
     2: _LEADERS | {E.request_timed_out, E.fenced_leader_epoch},  # OffsetFetcherUtils, ListOffsetsHandler
     3: {E.leader_not_available, E.unknown_topic_or_partition, E.unknown_topic_id},  # Metadata
@@ -63,11 +63,11 @@ GOES_ON = {
     66: {E.coordinator_not_available, E.coordinator_load_in_progress},
     75: {E.leader_not_available, E.unknown_topic_or_partition},
 }
-"""What Kafka 4.4's Java clients ask again for, of the APIs that a gateway does not answer by itself."""
+"""The errors that Kafka 4.4's Java clients retry, for each API that a gateway does not serve by itself."""
 
 
 class Channel:
-    """To a leader of whom this comes: an error, or an answer with a code wherever it can have one."""
+    """A channel to a fake leader that raises an exception, or responds with an error code in every possible field."""
 
     def __init__(self, outcome):
         self.outcome = outcome
@@ -90,7 +90,7 @@ class Channel:
 
 @pytest.fixture
 def ask_all(world, monkeypatch):
-    """Answers of a gateway whose controller is away and whose leader does as ``outcome`` says, by API and version."""
+    """Collect responses by API and version, with the controller unavailable and the leader producing ``outcome``."""
 
     async def away(*_, **__):
         raise RetryError("The controller is away.")
@@ -130,7 +130,7 @@ def test_each_served_api_has_its_codes():
     assert API_ERRORS.keys() == served_apis().keys()
 
 
-async def test_clients_go_on_while_a_leader_registers(ask_all):
+async def test_clients_get_retriable_errors_while_a_leader_registers(ask_all):
     answers = await ask_all(StaleRouteError("nobody"), leaders={})
     assert _not_understood(answers) == {}
     assert error_codes(answers[1, 18]) == error_codes(answers[61, 0]) == {E.not_leader_or_follower}
@@ -152,11 +152,11 @@ async def test_clients_go_on_while_a_leader_registers(ask_all):
     ],
     ids=lambda outcome: outcome.name if isinstance(outcome, E) else type(outcome).__name__,
 )
-async def test_clients_go_on_whatever_passes(ask_all, outcome):
+async def test_clients_get_retriable_errors_for_every_transient_failure(ask_all, outcome):
     assert _not_understood(await ask_all(outcome, leaders={LeaderId(1): LEADER})) == {}
 
 
-def test_clients_are_told_what_their_version_knows():
+def test_clients_get_only_error_codes_that_their_version_knows():
     assert [API_ERRORS[26].sent(E.producer_fenced, version) for version in (1, 2)] == [
         E.invalid_producer_epoch,
         E.producer_fenced,

@@ -1,4 +1,4 @@
-"""Client connections end to end through sockets: order, limits, and what bad bytes do."""
+"""Client connections end to end through sockets: ordering, limits and malformed input."""
 
 import asyncio
 import os
@@ -52,7 +52,7 @@ def offset_of(response) -> int:
     return response.topics[0].partitions[0].offset
 
 
-async def test_answers_leave_in_the_order_of_requests_whatever_order_the_leader_answers_in(world):
+async def test_responses_are_sent_in_request_order_whatever_order_the_leader_responds_in(world):
     gates = {timestamp: asyncio.Event() for timestamp in range(10)}
 
     async def script(head, request):
@@ -133,8 +133,8 @@ async def test_bytes_in_flight_of_all_clients_are_limited(make_world):
     assert server.in_flight.taken_bytes == 0
 
 
-async def test_answers_keep_their_order_when_a_request_is_read_as_soon_as_another_is_answered(make_world):
-    """The second one is answered at once, and read in the very moment in which the first one leaves."""
+async def test_responses_keep_their_order_when_one_response_unblocks_the_next_request(make_world):
+    """The second request is read just as the first response is sent, and its own response is ready immediately."""
     world = await make_world(total_bytes_max=10)
     gate = asyncio.Event()
 
@@ -152,7 +152,7 @@ async def test_answers_keep_their_order_when_a_request_is_read_as_soon_as_anothe
 
 
 @pytest.mark.long
-async def test_a_client_that_does_not_read_is_not_read(make_world):
+async def test_reading_pauses_for_a_client_that_does_not_read_its_responses(make_world):
     world = await make_world(answer_bytes_max=64 * 1024)
     world_topics = "t" * 200
 
@@ -203,7 +203,7 @@ async def test_an_unknown_version_of_api_versions_is_answered_in_version_0(world
         struct.pack(">i", 60) + struct.pack(">hhih", 0, 9, 1, -1) + b"\xff" * 50,
     ],
 )
-async def test_broken_frames_end_their_connection_alone(world, garbage):
+async def test_a_malformed_frame_closes_only_its_own_connection(world, garbage):
     async def script(head, request):
         return offset_answer(request, 3)
 
@@ -215,7 +215,7 @@ async def test_broken_frames_end_their_connection_alone(world, garbage):
     assert offset_of(await good.ask(list_offsets("t"))) == 3
 
 
-async def test_random_bytes_never_do_more_than_close(world):
+async def test_random_bytes_at_worst_close_the_connection(world):
     async def script(head, request):
         return offset_answer(request, 3)
 
@@ -242,7 +242,7 @@ async def test_connections_beyond_the_limit_are_closed(make_world):
     assert (await (await world.client()).ask(ApiVersionsV0())).error_code is ErrorCode.none
 
 
-async def test_closing_answers_what_is_in_flight_first(world):
+async def test_closing_first_responds_to_requests_in_flight(world):
     gate = asyncio.Event()
 
     async def script(head, request):
@@ -263,7 +263,7 @@ async def test_closing_answers_what_is_in_flight_first(world):
         await world.client()
 
 
-async def test_a_client_that_leaves_takes_its_bytes_with_it(world):
+async def test_a_disconnect_releases_the_clients_bytes_in_flight(world):
     never = asyncio.Event()
 
     async def script(head, request):

@@ -1,4 +1,4 @@
-"""Client quotas at the gateway: how much a client gets, what it is told, and that nobody else waits."""
+"""Client quotas at the gateway: the rate that a client gets, its throttle time, and isolation from other clients."""
 
 import asyncio
 from dataclasses import replace
@@ -30,7 +30,7 @@ def book(clock, entity=EACH, **quotas):
 
 
 @pytest.mark.parametrize("size_bytes", [70, 700, 50_000])
-def test_a_client_that_waits_as_it_is_told_gets_its_rate_and_a_window_at_once(size_bytes):
+def test_a_client_that_honours_throttling_gets_its_rate_plus_a_burst_of_one_window(size_bytes):
     clock = ManualClock()
     quotas = book(clock, producer_byte_rate=1000.0)
     had_bytes = waited_s = 0
@@ -50,7 +50,7 @@ def test_a_client_within_its_quota_never_waits():
         clock.now_s += 1
 
 
-def test_what_clients_produce_and_consume_is_counted_by_itself():
+def test_produce_and_consume_usage_is_counted_separately_for_each_client():
     quotas = book(ManualClock(), producer_byte_rate=100.0, consumer_byte_rate=200.0)
     assert quotas.charge(PRODUCE, "u", "a", 100 * WINDOW_S + 100) == pytest.approx(1)
     assert quotas.charge(CONSUME, "u", "a", 200 * WINDOW_S + 400) == pytest.approx(2)
@@ -58,7 +58,7 @@ def test_what_clients_produce_and_consume_is_counted_by_itself():
 
 
 @pytest.mark.long
-def test_clients_of_long_ago_are_forgotten():
+def test_long_idle_clients_are_forgotten():
     clock = ManualClock()
     quotas = book(clock, producer_byte_rate=1000.0)
     for number in range(100_000):
@@ -67,7 +67,7 @@ def test_clients_of_long_ago_are_forgotten():
     assert len(quotas._paid_at_s) <= 1001
 
 
-def test_who_owes_more_than_an_hour_is_told_an_hour_and_owes_it_still():
+def test_the_throttle_time_is_capped_at_an_hour_but_the_debt_remains():
     clock = ManualClock()
     quotas = book(clock, producer_byte_rate=1.0)
     assert quotas.charge(PRODUCE, "u", "c", 10**9) == 3600
@@ -75,7 +75,7 @@ def test_who_owes_more_than_an_hour_is_told_an_hour_and_owes_it_still():
     assert quotas.charge(PRODUCE, "u", "c", 1) == 3600
 
 
-def test_an_answer_to_fetch_has_no_more_than_the_client_gets_in_a_window():
+def test_a_fetch_response_is_limited_to_one_window_of_quota():
     quotas = book(ManualClock(), (("client-id", "c"),), consumer_byte_rate=1000.0)
     assert quotas.answer_bytes_max("u", "c", 10**6) == 1000 * WINDOW_S
     assert quotas.answer_bytes_max("u", "c", 50) == 50
@@ -83,7 +83,7 @@ def test_an_answer_to_fetch_has_no_more_than_the_client_gets_in_a_window():
 
 
 @pytest.mark.long
-async def test_what_was_had_from_another_gateway_of_the_broker_counts(tmp_path):
+async def test_usage_at_another_gateway_of_the_same_broker_counts(tmp_path):
     clock = SystemClock()
     books = [book(clock, producer_byte_rate=1.0) for _ in range(3)]
     places = [(1, 0), (1, 1), (2, 0)]
@@ -114,7 +114,7 @@ async def set_quotas(world, entity=EACH, window=11, **quotas):
 
 
 @pytest.mark.parametrize("version", [3, 9, 13])
-async def test_who_produces_more_is_told_to_wait_and_not_read_meanwhile(world, version):
+async def test_a_producer_over_its_quota_is_throttled_and_its_connection_paused(world, version):
     leader = await world.leader(1, log(100))
     topic_id = await world.topic("t", [1])
     await set_quotas(world, (("client-id", "eager"),), producer_byte_rate=1.0)
@@ -130,7 +130,7 @@ async def test_who_produces_more_is_told_to_wait_and_not_read_meanwhile(world, v
     assert [head.client_id for head in leader.heads].count("eager") == 1
 
 
-async def test_a_client_goes_on_after_its_wait(world):
+async def test_a_client_resumes_after_its_throttle_time(world):
     await world.leader(1, log(100))
     await world.topic("t", [1])
     await set_quotas(world, window=1, producer_byte_rate=500.0)
@@ -142,7 +142,7 @@ async def test_a_client_goes_on_after_its_wait(world):
     assert any(answer.throttle_time > timedelta(0) for _, answer in answers)
 
 
-async def test_of_many_requests_at_once_only_those_within_the_quota_and_one_more_are_read(world):
+async def test_only_one_pipelined_request_beyond_the_quota_is_read(world):
     gate = asyncio.Event()
 
     async def script(head, request):
@@ -153,7 +153,7 @@ async def test_of_many_requests_at_once_only_those_within_the_quota_and_one_more
     await world.topic("t", [1])
     request = produce({("t", 0): BATCH})
     size_bytes = len(b"".join(encode_request(request, correlation_id=1, client_id="eager"))) - 4
-    # Four and a little are within it; what the fifth is beyond it takes two minutes to pay for.
+    # The quota covers just over four requests. The fifth exceeds it by two minutes of throttling.
     await set_quotas(world, (("client-id", "eager"),), window=4 * size_bytes + 5, producer_byte_rate=1.0)
     eager, other = await world.client(), await world.client()
     eager.client_id = "eager"
@@ -166,7 +166,7 @@ async def test_of_many_requests_at_once_only_those_within_the_quota_and_one_more
     assert [head.client_id for head in leader.heads].count("eager") == 5
 
 
-async def test_who_sends_without_asking_for_answers_is_not_read_either(world):
+async def test_a_producer_with_acks_0_is_paused_too(world):
     leader = await world.leader(1, lambda head, request: log(0)(head, request) if request.acks else None)
     await world.topic("t", [1])
     await set_quotas(world, (("client-id", "eager"),), producer_byte_rate=1.0)
@@ -183,7 +183,7 @@ async def test_who_sends_without_asking_for_answers_is_not_read_either(world):
     assert len(leader.requests) == 2
 
 
-async def test_who_fetches_more_is_told_to_wait(world):
+async def test_a_consumer_over_its_quota_is_throttled(world):
     script = Log()
     script.append(0, batch(0, size=2000))
     leader = await world.leader(1, script)

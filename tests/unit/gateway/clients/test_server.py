@@ -1,4 +1,4 @@
-"""How connections end that do nothing, take too long, or take no answers; and gateways that share a port."""
+"""Closing connections that are idle, send too slowly or read no responses; and gateways that share a port."""
 
 import asyncio
 import socket
@@ -98,7 +98,7 @@ def fetched(size_bytes):
     )
 
 
-async def test_who_takes_no_answers_is_closed_when_the_memory_for_them_is_used_up(make_world):
+async def test_a_client_that_does_not_read_is_disconnected_when_response_memory_runs_out(make_world):
     world = await make_world(fetch_total_bytes_max=1 << 20)
     server = world.gateway._server
     await world.leader(1, lambda head, request: fetched(min(20 << 20, request.max_bytes)))
@@ -118,7 +118,7 @@ async def test_who_takes_no_answers_is_closed_when_the_memory_for_them_is_used_u
 
 
 @pytest.mark.long
-async def test_who_takes_its_answers_goes_on_in_small_bites_while_others_use_the_memory_up(make_world):
+async def test_a_reading_client_gets_small_responses_while_others_exhaust_the_memory(make_world):
     world = await make_world(fetch_total_bytes_max=1 << 20, answer_bytes_max=100_000)
     leader = await world.leader(1, lambda head, request: fetched(min(20 << 20, request.max_bytes)))
     await world.topic("t", [1])
@@ -134,8 +134,8 @@ async def test_who_takes_its_answers_goes_on_in_small_bites_while_others_use_the
 
 
 @pytest.mark.long
-async def test_any_number_of_clients_that_ask_for_much_and_read_nothing_hold_a_bounded_memory(make_world):
-    """All ask before any answer is there, as consumers at a log's end do when a burst of records comes."""
+async def test_memory_is_bounded_when_many_clients_fetch_much_and_read_nothing(make_world):
+    """All clients fetch before any response is ready, as consumers at the end of a log do before a burst of records."""
     world = await make_world(fetch_total_bytes_max=8 << 20, answer_bytes_max=100_000)
     server = world.gateway._server
     burst = asyncio.Event()
@@ -167,7 +167,7 @@ async def test_any_number_of_clients_that_ask_for_much_and_read_nothing_hold_a_b
     assert server.services.fetches.response_budget.taken_bytes == 0
 
 
-async def test_a_refused_client_that_takes_nothing_is_dropped_in_the_end(world, server):
+async def test_a_rejected_client_that_does_not_read_is_eventually_disconnected(world, server):
     await world.leader(1, lambda head, request: fetched(20 << 20))
     await world.topic("t", [1])
     client = await world.client()
@@ -195,7 +195,7 @@ async def test_gateways_share_a_port(make_world):
         assert other.getsockname() == listener.getsockname()
 
 
-async def test_a_gateway_of_which_a_part_fails_says_so_and_can_be_closed(world):
+async def test_a_gateway_reports_a_failed_component_and_can_still_be_closed(world):
     async def broken(version):
         raise LookupError("a bug")
 
@@ -206,7 +206,7 @@ async def test_a_gateway_of_which_a_part_fails_says_so_and_can_be_closed(world):
     await world.gateway.close()
 
 
-async def test_a_gateway_waits_for_a_controller_that_is_away(make_world, tmp_path):
+async def test_a_gateway_waits_for_an_unavailable_controller(make_world, tmp_path):
     async with AsyncExitStack() as stack:
         started = asyncio.Event()
         world = type(await make_world())(tmp_path, stack, GatewayLimits())
@@ -224,8 +224,8 @@ async def test_a_gateway_waits_for_a_controller_that_is_away(make_world, tmp_pat
         assert await works(await world.client())
 
 
-async def test_a_gateway_that_clients_are_no_longer_sent_to_registers_again(world):
-    """Another cluster had the bucket for a moment."""
+async def test_a_gateway_that_is_missing_from_the_routes_registers_again(world):
+    """This happens when another cluster has briefly taken over the bucket."""
     client = await world.client()
     mine = world.controller.table.brokers
     world.controller.publish(brokers=())
@@ -252,7 +252,7 @@ class Remote(asyncio.Transport):
         pass
 
 
-async def test_little_is_kept_in_flight_to_a_client_on_this_machine_and_what_the_system_likes_to_another(world, server):
+async def test_the_send_buffer_is_small_for_local_clients_and_the_default_for_remote_ones(world, server):
     await works(await world.client())
     (connection,) = server._connections
     send_bytes = connection._transport.get_extra_info("socket").getsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF)
@@ -264,7 +264,7 @@ async def test_little_is_kept_in_flight_to_a_client_on_this_machine_and_what_the
 
 
 class Late(Remote):
-    """A connection that was accepted before the gateway ended, and is handed over after that."""
+    """A connection that was accepted before the gateway shut down, and is handed over afterwards."""
 
     is_aborted = False
 
@@ -273,7 +273,7 @@ class Late(Remote):
 
 
 @pytest.mark.parametrize("end", ["close", "abort"])
-async def test_a_client_that_comes_while_the_gateway_ends_is_not_kept(world, server, end):
+async def test_a_client_that_connects_during_shutdown_is_disconnected(world, server, end):
     late, connection = Late(), ClientConnection(server, server._shared, server.services.broker.listeners[0])
     await getattr(world.gateway, end)()
     connection.connection_made(late)

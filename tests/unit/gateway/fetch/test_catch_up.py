@@ -1,5 +1,4 @@
-"""Catch-up consumers at a gateway: what their reads cost the bucket and the leader, and that none of them harms
-another."""
+"""Catch-up consumers at a gateway: the load that they put on the bucket and the leader, and their isolation."""
 
 import asyncio
 from dataclasses import replace
@@ -39,7 +38,7 @@ async def test_a_leader_is_asked_once_for_each_fetch_and_gives_a_plan_instead_of
     assert log.given_bytes < len(found) / 1000
 
 
-async def test_a_consumer_that_reads_on_finds_its_next_blocks_read_ahead(old):
+async def test_a_sequential_consumer_finds_its_next_blocks_read_ahead(old):
     world, store, log = await old(20)
     client = await world.client()
     offset = 0
@@ -65,7 +64,7 @@ async def test_the_cache_never_holds_more_than_its_budget(old):
     assert 0 < store.held_blocks_max <= blocks
 
 
-async def test_a_consumer_that_goes_away_takes_nothing_from_those_that_wait_with_it(old):
+async def test_a_disconnecting_consumer_does_not_affect_others_that_wait_for_the_same_read(old):
     world, store, log = await old(6)
     gone, stays = await world.client(), await world.client()
     store.gate.clear()
@@ -82,14 +81,14 @@ async def test_a_consumer_that_goes_away_takes_nothing_from_those_that_wait_with
     assert world.gateway._server.services.fetches.response_budget.taken_bytes == 0
 
 
-async def test_a_get_that_fails_for_a_while_is_tried_again_and_nobody_notices(old):
+async def test_a_transient_get_failure_is_retried_transparently(old):
     world, store, log = await old(3, retried=True)
     store.failures = 3
     assert await read_all(await world.client(), log) == b"".join(log.contents[0])
     assert store.failures == 0
 
 
-async def test_a_get_that_keeps_failing_is_a_storage_error_for_now_and_is_not_kept(old):
+async def test_a_persistent_get_failure_is_a_storage_error_and_is_not_cached(old):
     world, store, log = await old(3)
     clients = [await world.client() for _ in range(2)]
     store.failures = 1
@@ -106,19 +105,19 @@ async def test_a_get_that_keeps_failing_is_a_storage_error_for_now_and_is_not_ke
 
 
 PER_FETCH = BLOCK // BATCH_VALUE_BYTES
-"""Batches."""
+"""The number of batches in one fetch."""
 
 
-async def test_a_plan_that_leads_further_serves_the_fetches_that_follow_it(old):
+async def test_a_long_plan_serves_the_following_fetches(old):
     world, _, log = await old(20)
     log.ahead_bytes = 30 * BATCH_VALUE_BYTES
     client = await world.client()
     assert await read_all(client, log) == b"".join(log.contents[0])
-    # Its last bytes are fewer than the client takes, but there are no more.
+    # The plan's remainder is smaller than the fetch size, but the log has no more records.
     assert log.asked == 1
 
 
-async def test_the_next_plan_is_asked_for_while_there_is_as_much_left_as_is_read_ahead(old):
+async def test_the_next_plan_is_requested_while_the_current_one_still_covers_the_read_ahead(old):
     world, _, log = await old(40, ahead_bytes=10 * BATCH_VALUE_BYTES)
     log.ahead_bytes = 20 * BATCH_VALUE_BYTES
     client = await world.client()
@@ -129,7 +128,7 @@ async def test_the_next_plan_is_asked_for_while_there_is_as_much_left_as_is_read
         assert records_of(answer)["t", 0] == b"".join(log.contents[0][offset : offset + PER_FETCH])
         asked_at += [offset] * (log.asked - asked)
         offset += PER_FETCH
-    # At 0 and at 12 it leads 24 batches on, of which 14 have to be there, and at 24 to the log's end.
+    # The plans from offsets 0 and 12 cover 24 batches, of which 14 must remain. The plan from 24 reaches the log end.
     assert asked_at == [0, 12, 24]
 
 
@@ -142,7 +141,7 @@ async def test_each_consumer_follows_a_plan_of_its_own(old):
     assert log.asked == 3
 
 
-async def test_a_consumer_that_reads_transactions_follows_a_plan_of_its_own_kind(old):
+async def test_each_isolation_level_has_its_own_plan(old):
     world, _, log = await old(20)
     log.ahead_bytes = 30 * BATCH_VALUE_BYTES
     client = await world.client()
@@ -151,7 +150,7 @@ async def test_a_consumer_that_reads_transactions_follows_a_plan_of_its_own_kind
     assert log.asked == 2
 
 
-async def test_aborted_transactions_are_asked_for_with_each_fetch(old):
+async def test_aborted_transactions_are_requested_with_each_fetch(old):
     world, _, log = await old(20)
     log.ahead_bytes = 30 * BATCH_VALUE_BYTES
     log.aborted = (make(response_types(1, 12).AbortedTransaction, {"producer_id": 1, "first_offset": 0}),)
@@ -159,8 +158,8 @@ async def test_aborted_transactions_are_asked_for_with_each_fetch(old):
     assert log.asked == -(-20 // PER_FETCH)
 
 
-async def test_a_plan_is_not_followed_from_before_the_offset_that_it_was_asked_for(old):
-    """The answer to that says nothing of transactions that were aborted before, though the same object has them."""
+async def test_a_plan_is_not_used_below_the_offset_that_it_was_requested_for(old):
+    """The plan's response omits transactions that were aborted earlier, although they are in the same object."""
     world, _, log = await old(4)
     first, *_, last = log.ranges[0]
     log.ranges[0] = [first._replace(size_bytes=sum(map(len, log.contents[0])), last_offset=last.last_offset)]
@@ -170,14 +169,14 @@ async def test_a_plan_is_not_followed_from_before_the_offset_that_it_was_asked_f
         assert log.asked == asked
 
 
-async def test_a_plan_that_is_old_is_not_followed(old):
+async def test_an_expired_plan_is_not_used(old):
     world, _, log = await old(20, plan_s_max=0.0)
     log.ahead_bytes = 30 * BATCH_VALUE_BYTES
     assert await read_all(await world.client(), log) == b"".join(log.contents[0])
     assert log.asked == -(-20 // PER_FETCH)
 
 
-async def test_a_consumer_that_goes_back_or_on_by_itself_or_knows_another_epoch_has_the_leader_asked(old):
+async def test_a_seek_or_a_different_epoch_causes_a_request_to_the_leader(old):
     world, _, log = await old(20)
     log.ahead_bytes = 30 * BATCH_VALUE_BYTES
     client = await world.client()
@@ -202,7 +201,7 @@ async def test_a_consumer_that_goes_back_or_on_by_itself_or_knows_another_epoch_
     assert await asks(9, epoch=8)
 
 
-async def test_only_what_has_no_plan_is_asked_for_and_nobody_waits_for_it(old):
+async def test_only_partitions_without_a_plan_are_requested_and_without_waiting(old):
     world, _, log = await old(20, 20, 0)
     log.ahead_bytes = 30 * BATCH_VALUE_BYTES
     client = await world.client()
@@ -210,7 +209,7 @@ async def test_only_what_has_no_plan_is_asked_for_and_nobody_waits_for_it(old):
     leader = world.leaders[1]
 
     async def ask(*, at_once=True, **offsets):
-        """What of each partition is given, and which partitions the leader is asked for."""
+        """Fetch, check each partition's records, and return the partitions that were requested from the leader."""
         seen = len(leader.requests)
         wanted = {("t", int(name[1:])): at for name, at in offsets.items()}
         answer = await client.ask(fetch(wanted, part_bytes=BLOCK, max_bytes=10 * BLOCK))
@@ -231,7 +230,7 @@ async def test_only_what_has_no_plan_is_asked_for_and_nobody_waits_for_it(old):
 @pytest.mark.long
 @pytest.mark.parametrize("isolation", [0, 1])
 @pytest.mark.parametrize("has_files", [False, True])
-async def test_what_is_at_its_end_is_not_asked_for_at_once_again_while_others_have_records(
+async def test_a_partition_at_its_end_is_not_polled_again_immediately_while_others_have_records(
     old, tmp_path, monkeypatch, has_files, isolation
 ):
     monkeypatch.setattr(plan_cache, "_END_S", 10.0)
@@ -241,7 +240,7 @@ async def test_what_is_at_its_end_is_not_asked_for_at_once_again_while_others_ha
     client = await world.client()
 
     async def asks(first, second, **options):
-        """Whether the leader is asked; both partitions' records are looked at."""
+        """Fetch, check both partitions' records, and return whether the leader received a request."""
         asked = log.asked
         wanted = {("t", 0): first, ("t", 1): second}
         answer = await client.ask(fetch(wanted, part_bytes=BLOCK, max_bytes=10 * BLOCK, isolation=isolation, **options))
@@ -280,7 +279,7 @@ async def test_a_plan_whose_object_is_gone_is_replaced_for_all_fetches_that_foll
 async def test_blocks_of_other_objects_are_read_ahead_along_a_plan(old):
     world, store, log = await old(3, 3, 3, 3)
     log.ahead_bytes = 30 * BATCH_VALUE_BYTES
-    for partition in (1, 2, 3):  # one partition, in an object for each three batches
+    for partition in (1, 2, 3):  # one partition, with one object for every three batches
         log.ranges[0] += [
             at._replace(first_offset=at.first_offset + 3 * partition, last_offset=at.last_offset + 3 * partition)
             for at in log.ranges[partition]
@@ -294,7 +293,7 @@ async def test_blocks_of_other_objects_are_read_ahead_along_a_plan(old):
     assert log.asked == 1
 
 
-async def test_an_answer_that_is_half_full_of_what_is_in_files_waits_for_no_more(old, tmp_path):
+async def test_a_response_that_is_half_full_from_files_does_not_wait_for_other_reads(old, tmp_path):
     store = await LocalStore.open(tmp_path / "bucket")
     world, _, log = await old(20, 20, 20, store=store)
     log.ahead_bytes = 30 * BATCH_VALUE_BYTES
@@ -318,7 +317,7 @@ async def test_an_answer_that_is_half_full_of_what_is_in_files_waits_for_no_more
     await store.close()
 
 
-async def test_what_is_in_files_goes_from_there_to_the_client(old, tmp_path):
+async def test_records_in_files_are_sent_directly_to_the_client(old, tmp_path):
     store = await LocalStore.open(tmp_path / "bucket")
     world, _, log = await old(20, store=store)
     log.ahead_bytes = 30 * BATCH_VALUE_BYTES
@@ -331,7 +330,7 @@ async def test_what_is_in_files_goes_from_there_to_the_client(old, tmp_path):
     await store.close()
 
 
-async def test_a_part_of_a_range_goes_from_its_file_as_well(old, tmp_path):
+async def test_part_of_a_range_is_also_sent_directly_from_its_file(old, tmp_path):
     store = await LocalStore.open(tmp_path / "bucket")
     world, _, log = await old(9, 9, store=store)
     size = log.ranges[0][0].size_bytes

@@ -27,7 +27,7 @@ def fetch(
     epoch=-1,
     isolation=0,
 ):
-    """A request of {(topic, partition): offset}; the topic is an id from version 13 on."""
+    """Build a request from {(topic, partition): offset}. From version 13 on, the topic is an id."""
     types = request_types(1, version)
     topics = {}
     for (topic, partition), offset in offsets.items():
@@ -61,7 +61,8 @@ def batch(offset, count=1, size=10):
 
 
 class Log:
-    """A script of a leader with batches per partition number, waits and the wait-only convention (max_bytes 0)."""
+    """A leader script that holds batches by partition number, and supports waits and wait-only fetches (max_bytes
+    0)."""
 
     def __init__(self):
         self.batches = {}
@@ -172,7 +173,7 @@ def errors_of(answer):
 
 
 @pytest.mark.parametrize("version", range(4, 19))
-async def test_every_version_goes_through_to_the_one_leader(world, version):
+async def test_every_version_is_forwarded_to_a_single_leader(world, version):
     log = Log()
     log.append(0, batch(0), batch(1))
     log.append(1, batch(0))
@@ -183,7 +184,7 @@ async def test_every_version_goes_through_to_the_one_leader(world, version):
     assert records_of(answer) == {(name, 0): batch(1), (name, 1): batch(0)}
 
 
-async def test_answers_of_several_leaders_come_as_one_in_the_order_asked(world):
+async def test_responses_of_several_leaders_are_merged_in_request_order(world):
     first, second = Log(), Log()
     first.append(0, batch(0))
     second.append(1, batch(0, size=20))
@@ -218,7 +219,7 @@ async def test_a_fetch_over_several_leaders_wakes_when_any_of_them_has_records(w
     await world.until(lambda: first.waits == second.waits == 1)
     second.append(1, batch(0))
     assert records_of((await client.receive())[1]) == {("t", 0): b"", ("t", 1): batch(0)}
-    assert (first.requests, second.requests) == (2, 3)  # the first leader had nothing new to say
+    assert (first.requests, second.requests) == (2, 3)  # the first leader had no new records
 
 
 @pytest.fixture
@@ -284,7 +285,7 @@ async def test_a_fetch_over_several_leaders_waits_for_no_more_bytes_than_it_may_
     assert first.waits == second.waits == 0
 
 
-async def test_a_partition_that_has_more_than_fits_counts_with_its_limit(world):
+async def test_a_partition_with_more_data_than_fits_counts_its_limit_towards_min_bytes(world):
     first, second = Log(), Log()
     batches = [batch(offset, size=300) for offset in range(4)]
     first.append(0, *batches)
@@ -298,7 +299,7 @@ async def test_a_partition_that_has_more_than_fits_counts_with_its_limit(world):
     assert first.waits == second.waits == 0
 
 
-async def test_a_fetch_over_several_leaders_answers_what_there_is_when_its_time_is_over(world):
+async def test_a_fetch_over_several_leaders_returns_the_available_records_on_timeout(world):
     first, second = Log(), Log()
     first.append(0, batch(0))
     await world.leader(1, first)
@@ -308,7 +309,7 @@ async def test_a_fetch_over_several_leaders_answers_what_there_is_when_its_time_
     assert records_of(answer) == {("t", 0): batch(0), ("t", 1): b""}
 
 
-async def test_partitions_without_a_leader_are_answered_at_once_beside_the_others(world):
+async def test_leaderless_partitions_are_reported_immediately_along_with_the_others(world):
     log = Log()
     await world.leader(1, log)
     await world.topic("t", [1, 9])
@@ -323,7 +324,7 @@ async def test_partitions_without_a_leader_are_answered_at_once_beside_the_other
     }
 
 
-async def test_ids_that_no_topic_has_are_answered_with_as_much(world):
+async def test_unknown_topic_ids_get_unknown_topic_id_errors(world):
     topic_id = await world.topic("t", [1])
     log = Log()
     log.append(0, batch(0))
@@ -336,7 +337,7 @@ async def test_ids_that_no_topic_has_are_answered_with_as_much(world):
     assert records_of(answer)[topic_id, 0] == batch(0)
 
 
-async def test_a_leader_that_goes_away_fails_its_partitions_only(world):
+async def test_a_lost_leader_fails_only_its_own_partitions(world):
     log = Log()
     log.append(1, batch(0))
     gone = await world.leader(1, lambda head, request: None)
@@ -353,7 +354,7 @@ async def test_a_leader_that_goes_away_fails_its_partitions_only(world):
     assert errors_of((await client.receive())[1]) == {("t", 0): ErrorCode.not_leader_or_follower}
 
 
-async def test_sessions_are_never_made_and_never_found(world):
+async def test_fetch_sessions_are_never_created_or_found(world):
     log = Log()
     log.append(0, batch(0))
     await world.leader(1, log)
@@ -395,7 +396,7 @@ async def test_read_plans_are_read_from_the_bucket(world, version):
     assert part.high_watermark == 1000
 
 
-async def test_planned_reads_keep_the_limits_of_partition_and_request(world):
+async def test_planned_reads_respect_the_partition_and_request_limits(world):
     log = Log()
     batches = [batch(offset) for offset in range(10)]
     size = len(batches[0])
@@ -406,13 +407,13 @@ async def test_planned_reads_keep_the_limits_of_partition_and_request(world):
     await planned(world, log, 1, batches, key="o/2", per_range=3)
     client = await world.client()
     two = await client.ask(fetch({("t", 0): 0, ("t", 1): 0}, part_bytes=3 * size + 1, max_bytes=5 * size + 1))
-    # Of a range that does not fit behind another, nothing; of the first one, what fits.
+    # The first range is cut to fit. A later range that does not fit is omitted entirely.
     assert records_of(two) == {("t", 0): b"".join(batches[:2]), ("t", 1): b"".join(batches[:2])}
     small = await client.ask(fetch({("t", 0): 7, ("t", 1): 3}, part_bytes=1, max_bytes=1))
     assert records_of(small) == {("t", 0): batches[7], ("t", 1): b""}
 
 
-async def test_planned_reads_end_at_what_the_isolation_level_shows(world):
+async def test_planned_reads_stop_at_the_limit_of_the_isolation_level(world):
     batches = [batch(offset) for offset in range(10)]
 
     class Bounded(Log):
@@ -440,7 +441,7 @@ async def test_planned_reads_end_at_what_the_isolation_level_shows(world):
     assert records_of(committed) == {("t", 0): b"".join(batches[1:3])}
 
 
-async def test_an_object_that_is_gone_makes_the_gateway_ask_once_more(world):
+async def test_a_missing_object_makes_the_gateway_ask_the_leader_once_more(world):
     log = Log()
     leader = await world.leader(1, log)
     leader.plan_bit = PLAN_BIT

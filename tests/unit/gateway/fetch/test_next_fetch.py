@@ -1,5 +1,4 @@
-"""What is made ready for a connection's next fetch: used where that is what it asks for, and never given for anything
-else."""
+"""Data prepared for a connection's next fetch is used if that fetch matches, and never for any other request."""
 
 from collections import Counter
 from itertools import accumulate
@@ -26,7 +25,7 @@ async def store(tmp_path):
 
 @pytest.fixture
 def looked_up(monkeypatch):
-    """How often each part of an object was looked for in the system's memory."""
+    """Count how often each part of an object is looked up in the page cache."""
     counts = Counter()
     look = LocalStore.file_range
 
@@ -40,8 +39,8 @@ def looked_up(monkeypatch):
 
 @pytest.fixture
 async def reading(old, store, looked_up):
-    """A world with two old partitions, its log, and a client who has read the first batches of each; what follows is
-    ready."""
+    """Provide a world with two old partitions, its log, and a client that has read the first batches of each. The next
+    fetch is already prepared."""
     world, _, log = await old(20, 20, store=store, plan_s_max=100.0)
     log.ahead_bytes = 30 * BATCH_VALUE_BYTES
     client = await world.client()
@@ -51,7 +50,7 @@ async def reading(old, store, looked_up):
 
 
 async def read(client, log, *offsets, **options):
-    """Fetch a batch or more of each partition; how many there were, all of them right."""
+    """Fetch at least one batch of each partition, verify the batches, and return their counts."""
     wanted = {("t", partition): offset for partition, offset in enumerate(offsets)}
     found = records_of(await client.ask(fetch(wanted, **{"part_bytes": BLOCK, "max_bytes": 4 * BLOCK, **options})))
     counts = []
@@ -62,14 +61,14 @@ async def read(client, log, *offsets, **options):
 
 
 def batches_of(records, batches):
-    """The leading ones that the records are made of."""
+    """Return the leading batches that make up the records."""
     ends = accumulate(map(len, batches))
     given = [batch for batch, end in zip(batches, ends, strict=True) if end <= len(records)]
     assert records == b"".join(given)
     return given
 
 
-async def test_what_a_consumer_goes_on_to_is_looked_up_once_and_before_it_asks(reading, looked_up):
+async def test_a_consumers_next_range_is_looked_up_once_and_in_advance(reading, looked_up):
     world, log, client = reading
     for fetched in range(1, 6):
         before = looked_up.total()
@@ -105,13 +104,13 @@ async def test_a_partition_at_its_end_does_not_keep_the_others_from_being_ready(
         ({"part_bytes": BATCH_VALUE_BYTES // 2}, 1),
     ],
 )
-async def test_what_had_no_room_in_an_answer_stays_ready_for_the_next(old, store, looked_up, sizes, each):
+async def test_data_that_did_not_fit_in_a_response_stays_prepared_for_the_next(old, store, looked_up, sizes, each):
     world, _, log = await old(24, 24, 24, store=store, plan_s_max=100.0)
     log.ahead_bytes = 30 * BATCH_VALUE_BYTES
     client = await world.client()
     offsets = {0: 0, 1: 0, 2: 0}
     for turn in range(15):
-        order = [(turn + step) % 3 for step in range(3)]  # as clients do that treat partitions alike
+        order = [(turn + step) % 3 for step in range(3)]  # rotate, as clients do to treat partitions fairly
         looked_up.clear()
         wanted = {("t", partition): offsets[partition] for partition in order}
         found = records_of(await client.ask(fetch(wanted, **{"part_bytes": BLOCK, "max_bytes": 4 * BLOCK, **sizes})))
@@ -145,7 +144,7 @@ async def test_what_had_no_room_in_an_answer_stays_ready_for_the_next(old, store
         ((PER_FETCH, PER_FETCH), {"version": 11}, [PER_FETCH, PER_FETCH], 1),
     ],
 )
-async def test_a_fetch_that_is_not_the_expected_one_gets_what_it_asks_for(reading, offsets, options, expected, asked):
+async def test_an_unexpected_fetch_gets_the_records_that_it_requests(reading, offsets, options, expected, asked):
     _, log, client = reading
     assert await read(client, log, *offsets, **options) == expected
     assert log.asked == asked
@@ -153,7 +152,7 @@ async def test_a_fetch_that_is_not_the_expected_one_gets_what_it_asks_for(readin
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(4))
-async def test_whatever_a_consumer_asks_next_it_gets_that(old, store, looked_up, seed):
+async def test_any_sequence_of_fetches_gets_the_requested_records(old, store, looked_up, seed):
     world, _, log = await old(30, 20, 10, store=store)
     log.ahead_bytes = 5 * BATCH_VALUE_BYTES
     client = await world.client()
@@ -191,11 +190,11 @@ async def test_whatever_a_consumer_asks_next_it_gets_that(old, store, looked_up,
 
 
 def is_reading(world):
-    """Whether something is still to be made ready."""
+    """Return whether a fetch is still being prepared."""
     return any(connection.next_fetch._expected for connection in world.gateway._server._connections)
 
 
-async def test_what_is_ready_counts_no_more_once_routes_have_changed(reading):
+async def test_prepared_data_is_discarded_when_the_routes_change(reading):
     world, log, client = reading
     other = OldLog()
     other.ranges, other.contents = log.ranges, log.contents
@@ -206,7 +205,7 @@ async def test_what_is_ready_counts_no_more_once_routes_have_changed(reading):
     assert (log.asked, other.asked) == (1, 1)
 
 
-async def test_what_is_ready_is_no_older_than_its_plan(reading):
+async def test_prepared_data_expires_with_its_plan(reading):
     world, log, client = reading
     world.clock.added_s += 101
     assert await read(client, log, PER_FETCH, PER_FETCH) == [PER_FETCH, PER_FETCH]
@@ -214,7 +213,7 @@ async def test_what_is_ready_is_no_older_than_its_plan(reading):
 
 
 @pytest.mark.parametrize("is_gone", [False, True])
-async def test_files_are_not_kept_open_for_who_asks_no_more_or_is_gone(old, store, looked_up, monkeypatch, is_gone):
+async def test_files_are_not_kept_open_for_idle_or_disconnected_clients(old, store, looked_up, monkeypatch, is_gone):
     monkeypatch.setattr(local_store, "_UNUSED_S", 0.01)
     monkeypatch.setattr(next_fetch, "_UNUSED_S", 100.0 if is_gone else 0.01)
     world, _, log = await old(20, store=store)

@@ -1,4 +1,4 @@
-"""A consumer's next fetch goes the way of its last one, and gets what it would get in any case."""
+"""A repeated fetch reuses the route of the consumer's previous fetch, and returns the same result as without reuse."""
 
 from itertools import permutations
 from uuid import UUID
@@ -45,7 +45,7 @@ def is_like(last, following, *, client_ids=("c", "c"), routes=ROUTES):
 
 @pytest.mark.long
 @pytest.mark.parametrize("version", range(4, 19))
-async def test_fetches_by_topic_id_are_recognised_and_others_answered_as_well(world, recognised, version):
+async def test_fetches_by_topic_id_are_recognised_and_others_are_still_served(world, recognised, version):
     log = Log()
     leader = await world.leader(1, log)
     topic_id = await world.topic("t", [1, 1, 1])
@@ -63,7 +63,7 @@ async def test_fetches_by_topic_id_are_recognised_and_others_answered_as_well(wo
     assert [found is not None for found in recognised] == [False, *[version >= 13] * 5]
 
 
-async def test_what_has_left_the_leaders_memory_is_read_from_the_bucket(world, recognised):
+async def test_records_evicted_from_the_leaders_memory_are_read_from_the_bucket(world, recognised):
     log = Log()
     log.append(0, batch(0))
     leader = await world.leader(1, log)
@@ -79,7 +79,7 @@ async def test_what_has_left_the_leaders_memory_is_read_from_the_bucket(world, r
     assert [found is not None for found in recognised] == [False, True, False]
 
 
-async def test_a_leader_that_goes_away_is_told_of(world, recognised):
+async def test_a_lost_leader_is_reported_to_the_client(world, recognised):
     log = Log()
     log.append(0, batch(0))
     leader = await world.leader(1, log)
@@ -93,7 +93,7 @@ async def test_a_leader_that_goes_away_is_told_of(world, recognised):
     assert recognised[1] is not None
 
 
-async def test_a_partition_that_has_moved_is_asked_for_where_it_is(world, recognised):
+async def test_a_moved_partition_is_fetched_from_its_new_leader(world, recognised):
     first, second = Log(), Log()
     first.append(0, batch(0))
     second.append(0, batch(0), batch(1))
@@ -108,7 +108,7 @@ async def test_a_partition_that_has_moved_is_asked_for_where_it_is(world, recogn
     assert [found is not None for found in recognised] == [False, True, False]
 
 
-async def test_one_fetch_runs_at_a_time_also_behind_a_recognised_one(world):
+async def test_one_fetch_runs_at_a_time_even_after_a_recognised_one(world):
     log = Log()
     log.append(0, batch(0))
     leader = await world.leader(1, log)
@@ -125,7 +125,7 @@ async def test_one_fetch_runs_at_a_time_also_behind_a_recognised_one(world):
         assert records_of((await client.receive())[1]) == {(topic_id, 0): batch(1)}
 
 
-async def test_a_client_that_may_not_read_any_more_gets_nothing(world, recognised):
+async def test_a_client_that_loses_read_permission_gets_no_records(world, recognised):
     log = Log()
     log.append(0, batch(0))
     leader = await world.leader(1, log)
@@ -144,8 +144,8 @@ async def test_a_client_that_may_not_read_any_more_gets_nothing(world, recognise
     assert len(leader.requests) == 2
 
 
-async def test_many_clients_that_do_not_read_get_little_at_once(make_world, recognised):
-    """The answers that clients leave unread have used the memory up while a recognised fetch waited."""
+async def test_a_recognised_fetch_gets_a_small_response_when_response_memory_runs_out(make_world, recognised):
+    """Other clients' unread responses exhaust the memory while the recognised fetch waits."""
     world = await make_world(answer_bytes_max=10_000)
     log = Log()
     log.append(0, batch(0))
@@ -166,9 +166,9 @@ async def test_many_clients_that_do_not_read_get_little_at_once(make_world, reco
 
 
 @pytest.mark.parametrize("partitions", [b"\x01", b"\x05", b"\xff\xff\xff\xff\x0f"])
-async def test_bytes_that_only_begin_like_the_last_fetch_close_the_connection_at_once(world, recognised, partitions):
-    """They say that there are four billion topics, and behind the first two there are only zeros. Whoever took a list
-    without a length for one of -1 partitions would come back from there to a list of four, again and again."""
+async def test_a_malformed_frame_that_starts_like_the_last_fetch_closes_the_connection(world, recognised, partitions):
+    """The frame claims four billion topics, but has only zeros after the first two. A parser that read a null list as
+    -1 partitions would jump back to a list of four, and repeat this again and again."""
     log = Log()
     log.append(0, batch(0))
     await world.leader(1, log)

@@ -1,5 +1,5 @@
-"""Handlers asked directly: a routing table, a controller that keeps topics in memory, and answers that went over the
-wire."""
+"""Fixtures that call handlers directly: a routing table, an in-memory controller, and responses that are encoded and
+decoded as on the wire."""
 
 import asyncio
 import inspect
@@ -83,7 +83,7 @@ def broker_settings(
     cluster: dict[str, str] | None = None,
     own: dict[tuple[BrokerId, str], str] | None = None,
 ) -> dict[str, Any]:
-    """The fields of a routing table that has these."""
+    """Return the fields of a routing table with these settings."""
     return {
         "static_broker_configs": file or {},
         "cluster_broker_configs": cluster or {},
@@ -107,7 +107,7 @@ def route(name: str, partitions: int = 1, *, adopted: bool = True, **configs: st
 
 @dataclass
 class Controller:
-    """Keeps topics and settings, and publishes each change to the gateway at once, or when told to."""
+    """A fake controller that holds topics and settings, and publishes each change immediately or on demand."""
 
     routes: RouteFollower = field(init=False)
     is_away: bool = False
@@ -302,12 +302,12 @@ class Controller:
 
 
 async def _taken(endpoint: Any, protocol: Any) -> None:
-    """Every leader takes a connection; none answers."""
+    """Simulate leaders that accept every connection but never respond."""
     protocol("")
 
 
 class Desk:
-    """Where requests are handed in: ``await desk.ask(3, 12, topics=None)`` gives the decoded answer."""
+    """The entry point for requests: ``await desk.ask(3, 12, topics=None)`` returns the decoded response."""
 
     def __init__(self, *topics: TopicRoute) -> None:
         self.client_id = "tester"
@@ -378,7 +378,7 @@ class Desk:
         return RequestContext(self.services, self.client, head, frame)  # type: ignore[arg-type]
 
     async def ask(self, api_key: int, version: int, **values: Any) -> Any:
-        """The answer to a request with these fields, encoded and decoded as a client would see it."""
+        """Return the response to a request with these fields, encoded and decoded as a client would see it."""
         if "timeout" in values:
             values["timeout"] = ms(values["timeout"])
         request = make(request_schema(api_key, version), values)

@@ -1,4 +1,4 @@
-"""The cluster, its topics page by page, coordinators and producer ids."""
+"""Describing the cluster, paginating topics, finding coordinators and allocating producer ids."""
 
 import asyncio
 from dataclasses import replace
@@ -17,7 +17,7 @@ CLUSTER, PARTITIONS, COORDINATOR, PRODUCER_ID, QUORUM, LOG_DIRS = 60, 75, 10, 22
 
 
 @pytest.mark.parametrize("version", range(3))
-async def test_the_cluster(desk, version: int) -> None:
+async def test_the_cluster_is_described(desk, version: int) -> None:
     answer = await desk.ask(
         CLUSTER, version, include_cluster_authorized_operations=True, endpoint_type=1, include_fenced_brokers=True
     )
@@ -60,7 +60,7 @@ def told(answer):
     ]
 
 
-async def test_topics_in_the_order_of_their_names(desk) -> None:
+async def test_topics_are_sorted_by_name(desk) -> None:
     answer = await page(desk, "beta", "nobody", "alpha", "a b")
     assert told(answer) == [
         ("a b", "invalid_topic_exception", []),
@@ -76,7 +76,7 @@ async def test_topics_in_the_order_of_their_names(desk) -> None:
 
 
 @pytest.mark.parametrize("limit", [1, 2, 3, 4, 0, -5])
-async def test_pages_together_are_the_whole(desk, limit: int) -> None:
+async def test_the_pages_add_up_to_the_full_listing(desk, limit: int) -> None:
     seen: list[tuple[str, int]] = []
     cursor = None
     for _ in range(6):
@@ -90,7 +90,7 @@ async def test_pages_together_are_the_whole(desk, limit: int) -> None:
     assert seen == [("alpha", 0), ("alpha", 1), ("alpha", 2), ("beta", 0)]
 
 
-async def test_a_cursor_at_a_topic_that_has_gone_meanwhile(desk) -> None:
+async def test_a_cursor_at_a_deleted_topic(desk) -> None:
     assert told(await page(desk, cursor=("alpha2", 5))) == [("beta", "none", [0])]
 
 
@@ -129,14 +129,14 @@ async def test_a_groups_coordinator_is_the_broker_that_is_asked(grouped, version
 
 
 @pytest.mark.parametrize("version", [0, 2, 6])
-async def test_while_its_leader_is_away_a_group_has_no_coordinator(grouped, version: int) -> None:
+async def test_a_group_has_no_coordinator_while_its_leader_is_unavailable(grouped, version: int) -> None:
     grouped.controller.change(leaders={LeaderId(2): grouped.routes.table.leaders[LeaderId(2)]})
     (found,) = await coordinators(grouped, version, "g1")
     assert (found.error_code, found.node_id, found.port) == (ErrorCode.coordinator_not_available, -1, -1)
 
 
 @pytest.mark.parametrize("version", [1, 6])
-async def test_other_coordinators_are_refused_at_once(grouped, version: int) -> None:
+async def test_other_coordinator_types_are_rejected_immediately(grouped, version: int) -> None:
     (share,) = await coordinators(grouped, version, "x", key_type=2)
     assert share.error_code is ErrorCode.invalid_request
 
@@ -158,13 +158,13 @@ async def test_a_producer_id_at_epoch_0(desk, version: int) -> None:
     assert (answer.error_code, answer.producer_id, answer.producer_epoch) == (ErrorCode.none, 0, 0)
 
 
-async def test_producers_that_come_at_once_get_ids_of_their_own_from_few_blocks(desk) -> None:
+async def test_concurrent_producers_get_distinct_ids_from_few_blocks(desk) -> None:
     answers = await asyncio.gather(*[producer(desk) for _ in range(10)])
     assert sorted(answer.producer_id for answer in answers) == list(range(10))
     assert len(desk.controller.calls) == 4
 
 
-async def test_while_the_controller_is_away_a_block_lasts(desk) -> None:
+async def test_the_current_id_block_is_used_up_while_the_controller_is_unavailable(desk) -> None:
     await producer(desk)
     desk.controller.is_away = True
     assert [(await producer(desk)).producer_id for _ in range(2)] == [1, 2]

@@ -52,13 +52,13 @@ async def test_all_settings_of_a_topic(desk, version: int) -> None:
 
 
 @pytest.mark.parametrize("version", range(1, 5))
-async def test_no_keys_are_all_keys(desk, version: int) -> None:
+async def test_a_request_without_keys_returns_all_settings(desk, version: int) -> None:
     for resource, known in (((TOPIC, "alpha"), TOPIC_CONFIGS), ((BROKER, "1"), BROKER_CONFIGS)):
         (result,) = (await describe(desk, version, (*resource, ()))).results
         assert {config.name for config in result.configs} == set(known)
 
 
-async def test_only_what_is_asked_for(desk) -> None:
+async def test_only_the_requested_settings_are_returned(desk) -> None:
     (result,) = (await describe(desk, 4, (TOPIC, "alpha", ("retention.ms", "no.such.setting")))).results
     (config,) = result.configs
     assert (config.name, config.synonyms, config.documentation) == ("retention.ms", (), None)
@@ -97,8 +97,8 @@ async def test_a_broker_has_the_same_settings_under_each_of_its_ids(desk) -> Non
         assert result.error_code is ErrorCode.invalid_request
 
 
-async def test_what_counts_for_all_is_shown_by_all(desk) -> None:
-    """Set for one broker: partitions are the cluster's, threads are that broker's."""
+async def test_a_cluster_wide_setting_is_shown_by_every_broker(desk) -> None:
+    """Both are set on one broker, but num.partitions applies to the cluster and num.io.threads only to that broker."""
     own = {(BrokerId(2), "num.io.threads"): "4", (BrokerId(2), "num.partitions"): "7"}
     desk.controller.change(**broker_settings(cluster={"num.partitions": "6"}, own=own))
     (other,) = (await describe(desk, 4, (BROKER, "1", ("num.partitions", "num.io.threads")))).results
@@ -120,7 +120,7 @@ async def test_settings_of_the_configuration_file_are_static(desk) -> None:
     assert [(config.name, config.value) for config in default.configs] == [("num.partitions", "7")]
 
 
-async def test_a_setting_taken_back_is_shown_by_the_configuration_files_value(desk) -> None:
+async def test_a_deleted_setting_reverts_to_the_configuration_files_value(desk) -> None:
     file = {"num.partitions": "6"}
     desk.controller.change(**broker_settings(file, {"num.partitions": "7"}))
     done = [((BROKER, ""), (ConfigChange(key="num.partitions", op=1, value=None),))]
@@ -202,7 +202,7 @@ async def test_the_settings_of_share_groups_are_checked(desk) -> None:
     assert "must begin with dlq." in await refusal("errors.deadletterqueue.topic.name", "orders")
 
 
-async def test_a_subscription_to_clients_metrics_has_settings_and_is_listed(desk) -> None:
+async def test_a_client_metrics_subscription_has_settings_and_is_listed(desk) -> None:
     assert (await desk.ask(LIST, 0)).config_resources == ()
     answer = await increment(desk, 1, (CLIENT_METRICS, "slow", [("interval.ms", SET, "5000"), ("metrics", SET, "*")]))
     assert answer.responses[0].error_code is ErrorCode.none
@@ -251,7 +251,7 @@ async def test_incremental_changes(desk, version: int) -> None:
     assert table.own_broker_configs == {(1, "num.io.threads"): "5"}
 
 
-async def test_deleting_what_is_not_there_is_no_fault(desk) -> None:
+async def test_deleting_an_absent_setting_is_not_an_error(desk) -> None:
     """kafka-reassign-partitions and MirrorMaker 2 do so, with names that this version may not know."""
     gone = [(name, 1, None) for name in ("leader.replication.throttled.rate", "message.format.version")]
     answer = await increment(desk, 1, (TOPIC, "alpha", gone), (BROKER, "1", gone), (BROKER, "", gone))
@@ -259,7 +259,7 @@ async def test_deleting_what_is_not_there_is_no_fault(desk) -> None:
 
 
 @pytest.mark.parametrize("changes", [[("flush.ms", 0, None)], [("flush.ms", 0, "9"), ("flush.ms", 1, None)]])
-async def test_changes_that_say_nothing_clear_are_the_requests_fault(desk, changes) -> None:
+async def test_ambiguous_changes_are_an_invalid_request(desk, changes) -> None:
     answer = await increment(desk, 1, (TOPIC, "alpha", changes))
     assert [r.error_code for r in answer.responses] == [ErrorCode.invalid_request]
     assert desk.controller.calls == []
@@ -279,7 +279,7 @@ async def test_a_resource_named_twice_is_refused(desk) -> None:
     assert desk.controller.calls == []
 
 
-async def test_the_answer_waits_until_this_gateway_shows_the_change(desk) -> None:
+async def test_the_response_waits_until_this_gateway_shows_the_change(desk) -> None:
     desk.controller.publishes = False
     answer = asyncio.ensure_future(increment(desk, 1, (TOPIC, "alpha", [("flush.ms", 0, "9")])))
     await desk.controller.has_changed.wait()
@@ -307,7 +307,7 @@ async def test_the_older_api_replaces_all_settings(desk, version: int) -> None:
     assert desk.routes.table.topics["alpha"].configs == {"flush.ms": "9"}
 
 
-async def test_a_controller_that_stays_away_is_a_time_out(desk) -> None:
+async def test_a_controller_that_stays_unavailable_causes_a_timeout(desk) -> None:
     desk.controller.is_away = True
     answer = await increment(desk, 1, (TOPIC, "alpha", [("flush.ms", 0, "9")]))
     assert [r.error_code for r in answer.responses] == [ErrorCode.request_timed_out]

@@ -1,5 +1,4 @@
-"""Produce through the gateway: what is refused here, what is passed on, split and joined, and what clients are told of
-leaders that are gone."""
+"""Produce through the gateway: validation, forwarding, splitting and merging, and the errors for lost leaders."""
 
 import asyncio
 from dataclasses import replace
@@ -18,7 +17,7 @@ BATCH = encode_batch([Record(key=b"k", value=b"v", timestamp_ms=1)])
 
 
 def produce(parts, *, version=9, acks=-1, timeout_ms=30_000, ids=None):
-    """A request of {(topic, partition): records}."""
+    """Build a request from {(topic, partition): records}."""
     types = request_types(0, version)
     topics = {}
     for (topic, partition), records in parts.items():
@@ -77,7 +76,7 @@ def log(offset=0):
 
 
 @pytest.mark.parametrize("version", range(3, 14))
-async def test_every_version_goes_through_to_the_one_leader_as_it_came(world, version):
+async def test_every_version_is_forwarded_unchanged_to_a_single_leader(world, version):
     leader = await world.leader(1, log(100))
     topic_id = await world.topic("t", [1, 1])
     client = await world.client()
@@ -120,7 +119,7 @@ def corrupted(batch):
         (bytes(16) + b"\1" + bytes(20), ErrorCode.unsupported_for_message_format),
     ],
 )
-async def test_bad_batches_are_refused_here_and_the_good_ones_go_on(world, records, error):
+async def test_the_gateway_rejects_bad_batches_and_forwards_the_good_ones(world, records, error):
     leader = await world.leader(1, log(7))
     await world.topic("t", [1, 1], max_message_bytes="1000")
     client = await world.client()
@@ -130,15 +129,15 @@ async def test_bad_batches_are_refused_here_and_the_good_ones_go_on(world, recor
 
 
 def with_newest(batch, timestamp_ms):
-    """The batch as of a client that is wrong about its records' largest timestamp."""
+    """Return the batch as written by a client that sets the wrong maximum timestamp."""
     wrong = bytearray(batch)
     write_header(wrong, replace(read_header(batch), max_timestamp_ms=timestamp_ms))
     return bytes(wrong)
 
 
 @pytest.mark.parametrize("told_ms", [1, -1])
-async def test_a_largest_timestamp_that_is_wrong_is_set_right_on_the_way(world, told_ms):
-    """The second request takes the short way of those that look like one before."""
+async def test_the_gateway_corrects_a_wrong_maximum_timestamp(world, told_ms):
+    """The second request has a known shape, and takes the fast path."""
     leader = await world.leader(1, log(0))
     await world.topic("t", [1])
     client = await world.client()
@@ -152,7 +151,7 @@ async def test_a_largest_timestamp_that_is_wrong_is_set_right_on_the_way(world, 
         assert decode_records(taken) == decode_records(batch)
 
 
-async def test_what_cannot_be_routed_is_answered_without_asking_a_leader(world):
+async def test_unroutable_partitions_fail_without_a_request_to_a_leader(world):
     await world.leader(1, log(0))
     await world.topic("t", [1, 99])
     client = await world.client()
@@ -174,7 +173,7 @@ async def test_acks_other_than_all_one_and_none_are_refused(world):
     assert leader.requests == []
 
 
-async def test_a_leader_that_goes_away_with_a_request_is_answered_as_a_time_out_for_its_records_may_be_there(world):
+async def test_losing_a_leader_mid_request_is_a_timeout_because_the_records_may_be_written(world):
     leader = await world.leader(1, lambda head, request: None)
     await world.leader(2, log(5))
     await world.topic("t", [1, 2])
@@ -189,7 +188,7 @@ async def test_a_leader_that_goes_away_with_a_request_is_answered_as_a_time_out_
     }
 
 
-async def test_a_leader_that_cannot_have_got_a_request_is_answered_as_no_leader(world):
+async def test_a_request_that_cannot_have_reached_its_leader_gets_a_not_leader_error(world):
     leader = await world.leader(1, lambda head, request: None)
     await world.topic("t", [1])
     await leader.kill()
@@ -215,7 +214,7 @@ async def test_pipelined_requests_reach_the_leader_in_their_order(world):
     assert sent == batches
 
 
-async def test_acks_0_has_no_answer_and_an_error_closes_the_connection(world):
+async def test_acks_0_has_no_response_and_an_error_closes_the_connection(world):
     leader = await world.leader(1, log(0))
     await world.topic("t", [1])
     client = await world.client()
@@ -227,7 +226,7 @@ async def test_acks_0_has_no_answer_and_an_error_closes_the_connection(world):
     assert await client.is_closed()
 
 
-async def test_bytes_under_way_to_one_leader_hold_up_only_who_sends_them(make_world):
+async def test_bytes_in_flight_to_one_leader_block_only_their_senders(make_world):
     world = await make_world(leader_bytes_max=10_000)
     gate = asyncio.Event()
 
@@ -273,7 +272,7 @@ async def test_new_connections_add_nothing_to_a_leader_that_is_over_its_limit(ma
     assert len(slow.requests) == 2
 
 
-async def test_what_waits_for_the_source_of_a_link_holds_up_only_who_sends_it(make_world):
+async def test_requests_that_wait_for_a_links_source_block_only_their_senders(make_world):
     world = await make_world(linked_bytes_max=10_000)
     gate = asyncio.Event()
 
@@ -308,7 +307,7 @@ async def test_a_large_batch_arrives_byte_for_byte(world):
 
 
 def not_led(*partitions):
-    """Answers NOT_LEADER_OR_FOLLOWER for these partitions, and takes the others."""
+    """Return a script that responds with NOT_LEADER_OR_FOLLOWER for these partitions, and accepts the others."""
 
     def script(head, request):
         answer = produced(head.api_version, request, 100)
@@ -332,7 +331,7 @@ def not_led(*partitions):
 
 
 async def moving(world, leaders, **changes):
-    """The topic "t"; its first partition's route is changed so."""
+    """Create the topic "t", and apply these changes to its first partition's route."""
     topic_id = await world.topic("t", leaders)
     topic = world.controller.table.topics["t"]
     first, *others = topic.partitions
@@ -343,8 +342,8 @@ async def moving(world, leaders, **changes):
 
 
 @pytest.mark.parametrize("version", [3, 9, 13])
-async def test_a_partition_that_has_just_been_handed_over_is_asked_for_where_it_goes(world, version):
-    """The frame is passed on to one leader; of two partitions one has left it."""
+async def test_a_partition_that_was_just_handed_over_is_retried_at_its_new_leader(world, version):
+    """The frame is forwarded to one leader, which has handed over one of the two partitions."""
     first, second = await world.leader(1, not_led(0)), await world.leader(2, log(200))
     topic_id = await moving(world, [1, 1], moving_to=LeaderId(2))
     request = produce({("t", 0): BATCH, ("t", 1): BATCH}, version=version, ids={"t": topic_id})
@@ -356,7 +355,7 @@ async def test_a_partition_that_has_just_been_handed_over_is_asked_for_where_it_
     assert [(part.index, part.records) for topic in again.topic_data for part in topic.partition_data] == [(0, BATCH)]
 
 
-async def test_a_split_request_is_asked_again_in_part(world):
+async def test_only_the_moved_part_of_a_split_request_is_retried(world):
     for leader_id, script in ((1, not_led(0)), (2, log(200)), (3, log(300))):
         await world.leader(leader_id, script)
     await moving(world, [1, 3], moving_to=LeaderId(2))
@@ -379,8 +378,8 @@ async def test_requests_of_a_connection_reach_the_next_leader_in_their_order(wor
     assert asked == batches
 
 
-async def test_nobody_is_asked_twice_for_a_partition_that_moves_on(world):
-    """What the next leader says is told, also that it does not lead the partition."""
+async def test_a_partition_that_moves_again_is_retried_only_once(world):
+    """The client gets the next leader's response, even if that is NOT_LEADER_OR_FOLLOWER."""
     first, second = await world.leader(1, not_led(0)), await world.leader(2, not_led(0))
     await moving(world, [1], moving_to=LeaderId(2))
     answer = await (await world.client()).ask(produce({("t", 0): BATCH}))
@@ -388,7 +387,7 @@ async def test_nobody_is_asked_twice_for_a_partition_that_moves_on(world):
     assert (len(first.requests), len(second.requests)) == (1, 1)
 
 
-async def test_without_a_next_leader_the_client_is_told_at_once(world):
+async def test_without_a_next_leader_the_client_gets_the_error_immediately(world):
     leader = await world.leader(1, not_led(0))
     await world.topic("t", [1])
     answer = await (await world.client()).ask(produce({("t", 0): BATCH}))

@@ -1,4 +1,4 @@
-"""Creating, growing and deleting topics: the request's own faults, the controller's word, and routes that follow."""
+"""Creating, growing and deleting topics: invalid requests, the controller's decisions, and routing updates."""
 
 import asyncio
 from dataclasses import replace
@@ -51,7 +51,7 @@ async def test_a_topic_is_created_and_shown(desk, version: int) -> None:
         assert result.topic_id == desk.routes.table.topics["fresh"].topic_id
 
 
-async def test_the_answer_waits_until_this_gateway_knows_the_topic(desk) -> None:
+async def test_the_response_waits_until_this_gateway_knows_the_topic(desk) -> None:
     desk.controller.publishes = False
     answer = asyncio.ensure_future(create(desk, 7, new(7, "fresh")))
     await desk.controller.has_changed.wait()
@@ -66,7 +66,7 @@ async def test_validation_only_creates_nothing_and_waits_for_nothing(desk) -> No
     assert "fresh" not in desk.routes.table.topics
 
 
-async def test_faults_of_the_request(desk) -> None:
+async def test_invalid_requests_are_rejected(desk) -> None:
     answer = await create(
         desk,
         7,
@@ -89,7 +89,7 @@ async def test_the_last_value_of_a_repeated_setting_wins(desk) -> None:
 
 
 async def test_assignments_and_numbers_reach_the_controller(desk) -> None:
-    """Brokers by their own ids, whatever the client calls them."""
+    """The controller gets the brokers' real ids, whichever ids the client uses for them."""
     await create(desk, 7, new(7, "a", -1, -1, [[1], [VIRTUAL_ID_STEP + 2]]), new(7, "b", -1, -1, retention_ms=None))
     ((_, ((first, second), _, timeout_ms)),) = desk.controller.calls
     assert first.assignments == {0: (1,), 1: (2,)}
@@ -131,7 +131,7 @@ async def test_topics_are_deleted_by_id(desk) -> None:
     assert set(desk.routes.table.topics) == {"beta"}
 
 
-async def test_the_answer_waits_until_this_gateway_has_lost_the_topic(desk) -> None:
+async def test_the_response_waits_until_this_gateway_has_removed_the_topic(desk) -> None:
     desk.controller.publishes = False
     answer = asyncio.ensure_future(delete(desk, 6, "alpha"))
     await desk.controller.has_changed.wait()
@@ -194,7 +194,7 @@ async def test_growth_is_waited_for_unless_it_is_only_validated(desk) -> None:
 
 
 @pytest.mark.parametrize("name", ["fresh", "beta"])
-async def test_new_partitions_are_answered_when_they_are_led(desk, name: str) -> None:
+async def test_the_response_waits_until_new_partitions_have_leaders(desk, name: str) -> None:
     desk.controller.adopts = False
     asked = create(desk, 7, new(7, name)) if name == "fresh" else grow(desk, 3, (name, 4, None))
     answer = asyncio.ensure_future(asked)
@@ -206,7 +206,7 @@ async def test_new_partitions_are_answered_when_they_are_led(desk, name: str) ->
     assert codes(getattr(await answer, "topics" if name == "fresh" else "results")) == {name: ErrorCode.none}
 
 
-async def test_partitions_that_nobody_leads_in_time_have_been_made_all_the_same(desk) -> None:
+async def test_partitions_are_created_even_if_they_get_no_leader_in_time(desk) -> None:
     desk.controller.adopts = False
     assert codes((await create(desk, 7, new(7, "fresh"), timeout=1)).topics) == {"fresh": ErrorCode.none}
     assert codes((await grow(desk, 3, ("beta", 4, None), timeout=1)).results) == {"beta": ErrorCode.none}
@@ -220,7 +220,7 @@ _ASK = {
 
 
 @pytest.mark.parametrize("what", _ASK)
-async def test_a_controller_that_stays_away_is_a_time_out(desk, what: str) -> None:
+async def test_a_controller_that_stays_unavailable_causes_a_timeout(desk, what: str) -> None:
     desk.controller.is_away = True
     answer = await _ASK[what](desk)
     results = next(getattr(answer, name) for name in ("topics", "responses", "results") if hasattr(answer, name))

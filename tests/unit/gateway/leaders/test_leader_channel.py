@@ -1,4 +1,4 @@
-"""Channels to leaders: what happens to requests under way when leaders answer late, drop, move or are not there."""
+"""Channels to leaders: requests in flight when a leader responds late, disconnects, moves or is unavailable."""
 
 import asyncio
 from dataclasses import replace
@@ -50,12 +50,12 @@ def router(world):
 
 
 async def lose(world, router, leader) -> None:
-    """Kill the leader; returns when the gateway knows."""
+    """Kill the leader, and wait until the gateway notices."""
     await leader.kill()
     await world.until(lambda: router._channels._lost_at_s)
 
 
-async def test_answers_are_matched_by_correlation_id(world, router):
+async def test_responses_are_matched_by_correlation_id(world, router):
     gates = [asyncio.Event() for _ in range(5)]
 
     async def script(head, request):
@@ -71,7 +71,7 @@ async def test_answers_are_matched_by_correlation_id(world, router):
     assert [end_of(await answer) for answer in asked] == [1000, 1001, 1002, 1003, 1004]
 
 
-async def test_requests_made_before_the_connection_is_there_arrive_in_order(world, router):
+async def test_requests_sent_while_connecting_arrive_in_order(world, router):
     leader = await world.leader(1, lambda head, request: epoch_answer(request))
     await world.settled()
     answers = [router.send_entity(LeaderId(1), epoch_request(epoch)) for epoch in range(20)]
@@ -106,7 +106,7 @@ async def test_a_new_produce_connection_has_the_same_sender_and_a_higher_number(
     assert origins[0].number < origins[1].number
 
 
-async def test_what_is_under_way_fails_when_the_leader_drops_and_the_next_request_connects_anew(world, router):
+async def test_a_disconnect_fails_requests_in_flight_and_the_next_request_reconnects(world, router):
     leader = await world.leader(1, lambda head, request: None)
     await world.settled()
     answer = router.send_entity(LeaderId(1), epoch_request(1))
@@ -120,8 +120,8 @@ async def test_what_is_under_way_fails_when_the_leader_drops_and_the_next_reques
     assert end_of(await router.send(LeaderId(1), epoch_request(2))) == 1002
 
 
-async def test_a_later_open_than_the_routes_tell_of_is_found_at_its_socket(world, router):
-    """The controller is away, and the leader was started again."""
+async def test_a_restarted_leader_is_found_at_its_socket_before_the_routes_list_it(world, router):
+    """The leader has restarted while the controller is unavailable."""
     leader = await world.leader(1, lambda head, request: epoch_answer(request))
     await world.settled()
     await leader.kill()
@@ -130,7 +130,7 @@ async def test_a_later_open_than_the_routes_tell_of_is_found_at_its_socket(world
     assert end_of(await router.send(LeaderId(1), epoch_request(2))) == 1002
 
 
-async def test_what_a_later_open_was_asked_stays_under_way_when_the_routes_tell_of_it(world, router):
+async def test_requests_to_a_restarted_leader_stay_in_flight_when_the_routes_catch_up(world, router):
     gate = asyncio.Event()
 
     async def script(head, request):
@@ -153,7 +153,7 @@ async def test_what_a_later_open_was_asked_stays_under_way_when_the_routes_tell_
     assert len(leader.connections) == 1
 
 
-async def test_a_leader_that_takes_no_connections_fails_requests_at_once_for_a_while(world, router):
+async def test_requests_fail_fast_for_a_while_after_a_leader_refuses_a_connection(world, router):
     leader = await world.leader(1, lambda head, request: epoch_answer(request))
     await world.settled()
     await leader.kill()
@@ -165,14 +165,14 @@ async def test_a_leader_that_takes_no_connections_fails_requests_at_once_for_a_w
 
 
 @pytest.mark.parametrize("is_told", [False, True])
-async def test_a_leader_that_was_lost_is_waited_for_wherever_it_comes_back(world, router, is_told):
+async def test_requests_wait_for_a_lost_leader_wherever_it_restarts(world, router, is_told):
     leader = await world.leader(1, lambda head, request: epoch_answer(request))
     await world.settled()
     await router.send(LeaderId(1), epoch_request(0))
     await lose(world, router, leader)
     asked = [router.send_entity(LeaderId(1), epoch_request(epoch)) for epoch in range(1, 4)]
     await asyncio.sleep(0)
-    if is_told:  # it has another node's paths there
+    if is_told:  # its socket paths are those of another node
         leader.endpoint = replace(
             leader.endpoint, log_epoch=LogEpoch(9), unix_path=str(world.folder / "elsewhere.sock")
         )
@@ -189,7 +189,7 @@ async def test_a_leader_that_was_lost_is_waited_for_wherever_it_comes_back(world
 
 
 @pytest.mark.parametrize("is_told_first", [False, True])
-async def test_a_leader_that_was_lost_is_waited_for_when_the_routes_tell_of_its_end(world, router, is_told_first):
+async def test_requests_wait_for_a_lost_leader_even_when_the_routes_drop_it(world, router, is_told_first):
     leader = await world.leader(1, lambda head, request: None)
     await world.settled()
     asked = [router.send_entity(LeaderId(1), epoch_request(0), may_repeat=True)]
@@ -217,7 +217,7 @@ async def test_a_leader_that_was_lost_is_waited_for_when_the_routes_tell_of_its_
     assert len(leader.connections) == 1
 
 
-async def test_a_leader_that_is_found_again_stays_so_when_the_routes_have_news_of_others_meanwhile(world, router):
+async def test_a_reconnection_survives_a_concurrent_unrelated_routing_update(world, router):
     leader = await world.leader(1, lambda head, request: epoch_answer(request))
     await world.settled()
     await router.send(LeaderId(1), epoch_request(0))
@@ -241,7 +241,7 @@ async def test_a_leader_that_is_found_again_stays_so_when_the_routes_have_news_o
 
 
 @pytest.mark.parametrize("is_dropped", [True, False])
-async def test_what_may_be_done_twice_is_sent_again_before_all_that_comes_later(world, router, is_dropped):
+async def test_repeatable_requests_are_resent_before_any_later_request(world, router, is_dropped):
     leader = await world.leader(1, lambda head, request: None)
     await world.settled()
     asked = [router.send_entity(LeaderId(1), epoch_request(epoch), may_repeat=True) for epoch in range(3)]
@@ -252,7 +252,7 @@ async def test_what_may_be_done_twice_is_sent_again_before_all_that_comes_later(
     if is_dropped:
         await lose(world, router, leader)
         await leader.start()
-    else:  # its old open hangs
+    else:  # the previous leader process hangs
         silent = leader
         leader = await world.leader(2, leader.script)
         await world.settled()
@@ -269,7 +269,7 @@ async def test_what_may_be_done_twice_is_sent_again_before_all_that_comes_later(
     assert router.budget(LeaderId(1)).taken_bytes == 0
 
 
-async def test_a_leader_that_ends_with_a_request_is_not_sent_it_for_ever(world, router):
+async def test_a_request_that_always_breaks_the_connection_is_not_resent_for_ever(world, router):
     async def script(head, request):
         for connection in tuple(leader.connections):
             connection.abort()
@@ -282,7 +282,7 @@ async def test_a_leader_that_ends_with_a_request_is_not_sent_it_for_ever(world, 
     assert router.budget(LeaderId(1)).taken_bytes == 0
 
 
-async def test_what_is_sent_again_is_not_known_to_be_undone_when_its_leader_does_not_come_back(world, router):
+async def test_a_request_awaiting_a_resend_has_an_unknown_outcome_if_its_leader_stays_down(world, router):
     leader = await world.leader(1, lambda head, request: None)
     await world.settled()
     asked = router.send_entity(LeaderId(1), epoch_request(1), may_repeat=True)
@@ -297,7 +297,7 @@ async def test_what_is_sent_again_is_not_known_to_be_undone_when_its_leader_does
     assert router.budget(LeaderId(1)).taken_bytes == 0
 
 
-async def test_a_leader_that_was_lost_is_waited_for_no_longer_than_a_moment(world, router):
+async def test_requests_wait_only_briefly_for_a_lost_leader(world, router):
     leader = await world.leader(1, lambda head, request: epoch_answer(request))
     await world.settled()
     await router.send(LeaderId(1), epoch_request(0))
@@ -313,8 +313,8 @@ async def test_a_leader_that_was_lost_is_waited_for_no_longer_than_a_moment(worl
         router.send_entity(LeaderId(1), epoch_request(2))
 
 
-async def test_the_controller_is_told_of_a_leader_that_takes_no_connections(world, router):
-    """It may rest, and is started then."""
+async def test_a_leader_that_refuses_connections_is_reported_to_the_controller(world, router):
+    """The leader may have been stopped for being idle, in which case the controller starts it."""
     leader = await world.leader(1, lambda head, request: epoch_answer(request))
     await world.settled()
     assert end_of(await router.send(LeaderId(1), epoch_request(1))) == 1001
@@ -337,7 +337,7 @@ async def test_a_leader_without_an_endpoint_is_a_stale_route(router):
         await router.send(LeaderId(77), epoch_request(1))
 
 
-async def test_what_waits_for_a_fenced_leader_fails_when_its_successor_is_known(world, router):
+async def test_requests_to_a_fenced_leader_fail_when_its_successor_is_known(world, router):
     silent = await world.leader(1, lambda head, request: None)
     await world.settled()
     answer = router.send_entity(LeaderId(1), epoch_request(1))
@@ -351,7 +351,7 @@ async def test_what_waits_for_a_fenced_leader_fails_when_its_successor_is_known(
         await answer
 
 
-async def test_a_request_past_its_time_is_given_up_and_its_late_answer_dropped(world, router):
+async def test_an_expired_request_is_abandoned_and_its_late_response_dropped(world, router):
     gate = asyncio.Event()
 
     async def script(head, request):
@@ -363,7 +363,7 @@ async def test_a_request_past_its_time_is_given_up_and_its_late_answer_dropped(w
     await world.settled()
     with pytest.raises(RetryError):
         await router.send(LeaderId(1), epoch_request(1), timeout_s=0.01)
-    # The leader may not even have read it: it counts until it is answered.
+    # The leader may not even have read the request, so it counts until the response arrives.
     assert router.budget(LeaderId(1)).taken_bytes > 0
     gate.set()
     assert end_of(await router.send(LeaderId(1), epoch_request(2))) == 1002
@@ -371,8 +371,8 @@ async def test_a_request_past_its_time_is_given_up_and_its_late_answer_dropped(w
 
 
 @pytest.mark.long
-async def test_a_leader_that_takes_nothing_is_not_sent_more_than_its_limit_however_often_clients_give_up(world, router):
-    """Each client that gives up and comes again would add its bytes to those that wait in the leader's socket."""
+async def test_a_stalled_leader_is_not_sent_more_than_its_limit_however_often_clients_retry(world, router):
+    """Otherwise, each client that times out and retries would add to the bytes queued in the leader's socket."""
     leader = await world.leader(1, lambda head, request: None)
     await world.settled()
     budget = router.budget(LeaderId(1))
@@ -382,7 +382,7 @@ async def test_a_leader_that_takes_nothing_is_not_sent_more_than_its_limit_howev
             await router.send(LeaderId(1), epoch_request(attempt), timeout_s=0.01)
         taken.append(budget.taken_bytes)
     assert taken == sorted(set(taken))
-    # When it is gone, so is all that waited for it.
+    # Losing the leader releases everything that was queued for it.
     await leader.kill()
     with pytest.raises(StaleRouteError):
         await router.send(LeaderId(1), epoch_request(9))
@@ -390,7 +390,7 @@ async def test_a_leader_that_takes_nothing_is_not_sent_more_than_its_limit_howev
 
 
 async def test_all_leaders_of_a_topic_are_asked_and_the_absent_one_is_named(world, router):
-    """But none that leads nothing there: it may have ended long ago, as after a drain."""
+    """A leader with no partition of the topic is skipped: it may have exited long ago, for example after a drain."""
     await world.leader(1, lambda head, request: epoch_answer(request))
     gone = await world.leader(2, lambda head, request: epoch_answer(request))
     others = await world.leader(3, lambda head, request: epoch_answer(request))
@@ -404,7 +404,7 @@ async def test_all_leaders_of_a_topic_are_asked_and_the_absent_one_is_named(worl
     assert isinstance(error, StaleRouteError)
 
 
-async def test_a_coordinator_is_found_only_where_its_leader_takes_connections(world):
+async def test_a_coordinator_is_found_only_if_its_leader_accepts_connections(world):
     leader = await world.leader(1, lambda head, request: None)
     await world.topic("__consumer_offsets", [1])
     client = await world.client()

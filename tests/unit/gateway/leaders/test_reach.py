@@ -1,5 +1,4 @@
-"""A gateway that the network has cut off from other nodes: nobody waits for them there, and clients are sent
-elsewhere."""
+"""A gateway that is cut off from other nodes does not wait for them, and redirects its clients."""
 
 import asyncio
 from dataclasses import replace
@@ -23,7 +22,7 @@ ASKED = MetadataRequest(
 
 
 class Network:
-    """Between the gateway's node and others."""
+    """The network between the gateway's node and other nodes."""
 
     def __init__(self, world) -> None:
         self.world = world
@@ -40,7 +39,7 @@ class Network:
         await loop.create_unix_connection(partial(protocol, ""), endpoint.unix_path)
 
     async def leader(self, number, node):
-        """One that answers unless its node is cut off."""
+        """Start a leader that responds unless its node is cut off."""
 
         def script(head, request):
             return None if node in self.cut else produced(head.api_version, request, 7)
@@ -81,9 +80,9 @@ async def codes(client, partition) -> ErrorCode:
     return topic.partition_responses[0].error_code
 
 
-async def test_nobody_waits_for_a_node_that_is_cut_off(world, network):
-    """A record that may have been written is not refused: who has no sequence numbers must not believe that it was
-    not."""
+async def test_requests_do_not_wait_for_a_node_that_is_cut_off(world, network):
+    """A record that may have been written times out instead of being rejected, because a producer without sequence
+    numbers must not conclude that it was not written."""
     await network.leader(1, "node-b")
     await world.topic("t", [1])
     client = await world.client()
@@ -99,14 +98,14 @@ async def test_nobody_waits_for_a_node_that_is_cut_off(world, network):
     assert await leaders_shown(client) == [2]
 
 
-async def test_what_waits_for_a_connection_to_a_node_that_is_cut_off_was_not_written(world, network):
+async def test_a_request_still_connecting_to_a_cut_off_node_is_reported_as_not_written(world, network):
     await network.leader(1, "node-b")
     await world.topic("t", [1])
     network.cut = {"node-b"}
     assert await codes(await world.client(), 0) is ErrorCode.not_leader_or_follower
 
 
-async def test_a_slow_leader_is_no_cut(world, network, monkeypatch):
+async def test_a_slow_leader_is_not_mistaken_for_a_network_partition(world, network, monkeypatch):
     leader = await network.leader(1, "node-b")
     answer, gate = leader.script, asyncio.Event()
 
@@ -128,7 +127,7 @@ async def test_a_slow_leader_is_no_cut(world, network, monkeypatch):
     assert topic.partition_responses[0].error_code is ErrorCode.none
 
 
-async def test_coordinators_out_of_reach_are_looked_for_elsewhere(world, network):
+async def test_clients_are_redirected_for_unreachable_coordinators(world, network):
     await network.leader(1, "node-b")
     await world.topic("__consumer_offsets", [1])
     await world.topic("t", [1])
@@ -145,8 +144,11 @@ async def test_coordinators_out_of_reach_are_looked_for_elsewhere(world, network
 
 @pytest.mark.long
 @pytest.mark.parametrize("is_controller_away", [True, False])
-async def test_a_leader_that_may_have_gone_elsewhere_unheard_is_looked_for_there(world, network, is_controller_away):
-    """Its successor may be on another node, and only the controller could say so. When it is back, all is as before."""
+async def test_clients_are_redirected_if_a_leader_may_have_moved_during_a_controller_outage(
+    world, network, is_controller_away
+):
+    """The leader's successor may be on another node, which only the controller could report. When the leader returns,
+    the original route is restored."""
     leader = await world.leader(1, lambda head, request: produced(head.api_version, request, 7))
     await world.topic("t", [1])
     client = await world.client()

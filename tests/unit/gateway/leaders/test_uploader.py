@@ -1,4 +1,4 @@
-"""Produce through the bucket: what goes by it, in which order, and what clients are told when it does not work."""
+"""Produce through the bucket: which batches are uploaded, their order, and the errors that clients get on failure."""
 
 import asyncio
 from dataclasses import replace
@@ -35,7 +35,7 @@ BY_BUCKET = {"raylog_produce_path": "bucket"}
 
 
 class Gated(MemoryStore):
-    """Puts wait while the gate is shut, and as many fail as are told to."""
+    """A store whose PUTs wait while the gate is shut, and which fails a given number of them."""
 
     def __init__(self) -> None:
         super().__init__(SystemClock())
@@ -83,7 +83,7 @@ def records_of(request):
 
 
 async def batch_of(store, records):
-    """What a reference refers to."""
+    """Return the batch that a reference points to."""
     reference = decode_reference(records)
     size_bytes = reference.header.size_bytes
     return await store.get(upload_key(reference.upload), start=reference.position, length=size_bytes)
@@ -93,7 +93,7 @@ def batch(value, size=1):
     return encode_batch([Record(value=value * size, timestamp_ms=1)])
 
 
-async def test_a_reference_tells_of_the_records_own_largest_timestamp(far, store):
+async def test_a_reference_carries_the_records_actual_maximum_timestamp(far, store):
     leader = await far.leader(1, log(40))
     await far.topic("t", [1], **BY_BUCKET)
     sent = encode_batch([Record(value=b"old", timestamp_ms=1), Record(value=b"young", timestamp_ms=2_000_000)])
@@ -103,8 +103,8 @@ async def test_a_reference_tells_of_the_records_own_largest_timestamp(far, store
     assert await batch_of(store, records) == sent
 
 
-async def test_a_leader_sees_records_that_it_will_refuse_for_their_time(far, store):
-    """It names them."""
+async def test_records_with_invalid_timestamps_go_directly_to_the_leader(far, store):
+    """The leader needs the records to identify them in its error."""
     leader = await far.leader(1, log(40))
     await far.topic("t", [1], **BY_BUCKET)
     sent = encode_batch([Record(value=b"v", timestamp_ms=2**42)])
@@ -129,7 +129,7 @@ async def test_a_reference_goes_to_the_leader_once_the_batch_is_in_the_bucket(fa
     assert await batch_of(store, records) == BATCH
 
 
-async def test_what_comes_together_is_put_together_whoever_leads_it(far, store):
+async def test_batches_that_arrive_together_share_an_upload_across_leaders(far, store):
     leader, other = await far.leader(1, log()), await far.leader(2, log())
     await far.topic("t", [1, 1, 2], **BY_BUCKET)
     client = await far.client()
@@ -166,7 +166,7 @@ async def test_other_partitions_of_the_leader_do_not_wait_for_an_upload(far, sto
         {**BY_BUCKET, "raylog_link": "legacy"},
     ],
 )
-async def test_topics_that_do_not_ask_for_it_or_cannot_have_it_go_to_their_leader(far, store, configs):
+async def test_topics_with_uploads_disabled_or_unsupported_go_directly_to_their_leader(far, store, configs):
     leader = await far.leader(1, log())
     await far.topic("t", [1], **configs)
     client = await far.client()
@@ -198,7 +198,7 @@ async def test_topics_that_need_flags_are_uploaded_once_the_upgrade_is_finished(
 
 
 LARGE = batch(b"v", 700_000)
-"""More than two uploads cost on AWS."""
+"""A batch whose cross-zone transfer costs more than two uploads on AWS."""
 
 
 async def test_by_default_a_load_that_pays_for_uploads_switches_to_the_bucket(far, store):
@@ -327,7 +327,7 @@ async def test_an_upload_gets_a_key_that_the_gateway_prefers(far, store):
     assert [decode_reference(records_of(request)[0]).upload % 10 for request in leader.requests] == [7, 7, 7]
 
 
-async def test_a_leader_in_the_gateways_own_zone_gets_it_all(make_world, store):
+async def test_a_leader_in_the_gateways_zone_gets_the_records_directly(make_world, store):
     world = await make_world(store=store, zone="east")
     leader = await world.leader(1, log())
     await world.topic("t", [1], **BY_BUCKET)
@@ -347,7 +347,7 @@ async def test_a_client_cannot_send_a_reference(far, store, configs):
     assert leader.requests == [] and store.puts == 0
 
 
-async def test_a_bucket_that_fails_for_a_while_is_waited_for(far, store):
+async def test_transient_bucket_failures_are_retried(far, store):
     leader = await far.leader(1, log(7))
     await far.topic("t", [1], **BY_BUCKET)
     client = await far.client()
@@ -358,7 +358,7 @@ async def test_a_bucket_that_fails_for_a_while_is_waited_for(far, store):
 
 
 async def test_uploads_spread_once_the_clusters_upgrade_is_finished(far, store):
-    """Leaders of an earlier version would misjudge the age of those that do."""
+    """Leaders of an earlier version would miscalculate the age of uploads with spread keys."""
     leader = await far.leader(1, log())
     await far.topic("t", [1], **BY_BUCKET)
     client = await far.client()
@@ -412,7 +412,7 @@ async def test_a_waiting_batch_outlives_its_connection_only_with_acks_0(far, sto
     assert [await batch_of(store, records_of(request)[0]) for request in leader.requests] == list(map(batch, written))
 
 
-async def test_a_leader_that_is_gone_by_then_is_told_as_ever(far, store):
+async def test_a_leader_lost_during_an_upload_causes_the_usual_not_leader_error(far, store):
     leader = await far.leader(1, log())
     await far.topic("t", [1], **BY_BUCKET)
     client = await far.client()
@@ -427,7 +427,7 @@ async def test_a_leader_that_is_gone_by_then_is_told_as_ever(far, store):
     assert results(answer)["t", 0][0] is ErrorCode.not_leader_or_follower
 
 
-async def test_an_upload_need_not_be_read_from_the_bucket_by_who_has_put_it(far, store):
+async def test_a_gateway_need_not_read_its_own_upload_from_the_bucket(far, store):
     leader = await far.leader(1, log())
     await far.topic("t", [1], **BY_BUCKET)
     client = await far.client()
@@ -439,8 +439,8 @@ async def test_an_upload_need_not_be_read_from_the_bucket_by_who_has_put_it(far,
     assert b"".join(found) == BATCH and store.gets == 0
 
 
-async def test_bytes_under_way_count_until_their_reference_has_left(far, store):
-    """So that clients of a leader wait when the bucket does not take what they send."""
+async def test_bytes_count_as_in_flight_until_their_reference_is_sent(far, store):
+    """This applies backpressure to a leader's clients when the bucket cannot keep up."""
     await far.leader(1, log())
     await far.topic("t", [1], **BY_BUCKET)
     client = await far.client()
@@ -454,7 +454,7 @@ async def test_bytes_under_way_count_until_their_reference_has_left(far, store):
     assert budget.taken_bytes == 0
 
 
-async def test_a_gateway_that_closes_fails_what_waits(far, store):
+async def test_closing_the_gateway_fails_waiting_requests(far, store):
     await far.leader(1, log())
     await far.topic("t", [1], **BY_BUCKET)
     client = await far.client()

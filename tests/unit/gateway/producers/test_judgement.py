@@ -1,4 +1,4 @@
-"""Who is slowed down by its own settings, and who only looks like it."""
+"""Telling producers that are limited by their own settings from those that only appear to be."""
 
 from dataclasses import replace
 
@@ -42,15 +42,15 @@ def test_a_client_that_always_waits_with_full_batches_is_slowed_by_its_settings(
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
 @pytest.mark.parametrize("kind", _NOT_SLOWED)
-def test_a_client_with_little_to_send_is_not(kind: str, seed: int) -> None:
+def test_a_client_with_little_to_send_is_not_limited_by_its_settings(kind: str, seed: int) -> None:
     assert not is_limited_by_settings(_NOT_SLOWED[kind].window(seed))
 
 
-def test_a_client_whose_connection_the_gateway_does_not_read_waits_for_the_gateway() -> None:
+def test_a_client_paused_by_the_gateway_is_not_limited_by_its_settings() -> None:
     assert not is_limited_by_settings(replace(Application().window(0), was_held=True))
 
 
-def test_a_client_that_tells_how_long_its_records_wait_is_believed() -> None:
+def test_a_clients_reported_queue_time_overrides_the_estimate() -> None:
     looks_slow, looks_fast = Application().window(0), Application(records_per_s=600).window(0)
     assert not is_limited_by_settings(looks_slow, queue_s=0.01)
     assert is_limited_by_settings(looks_fast, queue_s=3.0)

@@ -1,4 +1,4 @@
-"""A zone's gateways fetch each object once between them, and do without an owner that fails."""
+"""A zone's gateways together fetch each object only once, and bypass an owner that fails."""
 
 import asyncio
 from dataclasses import replace
@@ -24,7 +24,7 @@ def slot(number):
 
 
 def put_slots(zone, number, size_bytes=3 * MIB, owner=None):
-    """The next so many slots of a log. With an ``owner``, only slots that it owns."""
+    """Write the next ``number`` slots of a log. With an ``owner``, write only slots that it owns."""
     unused = (slot(n) for n in count() if slot(n) not in zone.bucket.sizes)
     chosen = list(islice((key for key in unused if owner is None or owner.peers.owns(key)), number))
     zone.bucket.sizes.update(dict.fromkeys(chosen, size_bytes))
@@ -179,7 +179,7 @@ async def test_random_ranges_are_right_and_stay_within_the_budget(zone, cache_mi
 
 @pytest.mark.parametrize("fault", ["kill", "pause"])
 @in_a_zone
-async def test_the_next_in_rank_takes_over_from_a_failed_owner_until_it_is_back(zone, fault):
+async def test_the_next_in_rank_replaces_a_failed_owner_until_it_recovers(zone, fault):
     *others, owner = await zone.start(3)
     in_flight, meanwhile, afterwards = (put_slots(zone, 4, owner=owner) for _ in range(3))
     reading = asyncio.create_task(consume(others, in_flight))
@@ -207,7 +207,7 @@ async def test_the_next_in_rank_takes_over_from_a_failed_owner_until_it_is_back(
 
 
 @in_a_zone
-async def test_an_owner_that_cannot_reach_the_bucket_is_left_alone(zone):
+async def test_an_owner_that_cannot_reach_the_bucket_is_bypassed(zone):
     reader, owner = await zone.start(2)
     zone.bucket.more_s["node-1"] = 60.0
     async with asyncio.timeout(zone.limits.peer_read_s_max + 1):
@@ -216,7 +216,7 @@ async def test_an_owner_that_cannot_reach_the_bucket_is_left_alone(zone):
 
 
 @in_a_zone
-async def test_a_gateway_with_a_wrong_secret_reads_for_itself(zone):
+async def test_a_gateway_with_a_wrong_secret_reads_from_the_bucket_itself(zone):
     members = await zone.start(2)
     stranger = await zone.join("stranger", ClusterSecret(b"another"))
     objects = put_slots(zone, 6)
@@ -241,7 +241,7 @@ async def test_errors_keep_their_meaning_and_spare_the_other_ranges(zone):
 
 
 @in_a_zone
-async def test_an_owner_does_not_forward_what_it_takes_for_another_gateways(zone):
+async def test_a_gateway_does_not_forward_a_peers_read_of_another_owners_object(zone):
     asker, asked, owner = await zone.start(3)
     (key,) = put_slots(zone, 1, owner=owner)
     (peer,) = (peer for peer in asker.peers.live if peer.node_id == "node-1")
