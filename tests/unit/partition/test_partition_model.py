@@ -1,7 +1,7 @@
-"""Random lives of a partition, crashes included, against a model that is a plain list of batches.
+"""Checks random sequences of partition operations, including crashes, against a model: a plain list of batches.
 
-The model knows which batches exist, which are durable, in slots, lost. Whatever it remembers of producers it computes
-anew from that list each time; the partition must answer the same from its windows, checkpoints and replays.
+The model tracks which batches exist, and which are durable, flushed to slots or lost. It recomputes producer state from
+that list each time. The partition must reach the same results from its windows, checkpoints and replays.
 """
 
 from dataclasses import dataclass, replace
@@ -20,7 +20,7 @@ from raylog.protocol.markers import EndMarker, encode_marker
 
 PRODUCERS = (1, 2)
 WRITERS = (11, 12)
-"""In transactions."""
+"""The IDs of the transactional producers."""
 
 
 @dataclass
@@ -32,7 +32,7 @@ class Sent:
     placed: PlacedBatch
     is_transactional: bool = False
     ends: tuple[int, bool] | None = None
-    """Of a marker: the producer's id, and whether it commits."""
+    """For a marker: the producer ID, and whether the marker commits."""
 
     @property
     def last_sequence(self):
@@ -48,16 +48,16 @@ class PartitionMachine(RuleBasedStateMachine):
         self.partition = self.lab.partition(epoch=0)
         self.bucket = self.lab.Bucket()
         self.log: list[Sent] = []
-        self.flushed = self.durable = 0  # numbers of batches
+        self.flushed = self.durable = 0  # batch counts
         self.log_start = 0
         self.checkpoints = [(None, 0)]
         self.acknowledged = {}
         self.high_watermark = 0
 
-    # What the model thinks
+    # State derived from the model
 
     def history(self, producer_id):
-        """The producer's batches of its newest epoch."""
+        """Return the producer's batches from its newest epoch."""
         mine = [sent for sent in self.log if sent.producer and sent.producer[0] == producer_id]
         return [sent for sent in mine if sent.producer[1] == mine[-1].producer[1]]
 
@@ -78,7 +78,7 @@ class PartitionMachine(RuleBasedStateMachine):
             return ErrorCode.invalid_producer_epoch
         return Appended if first == 0 else ErrorCode.out_of_order_sequence_number
 
-    # What clients do
+    # Client operations
 
     def send(self, producer, count):
         wanted = self.expected(producer, count)
@@ -116,10 +116,10 @@ class PartitionMachine(RuleBasedStateMachine):
         epoch = self.history(producer_id)[-1].producer[1] if self.has_history(producer_id) else 1
         self.send((producer_id, max(epoch + rise, 0), skip), 1)
 
-    # Transactions, of producers of their own: each has an epoch for itself, and begins with sequence number 0
+    # Transactions use separate producers. Each transaction has its own epoch and starts at sequence number 0.
 
     def open_transactions(self, batches):
-        """First offsets by producer, after so many batches."""
+        """Return the first offset of each producer's open transaction after the given number of batches."""
         found = {}
         for sent in self.log[:batches]:
             if sent.ends:
@@ -155,11 +155,11 @@ class PartitionMachine(RuleBasedStateMachine):
         again = self.partition.end_transaction(marker, now_ms=self.lab.now_ms)
         assert again is None, "a marker that comes twice is there once"
 
-    # Copies of a linked partition: the source has given the offsets, and its log cleaner has left gaps and empty
-    # batches
+    # Copying into a linked partition: the source has assigned the offsets, and its log cleaner has left gaps and
+    # empty batches.
 
     def copy(self, batch, gap, is_emptied):
-        """Append the batch behind a gap; returns it as placed."""
+        """Append the batch after an offset gap, and return the placed batch."""
         end = self.partition.log_end_offset
         header = read_header(batch)
         if is_emptied:
@@ -196,8 +196,8 @@ class PartitionMachine(RuleBasedStateMachine):
         producer_id=st.sampled_from(WRITERS), gap=st.integers(0, 2), is_commit=st.booleans(), is_emptied=st.booleans()
     )
     def copy_a_marker(self, producer_id, gap, is_commit, is_emptied):
-        """The cleaner empties a marker once all of its transaction is gone, so whatever the copy still has is of no
-        use."""
+        """Copy a marker. The cleaner empties a marker only once its whole transaction is gone, so an emptied marker
+        invalidates any records of that transaction that remain in the copy."""
         marker = EndMarker(producer_id, self.last_epoch(producer_id) + 1, 0, is_commit)
         placed = self.copy(encode_marker(marker, self.lab.now_ms), gap, is_emptied)
         self.log.append(Sent(None, 1, placed, ends=(producer_id, is_commit and not is_emptied)))
@@ -226,7 +226,7 @@ class PartitionMachine(RuleBasedStateMachine):
     def has_history(self, producer_id):
         return any(sent.producer and sent.producer[0] == producer_id for sent in self.log)
 
-    # What the leader does
+    # Leader operations
 
     @precondition(lambda self: self.durable < len(self.log))
     @rule(data=st.data())
@@ -256,7 +256,7 @@ class PartitionMachine(RuleBasedStateMachine):
     @precondition(lambda self: self.log_start < self.partition.high_watermark)
     @rule(data=st.data())
     def delete_records(self, data):
-        """The event lies in a slot with all that was in the write buffer, as the leader cuts it."""
+        """Delete records. Like the leader, write the event in one slot with the entire write buffer."""
         self.log_start = data.draw(st.integers(self.log_start + 1, self.partition.high_watermark))
         batches = [sent.placed for sent in self.log[self.flushed :]]
         slot = self.bucket.write(batches, log_start_offset=self.log_start)
@@ -267,7 +267,7 @@ class PartitionMachine(RuleBasedStateMachine):
 
     @rule(data=st.data())
     def crash(self, data):
-        """What is durable comes back, and perhaps some of what was on its way; nothing else."""
+        """Crash and recover. Only the durable batches survive, and possibly some that were in flight."""
         survivors = data.draw(st.integers(self.durable, len(self.log)))
         snapshot, slots = data.draw(st.sampled_from(self.checkpoints))
         partition = self.lab.partition(epoch=None, snapshot=snapshot)
@@ -285,7 +285,7 @@ class PartitionMachine(RuleBasedStateMachine):
         self.become_durable(survivors)
         assert partition.log_end_offset == self.end_offset(survivors)
 
-    # What must hold
+    # Invariants
 
     @invariant()
     def the_partitions_own_invariants_hold(self):
@@ -325,7 +325,7 @@ class PartitionMachine(RuleBasedStateMachine):
 
 
 @pytest.mark.long
-def test_a_partition_lives_as_its_model(lab):
+def test_a_partition_behaves_like_its_model(lab):
     PartitionMachine.lab = lab
     run_state_machine_as_test(
         PartitionMachine, settings=settings(max_examples=80, stateful_step_count=40, deadline=None)

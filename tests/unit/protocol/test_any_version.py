@@ -20,7 +20,7 @@ pytestmark = pytest.mark.long
 
 
 @pytest.mark.parametrize(("key", "version"), REQUESTS)
-def test_a_request_of_any_version_has_its_messages_class_and_is_written_as_it_came(key: int, version: int) -> None:
+def test_a_request_of_any_version_decodes_to_its_message_class_and_round_trips(key: int, version: int) -> None:
     for elements in (0, 2):
         frame = frame_of(encode_request(example(request_schema(key, version), elements), correlation_id=7))
         request = read_request(frame, request_head(frame))
@@ -29,7 +29,7 @@ def test_a_request_of_any_version_has_its_messages_class_and_is_written_as_it_ca
 
 
 @pytest.mark.parametrize(("key", "version"), RESPONSES)
-def test_so_does_a_response(key: int, version: int) -> None:
+def test_a_response_of_any_version_decodes_to_its_message_class_and_round_trips(key: int, version: int) -> None:
     for elements in (0, 2):
         frame: Any = frame_of(encode_response(7, example(response_schema(key, version), elements)))
         response = read_response(key, version, frame)

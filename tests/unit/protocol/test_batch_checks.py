@@ -1,4 +1,4 @@
-"""Producers' batches are judged by Kafka's rules, and set right where Kafka does so."""
+"""Produced batches are validated by Kafka's rules, and corrected where Kafka corrects them."""
 
 import struct
 from collections.abc import Callable
@@ -22,7 +22,7 @@ def batch(count: int = 3, *, value_bytes: int = 5, **fields: int) -> bytes:
 
 
 def changed(good: bytes, position: int, layout: str, value: int, *, new_crc: bool = True) -> bytes:
-    """The batch with one header field changed, and the CRC made to fit."""
+    """Return the batch with one header field changed and, by default, the CRC recomputed."""
     bad = bytearray(good)
     struct.pack_into(">" + layout, bad, position, value)
     if new_crc:
@@ -37,7 +37,7 @@ def refusal(records: bytes | None, **kwargs: int) -> ErrorCode:
     return refused.value.error_code
 
 
-def test_a_good_batch_is_taken() -> None:
+def test_a_valid_batch_is_accepted() -> None:
     header = validate(batch(producer_id=9, producer_epoch=2, base_sequence=4), max_batch_bytes=MAX_BYTES)
     assert header.position == 0
     assert header.size_bytes == len(batch())
@@ -80,13 +80,13 @@ def test_a_bad_batch_gets_kafkas_error(spoil: Callable[[bytes], bytes | None], c
     assert refusal(spoil(batch())) is code
 
 
-def test_old_formats_are_told_by_their_magic_even_when_they_are_short() -> None:
-    """A v0 message of 20 bytes is shorter than a batch's header; librdkafka sends such when it falls back."""
+def test_old_formats_are_recognised_by_their_magic_even_when_they_are_short() -> None:
+    """A v0 message of 20 bytes is shorter than a batch header. librdkafka sends such messages when it falls back."""
     message = struct.pack(">qiib", 0, 8, 0, 0) + b"\0\0\0"
     assert refusal(message) is ErrorCode.unsupported_for_message_format
 
 
-def test_a_batch_at_the_limit_is_taken_and_one_above_is_not() -> None:
+def test_a_batch_at_the_size_limit_is_accepted_and_a_larger_one_is_not() -> None:
     good = batch()
     assert validate(good, max_batch_bytes=len(good))
     assert refusal(good, max_batch_bytes=len(good) - 1) is ErrorCode.message_too_large
@@ -99,13 +99,13 @@ def test_zstd_needs_produce_version_7() -> None:
 
 
 @given(st.binary(max_size=200))
-def test_noise_is_refused(noise: bytes) -> None:
+def test_random_bytes_are_refused(noise: bytes) -> None:
     with pytest.raises(RecordsError):
         validate(noise, max_batch_bytes=MAX_BYTES)
 
 
 @given(st.binary(min_size=1, max_size=3), st.integers(17, 75))
-def test_any_change_behind_the_prefix_is_noticed(noise: bytes, position: int) -> None:
+def test_any_change_after_the_prefix_is_detected(noise: bytes, position: int) -> None:
     good = batch()
     bad = good[:position] + noise + good[position + len(noise) :]
     if bad != good:
@@ -124,7 +124,7 @@ POSITION = {
 
 
 def sent(*ages_ms: int, codec: int = NONE, attributes: int = 0, **fields: int) -> bytes:
-    """A batch of records of these ages, with header fields as a client might get them wrong."""
+    """Build a batch of records with these ages. ``fields`` overrides header fields that a client might get wrong."""
     plain = encode_batch([Record(key=b"k", value=b"v" * 100, timestamp_ms=NOW_MS - age) for age in ages_ms])
     made = bytearray(plain[:61] + bytes(compress(codec, plain[61:])))
     struct.pack_into(">i", made, 8, len(made) - 12)
@@ -144,35 +144,35 @@ def accepted(records: bytes, **kwargs: int) -> tuple[bytes, BatchHeader]:
 
 @pytest.mark.parametrize("codec", CODEC_NAMES)
 class TestLargestTimestamp:
-    def test_of_today_is_believed_and_the_batch_goes_on_as_it_came(self, codec: int) -> None:
+    def test_is_trusted_if_recent_and_the_batch_is_unchanged(self, codec: int) -> None:
         batch = sent(5, 0, 7, codec=codec)
         assert accepted(batch)[0] is batch
 
-    def test_that_leaves_younger_records_out_is_worked_out(self, codec: int) -> None:
-        """As of kafkajs: a message three days old, and one without a time of its own."""
+    def test_is_recomputed_if_it_ignores_newer_records(self, codec: int) -> None:
+        """kafkajs sends this for one message that is three days old and one without an explicit timestamp."""
         batch = sent(3 * DAY_MS, 0, codec=codec, max_timestamp=NOW_MS - 3 * DAY_MS)
         taken, header = accepted(batch)
         assert header.max_timestamp_ms == NOW_MS
         assert decode_records(taken) == decode_records(batch)
 
-    def test_that_is_missing_is_worked_out(self, codec: int) -> None:
-        """As of Sarama before 1.45.1."""
+    def test_is_recomputed_if_missing(self, codec: int) -> None:
+        """Sarama before 1.45.1 sends such batches."""
         _, header = accepted(sent(DAY_MS, 2, 9, codec=codec, max_timestamp=-1))
         assert header.max_timestamp_ms == NOW_MS - 2
 
-    def test_far_in_the_future_is_worked_out(self, codec: int) -> None:
+    def test_is_recomputed_if_far_in_the_future(self, codec: int) -> None:
         assert accepted(sent(1, codec=codec, max_timestamp=2**62))[1].max_timestamp_ms == NOW_MS - 1
 
-    def test_of_old_records_that_are_loaded_now_stays(self, codec: int) -> None:
+    def test_is_kept_for_backfilled_old_records(self, codec: int) -> None:
         batch = sent(900 * DAY_MS, 899 * DAY_MS, codec=codec)
         assert accepted(batch)[0] is batch
 
-    def test_does_not_count_where_the_leader_stamps_the_records(self, codec: int) -> None:
+    def test_is_ignored_if_the_leader_assigns_timestamps(self, codec: int) -> None:
         batch = sent(DAY_MS, 0, codec=codec, max_timestamp=-1)
         assert accepted(batch, keeps_times=False)[0] is batch
 
 
-def test_the_timestamp_type_of_a_broker_is_taken_for_the_producers() -> None:
+def test_log_append_time_from_a_producer_is_treated_as_create_time() -> None:
     batch = sent(5, 3, attributes=LOG_APPEND_TIME)
     taken, header = accepted(batch)
     assert not header.log_append_time
@@ -181,7 +181,7 @@ def test_the_timestamp_type_of_a_broker_is_taken_for_the_producers() -> None:
 
 @pytest.mark.parametrize("codec", [codec for codec in CODEC_NAMES if codec])
 @pytest.mark.parametrize("max_timestamp", [NOW_MS, -1])
-def test_records_that_are_not_compressed_as_they_say_are_refused(codec: int, max_timestamp: int) -> None:
+def test_records_that_do_not_match_the_declared_codec_are_refused(codec: int, max_timestamp: int) -> None:
     batch = sent(0, 0, 0, max_timestamp=max_timestamp)
     with pytest.raises(RecordsError) as refused:
         accepted(changed(batch, 21, "h", codec))
@@ -191,7 +191,7 @@ def test_records_that_are_not_compressed_as_they_say_are_refused(codec: int, max
 @pytest.mark.parametrize("codec", CODEC_NAMES)
 @pytest.mark.parametrize("counted", [1, 3])
 def test_more_or_fewer_records_than_the_header_says_are_refused(codec: int, counted: int) -> None:
-    """Of a batch that is looked through; of others the first two records are looked at."""
+    """This applies to batches that are scanned in full. In other batches, only the first two records are checked."""
     batch = sent(DAY_MS, DAY_MS, codec=codec, record_count=counted, last_offset_delta=counted - 1)
     with pytest.raises(RecordsError) as refused:
         accepted(batch)
@@ -199,14 +199,14 @@ def test_more_or_fewer_records_than_the_header_says_are_refused(codec: int, coun
 
 
 @pytest.mark.parametrize("counted", [1, 3])
-def test_a_small_batch_of_today_with_another_count_is_refused(counted: int) -> None:
+def test_a_small_recent_batch_with_a_wrong_record_count_is_refused(counted: int) -> None:
     with pytest.raises(RecordsError):
         accepted(sent(0, 0, record_count=counted, last_offset_delta=counted - 1))
 
 
 @pytest.mark.parametrize("codec", [NONE, 1])
-def test_records_get_offsets_that_count_up(codec: int) -> None:
-    """As Kafka numbers those of compressed batches anew."""
+def test_records_get_consecutive_offsets(codec: int) -> None:
+    """Kafka also renumbers the records of compressed batches."""
     numbered_wrongly = [Record(value=b"v" * n, timestamp_ms=NOW_MS - DAY_MS, offset=5 + 70 * n) for n in range(200)]
     plain = encode_batch(numbered_wrongly)
     batch = changed(plain[:61] + bytes(compress(codec, plain[61:])), 8, "i", 0)
@@ -219,9 +219,7 @@ def test_records_get_offsets_that_count_up(codec: int) -> None:
     st.lists(st.tuples(st.integers(-10, 2**44), st.binary(max_size=300)), min_size=1, max_size=80),
     st.sampled_from(list(CODEC_NAMES)),
 )
-def test_whatever_a_batch_holds_its_largest_timestamp_is_that_of_its_records(
-    records: list[tuple[int, bytes]], codec: int
-) -> None:
+def test_the_max_timestamp_of_any_batch_matches_its_records(records: list[tuple[int, bytes]], codec: int) -> None:
     plain = encode_batch([Record(value=value, timestamp_ms=time) for time, value in records])
     made = plain[:61] + bytes(compress(codec, plain[61:]))
     batch = changed(changed(changed(made, 8, "i", len(made) - 12), 21, "h", codec), 35, "q", -1)

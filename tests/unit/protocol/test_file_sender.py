@@ -1,5 +1,5 @@
-"""Parts of files among frames: sent whole and in order over real sockets, on both loops, however slowly the peer takes
-them."""
+"""File ranges between frames are sent completely and in order over real sockets, on both event loops, however slowly
+the peer reads."""
 
 import asyncio
 import gc
@@ -16,13 +16,13 @@ from raylog.protocol.framing import FrameProtocol
 from raylog.protocol.gather import FILE_BYTES_MIN, FileRange, OpenFile
 
 CONTENT = bytes(index * 7 % 251 for index in range(251)) * 40_000
-"""10 MB: more than a socket's buffers take at once."""
+"""10 MB, which is more than a socket's buffers hold."""
 
 Scenario = Callable[["Sender", asyncio.StreamReader, Path], Awaitable[None]]
 
 
 class Sender(FrameProtocol):
-    """The side that sends; what it is told is noted."""
+    """The sending side, which records its callbacks."""
 
     def __init__(self) -> None:
         super().__init__(max_frame_bytes=1 << 20)
@@ -65,19 +65,19 @@ runners = pytest.mark.parametrize("runner", [asyncio.run, uvloop.run])
 
 
 @runners
-def test_parts_of_files_and_bytes_arrive_in_the_order_written(runner: Callable[..., None], tmp_path: Path) -> None:
+def test_file_ranges_and_bytes_arrive_in_the_order_written(runner: Callable[..., None], tmp_path: Path) -> None:
     async def scenario(sender: Sender, reader: asyncio.StreamReader, file: Path) -> None:
         head, large = struct.pack(">i", 5), b"x" * 300_000
         sender.write([head, b"small"])
         sender.write([head, part(file, 1000, FILE_BYTES_MIN), b"between", part(file, 77, 3_000_000)])
-        sender.write([large])  # waits behind the files, as all that follows until they have left
+        sender.write([large])  # queued behind the files, like every write until they have been sent
         sender.write([part(file, 5_000_000, 4_000_000), b"end"])
         wanted = [head, b"small", head, CONTENT[1000 : 1000 + FILE_BYTES_MIN], b"between", CONTENT[77:3_000_077], large]
         wanted += [CONTENT[5_000_000:9_000_000], b"end"]
         total = sum(map(len, wanted))
         assert await reader.readexactly(total) == b"".join(wanted)
         assert sender.traffic.sent_bytes == total
-        sender.write([b"again"])  # by the transport
+        sender.write([b"again"])  # sent by the transport
         assert await reader.readexactly(5) == b"again"
 
     run(scenario, runner, tmp_path)
@@ -85,7 +85,7 @@ def test_parts_of_files_and_bytes_arrive_in_the_order_written(runner: Callable[.
 
 @pytest.mark.long
 @runners
-def test_a_peer_that_takes_nothing_is_noticed_and_what_it_takes_then_is_whole(
+def test_a_stalled_peer_causes_backpressure_and_later_receives_everything(
     runner: Callable[..., None], tmp_path: Path
 ) -> None:
     async def scenario(sender: Sender, reader: asyncio.StreamReader, file: Path) -> None:
@@ -109,7 +109,7 @@ def test_a_peer_that_takes_nothing_is_noticed_and_what_it_takes_then_is_whole(
 
 @pytest.mark.long
 @runners
-def test_bytes_that_the_transport_has_yet_to_send_come_first(runner: Callable[..., None], tmp_path: Path) -> None:
+def test_bytes_buffered_in_the_transport_are_sent_first(runner: Callable[..., None], tmp_path: Path) -> None:
     async def scenario(sender: Sender, reader: asyncio.StreamReader, file: Path) -> None:
         sender.write([CONTENT, CONTENT])
         sender.write([part(file, 3, 200_000), b"end"])
@@ -133,7 +133,7 @@ def test_a_close_waits_until_all_is_sent(runner: Callable[..., None], tmp_path: 
 
 
 @runners
-def test_an_abort_drops_what_is_unsent_and_closes_the_file(runner: Callable[..., None], tmp_path: Path) -> None:
+def test_an_abort_drops_unsent_data_and_closes_the_file(runner: Callable[..., None], tmp_path: Path) -> None:
     async def scenario(sender: Sender, reader: asyncio.StreamReader, file: Path) -> None:
         sent = part(file, 0, len(CONTENT))
         assert _is_open(file)
@@ -148,12 +148,12 @@ def test_an_abort_drops_what_is_unsent_and_closes_the_file(runner: Callable[...,
 
 
 def _is_open(file: Path) -> bool:
-    """Here, under whichever number: that of a closed file is soon another one's."""
+    """Check whether this process has the file open under any descriptor, as descriptor numbers are soon reused."""
     return str(file) in {opened.path for opened in psutil.Process().open_files()}
 
 
 @runners
-def test_a_peer_that_goes_away_ends_the_connection(runner: Callable[..., None], tmp_path: Path) -> None:
+def test_a_peer_disconnect_closes_the_connection(runner: Callable[..., None], tmp_path: Path) -> None:
     async def scenario(sender: Sender, reader: asyncio.StreamReader, file: Path) -> None:
         sender.write([part(file, 0, len(CONTENT))])
         reader._transport.abort()  # type: ignore[attr-defined]
@@ -163,7 +163,7 @@ def test_a_peer_that_goes_away_ends_the_connection(runner: Callable[..., None], 
 
 
 @runners
-def test_a_file_that_was_cut_short_closes_the_connection_and_sends_nothing_false(
+def test_a_truncated_file_closes_the_connection_and_sends_no_wrong_bytes(
     runner: Callable[..., None], tmp_path: Path
 ) -> None:
     async def scenario(sender: Sender, reader: asyncio.StreamReader, file: Path) -> None:
@@ -171,7 +171,7 @@ def test_a_file_that_was_cut_short_closes_the_connection_and_sends_nothing_false
         os.truncate(file, 100_000)
         sender.write([cut, b"end"])
         received = b""
-        with pytest.raises(ConnectionResetError):  # an abort, so that it cannot look like an end
+        with pytest.raises(ConnectionResetError):  # an abort, so that it cannot look like a clean close
             while more := await reader.read(1 << 16):
                 received += more
             raise ConnectionResetError
@@ -182,7 +182,7 @@ def test_a_file_that_was_cut_short_closes_the_connection_and_sends_nothing_false
 
 
 @runners
-def test_a_peer_that_takes_all_at_once_does_not_get_the_loop_for_itself(
+def test_a_fast_peer_does_not_monopolise_the_event_loop(
     runner: Callable[..., None], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     taken: list[int] = []

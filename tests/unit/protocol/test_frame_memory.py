@@ -1,4 +1,4 @@
-"""Memory that a gateway shares with leaders: what a leader reads there is what was sent, or nothing."""
+"""Memory that a gateway shares with leaders: a leader reads either exactly the bytes that were sent, or nothing."""
 
 import asyncio
 import signal
@@ -56,13 +56,13 @@ def opened(leader: socket.socket, place: str) -> SharedFrames:
 
 
 def is_mapped(place: str) -> bool:
-    """Whether this process has the memory."""
+    """Check whether this process has mapped the memory."""
     inode = place.rpartition(":")[2]
     return any(line.split()[4] == inode for line in Path("/proc/self/maps").read_text().splitlines() if "memfd" in line)
 
 
 def received(memory: FrameMemory, content: bytes) -> memoryview:
-    """A frame that a client has sent."""
+    """Return a frame as if it had been received from a client."""
     block = memory.claim(len(content))
     assert block is not None
     block.view[:] = content
@@ -78,13 +78,13 @@ def test_a_leader_reads_what_was_sent(memory, ends):
     assert shared.read(memoryview(reference)[4:], BYTES_MAX) == b"abc" + content
 
 
-def test_frames_that_are_elsewhere_are_sent_as_they_are(memory):
+def test_frames_outside_shared_memory_are_sent_unchanged(memory):
     memory.open()
     sent = [b"head", bytes(FRAME_BYTES)]
     assert memory.refer(sent) is sent
 
 
-def test_a_block_is_free_when_nobody_has_its_frame(memory):
+def test_a_block_is_freed_when_its_frame_is_no_longer_referenced(memory):
     assert memory.claim(1) is None
     memory.open()
     frames = [received(memory, bytes([number]) * 10) for number in range(BLOCKS)]
@@ -98,7 +98,7 @@ def test_a_block_is_free_when_nobody_has_its_frame(memory):
     assert memory.claim(BYTES_MAX) is None
 
 
-def test_without_room_there_is_no_memory():
+def test_memory_smaller_than_one_block_cannot_be_opened():
     memory = FrameMemory(1 << 20)
     with pytest.raises(OSError, match="smaller than one block"):
         memory.open()
@@ -113,8 +113,8 @@ def test_frames_outlive_their_memory(memory):
     assert memory.claim(1) is None
 
 
-def test_a_leader_that_comes_late_reads_nothing(memory, ends):
-    """The connection was given up, and the memory has another client's request since."""
+def test_a_leader_reads_nothing_through_a_stale_reference(memory, ends):
+    """The gateway has closed the connection, and has since reused the memory for another client's request."""
     shared = opened(ends[1], memory.open())
     frame = received(memory, b"one request")
     (reference,) = memory.refer([bytes(4), frame])
@@ -127,7 +127,7 @@ def test_a_leader_that_comes_late_reads_nothing(memory, ends):
 
 
 @pytest.mark.long
-def test_nothing_is_left_of_a_gateway_that_was_killed(ends):
+def test_a_killed_gateway_leaks_no_shared_memory(ends):
     with subprocess.Popen([sys.executable, "-c", _GATEWAY], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as gateway:
         assert gateway.stdout is not None
         place, reference = gateway.stdout.readline().decode().rsplit(maxsplit=1)

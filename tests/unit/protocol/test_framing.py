@@ -1,4 +1,4 @@
-"""Frames come out whole and in order however the bytes arrive; limits, pauses and back-pressure hold."""
+"""Frames are delivered complete and in order however the bytes arrive. Limits, pauses and backpressure apply."""
 
 import asyncio
 import gc
@@ -49,7 +49,7 @@ class Recorder(FrameProtocol):
 
 
 class Wire(asyncio.Transport):
-    """A transport in memory: what it is told to send is kept; ``feed`` is the other side's writing."""
+    """An in-memory transport that records writes. ``feed`` simulates data from the peer."""
 
     def __init__(self, protocol: FrameProtocol) -> None:
         super().__init__()
@@ -60,7 +60,7 @@ class Wire(asyncio.Transport):
         protocol.connection_made(self)
 
     def feed(self, data: bytes, chunk_bytes: int = 1 << 30) -> int:
-        """Give bytes in chunks of at most this size while reading is not paused; how many were taken."""
+        """Deliver chunks of at most ``chunk_bytes`` until reading is paused. Return the number of bytes consumed."""
         position = 0
         while position < len(data) and not self.is_paused and not self.is_gone:
             buffer = self.protocol.get_buffer(-1)
@@ -114,7 +114,7 @@ _sizes = st.one_of(
 
 @settings(deadline=None)
 @given(st.lists(_sizes, max_size=8), st.one_of(st.integers(1, 20), st.integers(1000, 200_000)))
-def test_frames_come_out_whole_and_in_order(sizes: list[int], chunk_bytes: int) -> None:
+def test_frames_are_delivered_complete_and_in_order(sizes: list[int], chunk_bytes: int) -> None:
     if sum(sizes) > 100_000 and chunk_bytes <= 20:
         chunk_bytes += 5000
     bodies = [some(size, seed) for seed, size in enumerate(sizes)]
@@ -174,7 +174,7 @@ def test_an_announced_size_alone_claims_little_memory() -> None:
 
 
 @pytest.mark.parametrize("size", [-1, -(2**31), MAX_FRAME_BYTES + 1, 2**31 - 1])
-def test_a_size_that_is_no_frames_ends_the_connection(size: int) -> None:
+def test_an_invalid_frame_size_closes_the_connection(size: int) -> None:
     protocol = Recorder()
     wire = Wire(protocol)
     wire.feed(framed(b"good") + struct.pack(">i", size) + framed(b"never seen"))
@@ -184,13 +184,13 @@ def test_a_size_that_is_no_frames_ends_the_connection(size: int) -> None:
     assert protocol.is_closed
 
 
-def test_a_frame_of_the_largest_size_is_taken() -> None:
+def test_a_frame_of_the_maximum_size_is_accepted() -> None:
     protocol = Recorder(max_frame_bytes=100_000)
     Wire(protocol).feed(framed(bytes(100_000), b""))
     assert [len(frame) for frame in protocol.frames] == [100_000, 0]
 
 
-def test_a_large_frame_waits_until_it_is_let_in() -> None:
+def test_a_large_frame_waits_until_it_is_admitted() -> None:
     protocol = Recorder()
     wire = Wire(protocol)
     protocol.accepts = False
@@ -223,7 +223,7 @@ def test_pause_and_resume_inside_a_callback() -> None:
     assert not wire.is_paused
 
 
-def test_closing_in_a_callback_hands_out_nothing_more() -> None:
+def test_closing_in_a_callback_delivers_no_more_frames() -> None:
     protocol = Recorder()
     wire = Wire(protocol)
     protocol.on_frame = protocol.close
@@ -233,7 +233,7 @@ def test_closing_in_a_callback_hands_out_nothing_more() -> None:
     assert wire.sent == b""
 
 
-async def test_what_is_written_leaves_in_order_at_the_end_of_the_turn() -> None:
+async def test_writes_are_sent_in_order_at_the_end_of_the_loop_iteration() -> None:
     protocol = Recorder()
     wire = Wire(protocol)
     protocol.write([b"a", memoryview(b"b")])
@@ -278,7 +278,7 @@ async def test_writers_learn_that_the_connection_is_gone() -> None:
 
 
 class Echo(FrameProtocol):
-    """Sends each frame back, and does not read while the peer does not."""
+    """Echoes each frame, and pauses reading while the peer is not reading."""
 
     def frame_received(self, frame: bytes | memoryview) -> None:
         self.write([struct.pack(">i", len(frame)), frame])

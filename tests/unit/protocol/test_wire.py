@@ -1,4 +1,4 @@
-"""Every message of every version survives encoding and decoding, and no bytes do anything but raise InvalidError."""
+"""Every version of every message round-trips, and malformed input only ever raises InvalidError."""
 
 import datetime
 import io
@@ -45,7 +45,7 @@ from raylog.protocol.wire import (
     with_correlation_id,
 )
 
-# The share-group and streams-group APIs are not served; their kio schemas are checked all the same.
+# The share-group and streams-group APIs are not served, but their kio schemas are still checked.
 REQUESTS = [
     (key, version)
     for key, name in sorted(api_key_map.items())
@@ -61,7 +61,7 @@ RESPONSES = [
 
 
 def example(schema: Any, elements: int) -> Any:
-    """A message with something in every field, and ``elements`` in every array."""
+    """Build a message with every field set and ``elements`` items in every array."""
     return schema(**{field.name: _example(field.type, field, elements) for field in fields(schema)})
 
 
@@ -91,14 +91,14 @@ def _example(kind: Any, field: Any, elements: int) -> Any:
 
 
 def frame_of(buffers: list[Any]) -> bytes:
-    """What lies behind the size prefix, which is checked."""
+    """Check the size prefix, and return the bytes after it."""
     whole = b"".join(buffers)
     assert struct.unpack_from(">i", whole)[0] == len(whole) - 4
     return whole[4:]
 
 
 @pytest.mark.parametrize(("key", "version"), REQUESTS)
-def test_every_request_comes_back(key: int, version: int) -> None:
+def test_every_request_round_trips(key: int, version: int) -> None:
     for elements in (0, 2):
         request = example(request_schema(key, version), elements)
         frame = frame_of(encode_request(request, correlation_id=77, client_id="client"))
@@ -108,7 +108,7 @@ def test_every_request_comes_back(key: int, version: int) -> None:
 
 
 @pytest.mark.parametrize(("key", "version"), RESPONSES)
-def test_every_response_comes_back(key: int, version: int) -> None:
+def test_every_response_round_trips(key: int, version: int) -> None:
     for elements in (0, 2):
         response = example(response_schema(key, version), elements)
         assert decode_response(key, version, frame_of(encode_response(78, response))) == (78, response)
@@ -156,7 +156,7 @@ def test_records_of_a_large_message_are_views_of_its_frame(
 
 
 @pytest.mark.parametrize("version", [8, 9])
-def test_records_that_are_null_stay_so(version: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_null_records_stay_null(version: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(guard, "_LARGE_BYTES", 0)
     request = example(request_schema(0, version), 1)
     (topic,) = request.topic_data
@@ -167,7 +167,7 @@ def test_records_that_are_null_stay_so(version: int, monkeypatch: pytest.MonkeyP
 
 
 a_seed = given(st.integers(0, 2**32))
-"""One seed for many frames: to draw each of them by itself takes hypothesis far longer than to read it."""
+"""One seed generates many frames, because Hypothesis takes far longer to draw a frame than the test to decode it."""
 
 
 def noise(rng: Random) -> bytes:
@@ -177,7 +177,7 @@ def noise(rng: Random) -> bytes:
 
 
 def with_changes(frame: bytes, changes: int, rng: Random) -> bytes:
-    """In what lies behind the API, its version and the correlation id."""
+    """Mutate bytes after the API key, the API version and the correlation ID."""
     changed = bytearray(frame)
     for _ in range(changes):
         changed[rng.randrange(8, len(frame))] = rng.choice([0xFF, 0x7F, 0x80, 0x00, 0x01])
@@ -186,7 +186,7 @@ def with_changes(frame: bytes, changes: int, rng: Random) -> bytes:
 
 @settings(max_examples=10)
 @a_seed
-def test_changed_bytes_mean_the_same_in_a_large_request(seed: int) -> None:
+def test_a_mutated_request_decodes_the_same_on_the_large_request_path(seed: int) -> None:
     rng = Random(seed)
     for version in range(3, 14):
         frame = frame_of(encode_request(example(request_schema(0, version), 2), correlation_id=1))
@@ -205,7 +205,7 @@ def test_changed_bytes_mean_the_same_in_a_large_request(seed: int) -> None:
 
 @pytest.mark.parametrize("version", [1, 12])
 @pytest.mark.parametrize("count", [126, 127, 128, 300, 20_000])
-def test_long_arrays_and_strings_come_back(version: int, count: int) -> None:
+def test_long_arrays_and_strings_round_trip(version: int, count: int) -> None:
     schema = request_schema(3, version)
     topic = schema.__dataclass_fields__["topics"].type.__args__[0].__args__[0]
     ids = {"topic_id": None} if version >= 10 else {}
@@ -233,7 +233,7 @@ def test_every_truncated_response_is_invalid(key: int, version: int) -> None:
 
 @settings(max_examples=10)
 @a_seed
-def test_noise_behind_a_head_is_a_request_or_invalid(seed: int) -> None:
+def test_random_bytes_after_a_header_decode_as_a_request_or_are_invalid(seed: int) -> None:
     rng = Random(seed)
     for api in 10 * REQUESTS:
         with suppress(InvalidError):
@@ -242,7 +242,7 @@ def test_noise_behind_a_head_is_a_request_or_invalid(seed: int) -> None:
 
 @settings(max_examples=10)
 @a_seed
-def test_noise_is_a_response_or_invalid(seed: int) -> None:
+def test_random_bytes_decode_as_a_response_or_are_invalid(seed: int) -> None:
     rng = Random(seed)
     for api in 10 * RESPONSES:
         with suppress(InvalidError):
@@ -251,7 +251,7 @@ def test_noise_is_a_response_or_invalid(seed: int) -> None:
 
 @settings(max_examples=10)
 @a_seed
-def test_a_request_with_changed_bytes_is_a_request_or_invalid(seed: int) -> None:
+def test_a_mutated_request_decodes_or_is_invalid(seed: int) -> None:
     rng = Random(seed)
     for api in REQUESTS:
         frame = frame_of(encode_request(example(request_schema(*api), 2), correlation_id=1, client_id="c"))
@@ -265,7 +265,7 @@ def tagged(*fields: tuple[int, bytes]) -> bytes:
 
 
 def test_tagged_fields_that_newer_clients_may_add_are_ignored() -> None:
-    """KIP-482: they may come in any structure of any flexible version, and in the header."""
+    """KIP-482 allows them in any structure of any flexible version, and in the header."""
     name = b"\x02a" + tagged((7, b"new"))
     topic = bytes(16) + name
     header = struct.pack(">hhih", 3, 12, 5, -1) + tagged((1, b"x"), (9, b"yz"))
@@ -285,7 +285,7 @@ def test_known_tagged_fields_beside_unknown_ones_are_kept() -> None:
 
 
 def test_unknown_tagged_fields_inside_a_tagged_field_are_invalid() -> None:
-    """Nobody sends such; to leave them out, sizes before them would have to change."""
+    """No known client sends these, and removing them would require rewriting the sizes that precede them."""
     response = replace(example(response_schema(0, 10), 1), responses=())
     frame = bytearray(frame_of(encode_response(1, response)))
     size_position = 12  # after correlation id, header tags, responses, throttle time, tag count and tag
@@ -298,7 +298,7 @@ def test_unknown_tagged_fields_inside_a_tagged_field_are_invalid() -> None:
 
 @settings(max_examples=10)
 @a_seed
-def test_noise_is_a_head_or_invalid(seed: int) -> None:
+def test_random_bytes_decode_as_a_header_or_are_invalid(seed: int) -> None:
     rng = Random(seed)
     for _ in range(1000):
         frame = noise(rng)
@@ -334,8 +334,8 @@ def test_a_message_of_too_many_elements_is_refused() -> None:
         decode_request(metadata)
 
 
-def test_an_answer_about_100_000_partitions_can_be_read() -> None:
-    """Each has an entry, and three replicas in two lists."""
+def test_a_response_for_100_000_partitions_can_be_decoded() -> None:
+    """Each partition counts as seven elements: its entry, and three replicas in each of two lists."""
     partition = MetadataResponsePartition(
         error_code=ErrorCode.none, partition_index=i32(0), leader_id=i32(1), replica_nodes=(i32(1),) * 700_000
     )
@@ -347,7 +347,7 @@ def test_an_answer_about_100_000_partitions_can_be_read() -> None:
     assert decode_response(3, 12, frame[4:]) == (5, answer)
 
 
-def test_an_unknown_api_or_version_still_has_a_head() -> None:
+def test_the_header_of_an_unknown_api_or_version_is_still_decoded() -> None:
     frame = struct.pack(">hhih", 999, 99, 5, 3) + b"abc" + b"rest"
     assert request_head(frame) == (999, 99, 5, "abc", 13)
     with pytest.raises(InvalidError, match="API 999 has no version 99"):
@@ -364,7 +364,7 @@ def test_a_client_id_that_is_not_text_or_too_long_is_invalid() -> None:
 
 
 def test_an_api_versions_response_has_header_version_0() -> None:
-    """KIP-511: also in its flexible versions, as the client may not know which version it gets."""
+    """KIP-511 requires this even in flexible versions, as the client may not know which version it will receive."""
     response = response_schema(18, 3)(error_code=ErrorCode.none, api_keys=(), throttle_time=ms(0))
     frame = frame_of(encode_response(9, response))
     assert frame == struct.pack(">ih", 9, 0) + b"\x01" + struct.pack(">i", 0) + b"\x00"
@@ -418,7 +418,7 @@ def test_durations_and_timestamps() -> None:
 
 
 @given(st.integers(0, 2**47))
-def test_timestamps_come_back_to_the_millisecond(value_ms: int) -> None:
+def test_timestamps_round_trip_to_the_millisecond(value_ms: int) -> None:
     assert to_timestamp_ms(timestamp(value_ms)) == value_ms
 
 
@@ -436,7 +436,7 @@ def test_nothing_is_kept_for_unknown_apis() -> None:
     assert wire._request_codec.cache_info().currsize <= len(REQUESTS)
 
 
-def test_a_request_goes_on_with_another_client_id_and_no_tagged_fields() -> None:
+def test_a_request_is_forwarded_with_another_client_id_and_no_tagged_fields() -> None:
     request = make(
         request_schema(12, 4), {"group_id": "g", "generation_id": 3, "member_id": "m", "group_instance_id": None}
     )
@@ -449,7 +449,7 @@ def test_a_request_goes_on_with_another_client_id_and_no_tagged_fields() -> None
         assert (head.correlation_id, head.client_id, found) == (9, "50/4/-1/-1/host/client", request)
 
 
-def test_only_an_answer_without_errors_and_throttling_is_a_plain_success() -> None:
+def test_only_a_response_without_errors_or_throttling_is_a_plain_success() -> None:
     def answer(code: ErrorCode, throttle: int) -> bytes:
         response = make(response_schema(12, 4), {"error_code": code, "throttle_time": ms(throttle)})
         return b"".join(encode_response(7, response))[4:]

@@ -1,4 +1,4 @@
-"""The client of a source, where no broker answers."""
+"""The client for a source cluster, when no broker responds."""
 
 import asyncio
 from contextlib import suppress
@@ -17,7 +17,7 @@ from raylog.source.connection import SourceConnection
 from raylog.source.settings import Access
 
 
-async def test_a_broker_that_is_away_is_not_asked_at_once_again_and_the_reason_stays():
+async def test_repeated_requests_to_an_unavailable_broker_fail_with_the_same_reason():
     link = Link(name="old", bootstrap=f"127.0.0.1:{free_port()}")
     cluster = SourceCluster(link, clock=SystemClock(), limits=LinkLimits(retry_s=60.0))
     reasons = set()
@@ -30,15 +30,15 @@ async def test_a_broker_that_is_away_is_not_asked_at_once_again_and_the_reason_s
 
 
 @pytest.mark.parametrize(("host", "port"), [("kafka..example", 9092), ("k" * 64, 9092), ("127.0.0.1", 70_000)])
-async def test_an_address_that_cannot_be_is_a_broker_that_is_away(host, port):
-    """A source may advertise such a one, and nobody here may end by that."""
+async def test_an_invalid_address_is_treated_as_an_unavailable_broker(host, port):
+    """A source may advertise such an address, and that must not crash Raylog."""
     access = Access(tls=None, mechanism="", user="", password="")
     with pytest.raises(RetryError, match="Cannot connect to the source's broker"):
         await SourceConnection.open(HostPort(host=host, port=port), access, AsyncMock(), max_frame_bytes=1000)
 
 
 @pytest.mark.parametrize(("settings", "client_id"), [({}, b"raylog-link"), ({"client.id": "mirror"}, b"mirror")])
-async def test_the_source_hears_the_client_id_of_the_link(settings, client_id):
+async def test_the_source_receives_the_client_id_of_the_link(settings, client_id):
     asked = asyncio.get_running_loop().create_future()
 
     async def listen(reader, writer):
@@ -54,14 +54,14 @@ async def test_the_source_hears_the_client_id_of_the_link(settings, client_id):
         await cluster.close()
 
 
-async def test_a_connection_that_opens_while_the_client_closes_does_not_stay():
+async def test_a_connection_that_opens_while_the_client_closes_is_closed():
     asked, may_answer, ended = asyncio.Event(), asyncio.Event(), asyncio.Event()
 
     async def greet(reader, writer):
         await reader.read(100)
         asked.set()
         await may_answer.wait()
-        writer.write(bytes((0, 0, 0, 10, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0)))  # it serves no API
+        writer.write(bytes((0, 0, 0, 10, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0)))  # advertises no APIs
         with suppress(ConnectionError):
             await reader.read()
         writer.close()
@@ -83,8 +83,8 @@ async def test_a_connection_that_opens_while_the_client_closes_does_not_stay():
         await ended.wait()
 
 
-async def test_a_request_that_waits_for_its_connection_while_the_client_closes_is_to_be_tried_again():
-    """The link was given other brokers, as these never answer. The task that asks must go on."""
+async def test_a_request_waiting_for_a_connection_gets_a_retriable_error_when_the_client_closes():
+    """The link was given other brokers because these never respond. The requesting task must keep running."""
     asked, ended = asyncio.Event(), asyncio.Event()
 
     async def stay_silent(reader, writer):

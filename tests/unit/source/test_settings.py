@@ -1,4 +1,4 @@
-"""Client settings for a source, and where their secrets may be."""
+"""Client settings for a source cluster, and where their secrets may be stored."""
 
 import ssl
 
@@ -30,7 +30,7 @@ def test_a_password_is_looked_up_on_the_node(folder, monkeypatch):
     assert password(f"${{file:{folder}/links/old}}") == "of the file"
 
 
-def test_a_link_gets_no_other_secret_of_the_node(folder, monkeypatch):
+def test_a_link_cannot_read_other_secrets_on_the_node(folder, monkeypatch):
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "secret")
     (folder / "token").write_text("secret")
     (folder / "links" / "way-out").symlink_to(folder / "token")
@@ -54,12 +54,12 @@ def test_a_link_gets_no_other_secret_of_the_node(folder, monkeypatch):
         ({"enable.ssl.certificate.verification": "False"}, False, False),
     ],
 )
-def test_a_broker_is_checked_unless_the_settings_say_otherwise(settings, checks_certificate, checks_host):
+def test_a_broker_is_verified_unless_the_settings_disable_it(settings, checks_certificate, checks_host):
     context = tls_context(settings)
     assert (context.verify_mode is ssl.CERT_REQUIRED, context.check_hostname) == (checks_certificate, checks_host)
 
 
-def test_a_certificate_that_is_not_there_is_told(tmp_path):
+def test_a_missing_certificate_is_reported(tmp_path):
     with pytest.raises(InvalidError, match="a certificate or key file in the client settings cannot be used"):
         tls_context({"ssl.ca.location": str(tmp_path / "ca.pem")})
 
@@ -73,7 +73,7 @@ def test_a_certificate_that_is_not_there_is_told(tmp_path):
         ({"security.protocol": "sasl_ssl", "sasl.mechanism": "GSSAPI"}, "sasl.mechanism is 'GSSAPI'"),
     ],
 )
-def test_what_no_node_could_connect_with_is_refused(settings, said):
+def test_unusable_connection_settings_are_refused(settings, said):
     with pytest.raises(InvalidError, match=said):
         check("kafka:9092", settings)
 
@@ -93,13 +93,13 @@ PROVIDER = {
         ({"sasl.oauthbearer.method": "default"}, "can only be oidc"),
     ],
 )
-def test_a_provider_that_no_node_could_ask_is_refused(settings, said):
+def test_unusable_token_provider_settings_are_refused(settings, said):
     check("kafka:9092", PROVIDER)
     with pytest.raises(InvalidError, match=said):
         check("kafka:9092", {**PROVIDER, **settings})
 
 
-def test_a_token_may_lie_in_a_file_for_links_and_in_no_other(folder):
+def test_a_token_file_must_be_in_the_links_folder(folder):
     (folder / "links" / "token").write_text("of the file\n")
     (folder / "token").write_text("secret")
 

@@ -1,5 +1,5 @@
-"""The meta of a leader log's slot: held to a golden file, readable by plain Arrow, refused when it is newer or
-damaged."""
+"""The meta of a slot in a leader's log matches a golden file, is readable with plain Arrow, and is refused if it is
+damaged or has a newer format."""
 
 import json
 from pathlib import Path
@@ -89,7 +89,7 @@ TRANSACTION_EVENTS = (
     ),
 )
 EVERY_EVENT = (*FIRST_EVENTS, *SWAP_EVENTS, *MOVE_EVENTS, *CLEAN_EVENTS, *TRANSACTION_EVENTS)
-"""The first of them are those of the golden file."""
+"""The golden file contains the first of these events."""
 META = SlotMeta(
     index=[
         IndexRow(ORDERS, 0, 100, 149, 64, 1000, 1_700_000_000_000, 50, 4),
@@ -106,12 +106,12 @@ def plain(meta):
 
 
 def test_a_meta_written_by_an_earlier_build_is_read():
-    """The file is never made anew: what it holds lies in people's buckets. (Arrow's bytes may change with its
-    version.)"""
+    """Never regenerate the golden file: users' buckets hold data in this format. (The bytes that Arrow writes may
+    change between its versions.)"""
     assert plain(decode_meta(GOLDEN.read_bytes())) == plain(META)
 
 
-def test_what_is_encoded_is_decoded():
+def test_a_meta_round_trips():
     assert plain(decode_meta(encode_meta(META))) == plain(META)
 
 
@@ -129,7 +129,7 @@ def test_absent_parts_stay_absent(meta):
 
 
 @pytest.mark.parametrize(("upload", "version"), [(0, 1), (5, 2)])
-def test_an_older_raylog_is_kept_from_rows_that_point_elsewhere_and_from_nothing_else(upload, version):
+def test_only_rows_that_reference_an_upload_need_a_newer_format_version(upload, version):
     rows = [*META.index, META.index[-1]._replace(upload=upload)]
     encoded = encode_meta(SlotMeta(index=rows))
     assert int.from_bytes(encoded[4:6], "big") == version
@@ -154,13 +154,13 @@ TOPIC = st.sampled_from([ORDERS, CLICKS])
         max_size=20,
     ),
 )
-def test_any_rows_come_back(index, producers):
+def test_arbitrary_rows_round_trip(index, producers):
     meta = SlotMeta(index=index, producers=producers)
     assert plain(decode_meta(encode_meta(meta))) == plain(meta)
 
 
 def test_other_programs_read_the_index_with_arrow_alone():
-    """As docs/format.md tells them to."""
+    """Follows the instructions in docs/format.md."""
     data = encode_meta(META)
     size = int.from_bytes(data[8:12], "big")
     table = pa.ipc.open_stream(data[24 : 24 + size]).read_all()
@@ -179,7 +179,7 @@ def test_other_programs_read_the_index_with_arrow_alone():
     ]
 
 
-def test_a_column_that_a_later_build_adds_is_passed_over():
+def test_a_column_that_a_later_build_adds_is_ignored():
     data = encode_meta(SlotMeta(index=META.index))
     size = int.from_bytes(data[8:12], "big")
     table = pa.ipc.open_stream(data[24 : 24 + size]).read_all()
@@ -203,12 +203,12 @@ def test_a_column_that_a_later_build_adds_is_passed_over():
         (lambda data: data[:24] + bytes(200) + data[224:], "cannot be decoded"),
     ],
 )
-def test_what_is_damaged_or_newer_is_refused_with_a_sentence(damage, message):
+def test_a_damaged_or_newer_meta_is_refused_with_a_clear_error(damage, message):
     with pytest.raises(CorruptError, match=message):
         decode_meta(damage(encode_meta(META)))
 
 
-def test_every_event_comes_back_as_it_was():
+def test_every_event_round_trips():
     events = [*EVERY_EVENT, *index_pages.META.events]
     assert {type(event) for event in events} == set(_TYPES.values())
     assert [event_from_json(json.loads(json.dumps(event_to_json(event)))) for event in events] == events
@@ -228,7 +228,7 @@ def test_an_event_that_is_not_understood_is_refused(values, message):
         event_from_json(values)
 
 
-def test_validate_finds_rows_that_no_writer_makes():
+def test_validate_detects_rows_that_no_writer_produces():
     META.validate(body_bytes=2**41)
     for body_bytes, index in (
         (1000, META.index),

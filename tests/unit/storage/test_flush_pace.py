@@ -1,4 +1,4 @@
-"""When slots leave, and that they never cost more than one PUT for each interval."""
+"""When slots are flushed. On average, they never cost more than one PUT per interval."""
 
 import math
 
@@ -10,7 +10,7 @@ from raylog.storage.flush_pace import SAVED_S_FIRST, FlushPace
 from raylog.storage.wals.wal import FlushPolicy
 
 OBJECT = FlushPolicy(interval_ms=600, max_bytes=8 << 20, immediate=True, early_bytes=8 << 20)
-"""No slot here is large enough to leave before its time because its producers wait."""
+"""No slot in these tests is large enough to be flushed early on account of blocked producers."""
 FILE = FlushPolicy(interval_ms=10_000, max_bytes=64 << 20, immediate=False)
 MIB = 1 << 20
 
@@ -32,15 +32,15 @@ def cut(pace: FlushPace, now_s: float) -> None:
 @pytest.mark.parametrize(
     ("waiting_bytes", "in_flight", "after_s"),
     [
-        (100, 0, 0.1),  # little waits, and the last slot is durable
+        (100, 0, 0.1),  # little data is buffered, and the last slot is durable
         (100, 1, 0.1),
         (100, 2, 0.6),  # the bucket is slow: more slots would not make it faster
         (MIB // 2, 0, 0.25),  # at 2 MiB/s
         (MIB, 0, 0.5),
-        (2 * MIB, 0, 0.6),  # under load: one slot for each interval
+        (2 * MIB, 0, 0.6),  # under load: one slot per interval
     ],
 )
-def test_a_slot_of_an_object_wal_leaves_early_when_little_waits(
+def test_an_object_wal_flushes_early_when_little_data_is_buffered(
     waiting_bytes: int, in_flight: int, after_s: float
 ) -> None:
     pace = FlushPace(OBJECT)
@@ -57,7 +57,7 @@ def test_bursts_and_uploaded_batches_count_as_throughput(size_bytes: int, refere
     assert due_at_s(pace, 1000.65, 100) == pytest.approx(1000.7)
 
 
-def test_the_first_slot_of_an_object_wal_is_due_at_once() -> None:
+def test_the_first_slot_of_an_object_wal_is_due_immediately() -> None:
     assert due_at_s(FlushPace(OBJECT), 5.0, MIB) == -math.inf
 
 
@@ -67,7 +67,7 @@ def test_a_slot_of_a_file_wal_waits_for_its_interval() -> None:
     assert due_at_s(pace, 7.0, 1) == 17.0
 
 
-def test_what_a_quiet_time_saves_is_spent_on_early_slots() -> None:
+def test_budget_saved_while_idle_is_spent_on_early_slots() -> None:
     pace = FlushPace(OBJECT)
     now_s = 0.0
     cut(pace, now_s)
@@ -93,7 +93,7 @@ def test_what_a_quiet_time_saves_is_spent_on_early_slots() -> None:
 def test_slots_never_cost_more_than_one_put_for_each_interval_on_average(
     entries: list[tuple[float, int, int]],
 ) -> None:
-    """Each entry comes so long after the slot before it, with so many bytes and slots under way."""
+    """Each entry gives the delay since the previous slot, the size in bytes and the number of slots in flight."""
     pace = FlushPace(OBJECT)
     pace._saved_s = saved_s = 3.0
     now_s = 0.0
@@ -105,7 +105,7 @@ def test_slots_never_cost_more_than_one_put_for_each_interval_on_average(
     assert len(entries) * 0.6 <= now_s + saved_s + 1e-6
 
 
-def test_an_urgent_slot_leaves_immediately_but_at_most_twice_in_an_interval():
+def test_an_urgent_slot_is_flushed_immediately_but_at_most_twice_per_interval():
     pace = FlushPace(OBJECT)
     cut(pace, 10.0)
     pace.urge()

@@ -1,4 +1,4 @@
-"""A segment's bytes: held to a golden file; its number, which says its level."""
+"""The segment format matches a golden file, and a segment's number encodes its level."""
 
 from pathlib import Path
 from random import Random
@@ -37,8 +37,8 @@ def written() -> bytes:
 
 @pytest.mark.parametrize("data", [GOLDEN.read_bytes(), written()], ids=["as it always was", "as it is written now"])
 def test_a_segment_is_read(data):
-    """The file is never made anew: what it holds lies in people's buckets. (Arrow's bytes may change with its
-    version.)"""
+    """Never regenerate the golden file: users' buckets hold data in this format. (The bytes that Arrow writes may
+    change between its versions.)"""
     record = decode_footer(data, "k")
     assert decode_header(data, "k") == record and record.size_bytes == len(data)
     assert (record.kind, record.slot, record.epoch) == (SlotKind.SEGMENT, NUMBER, 7)
@@ -50,7 +50,7 @@ def test_a_segment_is_read(data):
 
 
 @pytest.mark.parametrize("level", range(1, CLEANED_LEVEL + 1))
-def test_a_number_says_its_level_and_fits_an_index_row(level):
+def test_a_number_encodes_its_level_and_fits_an_index_row(level):
     numbers = {segment_number(level, Random(seed)) for seed in range(200)}
     assert len(numbers) == 200 and {segment_level(number) for number in numbers} == {level}
     assert max(numbers) < 2**63

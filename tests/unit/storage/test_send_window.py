@@ -1,5 +1,5 @@
-"""Producers that wait for answers, and the pace of an object WAL: their slots leave early, and a GiB costs no more
-PUTs."""
+"""Pacing of an object WAL when producers are blocked on responses: their slots are flushed early, without more PUTs per
+GiB."""
 
 import heapq
 import itertools
@@ -22,14 +22,14 @@ RUN_S = 30.0
 
 @dataclass(frozen=True, kw_only=True)
 class Producer:
-    """Sends a request whenever fewer than ``under_way_max`` are unanswered, and ``every_s`` has gone by since the last
+    """Sends a request whenever fewer than ``under_way_max`` are in flight and ``every_s`` has elapsed since the last
     one."""
 
     request_bytes: int
     under_way_max: int = 5
     every_s: float = 0.0005
     away_s: float = 0.0005
-    """The way of an answer."""
+    """The time that a response takes to reach the producer."""
     from_s: float = 0.0
     until_s: float = math.inf
 
@@ -53,7 +53,7 @@ class Outcome:
 
 
 class Run:
-    """The bucket takes ``put_s`` for each slot, a tenth more or less."""
+    """A simulation in which the bucket takes ``put_s``, plus or minus 10%, to write each slot."""
 
     def __init__(self, *producers: Producer, early_bytes=32 * KIB, saved_s=3600.0, put_s=PUT_S, run_s=RUN_S) -> None:
         self.outcome = Outcome()
@@ -151,7 +151,7 @@ class Run:
     ],
     ids=["12 partitions", "1 partition", "one request", "10 producers", "near and far", "more come"],
 )
-def test_who_can_send_no_more_does_not_wait_for_the_interval(
+def test_a_producer_with_a_full_send_window_does_not_wait_for_the_interval(
     producers: list[Producer], faster: float, saved_s: float
 ) -> None:
     held = Run(*producers, early_bytes=MAX_BYTES, saved_s=0.0).outcome
@@ -163,9 +163,7 @@ def test_who_can_send_no_more_does_not_wait_for_the_interval(
 @pytest.mark.long
 @pytest.mark.parametrize("saved_s", [0.0, 3600.0])
 @pytest.mark.parametrize("request_bytes", [1 * KIB, 20 * KIB, 100 * KIB])
-def test_a_load_that_waits_for_nothing_has_one_slot_in_each_interval_on_average(
-    request_bytes: int, saved_s: float
-) -> None:
+def test_producers_that_never_block_cause_no_extra_slots(request_bytes: int, saved_s: float) -> None:
     steady = [Producer(request_bytes=request_bytes, under_way_max=1 << 30, every_s=every_s) for every_s in (0.02, 0.05)]
     held = Run(*steady, early_bytes=MAX_BYTES, saved_s=saved_s).outcome
     assert Run(*steady, saved_s=saved_s).outcome.slots <= held.slots * 1.01

@@ -1,4 +1,4 @@
-"""The slot's bytes: held to a golden file, and refused when they are not what they promise."""
+"""The slot format matches a golden file, and malformed slots are refused."""
 
 import struct
 from dataclasses import replace
@@ -38,8 +38,8 @@ def record(**changes):
     return record_of(**values | changes)
 
 
-def test_a_slot_is_written_as_it_always_was():
-    """The file is never made anew: what it holds lies in people's buckets."""
+def test_an_encoded_slot_matches_the_golden_file():
+    """Never regenerate the golden file: users' buckets hold data in this format."""
     assert b"".join(encode_slot(record(), BODY, META)) == GOLDEN.read_bytes()
 
 
@@ -51,7 +51,7 @@ def test_the_golden_slot_is_read():
 
 
 def test_the_layout_is_the_documented_one():
-    """As docs/format.md has it, in other words than the code's."""
+    """Restates the layout from docs/format.md independently of the implementation."""
     header, footer = GOLDEN.read_bytes()[:64], GOLDEN.read_bytes()[-64:]
     assert (header[:8], footer[:8]) == (b"RAYLOG\r\n", b"\r\nGOLYAR")
     for data in (header, footer):
@@ -76,7 +76,7 @@ def test_the_bodys_buffers_are_passed_on_by_reference():
     body=st.lists(st.binary(max_size=50), max_size=4),
     meta=st.binary(max_size=200),
 )
-def test_what_is_encoded_is_decoded(kind, slot, epoch, writer_id, body, meta):
+def test_a_slot_round_trips(kind, slot, epoch, writer_id, body, meta):
     written = record_of(kind=kind, slot=slot, epoch=epoch, writer_id=writer_id, body=body, meta=meta)
     data = b"".join(encode_slot(written, body, meta))
     assert len(data) == written.size_bytes
@@ -85,7 +85,7 @@ def test_what_is_encoded_is_decoded(kind, slot, epoch, writer_id, body, meta):
 
 
 @pytest.mark.parametrize("position", range(RECORD_BYTES))
-def test_any_flipped_byte_of_a_header_is_found(position):
+def test_any_flipped_byte_of_a_header_is_detected(position):
     data = bytearray(GOLDEN.read_bytes())
     data[position] ^= 0x40
     with pytest.raises(CorruptError):
@@ -103,7 +103,7 @@ def test_a_meta_that_does_not_match_is_refused():
     ("offset", "value", "message"),
     [(8, b"\0\2", "version 2.*newer"), (10, b"\x63", "kind 99.*newer")],
 )
-def test_what_a_newer_raylog_wrote_is_said_to_be_newer(offset, value, message):
+def test_a_slot_from_a_newer_raylog_is_reported_as_newer(offset, value, message):
     data = bytearray(GOLDEN.read_bytes()[:RECORD_BYTES])
     data[offset : offset + len(value)] = value
     data[60:] = struct.pack(">I", crc32c(bytes(data[:60])))
@@ -112,7 +112,7 @@ def test_what_a_newer_raylog_wrote_is_said_to_be_newer(offset, value, message):
 
 
 @pytest.mark.parametrize("data", [b"", b"short", bytes(64), b"x" * 200])
-def test_other_bytes_are_no_slot(data):
+def test_arbitrary_bytes_are_not_a_slot(data):
     for decode in (decode_header, decode_footer):
         with pytest.raises(CorruptError, match="magic"):
             decode(data, "k")
@@ -123,5 +123,5 @@ def test_a_writer_id_has_sixteen_bytes():
         record(writer_id=b"short")
 
 
-def test_sizes_are_bytes_whatever_the_items_of_a_view():
+def test_sizes_are_in_bytes_regardless_of_a_views_item_size():
     assert total_bytes([b"ab", memoryview(bytes(16)).cast("Q")]) == 18

@@ -1,4 +1,4 @@
-"""A bucket whose requests wait until the test says what becomes of them, and writers on it."""
+"""A bucket that holds requests until the test decides their outcome, and writers that use it."""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Sequence
@@ -22,7 +22,7 @@ PREFIX = "leaders/000001/"
 
 @dataclass(eq=False)
 class Put:
-    """A put-if-absent under way. ``apply`` and the answer are separate, as a network makes them."""
+    """An in-flight put-if-absent. ``apply`` and the response are separate steps, as they are over a network."""
 
     key: str
     run: Callable[[], None]
@@ -31,7 +31,7 @@ class Put:
     applied: bool = False
 
     def apply(self) -> None:
-        """The bucket executes the request; nobody knows yet."""
+        """Execute the request in the bucket without responding to the caller."""
         if not self.applied:
             self.applied = True
             try:
@@ -45,7 +45,7 @@ class Put:
             self.answer.set_exception(self.outcome) if self.outcome else self.answer.set_result(None)
 
     def lose(self) -> None:
-        """The caller sees a time-out. If the request was not applied it still may be, later."""
+        """Fail the caller with a timeout. A request that has not been applied may still be applied later."""
         if not self.answer.done():
             self.answer.set_exception(RetryError("The answer was lost."))
 
@@ -58,7 +58,7 @@ class ScriptedStore(MemoryStore):
     held: bool = False
     puts: list[Put] = field(default_factory=list)
     fail_reads: int = 0
-    """So many of the next reads and listings end with RetryError."""
+    """The number of upcoming reads and listings that fail with RetryError."""
     lists: list[str] = field(default_factory=list)
     gets: list[str] = field(default_factory=list)
 
@@ -103,7 +103,7 @@ class ScriptedStore(MemoryStore):
             raise RetryError("SlowDown")
 
     def put_for(self, slot: int) -> Put:
-        """The latest put under way for a slot's number."""
+        """Return the latest in-flight PUT for a slot number."""
         return next(put for put in reversed(self.puts) if put.key.endswith(f"{slot:020d}") and not put.answer.done())
 
 
@@ -122,17 +122,17 @@ class Bench:
         )
 
     async def open(self, checkpoint: Checkpoint | None = None) -> tuple[FencedLog, list[Slot]]:
-        """A new writer that has taken the log over, and what it replayed."""
+        """Take over the log with a new writer. Return the writer and the slots that it replayed."""
         log = self.writer()
         return log, [slot async for slot in log.open(checkpoint)]
 
     async def replay(self, checkpoint: Checkpoint | None = None) -> list[tuple[int, bytes]]:
-        """What a new writer replays: number and meta of each append."""
+        """Return the slot number and meta of each append that a new writer replays."""
         _, slots = await self.open(checkpoint)
         return [(slot.number, slot.meta) for slot in slots if slot.kind is SlotKind.APPEND]
 
     async def settle(self) -> None:
-        """Let everybody run until nobody can go on without an answer of the bucket."""
+        """Run all tasks until none can continue without a response from the bucket."""
         for _ in range(60):
             await asyncio.sleep(0)
 
@@ -149,5 +149,5 @@ def bench() -> Bench:
 
 @pytest.fixture
 def new_bench() -> Callable[[int], Bench]:
-    """Benches for property tests: one an example."""
+    """Provide a factory for property tests, which need a new bench for each example."""
     return make_bench

@@ -1,4 +1,4 @@
-"""The fenced log, one writer and two: order, fences, orphans, lost answers, back-pressure."""
+"""The fenced log with one or two writers: ordering, fencing, orphans, lost responses and backpressure."""
 
 import asyncio
 import contextlib
@@ -20,7 +20,7 @@ async def test_an_empty_log_opens_at_epoch_one(bench):
     assert (log.epoch, log.open_slot, slots) == (1, 1, [])
 
 
-async def test_appends_come_back_in_order_with_their_metas_and_sizes(bench):
+async def test_appends_are_replayed_in_order_with_their_metas_and_sizes(bench):
     log, _ = await bench.open()
     numbers = [await log.append([b"body", memoryview(b"%d" % i)], b"meta%d" % i) for i in range(5)]
     successor, slots = await bench.open()
@@ -42,7 +42,7 @@ async def test_a_meta_longer_than_the_first_read_is_read_whole(bench):
 
 
 @pytest.mark.parametrize("count", [0, 1, 31, 32, 70])
-async def test_a_bucket_that_cannot_list_from_the_middle_is_asked_slot_by_slot(bench, monkeypatch, count):
+async def test_a_bucket_that_cannot_list_from_a_key_is_probed_slot_by_slot(bench, monkeypatch, count):
     monkeypatch.setattr(type(bench.store), "can_list_after", False)
     log, _ = await bench.open()
     for number in range(count):
@@ -72,8 +72,8 @@ async def test_acknowledgements_keep_the_order_of_slots(bench):
 
 
 @pytest.mark.parametrize("sleeps", [False, True], ids=["the loop's clock runs", "the machine has slept"])
-async def test_a_slot_that_comes_too_late_is_not_acknowledged_and_ends_the_log(bench, sleeps):
-    """Its own put may be done: it is in the log only when those before it are."""
+async def test_a_slot_that_misses_its_deadline_is_not_acknowledged_and_fences_the_writer(bench, sleeps):
+    """The slot's own PUT may have completed, but a slot is in the log only once all earlier slots are."""
     log, _ = await bench.open()
     bench.store.held = True
     loop = asyncio.get_running_loop()
@@ -97,8 +97,8 @@ async def test_a_slot_that_comes_too_late_is_not_acknowledged_and_ends_the_log(b
         await log.append([], b"third")
 
 
-async def test_a_slot_that_is_late_before_its_put_has_begun_is_not_put(bench):
-    """As when the machine has slept meanwhile: nothing else would keep it out of the log."""
+async def test_a_slot_whose_deadline_has_already_passed_is_not_written(bench):
+    """This happens after the machine was suspended. Nothing else would keep the slot out of the log."""
     log, _ = await bench.open()
     bench.store.held = True
     with pytest.raises(FencedError, match="not written in time"):
@@ -106,14 +106,14 @@ async def test_a_slot_that_is_late_before_its_put_has_begun_is_not_put(bench):
     assert not bench.store.puts
 
 
-async def test_a_slot_that_comes_in_time_ends_nothing(bench):
+async def test_a_slot_that_meets_its_deadline_does_not_fence_the_writer(bench):
     log, _ = await bench.open()
     assert await log.append([], b"first", by_s=bench.clock.boottime() + 10) == 2
     bench.clock.now_s += 100
     assert await log.append([], b"second") == 3
 
 
-async def test_at_most_max_in_flight_slots_are_under_way(bench):
+async def test_concurrent_slot_writes_are_limited_to_max_in_flight(bench):
     log, _ = await bench.open()
     bench.store.held = True
     appends = [asyncio.ensure_future(log.append([], b"%d" % i)) for i in range(MAX_IN_FLIGHT + 2)]
@@ -130,7 +130,7 @@ async def test_at_most_max_in_flight_slots_are_under_way(bench):
     assert await asyncio.gather(*appends) == list(range(2, MAX_IN_FLIGHT + 4))
 
 
-async def test_a_successor_writes_one_slot_at_a_time_where_orphans_can_lie(bench):
+async def test_a_successor_writes_one_slot_at_a_time_where_orphans_can_exist(bench):
     await bench.open()
     log, _ = await bench.open()
     bench.store.held = True
@@ -148,7 +148,7 @@ async def test_a_successor_writes_one_slot_at_a_time_where_orphans_can_lie(bench
 
 @pytest.mark.parametrize("landed", range(2**4))
 async def test_a_pipelined_writer_fenced_at_every_point_loses_nothing_acknowledged(bench, landed):
-    """Four slots under way, any subset of which has landed when the successor opens; the rest lands afterwards."""
+    """Four slots are in flight. Any subset has landed when the successor opens, and the rest land afterwards."""
     log, _ = await bench.open()
     bench.store.held = True
     appends = [asyncio.ensure_future(log.append([], b"old%d" % i)) for i in range(4)]
@@ -179,7 +179,7 @@ async def test_a_pipelined_writer_fenced_at_every_point_loses_nothing_acknowledg
     assert [number for number, _ in after[first_hole:]] == written
 
 
-async def test_a_fence_ends_waiting_appends_too_and_for_ever(bench):
+async def test_fencing_fails_queued_appends_and_all_later_writes(bench):
     log, _ = await bench.open()
     await bench.open()
     bench.store.held = True
@@ -193,7 +193,7 @@ async def test_a_fence_ends_waiting_appends_too_and_for_ever(bench):
             await use
 
 
-async def test_a_put_that_won_but_whose_answer_was_lost_is_no_fence(bench):
+async def test_a_successful_put_with_a_lost_response_does_not_fence_the_writer(bench):
     log, _ = await bench.open()
     bench.store.held = True
     append = asyncio.ensure_future(log.append([b"body"], b"meta"))
@@ -207,7 +207,7 @@ async def test_a_put_that_won_but_whose_answer_was_lost_is_no_fence(bench):
     assert await bench.replay() == [(2, b"meta")]
 
 
-async def test_a_put_that_failed_is_tried_again_until_it_lands(bench):
+async def test_a_failed_put_is_retried_until_it_succeeds(bench):
     log, _ = await bench.open()
     bench.store.held = True
     append = asyncio.ensure_future(log.append([], b"meta"))
@@ -219,7 +219,7 @@ async def test_a_put_that_failed_is_tried_again_until_it_lands(bench):
     assert await append == 2
 
 
-async def test_a_first_try_that_lands_after_its_retry_changes_nothing(bench):
+async def test_a_first_attempt_that_lands_after_its_retry_changes_nothing(bench):
     log, _ = await bench.open()
     bench.store.held = True
     append = asyncio.ensure_future(log.append([], b"meta"))
@@ -234,7 +234,7 @@ async def test_a_first_try_that_lands_after_its_retry_changes_nothing(bench):
     assert await bench.replay() == [(2, b"meta")]
 
 
-async def test_an_open_slot_whose_answer_was_lost_is_recognised(bench):
+async def test_an_open_slot_whose_response_was_lost_is_recognised(bench):
     bench.store.held = True
     opening = asyncio.ensure_future(bench.open())
     await bench.settle()
@@ -246,7 +246,7 @@ async def test_an_open_slot_whose_answer_was_lost_is_recognised(bench):
     assert (log.epoch, log.open_slot) == (1, 1)
 
 
-async def test_of_racing_openers_the_loser_replays_the_winner_and_opens_above(bench):
+async def test_the_loser_of_a_race_to_open_replays_the_winner_and_opens_after_it(bench):
     bench.store.held = True
     racers = [asyncio.ensure_future(bench.open()) for _ in range(3)]
     while not all(r.done() for r in racers):
@@ -263,8 +263,8 @@ async def test_of_racing_openers_the_loser_replays_the_winner_and_opens_above(be
     assert await opened[2][0].append([], b"") == 4
 
 
-async def test_a_writer_that_goes_on_does_not_keep_its_successor_out(bench, monkeypatch):
-    """It appends more during each replay, as it has not heard that it is to be replaced."""
+async def test_an_active_writer_does_not_lock_out_its_successor(bench, monkeypatch):
+    """The writer appends more during each replay, because it does not know that it is being replaced."""
     log, _ = await bench.open()
     replay, appends = LogReplay.slots, iter(range(20))
 
@@ -282,7 +282,7 @@ async def test_a_writer_that_goes_on_does_not_keep_its_successor_out(bench, monk
     assert await successor.append([], b"") == 5
 
 
-async def test_an_opener_takes_the_first_hole_and_steps_over_orphans(bench):
+async def test_a_new_writer_takes_the_first_gap_and_skips_orphans(bench):
     log, _ = await bench.open()
     bench.store.held = True
     doomed = [asyncio.ensure_future(log.append([], b"%d" % i)) for i in range(4)]
@@ -290,8 +290,8 @@ async def test_an_opener_takes_the_first_hole_and_steps_over_orphans(bench):
     bench.store.put_for(3).apply()
     bench.store.put_for(4).apply()
     bench.store.held = False
-    first, _ = await bench.open()  # at 2, the hole
-    second, replayed = await bench.open()  # at 5, over the orphans 3 and 4
+    first, _ = await bench.open()  # at 2, the gap
+    second, replayed = await bench.open()  # at 5, skipping the orphans 3 and 4
     assert (first.open_slot, second.open_slot, second.epoch) == (2, 5, 3)
     assert [s.number for s in replayed] == [1, 2]
     for put in bench.store.puts:
@@ -299,7 +299,7 @@ async def test_an_opener_takes_the_first_hole_and_steps_over_orphans(bench):
     assert {type(r) for r in await asyncio.gather(*doomed, return_exceptions=True)} == {FencedError}
 
 
-async def test_a_late_orphan_is_met_by_the_writer_and_stepped_over_in_order(bench):
+async def test_the_writer_skips_a_late_orphan_and_preserves_order(bench):
     log, _ = await bench.open()
     bench.store.held = True
     doomed = [asyncio.ensure_future(log.append([], b"old%d" % i)) for i in range(3)]
@@ -315,7 +315,7 @@ async def test_a_late_orphan_is_met_by_the_writer_and_stepped_over_in_order(benc
     assert await bench.replay() == [(5, b"new0"), (6, b"new1"), (7, b"new2")]
 
 
-async def test_a_writer_without_work_sees_a_successor_when_it_looks(bench):
+async def test_an_idle_writer_detects_a_successor_when_it_checks(bench):
     log, _ = await bench.open()
     await log.check_not_fenced()
     await log.append([], b"kept")
@@ -326,7 +326,7 @@ async def test_a_writer_without_work_sees_a_successor_when_it_looks(bench):
         await log.check_not_fenced()
 
 
-async def test_an_orphan_is_no_successor_and_hides_none(bench):
+async def test_an_orphan_is_not_mistaken_for_a_successor_and_does_not_hide_one(bench):
     first, _ = await bench.open()
     bench.store.held = True
     doomed = [asyncio.ensure_future(first.append([], b"")) for _ in range(2)]
@@ -343,14 +343,14 @@ async def test_an_orphan_is_no_successor_and_hides_none(bench):
     await asyncio.gather(*doomed, return_exceptions=True)
 
 
-async def test_store_errors_while_reading_are_waited_out(bench):
+async def test_store_errors_while_reading_are_retried(bench):
     log, _ = await bench.open()
     await log.append([], b"kept")
     bench.store.fail_reads = 7
     assert await bench.replay() == [(2, b"kept")]
 
 
-async def test_a_cancelled_append_is_written_all_the_same(bench):
+async def test_a_cancelled_append_is_still_written(bench):
     log, _ = await bench.open()
     bench.store.held = True
     append = asyncio.ensure_future(log.append([], b"one"))
@@ -365,7 +365,7 @@ async def test_a_cancelled_append_is_written_all_the_same(bench):
     assert await bench.replay() == [(2, b"one"), (3, b"two")]
 
 
-async def test_close_waits_for_the_slots_under_way(bench):
+async def test_close_waits_for_in_flight_slots(bench):
     log, _ = await bench.open()
     bench.store.held = True
     appends = [asyncio.ensure_future(log.append([], b"%d" % i)) for i in range(MAX_IN_FLIGHT + 4)]
@@ -381,7 +381,7 @@ async def test_close_waits_for_the_slots_under_way(bench):
     await log.close()
 
 
-async def test_a_close_that_is_cancelled_gives_its_puts_up(bench):
+async def test_a_cancelled_close_abandons_its_puts(bench):
     log, _ = await bench.open()
     bench.store.held = True
     append = asyncio.ensure_future(log.append([], b""))
@@ -394,7 +394,7 @@ async def test_a_close_that_is_cancelled_gives_its_puts_up(bench):
         await append
 
 
-async def test_a_refusal_of_the_store_ends_the_log(bench):
+async def test_a_request_refused_by_the_store_stops_the_writer(bench):
     log, _ = await bench.open()
     bench.store.held = True
     append = asyncio.ensure_future(log.append([], b""))
@@ -408,7 +408,7 @@ async def test_a_refusal_of_the_store_ends_the_log(bench):
         await append
 
 
-async def test_two_writers_of_one_epoch_are_called_corrupt(bench):
+async def test_two_writers_in_one_epoch_are_reported_as_corruption(bench):
     log, _ = await bench.open()
     record = record_of(kind=SlotKind.APPEND, slot=2, epoch=log.epoch, writer_id=b"w" * 16, body=(), meta=b"m")
     await bench.store.put(slot_key(PREFIX, 2), encode_slot(record, (), b"m"))
@@ -428,7 +428,7 @@ async def test_two_writers_of_one_epoch_are_called_corrupt(bench):
         (lambda data: b"x" + data, "does not match its key and size"),
     ],
 )
-async def test_damaged_slots_stop_a_replay_with_a_sentence(bench, damage, message):
+async def test_damaged_slots_stop_a_replay_with_a_clear_error(bench, damage, message):
     log, _ = await bench.open()
     await log.append([b"body"], b"meta")
     key = slot_key(PREFIX, 2)
@@ -437,7 +437,7 @@ async def test_damaged_slots_stop_a_replay_with_a_sentence(bench, damage, messag
         await bench.open()
 
 
-async def test_a_slot_under_another_number_stops_a_replay(bench):
+async def test_a_slot_stored_under_the_wrong_number_stops_a_replay(bench):
     log, _ = await bench.open()
     await log.append([b"body"], b"meta")
     await bench.store.put(slot_key(PREFIX, 3), [await bench.store.get(slot_key(PREFIX, 2))])
@@ -445,7 +445,7 @@ async def test_a_slot_under_another_number_stops_a_replay(bench):
         await bench.open()
 
 
-async def test_a_replay_left_early_leaves_no_reads_behind(bench):
+async def test_an_abandoned_replay_leaves_no_pending_reads(bench):
     log, _ = await bench.open()
     for i in range(40):
         await log.append([], b"%d" % i)

@@ -26,7 +26,7 @@ SLOTS = 1000
 
 @pytest.fixture(autouse=True)
 def small_pages(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A few keys then behave like thousands."""
+    """Shrink the pages so that a few keys behave like thousands."""
     monkeypatch.setattr(cloud_store, "_PAGE_KEYS", 3)
     monkeypatch.setattr(sorted_listing, "_SORTED_KEYS_MAX", 3)
 
@@ -42,7 +42,7 @@ def long_logs() -> list[str]:
 
 
 def random_key(rng: Random) -> str:
-    """Its names have characters on both sides of the slash in byte order."""
+    """Return a key with characters that sort both before and after the slash in byte order."""
     return "/".join(rng.choices(["a", "a-", "a.b", "a0", "-", "~"], k=rng.randint(1, 5)))
 
 

@@ -1,4 +1,4 @@
-"""A branch reads what its list names in the parent, and all else is its own."""
+"""A branch reads the objects in its list from the parent, and everything else from its own bucket."""
 
 from random import Random
 
@@ -45,7 +45,7 @@ async def branch_of(parent):
     return BranchStore(own, open_parent)
 
 
-async def test_only_what_the_list_names_is_read_in_the_parent(parent):
+async def test_only_listed_objects_are_read_from_the_parent(parent):
     branch = await branch_of(parent)
     assert await branch.get(SHARED, start=1, length=3) == b"har"
     assert (await branch.head(SHARED)).size == 6
@@ -58,7 +58,7 @@ async def test_only_what_the_list_names_is_read_in_the_parent(parent):
         await branch.put_if_absent(LATER, [b"again"])
 
 
-async def test_it_neither_lists_nor_deletes_what_is_the_parents(parent):
+async def test_a_branch_neither_lists_nor_deletes_the_parents_objects(parent):
     branch = await branch_of(parent)
     assert await branch.get(SHARED)
     assert [found.key async for found in branch.list("")] == [PARENT_KEY]
@@ -74,7 +74,7 @@ async def test_a_branch_that_has_its_own_copy_does_not_need_the_parent_any_more(
     assert await branch.get(SHARED) == b"shared"
 
 
-async def test_most_buckets_are_no_branches_and_are_asked_once():
+async def test_an_ordinary_bucket_is_checked_for_a_parent_only_once():
     class Counting(MemoryStore):
         asked = 0
 
@@ -93,7 +93,7 @@ async def test_most_buckets_are_no_branches_and_are_asked_once():
     assert await store.link() is None
 
 
-async def test_a_parent_that_is_away_is_asked_again(parent):
+async def test_an_unavailable_parent_is_retried(parent):
     branch = await branch_of(parent)
     opened = branch._open_parent
 

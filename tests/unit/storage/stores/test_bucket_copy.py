@@ -1,4 +1,4 @@
-"""Copies of a bucket: what belongs to a cut, what a copy may be added to, and objects that vanish meanwhile."""
+"""Bucket copies: which objects belong to a cut, which copies can be extended, and objects deleted during a copy."""
 
 import random
 from collections.abc import Callable
@@ -60,7 +60,7 @@ async def open_log(store: MemoryStore, prefix: str, clock: ManualClock, seed: in
 
 
 async def written(store: MemoryStore, prefix: str, clock: ManualClock, count: int) -> FencedLog:
-    """A log of an open slot and so many others, a second apart."""
+    """Write a log with an open slot and ``count`` further slots, one second apart."""
     log = await open_log(store, prefix, clock)
     for _ in range(count):
         await clock.sleep(1)
@@ -78,7 +78,7 @@ async def keys(store: MemoryStore) -> list[str]:
     return [found.key async for found in store.list("") if found.key != COPY_RECORD_KEY]
 
 
-async def test_a_copy_ends_at_its_cut_and_goes_on_from_there(clock: ManualClock) -> None:
+async def test_a_copy_ends_at_its_cut_and_resumes_from_there(clock: ManualClock) -> None:
     source, target = Bucket(clock), Bucket(clock)
     await written(source, LEADER, clock, 9)
     cut_ms = clock.wall_ms() - 4000
@@ -101,7 +101,7 @@ async def test_only_raylogs_own_objects_are_copied_and_the_controllers_log_last(
 
 
 async def test_a_copy_that_a_cluster_has_opened_is_left_alone(clock: ManualClock) -> None:
-    """Whether it has gone on further than the source, less far, or not at all beyond its opening."""
+    """This holds whether the copy is ahead of the source, is behind it, or has only been opened."""
     for more_in_source, more_in_copy in ((0, 0), (0, 3), (3, 0), (1, 1)):
         source, target = Bucket(clock), Bucket(clock)
         log = await written(source, LEADER, clock, 3)
@@ -154,7 +154,7 @@ async def test_another_buckets_copy_is_left_alone(clock: ManualClock) -> None:
         await copy(source, target, clock.wall_ms())
 
 
-async def test_a_copy_is_not_taken_back_to_an_earlier_cut(clock: ManualClock) -> None:
+async def test_a_copy_is_not_rolled_back_to_an_earlier_cut(clock: ManualClock) -> None:
     source, target = Bucket(clock), Bucket(clock)
     await written(source, LEADER, clock, 5)
     await copy(source, target, clock.wall_ms())
@@ -162,7 +162,7 @@ async def test_a_copy_is_not_taken_back_to_an_earlier_cut(clock: ManualClock) ->
         await copy(source, target, clock.wall_ms() - 2000)
 
 
-async def test_a_log_that_has_lost_slots_since_is_refused_and_one_whose_writer_was_at_work_is_not(
+async def test_a_gap_in_a_log_is_refused_unless_in_flight_writes_explain_it(
     clock: ManualClock,
 ) -> None:
     source = Bucket(clock)
@@ -174,7 +174,7 @@ async def test_a_log_that_has_lost_slots_since_is_refused_and_one_whose_writer_w
         await copy(source, Bucket(clock), clock.wall_ms())
 
 
-async def test_without_what_vanished_meanwhile_the_controllers_log_is_held_back(clock: ManualClock) -> None:
+async def test_the_controllers_log_is_not_copied_if_an_object_vanishes_during_the_copy(clock: ManualClock) -> None:
     source, target = Bucket(clock), Bucket(clock)
     await written(source, METADATA_PREFIX, clock, 1)
     await written(source, LEADER, clock, 3)
@@ -197,8 +197,8 @@ async def checked(source: MemoryStore, target: MemoryStore, clock: ManualClock, 
     )
 
 
-async def test_a_later_cut_is_taken_when_something_vanishes(clock: ManualClock) -> None:
-    """As garbage collection takes it: here a segment that nothing names."""
+async def test_a_later_cut_is_taken_when_an_object_vanishes(clock: ManualClock) -> None:
+    """Simulates garbage collection of an unreferenced segment."""
     source, target = Bucket(clock), Bucket(clock)
     await written(source, METADATA_PREFIX, clock, 2)
     key = f"segments/{7:020d}"
@@ -258,14 +258,14 @@ async def test_the_listing_waits_until_the_cut_has_settled(clock: ManualClock) -
     assert clock.now_s == began_s + SETTLE_S + 10
 
 
-async def test_a_moment_before_all_objects_is_refused(clock: ManualClock) -> None:
+async def test_a_point_in_time_before_all_objects_is_refused(clock: ManualClock) -> None:
     source = Bucket(clock)
     await written(source, METADATA_PREFIX, clock, 1)
     with pytest.raises(InvalidError, match="choose a later time with --until"):
         await checked(source, Bucket(clock), clock, until_ms=clock.wall_ms() - 60_000)
 
 
-async def test_a_bucket_that_never_holds_still_is_given_up(clock: ManualClock) -> None:
+async def test_a_copy_fails_if_objects_keep_vanishing(clock: ManualClock) -> None:
     source = Bucket(clock)
     await written(source, METADATA_PREFIX, clock, 1)
     numbers = iter(range(10**6))
@@ -321,7 +321,7 @@ async def test_a_store_that_refuses_conditions_can_hold_copies(clock: ManualCloc
 
 
 async def restart_and_trim(store: MemoryStore, clock: ManualClock, seed: int) -> None:
-    """A new controller writes some slots and a checkpoint, and all objects below that are deleted."""
+    """Let a new controller write some slots and a checkpoint, then delete all earlier objects."""
     log = await open_log(store, METADATA_PREFIX, clock, seed)
     for _ in range(5):
         last = await log.append([], b"")

@@ -1,4 +1,4 @@
-"""Which lifecycle rules of a bucket are about Raylog's objects."""
+"""Which of a bucket's lifecycle rules apply to Raylog's objects."""
 
 import json
 from pathlib import Path
@@ -29,11 +29,11 @@ EXPIRES = {"ID": "r", "Status": "Enabled", "Expiration": {"Days": 30}}
         ({**EXPIRES, "Filter": {}, "Status": "Disabled"}, False),
     ],
 )
-def test_a_rule_is_for_a_prefix(rule: dict[str, Any], applies: bool) -> None:
+def test_a_rule_applies_by_prefix(rule: dict[str, Any], applies: bool) -> None:
     assert [found.expires for found in rules_for([rule], "raylog/")] == [True] * applies
 
 
-def test_the_rules_that_come_with_raylog_take_nothing_that_it_needs() -> None:
+def test_the_bundled_rules_delete_nothing_that_raylog_needs() -> None:
     shipped = json.loads((Path(__file__).parents[4] / "deploy/aws/lifecycle.json").read_text())["Rules"]
     found = rules_for(shipped, "raylog/")
     assert not any(rule.expires or rule.archives for rule in found)
@@ -42,7 +42,7 @@ def test_the_rules_that_come_with_raylog_take_nothing_that_it_needs() -> None:
     assert old_version_days(shipped, "raylog/") == 1
 
 
-def test_the_shortest_rule_for_all_objects_decides_how_long_versions_stay() -> None:
+def test_the_shortest_rule_for_all_objects_determines_version_retention() -> None:
     def rule(prefix: str, days: int, **more: int) -> dict[str, Any]:
         expiration = {"NoncurrentDays": days, **more}
         return {"Status": "Enabled", "Filter": {"Prefix": prefix}, "NoncurrentVersionExpiration": expiration}
@@ -72,19 +72,19 @@ DELETE = {"type": "Delete"}
         ({"action": {"type": "AbortIncompleteMultipartUpload"}, "condition": {"age": 1}}, []),
     ],
 )
-def test_a_rule_of_googles_is_for_a_prefix_and_for_old_or_current_objects(
+def test_a_google_rule_applies_by_prefix_to_noncurrent_or_current_objects(
     rule: dict[str, Any], found: list[LifecycleRule]
 ) -> None:
     assert list(settings_of({"lifecycle": {"rule": [rule]}}, "raylog/").rules or ()) == found
 
 
-def test_googles_rules_that_come_with_raylog_take_nothing_that_it_needs() -> None:
+def test_the_bundled_google_rules_delete_nothing_that_raylog_needs() -> None:
     shipped = json.loads((Path(__file__).parents[4] / "deploy/gcp/lifecycle.json").read_text())
     settings = settings_of({"lifecycle": shipped}, "raylog/")
     assert (settings.rules, settings.old_version_days) == ((LifecycleRule(ends_old_versions=True),), 1)
 
 
-async def test_google_is_asked_for_the_buckets_settings() -> None:
+async def test_bucket_settings_are_fetched_from_google() -> None:
     async def tell(_: SmallCloud, request: web.Request) -> web.Response:
         assert request.path == "/storage/v1/b/bucket"
         return web.json_response({"versioning": {"enabled": True}, "retentionPolicy": {"retentionPeriod": "60"}})
@@ -99,7 +99,7 @@ async def test_google_is_asked_for_the_buckets_settings() -> None:
 
 
 @pytest.mark.long
-async def test_what_s3_does_not_tell_is_not_known(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_setting_that_s3_denies_access_to_is_unknown(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("AWS_ACCESS_KEY_ID", "test")
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "test")
     lifecycle = (

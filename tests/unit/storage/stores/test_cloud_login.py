@@ -1,4 +1,4 @@
-"""Logins as each cloud's tools have them, with servers of this machine in the places of Google's and Microsoft's."""
+"""Authentication with each cloud's standard credentials, using local servers in place of Google's and Microsoft's."""
 
 import asyncio
 import json
@@ -34,7 +34,7 @@ _CLOSED = "127.0.0.1:9"
 
 @pytest.fixture(autouse=True)
 def no_login_of_this_machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Whoever runs the tests may be logged in, and no test may ask a real metadata server."""
+    """Hide the developer's own credentials, and keep tests from contacting a real metadata server."""
     monkeypatch.setenv("HOME", str(tmp_path))
     monkeypatch.setenv("CLOUDSDK_CONFIG", str(tmp_path))
     monkeypatch.delenv("GOOGLE_APPLICATION_CREDENTIALS", raising=False)
@@ -47,7 +47,7 @@ def no_login_of_this_machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
 
 @asynccontextmanager
 async def answering(answer: Callable[[web.Request], web.Response]) -> AsyncIterator[tuple[str, list[web.Request]]]:
-    """The address of a server, and what it was asked."""
+    """Run a server, and yield its address and the requests that it receives."""
     seen: list[web.Request] = []
 
     async def handle(request: web.Request) -> web.Response:
@@ -87,7 +87,7 @@ async def test_the_service_account_of_the_machine_or_pod(monkeypatch: pytest.Mon
 
 @asynccontextmanager
 async def key_file(folder: Path, monkeypatch: pytest.MonkeyPatch, status: int = 200) -> AsyncIterator[None]:
-    """A service account's key in a file, whose tokens are from a server of ours."""
+    """Provide a service account key file whose tokens are issued by a local server."""
     key = rsa.generate_private_key(public_exponent=65537, key_size=2048)
     private = key.private_bytes(
         serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
@@ -130,7 +130,7 @@ async def test_without_tls_a_token_is_not_sent(tmp_path: Path, monkeypatch: pyte
         assert "token-1" not in str(cloud.seen[-1].headers)
 
 
-async def test_google_takes_back_an_account(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_deleted_google_account_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async with key_file(tmp_path, monkeypatch, status=400):
         with pytest.raises(RefusedError, match=r"credentials for gs://bucket cannot be refreshed: .*Account deleted"):
             await GoogleCredentials("gs://bucket")()
@@ -167,14 +167,14 @@ async def test_an_outage_of_googles_metadata_server_is_not_a_rejection(
             await GoogleCredentials("gs://bucket")()
 
 
-def test_a_denial_has_googles_details() -> None:
+def test_a_denial_includes_googles_details() -> None:
     details = "raylog@example.com does not have storage.objects.create access"
     body = f"<Error><Code>AccessDenied</Code><Message>Access denied.</Message><Details>{details}</Details></Error>"
     assert details in str(as_own_error(Exception(f"status code: 403 {body}"), GoogleBucket(name="bucket"), "k"))
 
 
-async def test_nobody_is_logged_in(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A start fails at once, with what to do."""
+async def test_missing_credentials_are_reported(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Startup fails immediately, with an error that says what to do."""
     monkeypatch.setattr(_metadata, "is_on_gce", lambda **_: False)
     store = CloudStore.open(GoogleBucket(name="bucket"))
     with pytest.raises(
@@ -213,7 +213,7 @@ async def test_a_machine_on_azure_without_an_identity(monkeypatch: pytest.Monkey
 async def test_a_pod_on_aks(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, status: int, error: type[RaylogError], said: str
 ) -> None:
-    """With what AKS puts into pods that have the label azure.workload.identity/use (deploy/kuberay/aks)."""
+    """Uses the settings that AKS injects into pods labelled azure.workload.identity/use (deploy/kuberay/aks)."""
 
     async def trade(_: SmallCloud, request: web.Request) -> web.Response:
         assert request.path == "/tenant/oauth2/v2.0/token"
@@ -265,7 +265,7 @@ class Issuer(CredentialProvider):
 
 
 async def token_after_renewal(login: CredentialProvider) -> str:
-    """Calls the login as obstore does, and waits for the renewal that this may start."""
+    """Call the credential provider as obstore does, and wait for any renewal that this starts."""
     before = asyncio.all_tasks()
     await login()
     await asyncio.gather(*asyncio.all_tasks() - before)
@@ -294,7 +294,7 @@ async def test_requests_do_not_wait_for_a_renewal() -> None:
     assert login.attempts == 2
 
 
-async def test_failed_renewals_are_repeated_and_fail_requests_only_when_the_token_has_expired(
+async def test_failed_renewals_are_retried_and_fail_requests_only_when_the_token_has_expired(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     login = Issuer()
@@ -313,7 +313,9 @@ async def test_failed_renewals_are_repeated_and_fail_requests_only_when_the_toke
     assert (await login())["token"] == "5"
 
 
-async def test_a_long_lived_azure_token_is_due_at_half_of_its_life(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_long_lived_azure_token_is_due_for_renewal_at_half_its_lifetime(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     token = {"access_token": "token-2", "expires_in": "86400", "resource": "r", "token_type": "Bearer"}
     async with answering(lambda _: web.json_response(token)) as (host, _):
         monkeypatch.setenv("AZURE_POD_IDENTITY_AUTHORITY_HOST", f"http://{host}")

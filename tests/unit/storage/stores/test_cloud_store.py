@@ -1,4 +1,4 @@
-"""What Google and Azure answer, and what becomes of it: their statuses and codes as their documents have them."""
+"""How responses from Google and Azure are handled, using the statuses and error codes that they document."""
 
 import asyncio
 import base64
@@ -50,7 +50,7 @@ def retrying(store: ObjectStore) -> RetryingStore:
         ("azure", 404, "ContainerNotFound", InvalidError, "account account has no container bucket: create it first"),
     ],
 )
-async def test_an_answer_is_an_error_by_what_the_caller_does(
+async def test_an_error_response_maps_to_the_exception_that_tells_the_caller_what_to_do(
     kind: str, status: int, code: str, error: type[Exception], sentence: str
 ) -> None:
     async with small_store(kind) as (store, cloud):
@@ -71,7 +71,7 @@ async def test_a_denied_request_names_the_prefix(kind: str) -> None:
 
 
 @BOTH
-async def test_a_throttled_write_is_repeated_until_it_is_taken(kind: str) -> None:
+async def test_a_throttled_write_is_retried_until_it_succeeds(kind: str) -> None:
     async with small_store(kind) as (store, cloud):
         cloud.refusals = [(429, "SlowDown"), (503, "ServerBusy"), (500, "InternalError")]
         await retrying(store).put_if_absent("k", [b"x" * 64])
@@ -79,8 +79,8 @@ async def test_a_throttled_write_is_repeated_until_it_is_taken(kind: str) -> Non
 
 
 @BOTH
-async def test_a_lost_answer_is_told_from_a_fence(kind: str) -> None:
-    """The object is there, and only its bytes say whose it is."""
+async def test_a_lost_response_is_distinguished_from_fencing(kind: str) -> None:
+    """The object exists in both cases, and only its content identifies the writer."""
     async with small_store(kind) as (store, _):
         await store.put_if_absent("k", [b"mine" * 16, b"more"])
         await retrying(store).put_if_absent("k", [b"mine" * 16, b"more"])
@@ -97,7 +97,7 @@ async def test_a_server_that_ignores_the_condition_is_refused(kind: str) -> None
 
 
 @BOTH
-async def test_a_server_that_is_away_may_come_back(kind: str) -> None:
+async def test_an_unavailable_server_is_a_retriable_error(kind: str) -> None:
     async with small_store(kind) as (store, _):
         pass
     for call in (store.put_if_absent("k", [b"x"]), store.get("k"), store.delete(["k"]), anext(store.list(""))):
@@ -106,7 +106,7 @@ async def test_a_server_that_is_away_may_come_back(kind: str) -> None:
 
 
 @BOTH
-async def test_a_listing_of_a_bucket_that_is_missing_says_so(kind: str) -> None:
+async def test_listing_a_missing_bucket_reports_that_it_is_missing(kind: str) -> None:
     async with small_store(kind) as (store, cloud):
         cloud.refusals = [(404, "NoSuchBucket")] * 2
         with pytest.raises(InvalidError, match="create it first"):
@@ -116,7 +116,7 @@ async def test_a_listing_of_a_bucket_that_is_missing_says_so(kind: str) -> None:
 
 
 async def test_an_unsorted_listing_is_sorted_or_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Accounts with folders of their own list ``a/b`` before ``a-b``."""
+    """Accounts with a hierarchical namespace list ``a/b`` before ``a-b``."""
     monkeypatch.setattr(SmallCloud, "page", lambda *_: (["a/b", "a-b"], False))
     for kind in ("google", "azure"):
         async with small_store(kind) as (store, _):
@@ -130,7 +130,7 @@ async def test_an_unsorted_listing_is_sorted_or_refused(monkeypatch: pytest.Monk
 
 
 @BOTH
-async def test_a_call_that_is_given_up_does_not_disturb_the_next(kind: str) -> None:
+async def test_a_cancelled_call_does_not_affect_the_next(kind: str) -> None:
     async with small_store(kind) as (store, cloud):
         for number in range(5):
             call = asyncio.create_task(store.put(f"k/{number}", [bytes(1 << 20)]))
@@ -145,8 +145,8 @@ async def test_a_call_that_is_given_up_does_not_disturb_the_next(kind: str) -> N
 
 
 @BOTH
-async def test_names_are_in_the_bucket_as_they_are(kind: str) -> None:
-    """Other programs read the tables there."""
+async def test_keys_are_stored_in_the_bucket_unchanged(kind: str) -> None:
+    """Other programs read tables directly from the bucket."""
     names = ["a b", "a%20b", "a+b", "a#b?c", "ä/日本", "tables/x=1/~y*[z]"]
     async with small_store(kind, prefix="my prefix/ü") as (store, cloud):
         for name in names:
@@ -171,7 +171,7 @@ async def test_the_end_of_a_large_slot_takes_one_request(kind: str) -> None:
         assert len(cloud.seen) == 1
 
 
-async def test_a_missing_object_among_others_does_not_keep_them_from_being_deleted() -> None:
+async def test_a_missing_object_does_not_prevent_deleting_the_others() -> None:
     async with small_store("google") as (store, cloud):
         for number in range(0, 40, 2):
             await store.put(f"k/{number}", [b"x"])
@@ -220,7 +220,7 @@ CONNECTION = f"DefaultEndpointsProtocol=http;AccountName=dev;AccountKey={KEY};Bl
         ),
     ],
 )
-def test_an_azure_account_is_the_urls_or_the_environments(
+def test_the_azure_account_comes_from_the_url_or_the_environment(
     name: str | None, environ: dict[str, str], expected: AzureAccount
 ) -> None:
     assert find_account("az://c", name, None, environ) == expected
@@ -235,6 +235,6 @@ def test_an_azure_account_is_the_urls_or_the_environments(
         ({"AZURE_STORAGE_ACCOUNT": "a", "AZURE_STORAGE_KEY": "not a key"}, "key of the account a is not Base64"),
     ],
 )
-def test_an_azure_account_that_cannot_be_known_gets_one_sentence(environ: dict[str, str], sentence: str) -> None:
+def test_an_azure_account_that_cannot_be_determined_gets_a_clear_error(environ: dict[str, str], sentence: str) -> None:
     with pytest.raises(InvalidError, match=sentence):
         find_account("az://c", None, None, environ)

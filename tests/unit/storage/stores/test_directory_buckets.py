@@ -1,4 +1,4 @@
-"""S3 Express One Zone: sessions that are asked for again when that has failed, and listings that are sorted here."""
+"""S3 Express One Zone: failed session requests are retried, and listings are sorted on the client."""
 
 import asyncio
 
@@ -20,7 +20,7 @@ def asks_for_a_session(request: web.Request) -> bool:
 
 @pytest.mark.long
 @pytest.mark.parametrize("bucket", BUCKETS)
-async def test_a_session_that_was_not_given_is_asked_for_again_and_one_that_was_is_kept(bucket: str) -> None:
+async def test_a_failed_session_request_is_retried_and_a_granted_session_is_reused(bucket: str) -> None:
     refusals = [answer(503, "SlowDown"), answer(403, "AccessDenied")]
 
     def handle(request: web.Request) -> web.Response:
@@ -38,10 +38,10 @@ async def test_a_session_that_was_not_given_is_asked_for_again_and_one_that_was_
         assert {request.headers["x-amz-s3session-token"] for request in seen[3:]} == {"session-1"}
 
 
-async def test_whoever_gives_up_waiting_for_a_session_does_not_spoil_it_for_others() -> None:
+async def test_cancelling_one_wait_for_a_session_does_not_affect_other_waiters() -> None:
     async with stub_s3(lambda _: answer(200, text=SESSION), bucket=BUCKETS[0]) as (store, seen):
         put = asyncio.create_task(store.put("k", [b"x"]))
-        while not seen:  # noqa: ASYNC110  (nobody tells)
+        while not seen:  # noqa: ASYNC110  (there is no event to wait for)
             await asyncio.sleep(0)
         put.cancel()
         await asyncio.gather(put, return_exceptions=True)
@@ -82,7 +82,7 @@ async def test_an_unsorted_listing_is_sorted_and_folder_markers_are_left_out(buc
         ("raylog--use1-az4", None),
     ],
 )
-def test_the_zone_in_the_name_tells_the_region(bucket: str, region: str | None) -> None:
+def test_the_zone_in_the_bucket_name_determines_the_region(bucket: str, region: str | None) -> None:
     assert region_of(bucket) == region
 
 
@@ -98,7 +98,7 @@ async def test_only_the_url_overrides_that_region_and_errors_name_it(
         assert f"/{region}/s3express/" in seen[0].headers["Authorization"]
 
 
-async def test_a_bucket_that_cannot_be_reached_is_named_with_its_region() -> None:
+async def test_the_error_for_an_unreachable_bucket_includes_its_region() -> None:
     def hang_up(request: web.Request) -> web.Response:
         request.transport.close()
         return web.Response()

@@ -1,4 +1,4 @@
-"""Files arrive whole, whether they go past the page cache or through it, and whatever the file system refuses."""
+"""Files are written completely, with or without the page cache, even if the file system refuses direct I/O."""
 
 import errno
 import fcntl
@@ -34,7 +34,7 @@ def parts_of(total_bytes: int, rng: random.Random) -> list[bytes]:
 
 @pytest.fixture
 def direct_writes(monkeypatch: pytest.MonkeyPatch) -> list[tuple[int, int]]:
-    """The position and the size of each write past the cache."""
+    """Record the position and size of each direct write."""
     seen: list[tuple[int, int]] = []
     real = os.pwritev
 
@@ -49,7 +49,7 @@ def direct_writes(monkeypatch: pytest.MonkeyPatch) -> list[tuple[int, int]]:
 
 
 @pytest.mark.parametrize("end_bytes", [0, 1, 4095, CACHED_END_BYTES - 1, CACHED_END_BYTES, CACHED_END_BYTES + 1])
-def test_all_but_the_end_goes_past_the_cache(
+def test_all_but_the_tail_bypasses_the_page_cache(
     tmp_path: Path, direct_writes: list[tuple[int, int]], end_bytes: int
 ) -> None:
     parts = parts_of(3 * BLOCK_BYTES + end_bytes, random.Random(end_bytes))
@@ -58,14 +58,14 @@ def test_all_but_the_end_goes_past_the_cache(
     assert direct_writes == [(number * BLOCK_BYTES, BLOCK_BYTES) for number in range(count)]
 
 
-def test_nothing_goes_past_the_cache_unless_told(tmp_path: Path, direct_writes: list[tuple[int, int]]) -> None:
+def test_the_page_cache_is_bypassed_only_on_request(tmp_path: Path, direct_writes: list[tuple[int, int]]) -> None:
     parts = [bytes(2 * BLOCK_BYTES)]
     assert written(DurableWriter(), tmp_path / "f", parts, past_cache=False) == parts[0]
     assert not direct_writes
 
 
 def refusing_flag(monkeypatch: pytest.MonkeyPatch) -> None:
-    """As NFS without direct I/O: the file cannot be set to it."""
+    """Simulate NFS without direct I/O, where setting the flag on a file fails."""
     real = fcntl.fcntl
 
     def refuse(fd: int, command: int, flags: int = 0) -> int:
@@ -77,7 +77,7 @@ def refusing_flag(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def refusing_write(monkeypatch: pytest.MonkeyPatch) -> None:
-    """As a disk with larger blocks: the third write is at a place that it does not take."""
+    """Simulate a disk with larger blocks, which rejects the third write as misaligned."""
     real = os.pwritev
 
     def refuse(fd: int, parts: list[memoryview], position: int) -> int:
@@ -89,7 +89,7 @@ def refusing_write(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize("refusing", [refusing_flag, refusing_write])
-def test_a_file_system_that_refuses_is_asked_once_and_gets_everything_through_the_cache(
+def test_refused_direct_io_is_tried_once_and_then_all_writes_use_the_page_cache(
     tmp_path: Path,
     direct_writes: list[tuple[int, int]],
     monkeypatch: pytest.MonkeyPatch,
@@ -104,7 +104,7 @@ def test_a_file_system_that_refuses_is_asked_once_and_gets_everything_through_th
     assert len(direct_writes) == tried
 
 
-def test_a_file_is_synced_in_steps_unless_it_is_written_beside_others(
+def test_a_file_is_synced_in_steps_unless_others_are_being_written(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     writer, parts, synced = DurableWriter(), parts_of(10 << 20, random.Random(2)), []
@@ -121,10 +121,10 @@ def test_a_file_is_synced_in_steps_unless_it_is_written_beside_others(
     assert synced == ["alone", "beside", "alone", "alone"]
 
 
-def test_a_large_file_gets_its_blocks_first_unless_two_others_are_written(
+def test_a_large_file_is_preallocated_unless_two_others_are_being_written(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The file that is written first begins the next one as soon as it has a size, and so on."""
+    """The first write to each file starts writing the next file, so that the three overlap."""
     writer, parts = DurableWriter(), parts_of(5 << 20, random.Random(3))
     sizes, names = [], ["second", "third"]
     real = os.pwritev

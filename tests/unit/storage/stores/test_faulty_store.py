@@ -1,4 +1,4 @@
-"""The fault model does what it says, as often as it says, and the same for the same seed."""
+"""The fault model injects the configured faults at the configured rates, deterministically for a given seed."""
 
 import asyncio
 from collections.abc import Callable, Coroutine
@@ -24,7 +24,7 @@ RunVirtual = Callable[[Coroutine[Any, Any, Any]], Any]
 
 
 @pytest.mark.long
-def test_drawn_latencies_have_the_percentiles_that_the_model_names() -> None:
+def test_sampled_latencies_match_the_models_percentiles() -> None:
     rng = Random(5)
     for model in LATENCY_MODELS.values():
         for latency in (model.put, model.get, model.head, model.list, model.delete):
@@ -34,7 +34,7 @@ def test_drawn_latencies_have_the_percentiles_that_the_model_names() -> None:
             assert drawn_ms[-1] > 1.5 * latency.p99_ms
 
 
-def test_bytes_take_their_time() -> None:
+def test_latency_includes_transfer_time() -> None:
     latency = OperationLatency(p50_ms=10, p99_ms=10.001, per_mib_ms=7)
     assert latency.draw_s(Random(1), 4 << 20) == pytest.approx(0.038, rel=0.01)
 
@@ -69,7 +69,7 @@ def test_the_same_seed_gives_the_same_run(run_virtual: RunVirtual, loop_clock: C
         (FaultModel(answer_lost=1), True),
     ],
 )
-def test_a_failed_put_has_taken_effect_only_when_its_answer_was_lost(
+def test_a_failed_put_has_taken_effect_only_when_its_response_was_lost(
     run_virtual: RunVirtual, loop_clock: Clock, faults: FaultModel, has_effect: bool
 ) -> None:
     async def main() -> None:
@@ -82,7 +82,7 @@ def test_a_failed_put_has_taken_effect_only_when_its_answer_was_lost(
     run_virtual(main())
 
 
-def test_a_late_put_lands_after_its_caller_was_told_of_a_time_out(run_virtual: RunVirtual, loop_clock: Clock) -> None:
+def test_a_late_put_lands_after_its_caller_has_timed_out(run_virtual: RunVirtual, loop_clock: Clock) -> None:
     async def main() -> None:
         bucket = MemoryStore(loop_clock)
         store = FaultyStore(bucket, clock=loop_clock, rng=Random(1), faults=FaultModel(late_put=1))
@@ -104,7 +104,7 @@ def test_a_late_put_lands_after_its_caller_was_told_of_a_time_out(run_virtual: R
     run_virtual(main())
 
 
-def test_a_put_cancelled_on_its_way_leaves_no_trace_and_afterwards_it_has_won(
+def test_a_cancelled_put_takes_effect_only_if_it_has_reached_the_bucket(
     run_virtual: RunVirtual, loop_clock: Clock
 ) -> None:
     async def main() -> None:
@@ -122,7 +122,7 @@ def test_a_put_cancelled_on_its_way_leaves_no_trace_and_afterwards_it_has_won(
     run_virtual(main())
 
 
-def test_the_models_time_has_the_backends_in_it(run_virtual: RunVirtual, loop_clock: Clock) -> None:
+def test_the_modelled_latency_includes_the_backends_latency(run_virtual: RunVirtual, loop_clock: Clock) -> None:
     def taking(ms: float) -> LatencyModel:
         each = OperationLatency(p50_ms=ms, p99_ms=ms)
         return LatencyModel(put=each, get=each, head=each, list=each, delete=each)
@@ -138,7 +138,7 @@ def test_the_models_time_has_the_backends_in_it(run_virtual: RunVirtual, loop_cl
     assert run_virtual(put_s(800)) == pytest.approx(1.3), "a slow backend cannot be hurried"
 
 
-def test_without_a_model_nothing_takes_time(run_virtual: RunVirtual, loop_clock: Clock) -> None:
+def test_there_is_no_latency_without_a_model(run_virtual: RunVirtual, loop_clock: Clock) -> None:
     fates = run_virtual(drawn_fates(loop_clock, 1, FaultModel(), NO_LATENCY))
     assert all(took_s == 0 for _, took_s in fates)
 

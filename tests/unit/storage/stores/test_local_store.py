@@ -1,5 +1,4 @@
-"""What is particular to a folder as bucket: files under their keys, durability in the right order, crashes, several
-processes."""
+"""Behaviour specific to a folder used as a bucket: files named by key, sync order, crashes and multiple processes."""
 
 import asyncio
 import errno
@@ -44,7 +43,7 @@ async def test_another_store_on_the_folder_sees_everything(tmp_path: Path) -> No
 
 
 @pytest.mark.parametrize("overwrite", [True, False])
-async def test_bytes_are_durable_before_the_name_and_the_name_before_the_return(
+async def test_content_is_synced_before_the_name_and_the_name_before_returning(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, overwrite: bool
 ) -> None:
     store = await LocalStore.open(tmp_path)
@@ -76,7 +75,7 @@ async def test_bytes_are_durable_before_the_name_and_the_name_before_the_return(
     ]  # fmt: skip
 
 
-async def test_a_folder_removed_behind_its_back_is_made_again(tmp_path: Path) -> None:
+async def test_a_folder_removed_externally_is_recreated(tmp_path: Path) -> None:
     store = await LocalStore.open(tmp_path)
     await store.put("a/b/1", [b"x"])
     (tmp_path / "a/b/1").unlink()
@@ -86,7 +85,7 @@ async def test_a_folder_removed_behind_its_back_is_made_again(tmp_path: Path) ->
     await store.close()
 
 
-async def test_no_temporary_file_outlives_a_put_that_worked_or_failed(tmp_path: Path) -> None:
+async def test_no_temporary_file_outlives_a_successful_or_failed_put(tmp_path: Path) -> None:
     store = await LocalStore.open(tmp_path)
     await store.put("k", [b"x"])
     with pytest.raises(AlreadyExistsError):
@@ -123,7 +122,7 @@ async def killed_or_living_writer(temp: Path, fate: str) -> asyncio.subprocess.P
     return writer
 
 
-async def test_what_a_killed_writer_left_is_removed_and_a_living_ones_files_are_kept(tmp_path: Path) -> None:
+async def test_a_killed_writers_files_are_removed_and_a_running_writers_are_kept(tmp_path: Path) -> None:
     temp = tmp_path / TEMP_FOLDER
     killed = await killed_or_living_writer(temp, "die")
     await killed.communicate()
@@ -138,7 +137,7 @@ async def test_what_a_killed_writer_left_is_removed_and_a_living_ones_files_are_
     assert not there & left_by_killed
     assert left_by_living <= there
     await store.close()
-    await living.communicate(b"")  # Closes its standard input, at which it ends.
+    await living.communicate(b"")  # Closes its standard input, which makes it exit.
     await (await LocalStore.open(tmp_path)).close()
     assert set(temp.iterdir()) == set()
 
@@ -152,7 +151,7 @@ async def test_the_temporary_folder_is_neither_listed_nor_reachable(tmp_path: Pa
     await store.close()
 
 
-async def test_a_key_below_an_object_is_refused_with_a_sentence(tmp_path: Path) -> None:
+async def test_a_key_below_an_object_is_refused_with_a_clear_error(tmp_path: Path) -> None:
     store = await LocalStore.open(tmp_path)
     await store.put("a", [b"x"])
     with pytest.raises(InvalidError, match="an object has the name of this folder"):
@@ -168,7 +167,7 @@ async def test_a_folder_that_cannot_be_used_is_refused_at_open(tmp_path: Path) -
         await LocalStore.open(tmp_path / "file" / "below")
 
 
-async def test_a_full_disk_is_an_error_to_try_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_full_disk_is_a_retriable_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     store = await LocalStore.open(tmp_path)
 
     def full(*_: object) -> int:
@@ -204,7 +203,7 @@ async def test_a_large_object_that_fails_half_way_leaves_nothing(
     await store.close()
 
 
-async def test_large_objects_go_past_the_page_cache_until_somebody_reads_one(
+async def test_large_objects_bypass_the_page_cache_until_one_is_read(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     store = await LocalStore.open(tmp_path, is_direct=True)
@@ -234,14 +233,14 @@ async def test_large_objects_go_past_the_page_cache_until_somebody_reads_one(
 
 
 class FailingSync:
-    """Stands in for ``os.fsync``; fails for a folder as often as it is told to."""
+    """Replaces ``os.fsync``, and fails a configurable number of times for one folder."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
         self._real = os.fsync
         self.failures = 0
         self.synced: list[set[int]] = []
-        """With each sync of the folder that has worked, the inodes that its names stand for."""
+        """For each successful sync of the folder, the inodes of its entries."""
 
     def __call__(self, fd: int) -> None:
         if os.readlink(f"/proc/self/fd/{fd}") == str(self._folder):
@@ -252,7 +251,7 @@ class FailingSync:
         self._real(fd)
 
 
-async def test_a_name_that_was_not_synced_is_made_anew_before_anybody_takes_it_for_done(
+async def test_an_unsynced_directory_entry_is_recreated_before_the_object_is_reported_to_exist(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     store = await LocalStore.open(tmp_path)
@@ -272,9 +271,7 @@ async def test_a_name_that_was_not_synced_is_made_anew_before_anybody_takes_it_f
     await store.close()
 
 
-async def test_a_retry_waits_for_the_sync_of_the_attempt_that_it_finds(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_a_retry_syncs_the_result_of_an_earlier_attempt(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     store = await LocalStore.open(tmp_path)
     await store.put("log/0", [b"x"])
     (tmp_path / "log/1").write_bytes(b"of an attempt that has not synced its name yet")
@@ -283,13 +280,13 @@ async def test_a_retry_waits_for_the_sync_of_the_attempt_that_it_finds(
     with pytest.raises(AlreadyExistsError):
         await store.put_if_absent("log/1", [b"of an attempt"])
     assert len(sync.synced) == 1
-    (tmp_path / "log/1").unlink()  # as an attempt to delete that has not synced it yet
+    (tmp_path / "log/1").unlink()  # like a delete attempt that has not synced the folder yet
     await store.delete(["log/1", "nowhere/1"])
     assert len(sync.synced) == 2
     await store.close()
 
 
-async def test_a_folder_that_was_not_synced_is_made_anew(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_unsynced_folder_is_recreated(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     store = await LocalStore.open(tmp_path)
     sync = FailingSync(tmp_path)
     monkeypatch.setattr(os, "fsync", sync)
@@ -302,7 +299,7 @@ async def test_a_folder_that_was_not_synced_is_made_anew(tmp_path: Path, monkeyp
     await store.close()
 
 
-async def test_what_was_read_stays_when_more_is_read(tmp_path: Path) -> None:
+async def test_a_read_result_is_not_overwritten_by_later_reads(tmp_path: Path) -> None:
     store = await LocalStore.open(tmp_path)
     await store.put("a", [b"first"])
     await store.put("b", [b"other"])
@@ -327,7 +324,7 @@ def _half_in_memory(_fd: int, into: memoryview, *_: object) -> int:
 
 
 @pytest.mark.parametrize("answer", [_not_in_memory, _unable_to_tell, _half_in_memory])
-async def test_what_is_not_in_memory_is_read_from_the_disk(
+async def test_uncached_data_is_read_from_disk(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, answer: Callable[..., int]
 ) -> None:
     asked = []
@@ -343,18 +340,18 @@ async def test_what_is_not_in_memory_is_read_from_the_disk(
     await store.close()
 
 
-async def test_a_part_of_a_file_is_given_of_what_is_in_memory(tmp_path: Path) -> None:
+async def test_a_file_range_is_returned_for_cached_data(tmp_path: Path) -> None:
     store = await LocalStore.open(tmp_path)
     content = bytes(range(256)) * 2048
     await store.put("a/b", [content])
     found = store.file_range("a/b", 1000, 400_000)
     assert found is not None and len(found) == 400_000
     await store.delete(["a/b"])
-    assert found.read() == content[1000:401_000]  # whoever has begun may finish
+    assert found.read() == content[1000:401_000]  # a reader that started before the deletion can finish
     await store.close()
 
 
-async def test_a_part_of_a_file_is_not_given_where_reading_tells_more(tmp_path: Path) -> None:
+async def test_no_file_range_is_returned_past_the_end_or_for_a_missing_object(tmp_path: Path) -> None:
     store = await LocalStore.open(tmp_path)
     await store.put("a", [bytes(200_000)])
     assert store.file_range("a", 100_000, 100_001) is None
@@ -362,9 +359,7 @@ async def test_a_part_of_a_file_is_not_given_where_reading_tells_more(tmp_path: 
     await store.close()
 
 
-async def test_a_part_of_a_file_is_not_given_of_what_the_disk_would_have_to_be_asked_for(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_no_file_range_is_returned_for_uncached_data(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     store = await LocalStore.open(tmp_path)
     await store.put("a", [bytes(1 << 20)])
     real = system.read_cached
@@ -393,7 +388,7 @@ def _write_files(folder: Path, count: int) -> list[str]:
     return names
 
 
-async def test_so_many_files_are_open_for_parts_of_them_and_none_when_the_store_is_closed(tmp_path: Path) -> None:
+async def test_files_open_for_ranges_are_limited_and_are_closed_with_the_store(tmp_path: Path) -> None:
     store = await LocalStore.open(tmp_path)
     names = _write_files(tmp_path, 300)
     before = _open_files(tmp_path)
@@ -402,12 +397,12 @@ async def test_so_many_files_are_open_for_parts_of_them_and_none_when_the_store_
     again = store.file_range(names[0], 0, FILE_BYTES_MIN)
     assert again is not None and again.file is held[0].file
     del held, again
-    assert store.file_range(names[-1], 0, FILE_BYTES_MIN) is not None  # what nobody holds makes room
+    assert store.file_range(names[-1], 0, FILE_BYTES_MIN) is not None  # unreferenced files are evicted
     await store.close()
-    assert _open_files(tmp_path) == before - 1  # and the store's own lock
+    assert _open_files(tmp_path) == before - 1  # the store's lock file is closed too
 
 
-async def test_a_file_stays_open_while_it_is_used_again_and_is_closed_soon_after(
+async def test_a_file_stays_open_while_it_is_reused_and_is_closed_soon_after(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(local_store, "_UNUSED_S", 0.01)
@@ -424,7 +419,7 @@ async def test_a_file_stays_open_while_it_is_used_again_and_is_closed_soon_after
         assert again is not None and again.file.fd == number
         del again
         await asyncio.sleep(0)
-    while _open_files(tmp_path) > before:  # noqa: ASYNC110  (nobody tells)
+    while _open_files(tmp_path) > before:  # noqa: ASYNC110  (there is no event to wait for)
         await asyncio.sleep(0)
     await store.close()
 

@@ -1,4 +1,4 @@
-"""Places are bounded, urgent requests overtake, nobody starves, and a waiter that goes away costs no place."""
+"""Permits are limited, urgent requests go first, no request starves, and a cancelled waiter leaks no permit."""
 
 import asyncio
 
@@ -9,7 +9,7 @@ from raylog.storage.stores.retrying_store import AGEING, RequestGate
 
 
 class Visitors:
-    """Tasks that hold a place each until they are told to leave; ``inside`` is in order of entry."""
+    """Tasks that each hold a permit until they are told to release it. ``inside`` is in order of entry."""
 
     def __init__(self, gate: RequestGate) -> None:
         self.gate = gate
@@ -51,7 +51,7 @@ async def settle() -> None:
         await asyncio.sleep(0)
 
 
-async def test_no_more_than_the_places_are_held_and_urgent_ones_go_first() -> None:
+async def test_permits_are_limited_and_urgent_requests_go_first() -> None:
     visitors = Visitors(RequestGate(2))
     await visitors.come("a", Priority.WAL)
     await visitors.come("b", Priority.WAL)
@@ -70,7 +70,7 @@ async def test_no_more_than_the_places_are_held_and_urgent_ones_go_first() -> No
     await visitors.end()
 
 
-async def test_bulk_work_leaves_places_free_for_wal_writes() -> None:
+async def test_bulk_work_leaves_permits_free_for_wal_writes() -> None:
     visitors = Visitors(RequestGate(8))
     for number in range(8):
         await visitors.come(f"gc {number}", Priority.BACKGROUND)
@@ -82,7 +82,7 @@ async def test_bulk_work_leaves_places_free_for_wal_writes() -> None:
     await visitors.end()
 
 
-async def test_a_waiter_is_overtaken_only_so_often() -> None:
+async def test_a_waiter_is_overtaken_a_limited_number_of_times() -> None:
     visitors = Visitors(RequestGate(1))
     await visitors.come("first", Priority.WAL)
     await visitors.come("patient", Priority.TAIL)
@@ -96,7 +96,7 @@ async def test_a_waiter_is_overtaken_only_so_often() -> None:
     await visitors.end()
 
 
-async def test_a_waiter_that_gives_up_leaves_the_queue() -> None:
+async def test_a_cancelled_waiter_leaves_the_queue() -> None:
     visitors = Visitors(RequestGate(1))
     await visitors.come("a", Priority.WAL)
     await visitors.come("b", Priority.WAL)
@@ -108,8 +108,8 @@ async def test_a_waiter_that_gives_up_leaves_the_queue() -> None:
 
 
 @pytest.mark.parametrize("is_given_before", [True, False])
-async def test_a_waiter_that_is_cancelled_in_the_turn_of_its_place_costs_no_place(is_given_before: bool) -> None:
-    """The waiter's task does not run between the two: it has been given the place, or is still in the queue."""
+async def test_a_waiter_cancelled_just_as_a_permit_is_released_does_not_leak_it(is_given_before: bool) -> None:
+    """The waiter's task does not run between the two events. It either has the permit or is still in the queue."""
     gate = RequestGate(1)
     entered: list[str] = []
 

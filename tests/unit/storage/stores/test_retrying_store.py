@@ -1,4 +1,4 @@
-"""Retries end, a PUT of ours that had won is never taken for another's, and another's never for ours."""
+"""Retries are bounded, and a writer never confuses its own successful PUT with another writer's."""
 
 import asyncio
 import logging
@@ -26,14 +26,13 @@ LIMITS = StoreLimits()
 
 
 def own_body(writer: str = "writer 1") -> list[bytes]:
-    """As a slot: its first 64 bytes in several buffers, then content."""
+    """Build a body like a slot's: the first 64 bytes in several buffers, followed by the content."""
     header = writer.encode().ljust(64, b".")
     return [header[:10], header[10:50], header[50:] + b"content"]
 
 
 class ScriptedStore(MemoryStore):
-    """Each PUT does what the script says next: ``fail`` before or after taking effect, ``hang`` likewise, else
-    ``ok``."""
+    """Each PUT follows the next step of the script: ``fail`` or ``hang``, before or after taking effect, or ``ok``."""
 
     def __init__(self, clock: Clock, *script: str) -> None:
         super().__init__(clock)
@@ -62,7 +61,7 @@ def retrying(inner: ObjectStore, clock: Clock, **options: Any) -> RetryingStore:
 
 @pytest.mark.parametrize("step", ["fail before", "fail after", "hang before", "hang after"])
 @pytest.mark.parametrize("times", [1, 3])
-def test_a_conditional_put_that_failed_or_hung_is_done_once(
+def test_a_conditional_put_that_failed_or_hung_is_retried_until_it_succeeds(
     run_virtual: RunVirtual, loop_clock: Clock, step: str, times: int
 ) -> None:
     async def main() -> None:
@@ -74,7 +73,9 @@ def test_a_conditional_put_that_failed_or_hung_is_done_once(
 
 
 @pytest.mark.parametrize("first", ["ok", "fail before", "hang before"])
-def test_another_writers_object_is_never_taken_for_ours(run_virtual: RunVirtual, loop_clock: Clock, first: str) -> None:
+def test_another_writers_object_is_never_mistaken_for_ours(
+    run_virtual: RunVirtual, loop_clock: Clock, first: str
+) -> None:
     async def main() -> None:
         inner = ScriptedStore(loop_clock, "ok", first)
         await inner.put_if_absent("log/1", own_body("writer 2"))
@@ -85,7 +86,7 @@ def test_another_writers_object_is_never_taken_for_ours(run_virtual: RunVirtual,
     run_virtual(main())
 
 
-def test_a_shorter_object_of_another_is_not_ours(run_virtual: RunVirtual, loop_clock: Clock) -> None:
+def test_another_writers_shorter_object_is_not_mistaken_for_ours(run_virtual: RunVirtual, loop_clock: Clock) -> None:
     async def main() -> None:
         inner = MemoryStore(loop_clock)
         await inner.put("log/1", [b"wri"])
@@ -95,7 +96,7 @@ def test_a_shorter_object_of_another_is_not_ours(run_virtual: RunVirtual, loop_c
     run_virtual(main())
 
 
-def test_what_is_wrong_for_good_is_not_tried_again(run_virtual: RunVirtual, loop_clock: Clock) -> None:
+def test_a_permanent_error_is_not_retried(run_virtual: RunVirtual, loop_clock: Clock) -> None:
     async def main() -> None:
         inner = ScriptedStore(loop_clock, "wrong")
         with pytest.raises(InvalidError):
@@ -168,7 +169,7 @@ def test_a_refused_write_is_retried_only_after_a_write_has_succeeded(
     run_virtual(main())
 
 
-def test_a_refusal_ends_a_first_request_at_once_and_delays_later_ones_until_it_is_mended(
+def test_a_refusal_fails_immediately_before_the_first_success_and_is_retried_afterwards(
     run_virtual: RunVirtual, loop_clock: Clock
 ) -> None:
     async def main() -> None:
@@ -193,7 +194,7 @@ def test_a_refusal_ends_a_first_request_at_once_and_delays_later_ones_until_it_i
     run_virtual(main())
 
 
-def test_patience_ends_and_says_what_happened_last(run_virtual: RunVirtual, loop_clock: Clock) -> None:
+def test_retries_time_out_and_report_the_last_error(run_virtual: RunVirtual, loop_clock: Clock) -> None:
     async def main() -> None:
         store = retrying(
             FaultyStore(MemoryStore(loop_clock), clock=loop_clock, rng=Random(2), faults=FaultModel(slow_down=1.0)),
@@ -215,10 +216,10 @@ def test_patience_ends_and_says_what_happened_last(run_virtual: RunVirtual, loop
     run_virtual(main())
 
 
-def test_one_warning_is_logged_when_the_bucket_goes_on_failing(
+def test_one_warning_is_logged_when_the_bucket_keeps_failing(
     run_virtual: RunVirtual, loop_clock: Clock, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(logging.getLogger("raylog"), "propagate", True)  # Whatever earlier tests have configured.
+    monkeypatch.setattr(logging.getLogger("raylog"), "propagate", True)  # Earlier tests may have disabled it.
 
     async def main() -> None:
         for failures, warnings in ((3, 0), (10, 1)):
@@ -230,7 +231,7 @@ def test_one_warning_is_logged_when_the_bucket_goes_on_failing(
     run_virtual(main())
 
 
-def test_a_large_body_gets_the_time_that_its_bytes_take(run_virtual: RunVirtual, loop_clock: Clock) -> None:
+def test_the_timeout_grows_with_the_size_of_the_body(run_virtual: RunVirtual, loop_clock: Clock) -> None:
     class SlowStore(MemoryStore):
         async def put(self, key: str, body: Sequence[Buffer], *, priority: Priority = Priority.TAIL) -> None:
             await asyncio.sleep(sum(len(part) for part in body) / MIB)
@@ -243,7 +244,7 @@ def test_a_large_body_gets_the_time_that_its_bytes_take(run_virtual: RunVirtual,
     run_virtual(main())
 
 
-def test_no_more_attempts_are_under_way_than_the_limit(run_virtual: RunVirtual, loop_clock: Clock) -> None:
+def test_in_flight_attempts_do_not_exceed_the_limit(run_virtual: RunVirtual, loop_clock: Clock) -> None:
     class CountingStore(MemoryStore):
         running = 0
         most = 0
@@ -261,13 +262,13 @@ def test_no_more_attempts_are_under_way_than_the_limit(run_virtual: RunVirtual, 
         store = RetryingStore(inner, clock=loop_clock, rng=Random(1), limits=StoreLimits(requests_max=4))
         await asyncio.gather(*(store.get("k", priority=Priority.WAL) for _ in range(20)))
         assert inner.most == 4
-        # Waiting for a place is no time-out, however long.
+        # Time spent waiting for a permit never causes a timeout.
         assert loop_clock.monotonic() == pytest.approx(5)
 
     run_virtual(main())
 
 
-def test_a_listing_goes_on_after_the_last_key_seen(run_virtual: RunVirtual, loop_clock: Clock) -> None:
+def test_a_listing_resumes_after_the_last_key_seen(run_virtual: RunVirtual, loop_clock: Clock) -> None:
     class BreakingStore(MemoryStore):
         async def list(self, prefix: str, *, start_after: str = "") -> Any:
             seen = 0
@@ -287,9 +288,7 @@ def test_a_listing_goes_on_after_the_last_key_seen(run_virtual: RunVirtual, loop
     run_virtual(main())
 
 
-def test_a_hedge_saves_a_put_that_hangs_and_costs_a_quick_one_nothing(
-    run_virtual: RunVirtual, loop_clock: Clock
-) -> None:
+def test_a_hanging_put_is_hedged_and_a_fast_one_is_not(run_virtual: RunVirtual, loop_clock: Clock) -> None:
     async def main() -> None:
         for step in ("hang before", "hang after"):
             inner = ScriptedStore(loop_clock, step)
@@ -314,7 +313,7 @@ def test_background_puts_are_not_hedged(run_virtual: RunVirtual, loop_clock: Clo
     run_virtual(main())
 
 
-def test_a_put_that_says_who_leads_is_sent_several_times_at_once_unless_it_is_large(
+def test_a_leadership_put_is_sent_several_times_concurrently_unless_it_is_large(
     run_virtual: RunVirtual, loop_clock: Clock
 ) -> None:
     async def main() -> None:
@@ -352,15 +351,15 @@ def test_hedging_shortens_the_tail_under_the_s3_model_for_few_more_requests(
         hedged_s, hedged_puts = await measure(HedgeDelay(min_s=0.025, max_s=1.0))
         assert hedged_s < 0.8 * plain_s
         assert plain_puts == 2000
-        # A hedge may find its twin done and add a request that the bucket refuses; about one in twenty is hedged at
-        # all.
+        # A hedge may arrive after the original has completed, which adds a request that the bucket refuses. Only about
+        # one PUT in twenty is hedged.
         assert hedged_puts < 1.1 * plain_puts
 
     run_virtual(main())
 
 
 class TestUnderFaults:
-    """Whatever the bucket does, racing writers of one slot agree who won, and the winner's bytes are what is there."""
+    """Under any faults, writers racing for a slot agree on the winner, and the slot holds the winner's bytes."""
 
     @settings(max_examples=60, deadline=None)
     @given(seed=st.integers(0, 2**32), hedge=st.booleans(), writers=st.integers(1, 4))

@@ -1,4 +1,4 @@
-"""A process finds AWS credentials that appear or are replaced after its start, and says what they must be allowed."""
+"""A process picks up AWS credentials that are added or replaced after it starts, and reports missing permissions."""
 
 from pathlib import Path
 from random import Random
@@ -34,7 +34,7 @@ async def test_keys_that_were_replaced_in_the_profile_are_used_after_a_refusal(
     async with stub_s3(handle) as (store, seen):
         with pytest.raises(RefusedError, match="renew them"):
             await store.put("k", [b"x"])
-        profile.unlink()  # for a moment, while somebody writes it anew
+        profile.unlink()  # briefly missing while it is being rewritten
         with pytest.raises(RefusedError):
             await store.put("k", [b"x"])
         write_keys(profile, "NEW")

@@ -1,4 +1,4 @@
-"""Large bodies of an S3 on loopback, with both event loops: roles have uvloop's, commands asyncio's."""
+"""Large downloads from an S3 stub on loopback, on both event loops: roles use uvloop, and commands use asyncio."""
 
 import asyncio
 from collections.abc import Callable, Coroutine
@@ -30,7 +30,7 @@ async def _check(store: S3Store, start: int, length: int) -> None:
 
 
 @pytest.mark.long
-def test_bodies_of_all_sizes_come_whole_and_keep_their_connection(run: Run) -> None:
+def test_bodies_of_all_sizes_arrive_complete_and_reuse_their_connection(run: Run) -> None:
     peers = set()
 
     def handle(request: web.Request) -> web.Response:
@@ -50,7 +50,7 @@ def test_bodies_of_all_sizes_come_whole_and_keep_their_connection(run: Run) -> N
 
 
 @pytest.mark.long
-def test_a_connection_that_ends_within_a_body_is_an_error_to_try_again(run: Run) -> None:
+def test_a_connection_closed_mid_body_is_a_retriable_error(run: Run) -> None:
     class Cut(web.Response):
         async def prepare(self, request: web.BaseRequest) -> None:
             assert request.transport is not None
@@ -68,7 +68,7 @@ def test_a_connection_that_ends_within_a_body_is_an_error_to_try_again(run: Run)
 
 
 @pytest.mark.long
-def test_a_reader_that_gives_up_leaves_nothing_to_the_next(run: Run) -> None:
+def test_a_cancelled_read_does_not_corrupt_the_next(run: Run) -> None:
     async def read() -> None:
         async with stub_s3(lambda request: web.Response(status=206, body=CONTENT[request.http_range])) as (store, _):
             for steps in range(0, 60, 3):

@@ -1,5 +1,4 @@
-"""What is particular to S3: settings from where AWS users put them, requests as sent, answers as errors, bodies in
-parts."""
+"""Behaviour specific to S3: standard AWS configuration, request format, error mapping and multipart uploads."""
 
 import asyncio
 import hashlib
@@ -47,9 +46,7 @@ from tests.harness.stub_s3 import answer, stub_s3
     ],
 )
 @pytest.mark.usefixtures("aws_keys")
-async def test_an_answer_becomes_the_error_that_says_what_to_do(
-    status: int, code: str, error: type[RaylogError]
-) -> None:
+async def test_an_error_response_maps_to_an_actionable_error(status: int, code: str, error: type[RaylogError]) -> None:
     async with stub_s3(lambda _: answer(status, code)) as (store, seen):
         with pytest.raises(error) as raised:
             await store.put_if_absent("k", [b"x"])
@@ -64,7 +61,7 @@ async def test_an_answer_becomes_the_error_that_says_what_to_do(
 @pytest.mark.long
 @pytest.mark.usefixtures("aws_keys")
 @pytest.mark.parametrize("last", [b"345", bytes(MIB)])
-async def test_a_conditional_put_says_so_and_a_plain_one_does_not(last: bytes) -> None:
+async def test_only_a_conditional_put_sends_the_condition(last: bytes) -> None:
     async with stub_s3(lambda _: web.Response(headers={"ETag": '"e"'})) as (store, seen):
         await store.put_if_absent("a/b c", [b"12", last])
         await store.put("a/b c", [b"12", last])
@@ -80,7 +77,7 @@ async def test_a_conditional_put_says_so_and_a_plain_one_does_not(last: bytes) -
 
 
 @pytest.mark.usefixtures("aws_keys")
-async def test_connections_are_used_again() -> None:
+async def test_connections_are_reused() -> None:
     async with stub_s3(lambda _: web.Response(headers={"ETag": '"e"'})) as (store, seen):
         for number in range(10):
             await store.put(f"k/{number}", [b"x"])
@@ -88,7 +85,7 @@ async def test_connections_are_used_again() -> None:
 
 
 @pytest.mark.usefixtures("aws_keys")
-async def test_an_endpoint_that_is_away_is_an_error_to_try_again() -> None:
+async def test_an_unavailable_endpoint_is_a_retriable_error() -> None:
     location = S3Location(bucket="bucket", endpoint="http://127.0.0.1:1")
     store = await S3Store.open(location, StoreLimits())
     with pytest.raises(RetryError, match="cannot be reached"):
@@ -96,7 +93,7 @@ async def test_an_endpoint_that_is_away_is_an_error_to_try_again() -> None:
     await store.close()
 
 
-async def test_without_credentials_the_sentence_says_where_to_put_them(
+async def test_the_error_for_missing_credentials_says_where_to_put_them(
     aws_keys: None, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     monkeypatch.delenv("AWS_ACCESS_KEY_ID")
@@ -114,7 +111,7 @@ async def test_without_credentials_the_sentence_says_where_to_put_them(
 
 @pytest.mark.parametrize("endpoint", ["nonsense", "http://", "ftp//x"])
 @pytest.mark.usefixtures("aws_keys")
-async def test_an_endpoint_that_is_no_url_is_refused(endpoint: str) -> None:
+async def test_an_endpoint_that_is_not_a_url_is_refused(endpoint: str) -> None:
     with pytest.raises(InvalidError, match="correct its endpoint"):
         await S3Store.open(S3Location(bucket="bucket", endpoint=endpoint), StoreLimits())
 
@@ -134,7 +131,7 @@ async def test_an_endpoint_that_is_no_url_is_refused(endpoint: str) -> None:
         ({}, {"endpoint": "http://b:2", "path_style": False}, "http://bucket.b:2/k"),
     ],
 )
-async def test_endpoint_region_and_style_come_from_where_aws_users_put_them(
+async def test_endpoint_region_and_style_come_from_the_standard_aws_configuration(
     aws_keys: None,
     monkeypatch: pytest.MonkeyPatch,
     variables: dict[str, str],
@@ -147,7 +144,7 @@ async def test_endpoint_region_and_style_come_from_where_aws_users_put_them(
 
 
 async def sent_request(location: S3Location) -> AWSPreparedRequest:
-    """What would be sent to read ``k``."""
+    """Return the request that the store would send to read ``k``."""
     store = await S3Store.open(location, StoreLimits())
     sent = []
 
@@ -174,7 +171,7 @@ async def sent_request(location: S3Location) -> AWSPreparedRequest:
     ],
 )
 @pytest.mark.usefixtures("aws_keys")
-async def test_a_profiles_endpoint_and_style_are_used_as_boto3_does_and_bodies_are_hashed_without_tls_alone(
+async def test_a_profiles_endpoint_and_style_are_used_as_in_boto3_and_bodies_are_hashed_only_without_tls(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path, profile: str, url: str
 ) -> None:
     (tmp_path / "config").write_text(f"[default]\n{profile}\n")
@@ -188,7 +185,7 @@ async def test_a_profiles_endpoint_and_style_are_used_as_boto3_does_and_bodies_a
 @pytest.mark.parametrize("endpoint", ["http://a:1", "https://a:1"])
 @pytest.mark.parametrize("sign_bodies", [True, False])
 @pytest.mark.usefixtures("aws_keys")
-async def test_the_location_may_say_whether_bodies_are_signed(endpoint: str, sign_bodies: bool) -> None:
+async def test_the_location_can_set_whether_bodies_are_signed(endpoint: str, sign_bodies: bool) -> None:
     request = await sent_request(S3Location(bucket="bucket", endpoint=endpoint, sign_bodies=sign_bodies))
     assert (request.headers["X-Amz-Content-SHA256"] != b"UNSIGNED-PAYLOAD") == sign_bodies
 
@@ -234,7 +231,7 @@ async def test_an_upload_that_is_cancelled_is_aborted() -> None:
 
 
 @pytest.mark.usefixtures("aws_keys")
-async def test_a_large_body_goes_up_in_parts_and_a_conditional_one_as_one_put() -> None:
+async def test_a_large_body_uses_a_multipart_upload_unless_the_put_is_conditional() -> None:
     def handle(request: web.Request) -> web.Response:
         if "uploads" in request.query:
             return answer(
@@ -255,7 +252,7 @@ async def test_a_large_body_goes_up_in_parts_and_a_conditional_one_as_one_put() 
 
 @pytest.mark.usefixtures("aws_keys")
 @pytest.mark.parametrize("is_there", [True, False])
-async def test_a_store_that_hangs_up_on_a_large_body_is_asked_whether_the_object_is_there(is_there: bool) -> None:
+async def test_a_disconnect_during_a_large_put_is_followed_by_an_existence_check(is_there: bool) -> None:
     async def handle(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         request = await reader.readline()
         if request.startswith(b"PUT"):
@@ -275,7 +272,7 @@ async def test_a_store_that_hangs_up_on_a_large_body_is_asked_whether_the_object
 
 
 @pytest.mark.usefixtures("aws_keys")
-async def test_keys_are_deleted_with_an_md5_as_some_stores_know_no_other_checksum() -> None:
+async def test_deletes_use_md5_because_some_stores_support_no_other_checksum() -> None:
     async with stub_s3(lambda _: answer(200, text="<DeleteResult/>")) as (store, seen):
         await store.delete(["k/1", "k/2"])
     (request,) = seen
@@ -294,7 +291,7 @@ async def test_a_delete_that_failed_for_one_key_fails() -> None:
 
 
 @pytest.mark.usefixtures("aws_keys")
-async def test_a_body_cut_short_on_the_way_is_an_error_to_try_again() -> None:
+async def test_a_body_truncated_in_transit_is_a_retriable_error() -> None:
     class Cut(web.Response):
         async def prepare(self, request: web.BaseRequest) -> None:
             assert request.transport is not None
@@ -321,7 +318,7 @@ async def test_a_body_cut_short_on_the_way_is_an_error_to_try_again() -> None:
         ),
     ],
 )
-def test_errors_on_the_way_are_told_apart(error: Exception, own: type[RaylogError]) -> None:
+def test_transport_errors_are_classified(error: Exception, own: type[RaylogError]) -> None:
     made = as_own_error(error, S3Location(bucket="bucket"), "k")
     assert type(made) is own
     assert str(made).endswith(".")
@@ -350,7 +347,7 @@ def test_a_body_read_as_a_file_is_the_buffers_joined(seed: int) -> None:
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_cutting_a_body_keeps_its_bytes_and_the_size_of_its_parts(seed: int) -> None:
+def test_splitting_a_body_preserves_its_bytes_and_respects_the_part_size(seed: int) -> None:
     rng = random.Random(seed)
     buffers = [*random_buffers(rng), b"x"]
     parts = [b"".join(part) for part in pieces(buffers, 13)]

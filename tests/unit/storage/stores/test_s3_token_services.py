@@ -1,4 +1,4 @@
-"""Failures of the services that issue AWS credentials are not verdicts of S3, and do not stop valid credentials."""
+"""Failures of AWS credential services are not treated as S3 errors, and valid credentials remain in use."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -92,7 +92,7 @@ def key_of(request: web.Request) -> str:
         (412, "PreconditionFailed", "A proxy, not an existing object", RefusedError),
     ],
 )
-async def test_an_error_of_sts_is_reported_as_such_and_the_next_request_asks_again(
+async def test_an_sts_error_is_reported_as_such_and_the_next_request_retries(
     sts: TokenService, status: int, code: str, message: str, error: type[RaylogError]
 ) -> None:
     sts.error = status, code, message
@@ -174,7 +174,9 @@ async def test_a_container_endpoint_that_is_down_does_not_prevent_opening_the_st
         (FileNotFoundError(2, "No such file", "token"), RefusedError, "'token'"),
     ],
 )
-def test_other_sources_errors_are_told_apart(error: Exception, own: type[RaylogError], advice: str) -> None:
+def test_errors_from_other_credential_sources_are_classified(
+    error: Exception, own: type[RaylogError], advice: str
+) -> None:
     made = credentials_error(error, "s3://bucket")
     assert type(made) is own
     assert advice in str(made)

@@ -1,4 +1,4 @@
-"""A role says when the bucket leaves it without an answer, and not when the bucket says no."""
+"""A role reports a bucket that does not respond, but not one that responds with an error."""
 
 import asyncio
 from random import Random
@@ -38,7 +38,7 @@ class Bucket(MemoryStore):
 
 @pytest.fixture
 def watched(loop_clock):
-    """A bucket, a role's way to it, and what the controller is told."""
+    """Provide a bucket, a role's store for it, and the reports that the controller receives."""
 
     def make():
         bucket, controller = Bucket(loop_clock), Controller()
@@ -48,7 +48,7 @@ def watched(loop_clock):
     return make
 
 
-def test_a_silent_bucket_is_told_of_until_it_answers(run_virtual, watched):
+def test_an_unresponsive_bucket_is_reported_until_it_responds(run_virtual, watched):
     async def main():
         bucket, store, controller, watch = watched()
         await asyncio.sleep(100)
@@ -75,7 +75,7 @@ def test_a_silent_bucket_is_told_of_until_it_answers(run_virtual, watched):
     run_virtual(main())
 
 
-def test_one_slow_request_among_others_is_no_silence(run_virtual, watched):
+def test_one_slow_request_among_successful_ones_is_not_reported(run_virtual, watched):
     async def main():
         bucket, store, controller, watch = watched()
         await store.put("there", [b"1"])

@@ -1,4 +1,4 @@
-"""The port's rules, on every backend: whoever uses a store must not need to know which one it is."""
+"""The object store contract, checked on every backend, so that callers need not know which backend they use."""
 
 import asyncio
 from collections.abc import Sequence
@@ -15,11 +15,11 @@ async def keys_of(store: ObjectStore, prefix: str = "", start_after: str = "") -
 
 
 def named(name: str) -> bytes:
-    """A body that says whose it is in its first 64 bytes, as conditional PUTs must."""
+    """Build a body that identifies its writer in the first 64 bytes, as conditional PUTs require."""
     return name.encode().ljust(64, b".")
 
 
-async def test_an_object_is_what_was_put(store: ObjectStore) -> None:
+async def test_get_returns_the_body_that_was_put(store: ObjectStore) -> None:
     await store.put("a/b", [b"hello"])
     assert await store.get("a/b") == b"hello"
     await store.put("a/b", [b"other"])
@@ -71,7 +71,7 @@ async def test_a_range_is_short_only_at_the_end(
     assert await store.get("digits", start=start, length=length) == expected
 
 
-async def test_what_is_absent_is_not_found(store: ObjectStore) -> None:
+async def test_a_missing_object_is_not_found(store: ObjectStore) -> None:
     await store.put("here/is", [b"x"])
     for key in ("nothing", "here", "here/is-not", "here/is/deeper"):
         with pytest.raises(NotFoundError):
@@ -91,7 +91,7 @@ async def test_put_if_absent_never_overwrites(store: ObjectStore) -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize("round_number", range(5))
-async def test_of_racing_writers_one_wins(store: ObjectStore, round_number: int) -> None:
+async def test_exactly_one_racing_writer_wins(store: ObjectStore, round_number: int) -> None:
     async def race(number: int) -> bytes | None:
         body = named(f"racer {number}")
         try:
@@ -118,7 +118,7 @@ async def test_a_large_body_appears_whole_and_is_not_overwritten(store: ObjectSt
     assert await keys_of(store) == ["large"]
 
 
-async def test_a_part_of_a_file_is_what_get_gives_where_there_are_files(store: ObjectStore) -> None:
+async def test_a_file_range_matches_get_on_stores_that_have_files(store: ObjectStore) -> None:
     content = bytes(range(256)) * 1024
     await store.put("large", [content])
     found = store.file_range("large", 77, 100_000)
@@ -126,7 +126,7 @@ async def test_a_part_of_a_file_is_what_get_gives_where_there_are_files(store: O
     assert found is None or found.read() == await store.get("large", start=77, length=100_000)
 
 
-async def test_head_and_listing_say_the_same(store: ObjectStore) -> None:
+async def test_head_and_listing_agree(store: ObjectStore) -> None:
     await store.put("x/y", [b"12345"])
     listed = [meta async for meta in store.list("x/")]
     assert listed == [await store.head("x/y")]
@@ -164,7 +164,7 @@ async def test_a_listing_longer_than_a_page(store: ObjectStore, monkeypatch: pyt
 
 
 @pytest.mark.long
-async def test_more_keys_are_deleted_than_a_request_names(store: ObjectStore) -> None:
+async def test_deleting_more_keys_than_fit_in_one_request(store: ObjectStore) -> None:
     keys = [f"log/{number:08d}" for number in range(1100)]
     for key in keys[::100]:
         await store.put(key, [b"x"])
@@ -179,7 +179,7 @@ async def test_a_prefix_that_no_key_can_have_lists_nothing(store: ObjectStore, p
     assert await keys_of(store, prefix) == []
 
 
-async def test_deleting_is_repeatable_and_frees_the_key(store: ObjectStore) -> None:
+async def test_deleting_is_idempotent_and_frees_the_key(store: ObjectStore) -> None:
     for key in ("d/1", "d/2", "e"):
         await store.put(key, [b"x"])
     await store.delete(["d/1", "d/2", "d/absent", "nowhere/at-all"])
@@ -192,7 +192,7 @@ async def test_deleting_is_repeatable_and_frees_the_key(store: ObjectStore) -> N
 
 @pytest.mark.long
 @pytest.mark.parametrize("key", ["", "/a", "a/", "a//b", "a/../b", ".", "a\0b", "a\nb", "x" * 1025, "a/" + "y" * 256])
-async def test_keys_that_some_backend_could_not_keep_are_refused_by_all(store: ObjectStore, key: str) -> None:
+async def test_keys_that_any_backend_cannot_store_are_refused_by_all(store: ObjectStore, key: str) -> None:
     with pytest.raises(InvalidError):
         await store.put(key, [b"x"])
     with pytest.raises(InvalidError):

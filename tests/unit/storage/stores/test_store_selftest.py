@@ -1,4 +1,4 @@
-"""A store that keeps If-None-Match passes; one that does not, alone or in a race, is refused with one sentence."""
+"""A store that honours If-None-Match passes. One that ignores it, even only in a race, gets a clear error."""
 
 import asyncio
 from collections.abc import Sequence
@@ -25,14 +25,14 @@ async def test_every_backend_passes_and_nothing_is_left_behind(store: ObjectStor
 
 
 class IgnoringStore(MemoryStore):
-    """Does not know the header."""
+    """Ignores the If-None-Match header."""
 
     async def put_if_absent(self, key: str, body: Sequence[Buffer], *, priority: Priority = Priority.WAL) -> None:
         await self.put(key, body)
 
 
 class DeafStore(MemoryStore):
-    """Answers that the object exists, and overwrites it all the same."""
+    """Responds that the object exists, but still overwrites it."""
 
     async def put_if_absent(self, key: str, body: Sequence[Buffer], *, priority: Priority = Priority.WAL) -> None:
         try:
@@ -43,7 +43,7 @@ class DeafStore(MemoryStore):
 
 
 class RacyStore(MemoryStore):
-    """Looks and writes in two steps."""
+    """Checks for the object and writes it in two separate steps."""
 
     async def put_if_absent(self, key: str, body: Sequence[Buffer], *, priority: Priority = Priority.WAL) -> None:
         if [meta async for meta in self.list(key)]:
@@ -69,7 +69,7 @@ async def test_a_store_that_overwrites_is_refused(kind: type[MemoryStore], reaso
     assert [meta.key async for meta in bucket.list("")] == []
 
 
-async def test_a_store_that_is_away_is_not_called_unsafe() -> None:
+async def test_an_unavailable_store_is_not_reported_as_unsafe() -> None:
     class AwayStore(MemoryStore):
         async def delete(self, keys: Sequence[str]) -> None:
             raise AssertionError("who waits for a store that is away would wait twice as long")

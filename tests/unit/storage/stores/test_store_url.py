@@ -1,4 +1,4 @@
-"""From URLs to stores: every form opens what it names, every mistake gets one sentence with the remedy."""
+"""Store URLs: every form opens the right store, and every mistake gets a one-sentence error with the remedy."""
 
 import subprocess
 import sys
@@ -31,7 +31,9 @@ async def test_a_folder_by_url_or_path(tmp_path: Path, form: str) -> None:
     assert local_folder(url) is not None
 
 
-async def test_a_relative_path_is_taken_from_here(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_relative_path_is_resolved_against_the_working_directory(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.chdir(tmp_path)
     store = await opened("./data")
     await store.put("k", [b"x"])
@@ -78,7 +80,7 @@ async def test_google_and_azure_with_a_prefix(monkeypatch: pytest.MonkeyPatch) -
             assert await again.get("url-test") == b"x"
 
 
-async def test_googles_emulator_is_where_its_own_libraries_look_for_it(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_googles_emulator_is_located_as_in_googles_own_libraries(monkeypatch: pytest.MonkeyPatch) -> None:
     async with small_store("google") as (_, cloud):
         monkeypatch.setenv("STORAGE_EMULATOR_HOST", cloud.endpoint.removeprefix("http://"))
         await (await opened("gs://bucket")).put("k", [b"x"])
@@ -86,7 +88,7 @@ async def test_googles_emulator_is_where_its_own_libraries_look_for_it(monkeypat
 
 
 @pytest.mark.parametrize(("url", "extra"), [("gs://bucket", "gcp"), ("az://container", "azure")])
-async def test_a_cloud_whose_packages_are_missing_says_what_brings_them(
+async def test_the_error_for_missing_cloud_packages_says_how_to_install_them(
     url: str, extra: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("raylog.model.runtime.extras.find_spec", lambda _: None)
@@ -135,7 +137,7 @@ async def test_a_mistake_gets_one_sentence(url: str, sentence: str) -> None:
     assert "secret" not in str(raised.value)
 
 
-def test_a_local_store_does_not_pay_for_clouds() -> None:
+def test_importing_store_url_loads_no_cloud_libraries() -> None:
     code = (
         "import sys, raylog.storage.stores.store_url; sys.exit(any(name in sys.modules for name in ('botocore', "
         "'obstore')))"
