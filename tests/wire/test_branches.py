@@ -1,4 +1,4 @@
-"""``raylog branch``: a second cluster begins with what the first one had, and both go on by themselves."""
+"""``raylog branch``: a second cluster starts with the first one's data, and both continue independently."""
 
 import asyncio
 import json
@@ -35,7 +35,7 @@ def branched(cluster, target, *options):
 
 
 def with_a_topic(cluster):
-    """An admin client, and the records of the new topic 'old'."""
+    """Create the topic 'old', and return an admin client and the topic's records."""
     admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
     admin.create_topics([NewTopic("old", PARTITIONS, 1)])["old"].result(20)
     producer = SteadyProducer(cluster.bootstrap, "old")
@@ -47,7 +47,9 @@ def cluster_id(cluster):
     return AdminClient({"bootstrap.servers": cluster.bootstrap}).list_topics(timeout=20).cluster_id
 
 
-def test_a_branch_has_what_was_acknowledged_before_and_both_clusters_go_on(make_cluster, make_topic, tmp_path):
+def test_a_branch_has_all_previously_acknowledged_records_and_both_clusters_continue(
+    make_cluster, make_topic, tmp_path
+):
     parent = make_cluster(default_wal="object")
     topic = make_topic(parent)(PARTITIONS)
     producer = SteadyProducer(parent.bootstrap, topic)
@@ -135,7 +137,7 @@ def test_an_interrupted_creation_leaves_nothing_even_if_a_write_was_in_flight(ma
 
 
 def collected(cluster):
-    """What garbage collection deletes once the grace is over, in bytes."""
+    """Return the number of bytes that garbage collection deletes after the grace period."""
 
     async def collect():
         store = await open_store(cluster.store_url, clock=SystemClock(), rng=Random(1))
@@ -154,7 +156,7 @@ def listed(cluster, capsys):
     return json.loads(capsys.readouterr().out)
 
 
-def test_the_parent_keeps_what_a_branch_reads_until_it_stands_alone_or_is_deleted(make_cluster, tmp_path, capsys):
+def test_the_parent_keeps_a_branchs_objects_until_the_branch_is_detached_or_deleted(make_cluster, tmp_path, capsys):
     parent = make_cluster(default_wal="object", limits=Limits(leader=LeaderLimits(checkpoint_slots=1)))
     admin, written = with_a_topic(parent)
     branched(parent, tmp_path / "first")
@@ -211,7 +213,7 @@ def test_the_console_and_the_doctor_show_what_branches_cost_and_which_are_forgot
     assert page(branch)["parent"] == (tmp_path / "bucket").as_uri()
 
 
-def test_a_branch_of_file_wals_begins_with_empty_ones_and_keeps_them_from_then_on(make_cluster, make_topic, tmp_path):
+def test_a_branch_of_a_cluster_with_file_wals_starts_with_empty_wals_and_keeps_them(make_cluster, make_topic, tmp_path):
     parent = make_cluster(default_wal="file")
     topic = make_topic(parent)(PARTITIONS)
     producer = SteadyProducer(parent.bootstrap, topic)
@@ -231,16 +233,16 @@ def test_a_branch_of_file_wals_begins_with_empty_ones_and_keeps_them_from_then_o
 
 
 def a_second_passes(cluster):
-    """Stores do not say more exactly when an object was written."""
+    """Wait for one second, which is the resolution of a store's modification times."""
     since = datetime.now(UTC) + timedelta(seconds=1)
     while datetime.now(UTC) < since:
         AdminClient({"bootstrap.servers": cluster.bootstrap}).list_topics(timeout=20)
 
 
-def test_a_branch_of_the_past_has_a_topic_that_was_deleted_since(make_cluster, tmp_path, capsys):
+def test_a_branch_from_a_past_time_has_a_topic_that_was_deleted_since(make_cluster, tmp_path, capsys):
     parent = make_cluster(default_wal="object", limits=Limits(leader=LeaderLimits(checkpoint_slots=1)))
     admin, written = with_a_topic(parent)
-    for path in (tmp_path / "bucket").glob("[!.]*/**/0*"):  # not the temporary files, which come and go
+    for path in (tmp_path / "bucket").glob("[!.]*/**/0*"):  # skip temporary files, which can disappear
         os.utime(path, (1.7e9, 1.7e9))  # in 2023, so their age alone does not keep them
     assert run(["branch", "history", parent.store_url, "--keep", "7d"]) == 0
     a_second_passes(parent)
@@ -263,7 +265,7 @@ def test_a_branch_of_the_past_has_a_topic_that_was_deleted_since(make_cluster, t
 
 
 def begin_transaction(cluster):
-    """Leave a transaction open in the topic 'old'. Its producer must be kept."""
+    """Leave a transaction open in the topic 'old'. The caller must keep a reference to the producer."""
     producer = Producer({"bootstrap.servers": cluster.bootstrap, "transactional.id": "t"})
     producer.init_transactions(20)
     producer.begin_transaction()
@@ -272,7 +274,7 @@ def begin_transaction(cluster):
     return producer
 
 
-def test_a_transaction_whose_end_was_in_a_file_wal_alone_holds_nobody_up_in_the_branch(make_cluster, tmp_path):
+def test_a_transaction_whose_marker_was_only_in_a_file_wal_blocks_no_consumer_in_the_branch(make_cluster, tmp_path):
     parent = without_flushes(make_cluster, tmp_path / "parent")
     admin = AdminClient({"bootstrap.servers": parent.bootstrap})
     admin.create_topics([NewTopic("old", 1, config={"raylog.wal": "file"})])["old"].result(20)
@@ -291,7 +293,7 @@ def test_a_transaction_whose_end_was_in_a_file_wal_alone_holds_nobody_up_in_the_
     assert read_all(branch.bootstrap, "old", [0]) == {0: [b"later"]}
 
 
-def test_offsets_of_a_transaction_that_is_aborted_in_the_branch_hold_no_group_up(make_cluster, tmp_path):
+def test_offsets_of_a_transaction_that_is_aborted_in_the_branch_block_no_group(make_cluster, tmp_path):
     def start(name, **options):
         wal = {"file": f"file://{tmp_path / name / 'wal'}?capacity=1GiB&segment=16MiB"}
         return make_cluster(tmp_path / name, wal=wal, leaders_per_class=1, **options)
@@ -314,7 +316,8 @@ def test_offsets_of_a_transaction_that_is_aborted_in_the_branch_hold_no_group_up
 
 
 def without_flushes(make_cluster, folder, **options):
-    """Groups and transactions have an object WAL, and topics may have a file WAL that does not flush by itself."""
+    """Start a cluster with an object WAL for groups and transactions, and an optional file WAL for topics that does not
+    flush automatically."""
     wal = {
         "object": "object:",
         "file": f"file://{folder / 'wal'}?capacity=1GiB&segment=16MiB&flush_interval_ms=3600000",
@@ -322,7 +325,7 @@ def without_flushes(make_cluster, folder, **options):
     return make_cluster(folder, wal=wal, default_wal="object", leaders_per_class=1, **options)
 
 
-def test_a_group_that_has_read_what_was_not_flushed_goes_back_to_the_end(make_cluster, tmp_path, capsys):
+def test_a_group_that_has_read_unflushed_records_is_reset_to_the_end_offset(make_cluster, tmp_path, capsys):
     parent = without_flushes(make_cluster, tmp_path / "parent")
     admin = AdminClient({"bootstrap.servers": parent.bootstrap})
     admin.create_topics([NewTopic("old", PARTITIONS, config={"raylog.wal": "file"})])["old"].result(20)
@@ -340,7 +343,9 @@ def test_a_group_that_has_read_what_was_not_flushed_goes_back_to_the_end(make_cl
     assert committed_offsets(branch.bootstrap, "old") == [0] * PARTITIONS
 
 
-def test_a_commit_that_was_under_way_when_the_cluster_stopped_is_whole(make_cluster, tmp_path, monkeypatch):
+def test_a_commit_that_was_in_flight_when_the_cluster_stopped_is_completed_in_the_branch(
+    make_cluster, tmp_path, monkeypatch
+):
     parent = without_flushes(make_cluster, tmp_path / "parent")
     admin = AdminClient({"bootstrap.servers": parent.bootstrap})
     for made in admin.create_topics([NewTopic("old", 1), NewTopic("file", 1, config={"raylog.wal": "file"})]).values():
@@ -364,7 +369,7 @@ def test_a_commit_that_was_under_way_when_the_cluster_stopped_is_whole(make_clus
         )
 
 
-def test_a_branch_is_not_deleted_under_its_cluster_nor_created_in_memory(make_cluster, tmp_path, capsys):
+def test_a_branch_cannot_be_deleted_while_it_is_served_or_be_created_in_memory(make_cluster, tmp_path, capsys):
     parent = make_cluster(default_wal="object")
     _, written = with_a_topic(parent)
     assert run(["branch", "create", parent.store_url, "memory://"]) == 1
@@ -379,14 +384,14 @@ def test_a_branch_is_not_deleted_under_its_cluster_nor_created_in_memory(make_cl
     assert not (tmp_path / "branch").exists()
 
 
-def test_a_deleted_topic_comes_back_online(make_cluster, tmp_path, capsys):
-    """With all that was acknowledged, even if it was in a file WAL alone, or as it was earlier."""
+def test_a_deleted_topic_is_restored_while_the_cluster_runs(make_cluster, tmp_path, capsys):
+    """A restore recovers every acknowledged record, even from a file WAL, or the topic's state at an earlier time."""
     limits = Limits(leader=LeaderLimits(checkpoint_slots=1))
     cluster = make_cluster(limits=limits)
     here = ["--bootstrap-server", cluster.bootstrap]
     _, written = with_a_topic(cluster)
     open_transaction = begin_transaction(cluster)
-    for path in (tmp_path / "bucket").glob("[!.]*/**/0*"):  # not the temporary files, which come and go
+    for path in (tmp_path / "bucket").glob("[!.]*/**/0*"):  # skip temporary files, which can disappear
         os.utime(path, (0, 0))  # so their age alone does not keep them
     assert run(["branch", "history", cluster.store_url, "--keep", "7d"]) == 0
     a_second_passes(cluster)
@@ -407,14 +412,14 @@ def test_a_deleted_topic_comes_back_online(make_cluster, tmp_path, capsys):
     assert run(["branch", "history", cluster.store_url, "--keep", "0"]) == 0
     del open_transaction
     cluster.stop()
-    for _ in range(2):  # the first round finds out that the topics are back for good
+    for _ in range(2):  # the first round detects that the topics are permanently restored
         collected(cluster)
     cluster = make_cluster(limits=limits)
     assert read_all(cluster.bootstrap, "older") == written
     assert read_all(cluster.bootstrap, "old") == {p: written[p] + more[p] for p in range(PARTITIONS)}
 
 
-def test_a_deleted_topic_comes_back_from_a_branch_by_a_link(make_cluster, tmp_path):
+def test_a_deleted_topic_is_restored_from_a_branch_through_a_link(make_cluster, tmp_path):
     """docs/guides/backup.md, Restore."""
     parent = make_cluster(default_wal="object")
     admin, written = with_a_topic(parent)
@@ -426,15 +431,15 @@ def test_a_deleted_topic_comes_back_from_a_branch_by_a_link(make_cluster, tmp_pa
     here = ["--bootstrap-server", parent.bootstrap]
     assert run(["link", "create", "undo", "--from", branch.bootstrap, "--topics", "old", *here]) == 0
     while read_all(parent.bootstrap, "old") != written:
-        pass  # the copy is under way
-    assert run(["link", "promote", "undo", "--force", "--yes", *here]) == 0  # its producer was there a moment ago
+        pass  # the copy is in progress
+    assert run(["link", "promote", "undo", "--force", "--yes", *here]) == 0  # its producer was active recently
     assert run(["link", "delete", "undo", *here]) == 0
     branch.stop()
     assert read_all(parent.bootstrap, "old") == written
     assert committed_offsets(parent.bootstrap, "old") == [100] * PARTITIONS
 
 
-def test_a_branch_has_branches_which_read_what_it_has_detached_from(make_cluster, make_topic, tmp_path, capsys):
+def test_a_branch_of_a_branch_stays_readable_after_its_parent_is_detached(make_cluster, make_topic, tmp_path, capsys):
     parent = make_cluster(default_wal="object")
     topic = make_topic(parent)(PARTITIONS)
     producer = SteadyProducer(parent.bootstrap, topic)

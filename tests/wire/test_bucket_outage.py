@@ -1,5 +1,5 @@
-"""The bucket is away for longer than a leader's memory lasts: with a file WAL real clients notice nothing, and
-afterwards it has everything."""
+"""A bucket outage outlasts a leader's memory. With a file WAL, real clients are unaffected, and the bucket receives
+every record afterwards."""
 
 import time
 
@@ -18,7 +18,7 @@ MIB = 1 << 20
 HELD_BYTES = 2 * MIB
 PARTITIONS = 3
 RECORDS = 12 * 1024
-"""Of 1 KiB: six times what the leader may hold."""
+"""Records of 1 KiB each, which total six times the leader's memory limit."""
 _PATIENCE_S = 60.0
 
 
@@ -53,14 +53,14 @@ def consume(cluster, topic) -> dict[int, list[bytes]]:
     deadline = time.monotonic() + _PATIENCE_S
     while sum(map(len, found.values())) < RECORDS:
         assert time.monotonic() < deadline, {partition: len(values) for partition, values in found.items()}
-        for message in consumer.consume(1000, timeout=0.2):  # it waits so long for the whole number
+        for message in consumer.consume(1000, timeout=0.2):  # waits for the whole timeout unless 1000 records arrive
             assert not message.error(), message.error()
             found[message.partition()].append(message.value())
     consumer.close()
     return found
 
 
-def test_clients_go_on_without_the_bucket_and_it_gets_everything_when_it_is_back(
+def test_clients_continue_during_a_bucket_outage_and_everything_is_flushed_afterwards(
     cluster, make_topic, monkeypatch, tmp_path
 ):
     topic = make_topic(cluster)(PARTITIONS)
@@ -87,7 +87,7 @@ def test_clients_go_on_without_the_bucket_and_it_gets_everything_when_it_is_back
         time.sleep(0.05)
     assert parts.write.appender.unflushed_bytes == parts.flush.buffer.held_bytes == 0
     kept = FileWalLimits().spares_max + 2
-    while len(segments := list((tmp_path / "wal").rglob("*.wal"))) > kept:  # they are given back beside all else
+    while len(segments := list((tmp_path / "wal").rglob("*.wal"))) > kept:  # they are released in the background
         assert time.monotonic() < deadline, segments
         time.sleep(0.05)
     assert consume(cluster, topic) == expected

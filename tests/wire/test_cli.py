@@ -18,7 +18,7 @@ Cli = Callable[..., str]
 
 @pytest.fixture
 def cli(shared_cluster: Any, capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> Cli:
-    """Run a command line on the shared cluster; gives its standard output, or its error when it is to fail."""
+    """Run a command on the shared cluster. Return its standard output, or its error if it is expected to fail."""
     monkeypatch.setenv("RAYLOG_BOOTSTRAP_SERVER", shared_cluster.bootstrap)
 
     def run_cli(*arguments: str, stdin: bytes = b"", fails: bool = False) -> str:
@@ -34,7 +34,7 @@ def of_name(found: list[dict[str, Any]], name: str, key: str = "name") -> dict[s
 
 
 @pytest.mark.long
-def test_a_topics_life(cli: Cli) -> None:
+def test_topic_lifecycle(cli: Cli) -> None:
     cli("topics", "create", "life", "--partitions", "3", "--config", "retention.ms=3600000", "--json")
     assert of_name(json.loads(cli("topics", "list", "--json")), "life") == {"name": "life", "partitions": 3}
     described = of_name(json.loads(cli("topics", "describe", "life", "--json")), "life")
@@ -78,7 +78,7 @@ def test_a_topics_settings(cli: Cli, new_topic: Callable[..., str]) -> None:
     assert "raylog: " in cli("topics", "configs", topic, "--set", "retention.ms=soon", fails=True)
 
 
-def test_records_go_and_come(cli: Cli, new_topic: Callable[..., str]) -> None:
+def test_records_are_produced_and_consumed(cli: Cli, new_topic: Callable[..., str]) -> None:
     topic = new_topic(partitions=3)
     stdin = "".join(f"k{number % 7}:v{number}\n" for number in range(500)).encode()
     written = json.loads(cli("produce", topic, "-K", ":", "--compression", "zstd", "--json", stdin=stdin))
@@ -93,13 +93,13 @@ def test_records_go_and_come(cli: Cli, new_topic: Callable[..., str]) -> None:
 
 
 @pytest.mark.long
-def test_a_new_topic_is_made_by_the_first_record(cli: Cli) -> None:
+def test_the_first_record_creates_a_new_topic(cli: Cli) -> None:
     cli("produce", "made-on-first-use", stdin=b"x\n")
     assert cli("consume", "made-on-first-use", "--from-beginning", "--exit") == "x\n"
 
 
 @pytest.mark.long
-def test_a_group_goes_on_where_it_stopped_and_can_be_moved(cli: Cli, new_topic: Callable[..., str]) -> None:
+def test_a_group_resumes_where_it_stopped_and_its_offsets_can_be_reset(cli: Cli, new_topic: Callable[..., str]) -> None:
     topic = new_topic(partitions=1)
     group = f"group-of-{topic}"
     cli("produce", topic, stdin=b"".join(b"%d\n" % number for number in range(10)))
@@ -157,7 +157,7 @@ def test_status_shows_the_cluster(cli: Cli, shared_cluster: Any, new_topic: Call
 
 
 @pytest.mark.long
-def test_tables_for_people(cli: Cli, new_topic: Callable[..., str]) -> None:
+def test_human_readable_tables(cli: Cli, new_topic: Callable[..., str]) -> None:
     topic = new_topic()
     cli("produce", topic, stdin=b"a\n")
     cli("consume", topic, "-g", f"{topic}-readers", "--from-beginning", "--max", "1")
@@ -187,7 +187,7 @@ def test_move_gives_partitions_to_another_leader(cli: Cli, shared_cluster: Any, 
 
 
 @pytest.mark.long
-def test_quotas_are_set_listed_and_taken_away(cli: Cli) -> None:
+def test_quotas_are_set_listed_and_removed(cli: Cli) -> None:
     assert cli("quotas", "list") == ""
     cli("quotas", "set", "--client-id", "etl", "--produce", "10MiB", "--consume", "4096")
     cli("quotas", "set", "--default", "--consume", "1GiB")
@@ -233,7 +233,7 @@ def test_open_transactions_are_shown_and_aborted(cli: Cli, shared_cluster: Any) 
 
 @pytest.fixture
 def metrics_page() -> Iterator[str]:
-    """The address of a node's metrics, by which the cluster makes 100 PUTs from one look to the next."""
+    """Yield the address of a node's metrics page, whose PUT count grows by 100 with each sample."""
     registry = CollectorRegistry()
     requests = StoreMetrics(registry).requests.labels("put_if_absent", "ok")
 
@@ -255,7 +255,7 @@ class _Silent(WSGIRequestHandler):
 
 
 @pytest.mark.long
-def test_what_the_cluster_costs(cli: Cli, new_topic: Callable[..., str], metrics_page: str) -> None:
+def test_the_clusters_cost_is_reported(cli: Cli, new_topic: Callable[..., str], metrics_page: str) -> None:
     topic = new_topic(partitions=2)
     cli("produce", topic, stdin=b"".join(b"%01000d\n" % number for number in range(200)))
     cli("consume", topic, "--group", "payers", "--from-beginning", "--max", "200")
@@ -266,7 +266,7 @@ def test_what_the_cluster_costs(cli: Cli, new_topic: Callable[..., str], metrics
 
 
 @pytest.mark.long
-def test_an_upgrade_is_finished_once(cli: Cli) -> None:
+def test_a_new_cluster_has_no_pending_upgrade_and_finishing_needs_confirmation(cli: Cli) -> None:
     assert json.loads(cli("upgrade", "status", "--json"))["is_finished"], "a new cluster has nothing to finish"
     assert "--yes" in cli("upgrade", "finish", fails=True)
     cli("upgrade", "finish", "--yes")

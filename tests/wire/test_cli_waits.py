@@ -1,4 +1,4 @@
-"""Commands wait for a leader that is away for a moment, as after each start and in each fail-over."""
+"""Commands wait for a leader that is briefly unavailable, as it is after each start and during each failover."""
 
 import threading
 from collections.abc import Iterator

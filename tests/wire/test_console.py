@@ -1,4 +1,4 @@
-"""The console beside a cluster in this process, as browsers use it."""
+"""The console of an in-process cluster, as browsers use it."""
 
 import signal
 import ssl
@@ -41,7 +41,7 @@ def browser(address: str) -> Browser:
     return found
 
 
-def test_the_overview_has_the_clusters_parts(shared_cluster: Any, browser: Browser, new_topic: Any) -> None:
+def test_the_overview_shows_the_clusters_components(shared_cluster: Any, browser: Browser, new_topic: Any) -> None:
     topic = new_topic(partitions=3)
     seen = browser.ask("GET", "/overview")
     assert {node["address"] for node in seen["brokers"]} == set(shared_cluster.addresses)
@@ -50,7 +50,7 @@ def test_the_overview_has_the_clusters_parts(shared_cluster: Any, browser: Brows
     assert seen["attention"] == []
 
 
-def test_a_topics_life(browser: Browser) -> None:
+def test_topic_lifecycle(browser: Browser) -> None:
     browser.ask("POST", "/topics", {"name": "seen", "partitions": 2, "settings": {"retention.ms": 3_600_000}})
     (row,) = browser.ask("GET", "/topics", search="SEE")["rows"]
     assert (row["name"], row["partitions"], row["settings"]) == ("seen", 2, {"retention.ms": "3600000"})
@@ -70,7 +70,7 @@ def test_a_topics_life(browser: Browser) -> None:
     assert "no topic 'seen'" in browser.ask("GET", "/topics/seen", fails=400)
 
 
-def test_records_are_written_found_and_shown_as_they_are(browser: Browser, new_topic: Any) -> None:
+def test_records_are_produced_found_and_shown_unchanged(browser: Browser, new_topic: Any) -> None:
     topic = new_topic(partitions=3)
     hostile = "<img src=x onerror=alert(1)>"
     for number in range(6):
@@ -94,7 +94,7 @@ def test_records_are_written_found_and_shown_as_they_are(browser: Browser, new_t
     assert "has no partition 9" in browser.ask("GET", f"/records/{topic}", partition=9)[-1]["error"]
 
 
-def test_every_page_is_the_same_file_and_loads_only_our_own(browser: Browser) -> None:
+def test_every_page_is_the_same_file_and_loads_no_external_resources(browser: Browser) -> None:
     page = browser.page("/topics/any%2Fname")
     assert page == browser.page("/")
     assert "//" not in page.replace("<!doctype", "")
@@ -165,7 +165,7 @@ def test_a_second_server_takes_the_next_port_unless_one_was_named() -> None:
     assert reserve("") is None
 
 
-def test_people_log_in_as_users_of_the_cluster(make_cluster: Any) -> None:
+def test_console_users_authenticate_as_users_of_the_cluster(make_cluster: Any) -> None:
     security = ListenerSecurity(sasl=True, plain_without_tls=True)
     cluster = make_cluster(security=security, broker_configs={"super.users": "User:root"})
     cluster.add_user("root", "toor")
@@ -202,7 +202,9 @@ def test_the_doctor_says_what_needs_attention(shared_cluster: Any, browser: Brow
     assert browser.ask("GET", "/doctor")["findings"] == seen["findings"]
 
 
-def test_a_late_group_is_explained_and_moved(shared_cluster: Any, browser: Browser, new_topic: Any) -> None:
+def test_a_lagging_group_is_explained_and_its_offsets_are_reset(
+    shared_cluster: Any, browser: Browser, new_topic: Any
+) -> None:
     topic, name = new_topic(), "late <b>group"
     producer = Producer({"bootstrap.servers": shared_cluster.bootstrap})
     for _ in range(10):
@@ -237,7 +239,7 @@ def test_a_groups_pending_dead_letters_are_counted(shared_cluster: Any, browser:
         assert "dead letter" not in browser.ask("GET", "/groups/counted")["verdict"]
 
 
-def test_users_get_rights_and_lose_them(make_cluster: Any) -> None:
+def test_permissions_are_granted_and_revoked(make_cluster: Any) -> None:
     security = ListenerSecurity(sasl=True, plain_without_tls=True)
     cluster = make_cluster(security=security, broker_configs={"super.users": "User:root"})
     cluster.add_user("root", "toor")
@@ -264,7 +266,7 @@ def test_users_get_rights_and_lose_them(make_cluster: Any) -> None:
         assert "Specify at least one topic" in root.ask("POST", "/users/x/rights", {}, fails=400)
 
 
-def test_quotas_are_set_and_taken_away(browser: Browser) -> None:
+def test_quotas_are_set_and_removed(browser: Browser) -> None:
     etl = {"client-id": "etl"}
     browser.ask("POST", "/quotas", {"entity": etl, "produce": "10MiB", "consume": ""})
     assert browser.ask("GET", "/quotas") == [{"entity": etl, "produce": 10 << 20, "consume": None}]

@@ -23,7 +23,7 @@ def send(producer, topic, value, partition=0):
     assert producer.flush(30) == 0
 
 
-def test_records_are_marked_before_and_behind_an_open_transaction(shared_cluster, new_topic, monkeypatch):
+def test_records_are_marked_before_and_after_an_open_transaction(shared_cluster, new_topic, monkeypatch):
     topic, bootstrap = new_topic(), shared_cluster.bootstrap
     job, slow = transactional(bootstrap), transactional(bootstrap)
 

@@ -1,5 +1,5 @@
-"""Consumer groups (KIP-848) with librdkafka: its consumers come, go and die, and a group changes its protocol while it
-runs. Every record is read once, and each partition in order."""
+"""Consumer groups (KIP-848) with librdkafka: consumers join, leave and die, and a running group changes its protocol.
+Every record is read once, and each partition in order."""
 
 import threading
 from collections import Counter, defaultdict
@@ -16,8 +16,7 @@ PARTITIONS = 4
 
 
 class Reader:
-    """A member with default settings, which commits what it has read before it gives anything up. It notes what it
-    reads."""
+    """A member with default settings, which records what it reads and commits it before giving up a partition."""
 
     def __init__(self, cluster, group, topic, protocol="consumer", **config):
         settings = {"group.protocol": protocol, "auto.offset.reset": "earliest", "log_level": 0}
@@ -53,7 +52,7 @@ class Reader:
 
 @pytest.fixture(scope="module")
 def quick_cluster(tmp_path_factory):
-    """Its members send heartbeats more often than by default, so that they need not wait long for each other."""
+    """A cluster with a short heartbeat interval, so that group members do not wait long for each other."""
     configs = {"group.consumer.heartbeat.interval.ms": "300", "group.initial.rebalance.delay.ms": "0"}
     with running(tmp_path_factory.mktemp("cluster"), gateways=2, broker_configs=configs) as cluster:
         yield cluster
@@ -61,7 +60,7 @@ def quick_cluster(tmp_path_factory):
 
 @pytest.fixture
 def load(quick_cluster, make_topic):
-    """A topic, and a producer that goes on until the test ends."""
+    """A topic, and a producer that runs until the test ends."""
     topic = make_topic(quick_cluster)(PARTITIONS)
     producer = Producer({"bootstrap.servers": quick_cluster.bootstrap, "enable.idempotence": True, "log_level": 0})
     sent, stop = Counter(), threading.Event()
@@ -78,7 +77,7 @@ def load(quick_cluster, make_topic):
     thread.start()
 
     def finish(readers):
-        """Stop, and let the readers come to the end. Returns how often each record was read."""
+        """Stop producing, wait for the readers to reach the end, and return how often each record was read."""
         stop.set()
         thread.join(30)
         until(
@@ -98,7 +97,7 @@ def check(counted, sent, readers):
     assert all(own == sorted(own) for reader in readers for own in reader.seen.values())
 
 
-def test_members_come_and_go_and_each_record_is_read_once(quick_cluster, load):
+def test_members_join_and_leave_and_each_record_is_read_once(quick_cluster, load):
     topic, finish = load
     readers = [Reader(quick_cluster, "flock", topic)]
     until(lambda: len(readers[0].assigned) == PARTITIONS, "the members have their shares")
@@ -139,7 +138,7 @@ def test_a_group_changes_its_protocol_while_it_runs(quick_cluster, load):
 
 
 @pytest.mark.long
-def test_a_group_goes_on_while_leaders_die_and_its_coordinator_and_partitions_move(quick_cluster, load):
+def test_a_group_continues_while_leaders_die_and_its_coordinator_and_partitions_move(quick_cluster, load):
     topic, finish = load
     readers = [Reader(quick_cluster, "steady", topic) for _ in range(2)]
     until(lambda: [len(reader.assigned) for reader in readers] == [2, 2], "both have their share")

@@ -1,5 +1,5 @@
-"""Read tasks of ``raylog.data`` give what a consumer reads, from the bucket and from leaders. They run here, without
-Ray."""
+"""The read tasks of ``raylog.data`` return the same records as a consumer, from the bucket and from leaders. They run
+in this process, without Ray."""
 
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import closing
@@ -77,7 +77,9 @@ def test_a_header_names_a_values_schema_whether_or_not_it_is_read(shared_cluster
 
 
 @pytest.mark.parametrize("wal", ["object", "file"])
-def test_a_read_has_what_a_consumer_gets_wherever_it_is(make_cluster, make_topic, tmp_path, wal: str) -> None:
+def test_a_read_returns_the_same_records_as_a_consumer_wherever_they_are_stored(
+    make_cluster, make_topic, tmp_path, wal: str
+) -> None:
     rarely_flushed = f"file://{tmp_path / 'wal'}?capacity=1GiB&segment=16MiB&flush_interval_ms=3600000"
     cluster = make_cluster(gateways=2, wal={"file": rarely_flushed, "object": "object:?interval_ms=20"})
     topic = make_topic(cluster)(PARTITIONS, raylog_wal=wal)
@@ -91,7 +93,7 @@ def test_a_read_has_what_a_consumer_gets_wherever_it_is(make_cluster, make_topic
             payer.produce(topic, b"%d" % number, str(place), partition=place % PARTITIONS, headers=[("a", b"b")])
         (payer.abort_transaction if number % 3 == 1 else payer.commit_transaction)(PATIENCE_S)
     reads = Reads(cluster, topic)
-    # A commit is answered before all partitions show it.
+    # A commit is acknowledged before it is visible in all partitions.
     assert_eventually(lambda: len(consumed(cluster, topic, "read_committed")) == 600, "all that was committed is there")
     for level in "read_committed", "read_uncommitted":
         source = reads.source(read_committed=level == "read_committed")
@@ -122,14 +124,14 @@ def consumed(cluster: InProcessCluster, topic: str, level: str) -> list[tuple[An
 
 
 def write(cluster: InProcessCluster, topic: str, values: Iterable[bytes | None], partition: int = 0) -> None:
-    """One each second."""
+    """Produce the values with timestamps one second apart."""
     producer = Producer({"bootstrap.servers": cluster.bootstrap})
     for number, value in enumerate(values):
         producer.produce(topic, value, partition=partition, timestamp=START_MS + number * 1000)
     assert producer.flush(PATIENCE_S) == 0
 
 
-def test_bounds_are_times_or_offsets_and_say_what_was_read(shared_cluster, new_topic) -> None:
+def test_bounds_are_times_or_offsets_and_the_range_read_is_reported(shared_cluster, new_topic) -> None:
     topic = new_topic(2)
     write(shared_cluster, topic, [b"%d" % number for number in range(10)])
     write(shared_cluster, topic, [b"x"], partition=1)
@@ -167,7 +169,7 @@ def test_bounds_are_times_or_offsets_and_say_what_was_read(shared_cluster, new_t
         ({0: 1}, "by topic"),
     ],
 )
-def test_a_wrong_bound_is_one_sentence(shared_cluster, new_topic, start: Any, message: str) -> None:
+def test_an_invalid_bound_is_rejected_with_a_clear_error(shared_cluster, new_topic, start: Any, message: str) -> None:
     with pytest.raises(InvalidError, match=message):
         Reads(shared_cluster, new_topic()).source(start)
 
@@ -201,7 +203,7 @@ def test_only_wanted_columns_are_read(shared_cluster, new_topic) -> None:
 
 @pytest.fixture(scope="module")
 def guarded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[InProcessCluster]:
-    """Clients log in. ``root`` is an administrator, and ``reader`` has no rights at first."""
+    """A cluster that requires authentication. ``root`` is an administrator, and ``reader`` has no permissions yet."""
     folder = tmp_path_factory.mktemp("guarded")
     security = ListenerSecurity(sasl=True)
     with running(folder, seed=2, security=security, broker_configs={"super.users": "User:root"}) as cluster:
@@ -219,7 +221,7 @@ def login(user: str, password: str) -> dict[str, str]:
     }
 
 
-def test_a_topic_is_read_with_the_rights_of_the_login(guarded: InProcessCluster) -> None:
+def test_a_topic_is_read_with_the_permissions_of_the_authenticated_user(guarded: InProcessCluster) -> None:
     root = login("root", "toor")
     admin = AdminClient({"bootstrap.servers": guarded.bootstrap, **root})
     admin.create_topics([NewTopic("secrets", 1)])["secrets"].result(PATIENCE_S)

@@ -100,7 +100,9 @@ def test_a_deleted_topic_is_collected_although_its_leader_never_runs_again(
     assert read_all(cluster.bootstrap, "kept", [0]) == {0: [b"kept"]}
 
 
-def test_a_history_keeps_such_a_topic_for_its_length_and_no_longer(make_cluster, tmp_path, monkeypatch):
+def test_history_keeps_a_deleted_topic_without_a_leader_only_for_its_retention_period(
+    make_cluster, tmp_path, monkeypatch
+):
     cluster = make_cluster(**OPTIONS)
     admin = with_records(cluster, config={"raylog.leader": "dedicated"})
     assert run(["branch", "history", cluster.store_url, "--keep", "7d"]) == 0
@@ -115,7 +117,7 @@ def test_a_history_keeps_such_a_topic_for_its_length_and_no_longer(make_cluster,
     assert run(["store", "check", "--store", str(tmp_path / "branch")]) == 0
 
 
-def test_a_metadata_log_that_has_lost_its_end_does_not_make_a_topic_garbage(make_cluster, tmp_path):
+def test_a_truncated_metadata_log_does_not_make_a_topic_garbage(make_cluster, tmp_path):
     cluster = make_cluster(**OPTIONS)
     with_records(cluster)
     cluster.run(cluster.leader(cluster.leader_of(TOPIC, 0))._parts.checkpoints.write())

@@ -1,5 +1,5 @@
-"""``raylog doctor`` against clusters that have what it looks for. No look goes to the usual port of metrics, which may
-be somebody else's."""
+"""``raylog doctor`` against clusters that have the problems it checks for. No test samples the default metrics port,
+which may belong to another process."""
 
 import json
 import socket
@@ -29,7 +29,7 @@ Doctor = Callable[..., dict[str, Any]]
 
 @pytest.fixture
 def doctor(capfd: pytest.CaptureFixture[str]) -> Doctor:
-    """Runs the command, and gives its findings by the check that found them. ``code`` is its exit code."""
+    """Run the command and return its findings, keyed by check. ``code`` is the expected exit code."""
 
     def look(*arguments: str, code: int | None) -> dict[str, Any]:
         capfd.readouterr()
@@ -45,7 +45,7 @@ def at(cluster: InProcessCluster) -> list[str]:
 
 @pytest.fixture(scope="module")
 def ill(tmp_path_factory: pytest.TempPathFactory) -> Iterator[InProcessCluster]:
-    """Its certificate ends in a few days."""
+    """A cluster whose certificate expires in a few days."""
     folder = tmp_path_factory.mktemp("ill")
     authority = trustme.CA()
     authority.cert_pem.write_to_path(str(folder / "ca.pem"))
@@ -68,7 +68,7 @@ def test_a_producer_that_its_own_settings_slow_down(doctor: Doctor, tmp_path: Pa
         topic = topic_maker(cluster)(12)
         settings = {"client.id": "<b>billing</b>", "enable.idempotence": True, "batch.size": 16_384}
         producer = Producer({"bootstrap.servers": cluster.bootstrap, **settings})
-        for _ in range(90_000):  # more than it gets rid of in minutes
+        for _ in range(90_000):  # more than the producer can send in several minutes
             producer.produce(topic, bytes(1_000))
         while "producers-that-their-settings-slow-down" not in (found := doctor(*at(cluster), code=None)):
             producer.poll(0)
@@ -86,7 +86,7 @@ def test_a_producer_that_its_own_settings_slow_down(doctor: Doctor, tmp_path: Pa
         producer.purge()
 
 
-def test_settings_that_fight_each_other(doctor: Doctor, shared_cluster: Any, new_topic: Callable[..., str]) -> None:
+def test_conflicting_settings(doctor: Doctor, shared_cluster: Any, new_topic: Callable[..., str]) -> None:
     short = new_topic(retention_ms="60000")
     lonely = new_topic(min_insync_replicas="3")
     kept = new_topic(cleanup_policy="compact", retention_ms="604800000")
@@ -101,7 +101,7 @@ def test_settings_that_fight_each_other(doctor: Doctor, shared_cluster: Any, new
     assert doctor(*at(shared_cluster), "--strict", code=1).keys() == found.keys()
 
 
-def test_a_late_group(doctor: Doctor, shared_cluster: Any, new_topic: Callable[..., str]) -> None:
+def test_a_lagging_group(doctor: Doctor, shared_cluster: Any, new_topic: Callable[..., str]) -> None:
     topic = new_topic()
     producer = Producer({"bootstrap.servers": shared_cluster.bootstrap})
     for _ in range(3):
@@ -119,7 +119,7 @@ def test_a_late_group(doctor: Doctor, shared_cluster: Any, new_topic: Callable[.
     assert "late-groups" not in doctor(*at(shared_cluster), code=0)
 
 
-def test_a_partition_that_is_too_much_for_a_leader(doctor: Doctor, make_cluster: Any, make_topic: Any) -> None:
+def test_a_partition_that_overloads_a_leader(doctor: Doctor, make_cluster: Any, make_topic: Any) -> None:
     balance = BalanceLimits(report_s=0.1, half_life_s=0.2, leader_bytes_max=5_000)
     cluster = make_cluster(limits=Limits(balance=balance))
     topic = make_topic(cluster)(3)
@@ -152,7 +152,7 @@ def test_a_forgotten_transaction(
     producer.abort_transaction(30)
 
 
-def test_a_certificate_that_ends(doctor: Doctor, ill: InProcessCluster) -> None:
+def test_a_certificate_that_expires_soon(doctor: Doctor, ill: InProcessCluster) -> None:
     ca = Path(ill.security.certificate).with_name("ca.pem")
     tls = ["-X", "security.protocol=ssl", "-X", f"ssl.ca.location={ca}"]
     found = doctor(*at(ill), *tls, code=0)

@@ -1,4 +1,4 @@
-"""``raylog doctor --probe`` writes and reads records, says why it cannot, and leaves nothing behind."""
+"""``raylog doctor --probe`` writes and reads records, explains any failure, and leaves nothing behind."""
 
 import json
 import time
@@ -22,7 +22,7 @@ Capture = pytest.CaptureFixture[str]
 
 
 def probed(capfd: Capture, cluster: Any, *options: str, code: int) -> tuple[list[Any], dict[str, Any]]:
-    """The probes, and the findings by their check."""
+    """Run the command, and return the probes and the findings, the latter keyed by check."""
     capfd.readouterr()
     quickly = ["--metrics", "", "--seconds", "0.1"]
     ended = run(["doctor", "--probe", "--json", "-b", cluster.bootstrap, *quickly, *options])
@@ -79,7 +79,7 @@ def test_a_follower_refuses_the_probe(capfd: Capture, cluster: Any, make_cluster
     assert not {"failed-probes", "leftover-probe-topics"} & findings.keys()
 
 
-def test_the_probe_needs_exactly_the_rights_that_it_names(capfd: Capture, make_cluster: Any) -> None:
+def test_the_probe_needs_exactly_the_permissions_that_it_names(capfd: Capture, make_cluster: Any) -> None:
     security = ListenerSecurity(sasl=True, plain_without_tls=True)
     cluster = make_cluster(security=security, broker_configs={"super.users": "User:root"})
 

@@ -1,5 +1,4 @@
-"""What clients see of killed and restarted roles: nothing, in the end. Acknowledged records are there, once and in
-order."""
+"""Clients recover from killed and restarted roles. Every acknowledged record is present exactly once, in order."""
 
 import pytest
 from confluent_kafka import Consumer
@@ -38,7 +37,7 @@ def test_gateways_are_killed_under_load(make_cluster, make_topic):
 
 
 @pytest.mark.long
-def test_producing_and_consuming_go_on_without_the_controller(make_cluster, make_topic):
+def test_producing_and_consuming_continue_without_the_controller(make_cluster, make_topic):
     cluster = make_cluster()
     topic = make_topic(cluster)(PARTITIONS)
     producer = SteadyProducer(cluster.bootstrap, topic)
@@ -53,7 +52,7 @@ def test_producing_and_consuming_go_on_without_the_controller(make_cluster, make
 
 @pytest.mark.long
 @pytest.mark.parametrize("wal", ["file", "object"])
-def test_a_cluster_started_anew_on_its_folder_has_everything(tmp_path, make_topic, wal):
+def test_a_cluster_restarted_on_its_folder_has_all_its_data(tmp_path, make_topic, wal):
     with running(tmp_path) as cluster:
         topic = make_topic(cluster)(PARTITIONS, raylog_wal=wal)
         producer = SteadyProducer(cluster.bootstrap, topic)

@@ -1,5 +1,4 @@
-"""The group APIs in every version that is announced, frame by frame: a member's whole life, offsets, and what tools
-see."""
+"""The group APIs in every advertised version, frame by frame: a member's lifecycle, offsets, and admin requests."""
 
 import uuid
 from collections.abc import Callable, Iterator
@@ -64,7 +63,7 @@ def group() -> str:
     return f"group-{uuid.uuid4()}"
 
 
-def test_these_are_the_versions_that_are_announced(connection: Connection) -> None:
+def test_the_tested_versions_are_the_advertised_ones(connection: Connection) -> None:
     response = connection.ask(API_VERSIONS, 3, "ApiVersions", client_software_name="x", client_software_version="1")
     announced = {api.api_key: range(api.min_version, api.max_version + 1) for api in response.api_keys}
     assert {key: announced[key] for key in VERSIONS} == VERSIONS
@@ -157,7 +156,7 @@ def test_commit(connection: Connection, group: str, topic: Topic, version: int) 
 
 
 @pytest.mark.parametrize("version", range(2, 5))
-def test_a_retention_of_the_clients_own(connection: Connection, group: str, topic: Topic, version: int) -> None:
+def test_a_retention_time_set_by_the_client(connection: Connection, group: str, topic: Topic, version: int) -> None:
     assert connection.commit(group, topic, 5, version, retention_time=ms64(3_600_000)) is ErrorCode.none
     assert connection.fetch(group, [topic])[1][0].partitions[0].committed_offset == 5
 
@@ -195,10 +194,10 @@ def test_fetch_of_several_groups(connection: Connection, topic: Topic) -> None:
     assert offsets == list(range(10))
 
 
-def test_a_deleted_topic_takes_its_offsets_along(
+def test_deleting_a_topic_deletes_its_committed_offsets(
     connection: Connection, shared_cluster: Any, group: str, topic: Topic, new_topic: Callable[..., str]
 ) -> None:
-    """Else whoever describes the group asks for the end of what is not there."""
+    """Otherwise a tool that describes the group would request the end offsets of a topic that no longer exists."""
     kept = Topic(new_topic(), uuid.uuid4())
     for one in (topic, kept):
         assert connection.commit(group, one, 5) is ErrorCode.none
@@ -366,7 +365,7 @@ def test_commits_on_one_connection_keep_their_order(connection: Connection, grou
 
 
 def wait_for(ask: Callable[[], ErrorCode]) -> ErrorCode:
-    """Ask as clients do: again while the coordinator is on its way."""
+    """Send a request and retry it, as clients do, until the coordinator is available."""
     while (code := ask()) in (*ON_ITS_WAY, ErrorCode.rebalance_in_progress):
         pass
     return code

@@ -1,5 +1,5 @@
-"""``raylog lab run`` against a cluster that runs already: it is loaded and judged, and left as it was. And on a branch
-of such a cluster, which ends with the run."""
+"""``raylog lab run`` puts load on a running cluster, checks the results, and leaves the cluster unchanged. It can also
+run on a branch of the cluster, which is deleted after the run."""
 
 import signal
 
@@ -34,7 +34,7 @@ def _topics(bootstrap):
     return set(AdminClient({"bootstrap.servers": bootstrap, "log_level": 0}).list_topics(timeout=30).topics)
 
 
-def test_a_running_cluster_is_loaded_and_left_as_it_was(cluster, tmp_path):
+def test_a_running_cluster_is_put_under_load_and_left_unchanged(cluster, tmp_path):
     before = _topics(cluster.bootstrap)
     done = _lab_run(tmp_path, cluster.bootstrap)
     assert done.returncode == 0, done.stderr
@@ -46,7 +46,7 @@ def test_a_running_cluster_is_loaded_and_left_as_it_was(cluster, tmp_path):
     assert _topics(cluster.bootstrap) - {"__consumer_offsets"} == before - {"__consumer_offsets"}
 
 
-def test_a_topic_of_somebody_else_is_left_alone(cluster, tmp_path):
+def test_a_topic_that_the_lab_did_not_create_is_left_alone(cluster, tmp_path):
     admin = AdminClient({"bootstrap.servers": cluster.bootstrap, "log_level": 0})
     admin.create_topics([NewTopic("lab-orders", 1)])["lab-orders"].result(60)
     done = _lab_run(tmp_path, cluster.bootstrap)
@@ -69,14 +69,12 @@ def _fails(_display):
 
 def _is_interrupted(display):
     signal.raise_signal(signal.SIGINT)
-    _fails(display)  # as a command does that gets the signal, too
+    _fails(display)  # like a command that also receives the signal
 
 
 @pytest.mark.usefixtures("own_signals")
 @pytest.mark.parametrize(("end", "is_kept"), [(_fails, False), (_is_interrupted, False), (_fails, True)])
-def test_a_branch_ends_with_a_run_that_is_cut_short_unless_it_is_kept(
-    end, is_kept, cluster, tmp_path, monkeypatch, capsys
-):
+def test_an_interrupted_run_deletes_its_branch_unless_it_is_kept(end, is_kept, cluster, tmp_path, monkeypatch, capsys):
     signs, during = tmp_path / "bucket" / "branches" / "needed", []
 
     def instead_of_ray(_experiment, _folder, _journal, display):
@@ -93,7 +91,7 @@ def test_a_branch_ends_with_a_run_that_is_cut_short_unless_it_is_kept(
     assert ("was interrupted" in said) == (end is _is_interrupted)
 
 
-def test_an_experiment_for_a_running_cluster_takes_no_branch(cluster, tmp_path):
+def test_an_experiment_for_a_running_cluster_rejects_the_store_option(cluster, tmp_path):
     done = _lab_run(tmp_path, cluster.bootstrap, "--store", cluster.store_url)
     assert done.returncode == 1
     assert "leave out --store" in done.stderr

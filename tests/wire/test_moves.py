@@ -1,5 +1,4 @@
-"""What clients see of partitions that move from leader to leader: nothing, in the end. Records, groups and offsets go
-on."""
+"""Clients recover from partition moves between leaders. Records, groups and offsets are preserved."""
 
 import threading
 
@@ -12,14 +11,14 @@ pytestmark = pytest.mark.long
 
 
 def swapped(cluster, topic, partitions=PARTITIONS):
-    """Each partition with the leader of the topic that does not lead it."""
+    """Pair each partition with the topic's other leader."""
     leaders = [cluster.leader_of(topic, partition) for partition in range(partitions)]
     one, other = sorted(set(leaders))
     return {(topic, partition): other if leader == one else one for partition, leader in enumerate(leaders)}
 
 
 @pytest.mark.parametrize("wal", ["file", "object"])
-def test_partitions_move_to_and_fro_under_load(make_cluster, make_topic, wal):
+def test_partitions_move_back_and_forth_under_load(make_cluster, make_topic, wal):
     cluster = make_cluster()
     topic = make_topic(cluster)(PARTITIONS, raylog_wal=wal)
     producer = SteadyProducer(cluster.bootstrap, topic)
@@ -31,7 +30,7 @@ def test_partitions_move_to_and_fro_under_load(make_cluster, make_topic, wal):
 
 
 @pytest.mark.parametrize("victim", ["source", "target", "controller"])
-def test_a_move_goes_on_when_a_role_is_killed_in_the_middle_of_it(make_cluster, make_topic, victim):
+def test_a_move_continues_when_a_role_is_killed_in_the_middle_of_it(make_cluster, make_topic, victim):
     cluster = make_cluster()
     topic = make_topic(cluster)(PARTITIONS)
     producer = SteadyProducer(cluster.bootstrap, topic)
@@ -50,7 +49,7 @@ def test_a_move_goes_on_when_a_role_is_killed_in_the_middle_of_it(make_cluster, 
 
 
 @pytest.mark.parametrize("wal", ["file", "object"])
-def test_hundreds_of_partitions_move_at_once_and_a_whole_cluster_restart_finds_them_there(
+def test_hundreds_of_partitions_move_concurrently_and_stay_there_after_a_cluster_restart(
     make_cluster, make_topic, tmp_path, wal
 ):
     count = 400
@@ -83,7 +82,7 @@ def test_hundreds_of_partitions_move_at_once_and_a_whole_cluster_restart_finds_t
 
 
 class GroupReader:
-    """A member that reads, and commits every fiftieth record, on a thread of its own, until it has so many records."""
+    """A member that reads a given number of records on its own thread, and commits every fiftieth record."""
 
     def __init__(self, bootstrap, topic, wanted):
         self.values = []
@@ -122,7 +121,7 @@ class GroupReader:
         assert not self._thread.is_alive()
 
 
-def test_a_group_keeps_its_place_while_its_coordinator_and_its_partition_move(make_cluster, make_topic):
+def test_a_group_keeps_its_position_while_its_coordinator_and_its_partition_move(make_cluster, make_topic):
     cluster = make_cluster()
     topic = make_topic(cluster)(1)
     producer = Producer({"bootstrap.servers": cluster.bootstrap, "enable.idempotence": True})
@@ -141,7 +140,7 @@ def test_a_group_keeps_its_place_while_its_coordinator_and_its_partition_move(ma
         reader.wait_for_total(begin + 100)
     assert producer.flush(30) == 0
     reader.finish()
-    # No member joined or left, so nobody began again at a committed offset: each record came once.
+    # No member joined or left, so none resumed from a committed offset, and each record was read once.
     assert reader.values == wanted
     consumer = Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": "readers"})
     [committed] = consumer.committed([TopicPartition(topic, 0)], 30)

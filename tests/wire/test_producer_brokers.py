@@ -18,13 +18,13 @@ from tests.wire.conftest import topic_maker
 pytestmark = pytest.mark.long
 
 with warnings.catch_warnings():
-    warnings.simplefilter("ignore", DeprecationWarning)  # of what it does at import
+    warnings.simplefilter("ignore", DeprecationWarning)  # raised during the import
     from kafka import KafkaProducer
 
 PARTITIONS = 12
 
 
-def test_an_idempotent_librdkafka_goes_on_in_order_when_it_hears_of_more_brokers(tmp_path):
+def test_an_idempotent_librdkafka_continues_in_order_when_it_discovers_more_brokers(tmp_path):
     with running(tmp_path, default_wal="object", broker_configs={"raylog.producer.brokers": "12"}) as cluster:
         topic = topic_maker(cluster)(PARTITIONS)
         settings = {"enable.idempotence": True, "linger.ms": 0, "topic.metadata.refresh.interval.ms": 100}

@@ -1,4 +1,4 @@
-"""Dead letters go back to where their records came from, each of them once."""
+"""A redrive returns each dead letter to its original topic exactly once."""
 
 import json
 from collections import Counter
@@ -49,7 +49,7 @@ def write(cluster: Any, topic: str, *letters: DeadLetter | Record, partition: in
 
 
 def read(cluster: Any, topic: str, partition: int = 0) -> list[Record]:
-    """All committed records of a partition."""
+    """Return all committed records of a partition."""
     wait_for_markers(cluster.bootstrap)
     consumer = Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": "reader", "enable.partition.eof": True})
     consumer.assign([TopicPartition(topic, partition, 0)])
@@ -72,7 +72,7 @@ def letter(topic: str, group: str, offset: int = 0, **values: Any) -> DeadLetter
     return replace(found, **values)
 
 
-def test_records_go_back_as_they_were_and_once(cluster: Any, new_topic: Any, redrive: Any) -> None:
+def test_records_are_redriven_unchanged_and_once(cluster: Any, new_topic: Any, redrive: Any) -> None:
     topic, queue = new_topic(partitions=2), new_topic()
     write(cluster, topic, Record(value=b"only named"), partition=1)
     ours = letter(topic, "workers", 10)
@@ -150,7 +150,7 @@ def test_an_existing_group_with_an_empty_queue_is_no_error(
     assert "has no dead-letter topic" in run_command(capfd, "groups", "redrive", "idle", fails=True)
 
 
-def test_some_letters_may_go_back_alone(cluster: Any, new_topic: Any, redrive: Any) -> None:
+def test_selected_letters_can_be_redriven_individually(cluster: Any, new_topic: Any, redrive: Any) -> None:
     topic, queue = new_topic(partitions=2), new_topic()
     write(cluster, queue, *(letter(topic, "workers", n, record=replace(RECORD, value=b"%d" % n)) for n in range(4)))
     assert redrive("workers", queue, "--letter", "0:2")["sent"] == {topic: 1}
@@ -159,7 +159,7 @@ def test_some_letters_may_go_back_alone(cluster: Any, new_topic: Any, redrive: A
     assert [record.value for record in read(cluster, topic, 1)] == [b"2", b"0", b"1", b"3"]
 
 
-def test_the_console_shows_letters_and_sends_them_back(cluster: Any, new_topic: Any) -> None:
+def test_the_console_shows_letters_and_redrives_them(cluster: Any, new_topic: Any) -> None:
     topic, queue = new_topic(partitions=2), new_topic()
     write(cluster, queue, *(letter(topic, "<b>", 50 + n, record=RECORD if n else None) for n in range(4)))
     with running_console(cluster.bootstrap) as address:
@@ -177,7 +177,7 @@ def test_the_console_shows_letters_and_sends_them_back(cluster: Any, new_topic: 
         assert browser.ask("POST", path, {"from": queue})["sent"] == {topic: 2}
 
 
-def test_a_record_that_keeps_coming_back_stays(cluster: Any, new_topic: Any, redrive: Any) -> None:
+def test_a_record_that_reaches_the_redrive_limit_stays_in_the_queue(cluster: Any, new_topic: Any, redrive: Any) -> None:
     topic, queue = new_topic(partitions=2), new_topic()
     write(
         cluster,
@@ -192,7 +192,7 @@ def test_a_record_that_keeps_coming_back_stays(cluster: Any, new_topic: Any, red
     assert redrive("workers", queue)["sent"] == {topic: 1}, "it still waits for somebody who allows more"
 
 
-def test_a_record_that_its_topic_refuses_holds_up_no_other(cluster: Any, new_topic: Any, redrive: Any) -> None:
+def test_a_record_that_its_topic_refuses_does_not_block_others(cluster: Any, new_topic: Any, redrive: Any) -> None:
     topic, queue = new_topic(partitions=2, **{"max.message.bytes": "50000"}), new_topic()
     large = replace(RECORD, value=Random(1).randbytes(100_000))
     write(cluster, queue, *(letter(topic, "workers", n, record=large if n == 3 else RECORD) for n in range(7)))
@@ -203,7 +203,9 @@ def test_a_record_that_its_topic_refuses_holds_up_no_other(cluster: Any, new_top
     assert read(cluster, topic, 1) == [back(RECORD)] * 6
 
 
-def test_each_goes_back_once_however_often_it_is_cut_off(cluster: Any, new_topic: Any, redrive: Any) -> None:
+def test_each_letter_is_redriven_once_despite_repeated_interruptions(
+    cluster: Any, new_topic: Any, redrive: Any
+) -> None:
     topic, queue = new_topic(partitions=2), new_topic(partitions=2)
     for partition in range(2):
         records = [replace(RECORD, value=b"%d" % n) for n in range(partition, 30, 2)]
@@ -217,7 +219,7 @@ def test_each_goes_back_once_however_often_it_is_cut_off(cluster: Any, new_topic
             raise KeyboardInterrupt  # before anything was written
         commit(self, *arguments)
         if calls["all"] % 3 == 0:
-            raise KeyboardInterrupt  # nobody hears that it was
+            raise KeyboardInterrupt  # after the commit, before the caller learns that it succeeded
 
     with patch.object(reading, "_RECORDS", 4), patch.object(TransactionalProducer, "commit", cut_off):
         while len(found := read(cluster, topic)) < 30:

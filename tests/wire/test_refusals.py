@@ -1,4 +1,4 @@
-"""Clients that ask for what they may not have, or for what is not there."""
+"""Clients that request resources that are forbidden or do not exist."""
 
 import logging
 
@@ -22,7 +22,7 @@ from .test_confluent import produce
 pytestmark = pytest.mark.long
 
 
-def test_a_consumer_learns_that_it_may_no_longer_read_a_topic_and_goes_on_with_others(tmp_path):
+def test_a_consumer_learns_that_it_may_no_longer_read_a_topic_and_continues_with_others(tmp_path):
     with running(tmp_path, broker_configs={"allow.everyone.if.no.acl.found": "true"}) as cluster:
         for topic in ("closed", "open"):
             produce(cluster, topic, [b"first"])
@@ -71,7 +71,7 @@ ON_PURPOSE = {
     (92, "responses"): "The same.",
     (93, "error_code"): "Kafka has no plugin for this by default.",
 }
-"""Where the answers differ, by API key and field."""
+"""The known differences between the responses, by API key and field."""
 
 
 def test_errors_have_the_values_that_kafka_sends(tmp_path):

@@ -1,4 +1,4 @@
-"""``raylog topics restore`` on a bucket that keeps no history: a topic comes back whole, or not at all."""
+"""``raylog topics restore`` on a bucket that keeps no history: a topic is restored completely, or not at all."""
 
 import asyncio
 import json
@@ -30,7 +30,7 @@ pytestmark = pytest.mark.long
 
 PATIENCE_S = 120
 OPTIONS = {"default_wal": "object", "leaders_per_class": 1, "limits": Limits(leader=LeaderLimits(checkpoint_slots=1))}
-"""Each slot has a checkpoint above it."""
+"""With these options, a checkpoint follows every slot."""
 
 
 def topics(cluster, *words):
@@ -46,7 +46,7 @@ def size_of(written):
 
 
 def grow_old(folder):
-    """The age of the bucket's objects does not keep them any more. Returns a moment after all of them."""
+    """Backdate the bucket's objects so that their age no longer protects them. Return a time after all of them."""
     for path in (folder / "bucket").rglob("0*"):
         if path.parent.name != TEMP_FOLDER:  # the file of a PUT in flight can disappear
             os.utime(path, (0, 0))
@@ -55,8 +55,8 @@ def grow_old(folder):
 
 @contextmanager
 def collection(cluster, later_s, *, stops_before):
-    """A round that stands still during the block, before it lists, puts or deletes something whose key begins in that
-    way. Gives the future of its result."""
+    """Run a round of garbage collection that pauses during the block, and yield the future of its result. It pauses
+    before the list, put or delete whose operation and key start with ``stops_before``."""
     clock, stands, goes_on = SystemClock(), threading.Event(), threading.Event()
 
     async def collect():
@@ -86,7 +86,7 @@ def collection(cluster, later_s, *, stops_before):
             goes_on.set()
 
 
-def test_with_default_settings_a_topic_comes_back_with_what_only_a_file_wal_had(make_cluster, tmp_path, capsys):
+def test_with_default_settings_a_topic_is_restored_with_its_unflushed_records(make_cluster, tmp_path, capsys):
     wal = seldom_flushed(tmp_path)
     cluster = make_cluster(wal=wal)
     _, written = with_a_topic(cluster)
@@ -101,12 +101,12 @@ def test_with_default_settings_a_topic_comes_back_with_what_only_a_file_wal_had(
     assert topics(cluster, "restore", "old") == 0
     assert read_all(cluster.bootstrap, "old") == written
     cluster.stop()
-    for _ in range(2):  # the first round finds out that the topic is back for good
+    for _ in range(2):  # the first round detects that the topic is permanently restored
         collected(cluster)
     assert read_all(make_cluster(wal=wal).bootstrap, "old") == written
 
 
-def test_an_earlier_state_comes_back_beside_the_present_one_and_after_the_deletion(make_cluster, capsys):
+def test_an_earlier_state_is_restored_alongside_the_current_one_and_after_deletion(make_cluster, capsys):
     cluster = make_cluster(default_wal="object")
     _, written = with_a_topic(cluster)
     a_second_passes(cluster)
@@ -126,7 +126,7 @@ def test_an_earlier_state_comes_back_beside_the_present_one_and_after_the_deleti
 
 
 def between_two_loads(cluster):
-    """Returns a moment, and what the topic had then. It has got more since."""
+    """Write records twice. Return a time between the two writes, and the topic's records at that time."""
     _, written = with_a_topic(cluster)
     a_second_passes(cluster)
     then = datetime.now(UTC).isoformat()
@@ -137,7 +137,7 @@ def between_two_loads(cluster):
 
 
 @pytest.mark.parametrize("is_killed", [False, True])
-def test_a_past_moment_has_what_only_a_file_wal_had_and_nothing_later(make_cluster, tmp_path, capsys, is_killed):
+def test_a_point_in_time_includes_unflushed_records_and_nothing_later(make_cluster, tmp_path, capsys, is_killed):
     """Nothing is flushed until the command asks for it."""
     wal = seldom_flushed(tmp_path)
     cluster = make_cluster(wal=wal, leaders_per_class=1)
@@ -155,7 +155,9 @@ def test_a_past_moment_has_what_only_a_file_wal_had_and_nothing_later(make_clust
     assert run(["store", "check", "--store", branch.store_url, "--verify"]) == 0
 
 
-def test_a_moment_is_refused_if_a_later_slot_is_gone_that_may_have_had_a_part_of_it(make_cluster, tmp_path, capsys):
+def test_a_point_in_time_is_refused_if_a_later_slot_that_may_hold_its_records_is_missing(
+    make_cluster, tmp_path, capsys
+):
     wal = seldom_flushed(tmp_path)
     cluster = make_cluster(wal=wal, leaders_per_class=1)
     then, _ = between_two_loads(cluster)
@@ -176,10 +178,10 @@ def delete_records(admin):
 
 
 @pytest.mark.parametrize("stops_before", [f"list {LEADERS_PREFIX}", f"put {DOOMED_PREFIX}"])
-def test_old_records_come_back_and_are_branched_from_just_before_a_collection_takes_them(
+def test_old_records_are_restored_and_branched_just_before_garbage_collection_deletes_them(
     make_cluster, tmp_path, stops_before
 ):
-    """The collection has looked for branches or not, but it has not put its sign."""
+    """The garbage collector may already have checked for branches, but has not yet written its marker object."""
     cluster = make_cluster(default_wal="object", leaders_per_class=1)
     admin, written = with_a_topic(cluster)
     then = grow_old(tmp_path)
@@ -196,7 +198,7 @@ def test_old_records_come_back_and_are_branched_from_just_before_a_collection_ta
     assert read_all(branch.bootstrap, "old") == written
 
 
-def test_a_deletion_keeps_old_objects_from_a_collection_that_began_before(make_cluster, tmp_path):
+def test_a_deletion_protects_old_objects_from_a_collection_that_began_earlier(make_cluster, tmp_path):
     cluster = make_cluster(**OPTIONS)
     _, written = with_a_topic(cluster)
     garbage = tmp_path / "bucket" / segment_key(1)
@@ -219,7 +221,7 @@ def test_a_deletion_keeps_old_objects_from_a_collection_that_began_before(make_c
     assert read_all(cluster.bootstrap, "old") == read_all(cluster.bootstrap, "older") == written
 
 
-def test_a_restore_that_is_ahead_of_the_collection_stays_whole(make_cluster):
+def test_a_restore_that_wins_the_race_with_garbage_collection_stays_complete(make_cluster):
     cluster = make_cluster(**OPTIONS)
     _, written = with_a_topic(cluster)
     assert topics(cluster, "delete", "old", "--yes") == 0
@@ -230,7 +232,7 @@ def test_a_restore_that_is_ahead_of_the_collection_stays_whole(make_cluster):
     assert read_all(make_cluster(**OPTIONS).bootstrap, "old") == written
 
 
-def test_a_restore_is_refused_once_a_collection_is_about_to_take_the_topic(make_cluster, tmp_path, capsys):
+def test_a_restore_is_refused_once_garbage_collection_is_about_to_delete_the_topic(make_cluster, tmp_path, capsys):
     cluster = make_cluster(**OPTIONS)
     _, written = with_a_topic(cluster)
     then = grow_old(tmp_path)
@@ -248,7 +250,7 @@ def test_a_restore_is_refused_once_a_collection_is_about_to_take_the_topic(make_
     assert "old" not in AdminClient({"bootstrap.servers": cluster.bootstrap}).list_topics(timeout=20).topics
 
 
-def test_a_moment_is_refused_whose_records_or_logs_are_gone(make_cluster, tmp_path, capsys):
+def test_a_point_in_time_is_refused_if_its_records_or_logs_are_gone(make_cluster, tmp_path, capsys):
     cluster = make_cluster(**OPTIONS)
     admin, _ = with_a_topic(cluster)
     a_second_passes(cluster)

@@ -1,5 +1,4 @@
-"""A cluster that nobody uses has no leader running, and clients that come back find everything: the first request wakes
-it."""
+"""An idle cluster runs no leaders. The first request wakes it, and returning clients find all their data."""
 
 from unittest.mock import patch
 
@@ -37,7 +36,7 @@ def produce(cluster, topic, *values):
 
 
 @pytest.mark.parametrize("wal", ["file", "object"])
-def test_leaders_rest_and_the_first_request_brings_them_back(cluster, make_topic, wal):
+def test_idle_leaders_stop_and_the_first_request_restarts_them(cluster, make_topic, wal):
     topic = make_topic(cluster)(1, raylog_wal=wal)
     all_rest(cluster)
     for number in range(3):
@@ -47,7 +46,7 @@ def test_leaders_rest_and_the_first_request_brings_them_back(cluster, make_topic
     all_rest(cluster)
 
 
-def test_one_producer_goes_on_after_a_rest(cluster, make_topic):
+def test_the_same_producer_continues_after_an_idle_period(cluster, make_topic):
     topic = make_topic(cluster)(PARTITIONS)
     producer = SteadyProducer(cluster.bootstrap, topic)
     for _ in range(3):
@@ -59,7 +58,7 @@ def test_one_producer_goes_on_after_a_rest(cluster, make_topic):
     assert_exactly_what_was_acknowledged(cluster.bootstrap, topic, producer.finish())
 
 
-def test_only_what_is_asked_for_is_woken(cluster, make_topic):
+def test_only_the_requested_leader_is_woken(cluster, make_topic):
     topic = make_topic(cluster)(2)
     all_rest(cluster)
     # Record the starts, because the woken leader soon becomes idle and stops again.
@@ -68,7 +67,7 @@ def test_only_what_is_asked_for_is_woken(cluster, make_topic):
     assert {call.args[0] for call in starts.call_args_list} == {cluster.leader_of(topic, 0)}
 
 
-def test_a_group_finds_its_offsets_after_a_rest(cluster, make_topic):
+def test_a_group_finds_its_offsets_after_an_idle_period(cluster, make_topic):
     topic = make_topic(cluster)(1)
     produce(cluster, topic, b"a", b"b")
     read = []
@@ -113,7 +112,7 @@ def test_a_transaction_that_begins_after_the_last_load_report_still_times_out(ma
     until(lambda: committed() == [b"behind it"], "the coordinator aborts the transaction")
 
 
-def test_what_nobody_asked_for_meanwhile_is_there_when_the_controller_starts_again(cluster, make_topic):
+def test_an_idle_topics_records_survive_a_controller_restart(cluster, make_topic):
     topic = make_topic(cluster)(1)
     produce(cluster, topic, b"x")
     all_rest(cluster)

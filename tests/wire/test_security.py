@@ -1,4 +1,4 @@
-"""Clients that log in over encrypted connections, and those that cannot."""
+"""Successful and failed authentication of clients over encrypted connections."""
 
 import io
 import json
@@ -55,7 +55,7 @@ def secured(authority: trustme.CA, tmp_path_factory: pytest.TempPathFactory) -> 
 
 
 def issue(authority: trustme.CA, path: Path) -> None:
-    """A certificate for this machine, with its key."""
+    """Issue a certificate for this machine, with its key."""
     authority.issue_cert("127.0.0.1", "localhost").private_key_and_cert_chain_pem.write_to_path(str(path))
 
 
@@ -70,7 +70,9 @@ def logged_in(ca_file: str, mechanism: str, password: str = PASSWORD) -> dict[st
 
 
 @pytest.mark.parametrize("mechanism", ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"])
-def test_confluent_kafka_logs_in(secured: InProcessCluster, ca_file: str, make_topic: Any, mechanism: str) -> None:
+def test_confluent_kafka_authenticates(
+    secured: InProcessCluster, ca_file: str, make_topic: Any, mechanism: str
+) -> None:
     settings = logged_in(ca_file, mechanism)
     topic = f"by-{mechanism}"
     produce(secured, topic, VALUES, **settings)
@@ -80,7 +82,7 @@ def test_confluent_kafka_logs_in(secured: InProcessCluster, ca_file: str, make_t
 
 @pytest.mark.long
 @pytest.mark.parametrize("mechanism", ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"])
-async def test_aiokafka_logs_in(secured: InProcessCluster, ca_file: str, mechanism: str) -> None:
+async def test_aiokafka_authenticates(secured: InProcessCluster, ca_file: str, mechanism: str) -> None:
     settings = {
         "bootstrap_servers": secured.bootstrap,
         "security_protocol": "SASL_SSL",
@@ -99,8 +101,10 @@ async def test_aiokafka_logs_in(secured: InProcessCluster, ca_file: str, mechani
 
 @pytest.mark.long
 @pytest.mark.parametrize("api_version", [None, (0, 11)], ids=["in requests", "bare"])
-def test_kafka_python_logs_in(secured: InProcessCluster, ca_file: str, api_version: tuple[int, int] | None) -> None:
-    """To a Kafka from before 1.0 it sends its tokens without requests around them."""
+def test_kafka_python_authenticates(
+    secured: InProcessCluster, ca_file: str, api_version: tuple[int, int] | None
+) -> None:
+    """For Kafka versions before 1.0, the client sends raw SASL tokens that are not wrapped in requests."""
     settings = {
         "api_version": api_version,
         "security_protocol": "SASL_SSL",
@@ -117,7 +121,9 @@ def test_kafka_python_logs_in(secured: InProcessCluster, ca_file: str, api_versi
 
 @pytest.mark.long
 @pytest.mark.parametrize("mechanism", ["PLAIN", "SCRAM-SHA-256"])
-def test_a_wrong_password_is_refused_and_said_so(secured: InProcessCluster, ca_file: str, mechanism: str) -> None:
+def test_a_wrong_password_is_refused_with_a_clear_error(
+    secured: InProcessCluster, ca_file: str, mechanism: str
+) -> None:
     errors: list[str] = []
     settings = {
         "bootstrap.servers": secured.bootstrap,
@@ -130,7 +136,7 @@ def test_a_wrong_password_is_refused_and_said_so(secured: InProcessCluster, ca_f
 
 
 @pytest.mark.long
-def test_who_does_not_log_in_or_does_not_encrypt_is_not_served(secured: InProcessCluster, ca_file: str) -> None:
+def test_unauthenticated_and_unencrypted_clients_are_not_served(secured: InProcessCluster, ca_file: str) -> None:
     for settings in ({}, {"security.protocol": "SSL", "ssl.ca.location": ca_file}):
         admin = AdminClient({"bootstrap.servers": secured.bootstrap, "log_level": 0, **settings})
         with pytest.raises(KafkaException):
@@ -141,7 +147,7 @@ def test_who_does_not_log_in_or_does_not_encrypt_is_not_served(secured: InProces
 def cli(
     secured: InProcessCluster, ca_file: str, capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> Callable[..., str]:
-    """Run a command line as the user; gives its standard output, or its error when it is to fail."""
+    """Run a command as the user. Return its standard output, or its error if it is expected to fail."""
     monkeypatch.setenv("RAYLOG_BOOTSTRAP_SERVER", secured.bootstrap)
 
     def run_cli(*arguments: str, stdin: str = "", fails: bool = False, **changed: str) -> str:
@@ -155,7 +161,7 @@ def cli(
 
 
 @pytest.mark.long
-def test_users_are_made_and_deleted_by_command(secured: InProcessCluster, cli: Callable[..., str]) -> None:
+def test_users_are_created_and_deleted_by_command(secured: InProcessCluster, cli: Callable[..., str]) -> None:
     cli("users", "set", "bob", stdin="\ufeffbuilder\r\n")  # as PowerShell pipes it
     both = ["SCRAM-SHA-256", "SCRAM-SHA-512"]
     listed = {row["user"]: row["mechanisms"] for row in json.loads(cli("users", "list", "--json"))}
@@ -173,8 +179,8 @@ def test_users_are_made_and_deleted_by_command(secured: InProcessCluster, cli: C
 
 
 @pytest.mark.long
-def test_commands_say_why_they_are_not_let_in(cli: Callable[..., str], tmp_path: Path) -> None:
-    """Their client only says that no broker answers."""
+def test_commands_explain_why_they_cannot_connect(cli: Callable[..., str], tmp_path: Path) -> None:
+    """Their Kafka client reports only that no broker responds."""
     trustme.CA().cert_pem.write_to_path(str(tmp_path / "other.pem"))
     assert "the password is wrong" in cli("topics", "list", "--timeout", "2", fails=True, sasl_password="guess")
     assert "ssl.ca.location" in cli("status", "--timeout", "2", fails=True, ssl_ca_location=str(tmp_path / "other.pem"))
@@ -182,7 +188,7 @@ def test_commands_say_why_they_are_not_let_in(cli: Callable[..., str], tmp_path:
 
 
 @pytest.mark.long
-def test_a_plain_password_is_not_taken_over_an_open_connection(tmp_path: Path) -> None:
+def test_a_plain_password_is_not_accepted_over_an_unencrypted_connection(tmp_path: Path) -> None:
     with running(tmp_path, security=ListenerSecurity(sasl=True), broker_configs=OPEN_TO_ALL) as cluster:
         cluster.add_user(USER, PASSWORD)
         settings = {"security.protocol": "SASL_PLAINTEXT", "sasl.username": USER, "sasl.password": PASSWORD}
@@ -201,7 +207,7 @@ def test_a_plain_password_is_not_taken_over_an_open_connection(tmp_path: Path) -
 
 
 @pytest.mark.long
-def test_a_client_may_be_known_by_its_certificate(tmp_path: Path, authority: trustme.CA, ca_file: str) -> None:
+def test_a_client_can_authenticate_with_its_certificate(tmp_path: Path, authority: trustme.CA, ca_file: str) -> None:
     issue(authority, tmp_path / "server.pem")
     issue(authority, tmp_path / "client.pem")
     security = ListenerSecurity(certificate=str(tmp_path / "server.pem"), client_ca=ca_file)
@@ -220,10 +226,10 @@ def test_a_client_may_be_known_by_its_certificate(tmp_path: Path, authority: tru
 
 
 @pytest.mark.long
-def test_records_of_the_buckets_files_are_encrypted_as_well(
+def test_records_served_from_the_buckets_files_are_also_encrypted(
     secured: InProcessCluster, ca_file: str, cli: Callable[..., str]
 ) -> None:
-    """Where nothing is, the system sends them from the files itself."""
+    """On unencrypted connections, the operating system sends these records directly from the files."""
     settings = logged_in(ca_file, "SCRAM-SHA-256")
     cli("topics", "create", "files", "--config", "raylog.wal=object")
     values = [random.Random(number).randbytes(300_000) for number in range(10)]
@@ -269,7 +275,7 @@ def test_users_may_do_what_they_are_allowed_and_nothing_else(
 
 
 @pytest.mark.long
-def test_a_transactional_id_is_used_by_those_who_are_allowed_to(
+def test_only_authorised_users_can_use_a_transactional_id(
     secured: InProcessCluster, ca_file: str, cli: Callable[..., str]
 ) -> None:
     cli("topics", "create", "ledger", "--config", "raylog.wal=object")
@@ -295,7 +301,7 @@ def test_a_transactional_id_is_used_by_those_who_are_allowed_to(
 
 
 @pytest.mark.long
-def test_data_sets_are_written_with_the_rights_of_the_login(
+def test_data_sets_are_written_with_the_permissions_of_the_authenticated_user(
     secured: InProcessCluster, ca_file: str, cli: Callable[..., str]
 ) -> None:
     for topic in ("features", "clicks"):
@@ -314,7 +320,7 @@ def test_data_sets_are_written_with_the_rights_of_the_login(
 
 
 def _error_of(cluster: InProcessCluster, topic: str, settings: dict[str, str]) -> str:
-    """What a producer is told."""
+    """Return the error that a producer receives."""
     errors: list[Any] = []
     producer = Producer({"bootstrap.servers": cluster.bootstrap, "log_level": 0, **settings})
     producer.produce(topic, b"x", on_delivery=lambda error, _: errors.append(error))

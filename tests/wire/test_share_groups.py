@@ -32,7 +32,7 @@ from tests.harness.share_member import ACCEPT, REJECT, RELEASE, RENEW, ShareMemb
 
 _ALTER_CONFIGS = 44
 _TOPIC, _BROKER, _GROUP = 2, 4, 32
-"""Types of resources that have settings."""
+"""The types of config resources."""
 
 
 @pytest.fixture(scope="module")
@@ -43,7 +43,7 @@ def cluster(tmp_path_factory) -> Iterator[Any]:
 
 @pytest.fixture
 def new_group(cluster, request) -> Any:
-    """A group that begins with the oldest records, or has other settings."""
+    """Create groups that start at the oldest records, unless other settings are given."""
 
     def make(**configs: str) -> str:
         settings = {key.replace("_", "."): value for key, value in configs.items()}
@@ -66,7 +66,7 @@ def configure(cluster, resource_type, name, settings) -> None:
 
 @pytest.fixture
 def join(cluster) -> Iterator[Any]:
-    """Members that have joined, by one of the two gateways."""
+    """Create members that have joined through one of the two gateways."""
     members = []
 
     def make(group: str, topic: str, gateway: int = 0) -> ShareMember:
@@ -139,7 +139,7 @@ def test_sessions_are_numbered_and_end_with_the_connection(cluster, make_topic, 
 
 
 @pytest.mark.long
-def test_a_session_that_ends_late_frees_only_its_own_records(cluster, make_topic, new_group, join) -> None:
+def test_a_session_that_closes_late_releases_only_its_own_records(cluster, make_topic, new_group, join) -> None:
     topic = make_topic(cluster)(1)
     produce(cluster, topic, numbered(10))
     group = new_group()
@@ -153,14 +153,14 @@ def test_a_session_that_ends_late_frees_only_its_own_records(cluster, make_topic
 
 
 @pytest.mark.long
-def test_a_member_has_its_records_again_when_it_comes_back_after_its_gateway_has_died(
+def test_a_member_regains_its_records_when_it_reconnects_after_its_gateway_has_died(
     cluster, make_topic, new_group, join, monkeypatch
 ) -> None:
     topic = make_topic(cluster)(1)
     produce(cluster, topic, numbered(10))
     member = join(new_group(), topic, 1)
     assert offsets(acquire(member)) == [*range(10)]
-    with monkeypatch.context() as patched:  # a process that is killed says nothing any more
+    with monkeypatch.context() as patched:  # a killed process sends nothing more
         patched.setattr(ShareSessions, "close", lambda _: None)
         cluster.kill_gateway(1)
     member.connection.close()
@@ -198,7 +198,7 @@ def test_bad_acknowledgements_are_refused_and_change_nothing(cluster, make_topic
 
 
 @pytest.mark.long
-def test_read_committed_groups_get_committed_records_alone(cluster, make_topic, new_group, join) -> None:
+def test_read_committed_groups_get_only_committed_records(cluster, make_topic, new_group, join) -> None:
     topic = make_topic(cluster)(1)
     producer = Producer({"bootstrap.servers": cluster.bootstrap, "transactional.id": topic, "log_level": 0})
     producer.init_transactions(30)
@@ -275,7 +275,7 @@ def test_a_released_record_reaches_a_member_that_waits(cluster, make_topic, new_
 
 
 @pytest.mark.long
-def test_commands_know_groups_of_every_kind(cluster, make_topic, new_group, join, capfd, monkeypatch) -> None:
+def test_commands_support_groups_of_every_kind(cluster, make_topic, new_group, join, capfd, monkeypatch) -> None:
     monkeypatch.setenv("RAYLOG_BOOTSTRAP_SERVER", cluster.bootstrap)
 
     def groups(*arguments: str) -> Any:
@@ -318,7 +318,7 @@ def test_commands_know_groups_of_every_kind(cluster, make_topic, new_group, join
 
 @pytest.fixture
 def new_queue(cluster, make_topic) -> Any:
-    """The name of a dead-letter queue with two partitions, which exists if ``is_there``."""
+    """Return names for dead-letter queues, and create each queue with two partitions if ``is_there``."""
 
     def make(*, is_there: bool = True, **configs: str) -> str:
         name = f"dlq.{make_topic(cluster)(1)}"
@@ -332,7 +332,7 @@ def new_queue(cluster, make_topic) -> Any:
 
 
 def letters(cluster, queue: str, count: int, partition: int = 0) -> list[DeadLetter]:
-    """The first letters in a partition of a queue. It must not have any more."""
+    """Return the first letters in a partition of a queue, and check that it has no others."""
     consumer = Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": "undertaker", "log_level": 0})
     consumer.assign([TopicPartition(queue, partition, 0)])
     found: list[Any] = []
@@ -349,7 +349,9 @@ def letters(cluster, queue: str, count: int, partition: int = 0) -> list[DeadLet
 
 
 @pytest.mark.long
-def test_what_is_given_up_goes_to_a_queue_as_it_was(cluster, make_topic, new_group, new_queue, join) -> None:
+def test_a_failed_record_is_copied_unchanged_to_the_dead_letter_queue(
+    cluster, make_topic, new_group, new_queue, join
+) -> None:
     topic, queue = make_topic(cluster)(3), new_queue()
     producer = Producer({"bootstrap.servers": cluster.bootstrap, "log_level": 0})
     for value in numbered(3):
@@ -373,7 +375,7 @@ def test_what_is_given_up_goes_to_a_queue_as_it_was(cluster, make_topic, new_gro
 
 
 @pytest.mark.long
-def test_a_record_that_kills_its_consumers_is_given_up_and_no_other(
+def test_only_the_record_that_kills_its_consumers_is_dead_lettered(
     cluster, make_topic, new_group, new_queue, join
 ) -> None:
     topic, queue = make_topic(cluster)(3), new_queue()
@@ -382,7 +384,7 @@ def test_a_record_that_kills_its_consumers_is_given_up_and_no_other(
     done: set[bytes] = set()
 
     def read(member: ShareMember) -> int | None:
-        """Accept what comes, until the bad record does. Returns its partition."""
+        """Accept records until the bad one arrives, and return its partition."""
         records = member.fetch()
         found = [partition for partition, *_, value in records if value == b"7"]
         if not found:
@@ -402,7 +404,9 @@ def test_a_record_that_kills_its_consumers_is_given_up_and_no_other(
 
 
 @pytest.mark.long
-def test_records_that_lie_apart_are_read_together(cluster, make_topic, new_group, new_queue, join, monkeypatch) -> None:
+def test_non_adjacent_dead_records_are_fetched_in_one_read(
+    cluster, make_topic, new_group, new_queue, join, monkeypatch
+) -> None:
     topic, queue = make_topic(cluster)(1), new_queue()
     produce(cluster, topic, numbered(200))
     settings = {"errors_deadletterqueue_topic_name": queue, "errors_deadletterqueue_copy_record_enable": "true"}
@@ -423,7 +427,7 @@ def test_records_that_lie_apart_are_read_together(cluster, make_topic, new_group
 
 @pytest.mark.long
 def test_letters_are_as_large_as_the_queue_allows(cluster, make_topic, new_group, new_queue, join) -> None:
-    """One that is too large even when compressed says where its record is."""
+    """A letter that is too large even when compressed holds only the location of its record."""
     topic, queue = make_topic(cluster)(1, max_message_bytes="3000000"), new_queue()
     random = Random(1)
     noise = [random.randbytes(size) for size in (100_000, 450_000, 600_000, 500)]
@@ -442,10 +446,10 @@ def test_letters_are_as_large_as_the_queue_allows(cluster, make_topic, new_group
 
 
 @pytest.mark.long
-def test_a_queue_that_refuses_letters_gets_them_once_it_is_mended(
+def test_a_queue_that_refuses_letters_gets_them_once_it_is_fixed(
     cluster, make_topic, new_group, new_queue, join, monkeypatch
 ) -> None:
-    """A compacted topic takes no records without keys."""
+    """A compacted topic rejects records without keys."""
     topic, queue = make_topic(cluster)(1), new_queue(**{"cleanup.policy": "compact"})
     produce(cluster, topic, numbered(2))
     member = join(new_group(errors_deadletterqueue_topic_name=queue), topic)
@@ -458,7 +462,7 @@ def test_a_queue_that_refuses_letters_gets_them_once_it_is_mended(
 
 
 def waits_of(monkeypatch, queue: str) -> threading.Event:
-    """It is set once the queue has taken nothing."""
+    """Return an event that is set once a write to the queue has failed."""
     waits, right = threading.Event(), DeadLetters.copy
 
     async def copy(self, asked: Any) -> Any:
@@ -471,7 +475,7 @@ def waits_of(monkeypatch, queue: str) -> threading.Event:
 
 
 @pytest.mark.long
-def test_dead_records_wait_for_their_queue_and_come_once(
+def test_dead_records_wait_for_their_queue_and_arrive_once(
     cluster, make_topic, new_group, new_queue, join, monkeypatch
 ) -> None:
     topic, queue = make_topic(cluster)(1), new_queue(is_there=False)
@@ -517,8 +521,8 @@ def test_a_queue_is_created_where_the_cluster_allows_it(cluster, make_topic, new
 
 
 class Reader(threading.Thread):
-    """A member that takes records until it is stopped, and acknowledges them with its next request. It comes back when
-    its connection is lost."""
+    """A member that fetches records until it is stopped, and acknowledges them with its next request. It reconnects
+    when its connection is lost."""
 
     def __init__(self, cluster, group, topic, at) -> None:
         super().__init__(daemon=True)

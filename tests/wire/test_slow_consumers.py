@@ -1,5 +1,5 @@
-"""Consumers that ask for much and read their sockets slowly or never: memory stays bounded, others notice nothing, and
-whoever reads on after all gets what it asked for."""
+"""Consumers that request a lot of data and read their sockets slowly or never. Memory stays bounded, other clients are
+unaffected, and a consumer that resumes reading gets its full response."""
 
 import asyncio
 import contextlib
@@ -20,7 +20,7 @@ pytestmark = pytest.mark.long
 
 MIB = 1 << 20
 STUCK = 60
-"""Each asks for the whole topic, so for far more together than the gateway may hold."""
+"""Each stuck client requests the whole topic, so together they request far more than the gateway may hold."""
 TOPIC_BYTES = 24 * MIB
 BATCH_BYTES = 500_000
 """The largest batch, and so the most that a client gets when the memory is used up."""
@@ -57,7 +57,7 @@ def value_of(n: int) -> bytes:
 
 
 def fetch_frame(topic: str) -> bytes:
-    """A request for all that there is, as one frame."""
+    """Return a Fetch request for the whole topic, as one frame."""
     types = request_types(1, VERSION)
     part = make(
         types.FetchPartition,
@@ -80,12 +80,12 @@ def fetch_frame(topic: str) -> bytes:
 
 @contextlib.asynccontextmanager
 async def asking(cluster, topic, count):
-    """Connections that have asked for everything, and of which nobody reads."""
+    """Open connections that request the whole topic and do not read the response."""
     host, port = cluster.bootstrap.split(":")
     streams = []
     try:
         for _ in range(count):
-            # The limit is how much the stream itself takes in before anyone reads it.
+            # The limit is how much the stream buffers before the test reads from it.
             reader, writer = await asyncio.open_connection(host, int(port), limit=1024)
             writer.write(fetch_frame(topic))
             streams.append((reader, writer))
@@ -96,7 +96,7 @@ async def asking(cluster, topic, count):
 
 
 def produce_and_consume(cluster, topic) -> None:
-    """What a good client does beside all that."""
+    """Produce and consume as a well-behaved client, alongside the stuck ones."""
     producer = Producer({"bootstrap.servers": cluster.bootstrap, "linger.ms": 0})
     errors = []
     for n in range(50):
@@ -116,24 +116,25 @@ def produce_and_consume(cluster, topic) -> None:
     assert found[-1] == b"good-49"
 
 
-async def test_clients_that_read_nothing_harm_nobody_and_cost_a_bounded_memory(cluster, topic):
+async def test_clients_that_read_nothing_do_not_affect_others_and_use_bounded_memory(cluster, topic):
     process = psutil.Process()
     server = cluster.gateway(0)._server
     before = process.memory_info().rss
     async with asking(cluster, topic, STUCK):
         await asyncio.to_thread(produce_and_consume, cluster, topic)
         grown = process.memory_info().rss - before
-        # The limit may be passed by what is being made as it is reached; then each client is kept one batch at most.
+        # Responses being built when the limit is reached may exceed it. After that, each client holds at most one
+        # batch.
         assert (
             server.services.fetches.response_budget.taken_bytes
             <= FETCH_TOTAL_BYTES + 2 * TOPIC_BYTES + STUCK * BATCH_BYTES
         )
     assert grown < 400 * MIB < STUCK * TOPIC_BYTES
-    while server.services.fetches.response_budget.taken_bytes:  # noqa: ASYNC110  (nobody tells)
+    while server.services.fetches.response_budget.taken_bytes:  # noqa: ASYNC110  (there is no event to await)
         await asyncio.sleep(0.01)
 
 
-async def test_a_client_that_reads_late_and_in_small_bites_gets_it_all(cluster, topic):
+async def test_a_client_that_reads_late_and_in_small_chunks_gets_everything(cluster, topic):
     async with asking(cluster, topic, 1) as [(reader, _)]:
         await asyncio.to_thread(produce_and_consume, cluster, topic)
         size = int.from_bytes(await reader.readexactly(4), "big")

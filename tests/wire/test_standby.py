@@ -1,4 +1,4 @@
-"""``raylog serve --follow``: a read-only cluster has what another one's bucket has, until ``raylog branch promote``."""
+"""``raylog serve --follow``: a read-only standby cluster copies another's bucket until ``raylog branch promote``."""
 
 import asyncio
 import json
@@ -43,7 +43,7 @@ def parent(make_cluster):
 
 @pytest.fixture
 def follow(make_cluster, tmp_path):
-    """``follow(url)`` starts the cluster that follows, always on the same bucket of its own."""
+    """``follow(url)`` starts the standby cluster, which uses the same bucket on every start."""
     return lambda url: make_cluster(tmp_path / "follower", follow=url, limits=OFTEN, seed=2)
 
 
@@ -53,7 +53,7 @@ def another_leader(cluster, topic):
 
 
 def consume(cluster, topic, found, is_enough):
-    """A member of a group reads on into ``found``, and commits."""
+    """Read more records into ``found`` as a member of a group, and commit."""
     settings = {"group.id": "audit", "auto.offset.reset": "earliest", "enable.auto.commit": False}
     consumer = Consumer({"bootstrap.servers": cluster.bootstrap, "fetch.wait.max.ms": 20, **settings})
     consumer.subscribe([topic])
@@ -84,7 +84,7 @@ def test_a_group_gets_each_record_once_through_kills_and_moves_and_the_loss_of_t
         consume(follower, topic, found, lambda: len(found[0]) >= so_far)
         follower.stop()
         producer.advance(5)
-        follower = follow("")  # its bucket says whom it follows
+        follower = follow("")  # its bucket records which cluster it follows
         producer.advance(5)
     written = producer.acknowledged
     consume(follower, topic, found, lambda: sum(map(len, found.values())) == sum(map(len, written.values())))
@@ -108,14 +108,14 @@ def test_a_group_gets_each_record_once_through_kills_and_moves_and_the_loss_of_t
     done(follower, "create_topics", [NewTopic("own", 1)])
 
 
-def test_topics_come_change_and_go_as_in_the_parent(parent, follow):
+def test_topics_are_created_changed_and_deleted_as_in_the_parent(parent, follow):
     follower = follow(parent.store_url)
     done(parent, "create_topics", [NewTopic("a", 1), NewTopic("b", 1), NewTopic("c", 1)])
     values = fill(parent, "a", 10, [0])
     fill(parent, "b", 3, [0])
     assert_eventually(lambda: ends(follower) == {"a": [10], "b": [3], "c": [0]}, "the topics have come")
 
-    follower.stop_controller()  # so it never sees that there is no topic 'b'
+    follower.stop_controller()  # so it never observes that topic 'b' is missing
     done(parent, "delete_topics", ["b", "c"])
     done(parent, "create_topics", [NewTopic("b", 1)])
     again = fill(parent, "b", 5, [0], b"again %d")
@@ -137,7 +137,7 @@ def test_topics_come_change_and_go_as_in_the_parent(parent, follow):
     )
 
 
-def test_a_file_wals_records_come_with_their_slots_and_rights_and_quotas_at_the_end(
+def test_a_file_wals_records_arrive_with_their_slots_and_acls_and_quotas_at_promotion(
     make_cluster, make_topic, tmp_path, capsys
 ):
     def cli(cluster, *words):
@@ -200,7 +200,7 @@ def retention(topic, value):
 
 
 def refusal_of(attempt):
-    """The error alone. Its traceback would keep the client, which would then try a cluster that is gone."""
+    """Return the error without its traceback, which would keep the client alive and connecting to a stopped cluster."""
     with pytest.raises(KafkaException) as refusal:
         attempt()
     traceback.clear_frames(refusal.tb)
@@ -346,10 +346,10 @@ def test_a_replica_gets_its_objects_in_any_order(parent, follow, make_topic, tmp
     assert objects(replica) == objects(folder)
 
 
-def test_a_replica_that_has_less_takes_nothing_away(parent, follow, make_topic, tmp_path):
+def test_a_replica_that_is_behind_removes_nothing_from_the_standby(parent, follow, make_topic, tmp_path):
     old = make_topic(parent)(PARTITIONS)
     values = fill(parent, old)
-    commit(parent.bootstrap, old, 15)  # records that it has read were not flushed
+    commit(parent.bootstrap, old, 15)  # the group has read records that were not flushed
     replicate(objects(tmp_path / "bucket"), tmp_path / "bucket", tmp_path / "replica")
     new = make_topic(parent)(PARTITIONS)
     fill(parent, new)
@@ -367,7 +367,9 @@ def test_a_replica_that_has_less_takes_nothing_away(parent, follow, make_topic, 
     assert committed_offsets(follower.bootstrap, old) == [15] * PARTITIONS
 
 
-def test_without_the_parents_bucket_it_is_detached_by_force(parent, follow, make_topic, tmp_path, monkeypatch, capsys):
+def test_a_standby_is_detached_by_force_when_the_parents_bucket_is_lost(
+    parent, follow, make_topic, tmp_path, monkeypatch, capsys
+):
     topic = make_topic(parent)(PARTITIONS)
     values = fill(parent, topic)
     producer = transactions.transactional(parent.bootstrap)

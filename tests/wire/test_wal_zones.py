@@ -1,5 +1,5 @@
-"""A WAL in three buckets, while one after another is away and leaders are killed: clients go on, and nothing is
-lost."""
+"""A WAL in three buckets, each of which becomes unavailable in turn while leaders are killed. Clients continue, and no
+record is lost."""
 
 from functools import partial
 
@@ -15,7 +15,7 @@ AWAY_MS = 1e6
 
 @pytest.fixture
 def brakes(tmp_path):
-    """A file for each bucket, with the milliseconds that its requests take longer."""
+    """Return a file for each bucket, which holds the latency added to its requests, in milliseconds."""
     return [tmp_path / f"brake-{zone}" for zone in "abc"]
 
 
@@ -28,7 +28,7 @@ def cluster(tmp_path, brakes):
 
 
 @pytest.mark.long
-def test_clients_go_on_without_any_one_of_the_buckets(cluster, brakes, make_topic):
+def test_clients_continue_without_any_one_of_the_buckets(cluster, brakes, make_topic):
     topic = make_topic(cluster)(PARTITIONS)
     with SteadyProducer(cluster.bootstrap, topic, pause_s=0.005) as producer:
         for brake in brakes:

@@ -1,4 +1,4 @@
-"""Which catalog is opened, and how its files are reached."""
+"""Which catalog is opened, and how its files are accessed."""
 
 from pathlib import Path
 
@@ -16,7 +16,7 @@ from tests.harness.tables import OWNER, records
 
 
 @pytest.mark.long
-def test_beside_a_folder_no_catalog_need_be_named(open_catalog, tmp_path: Path) -> None:
+def test_a_local_folder_has_a_default_catalog(open_catalog, tmp_path: Path) -> None:
     folder = tmp_path / "my data"
     catalog, namespace = open_catalog(f"{folder.as_uri()}?direct=true", {})
     TopicTables(catalog, namespace, "orders", OWNER, effective({})).add(records([b"a"]), {0: 1})
@@ -24,7 +24,7 @@ def test_beside_a_folder_no_catalog_need_be_named(open_catalog, tmp_path: Path) 
     assert len([*folder.glob("tables/raylog/orders-*/data/**/*.parquet")]) == 1
 
 
-def test_the_bucket_is_reached_as_raylog_reaches_it(open_catalog, tmp_path: Path) -> None:
+def test_the_catalog_accesses_the_bucket_with_raylogs_settings(open_catalog, tmp_path: Path) -> None:
     url = "s3://bucket/some/prefix/?endpoint=http://127.0.0.1:9000&region=eu-west-1"
     named = {"type": "sql", "uri": f"sqlite:///{tmp_path}/catalog.db", "namespace": "shop"}
     catalog, namespace = open_catalog(url, named)
@@ -48,7 +48,7 @@ def test_the_bucket_is_reached_as_raylog_reaches_it(open_catalog, tmp_path: Path
         ),
     ],
 )
-def test_so_are_buckets_of_google_and_azure(
+def test_the_catalog_accesses_google_and_azure_buckets_with_raylogs_settings(
     open_catalog, url: str, expected: dict[str, str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("AZURE_STORAGE_KEY", "a2V5")
@@ -81,7 +81,7 @@ def test_tables_on_azure_use_the_endpoint_of_the_store(
 
 @pytest.mark.long
 @pytest.mark.parametrize("named", [{}, {"warehouse": "sales"}])
-def test_a_rest_catalog_is_only_asked_for_a_warehouse_that_has_a_name(
+def test_a_rest_catalog_is_asked_for_a_warehouse_only_if_one_is_configured(
     open_catalog, tmp_path: Path, named: dict[str, str]
 ) -> None:
     path = f"/v1/config{'?warehouse=sales' if named else ''}"
@@ -100,7 +100,7 @@ def test_a_bucket_on_s3_needs_a_catalog(
 
 
 @pytest.mark.parametrize("properties", [{"type": "nonsense"}, {"type": "sql"}])
-def test_a_catalog_that_cannot_be_is_refused_in_a_sentence(
+def test_an_unusable_catalog_is_refused_with_a_clear_error(
     open_catalog, tmp_path: Path, properties: dict[str, str]
 ) -> None:
     with pytest.raises(InvalidError, match="The catalog for tables cannot be used"):

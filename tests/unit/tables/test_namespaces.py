@@ -1,4 +1,4 @@
-"""Namespaces may have levels, and may be there already."""
+"""Namespaces may be nested, and may already exist."""
 
 from pathlib import Path
 from typing import Any
@@ -18,8 +18,7 @@ SIGN = "\x1f"
 
 
 class CatalogWithLevels:
-    """A catalog on SQLite that tells levels apart from dots, as REST catalogs do, and in which a level needs the one
-    above it."""
+    """A SQLite catalog that distinguishes levels from dots, as REST catalogs do, and requires each level's parent."""
 
     def __init__(self, catalog: Any, *, may_create: bool = True) -> None:
         self._catalog = catalog
@@ -58,19 +57,19 @@ def write(catalog: Any, namespace: str) -> Namespace:
 
 
 @pytest.mark.long
-def test_a_dot_is_between_two_levels(real: Any) -> None:
+def test_a_dot_separates_two_levels(real: Any) -> None:
     assert write(CatalogWithLevels(real), "prod.events") == ("prod", "events")
     assert write(CatalogWithLevels(real), "prod") == ("prod",)
 
 
-def test_a_namespace_that_is_called_so_keeps_its_meaning(real: Any) -> None:
+def test_an_existing_namespace_with_a_dot_in_its_name_is_not_split(real: Any) -> None:
     real.create_namespace(("prod.events",))
     assert write(CatalogWithLevels(real), "prod.events") == ("prod.events",)
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("name", ["events", "prod.events"])
-def test_who_may_create_no_namespace_needs_none(real: Any, name: str) -> None:
+def test_an_existing_namespace_needs_no_permission_to_create_namespaces(real: Any, name: str) -> None:
     catalog = CatalogWithLevels(real, may_create=False)
     with pytest.raises(NoSuchNamespaceError):
         write(catalog, name)

@@ -1,4 +1,5 @@
-"""No record ever stops a table. What cannot be committed is put aside with the reason, and the rest goes on."""
+"""No record ever blocks a table. A record that cannot be committed is rejected with a reason, and the others are
+written."""
 
 import random
 from typing import Any
@@ -23,11 +24,11 @@ pytestmark = pytest.mark.long
 
 
 class Unforeseen(Exception):
-    """What nobody has thought of."""
+    """An error that the code under test does not anticipate."""
 
 
 def fail_for(patch: pytest.MonkeyPatch, place: Any, name: str, is_cursed: Any) -> None:
-    """That method fails for these arguments."""
+    """Make the method fail for the arguments that ``is_cursed`` selects."""
     real = getattr(place, name)
 
     def maybe(self: Any, given: Any, *more: Any, **named: Any) -> Any:
@@ -50,7 +51,7 @@ def test_records_that_cannot_be_added_are_found(
 ) -> None:
     rng = random.Random(seed)
     cursed = set(rng.sample(range(20), 2)) - {7}
-    odd = {7: b"no JSON"}  # it is rejected anyway, and once
+    odd = {7: b"no JSON"}  # this record is invalid anyway, and must be rejected only once
     values = [odd.get(number, {"a": "cursed" if number in cursed else "fine"}) for number in range(20)]
     with monkeypatch.context() as patch:
         fail_for(
@@ -71,7 +72,7 @@ def test_records_that_cannot_be_added_are_found(
     assert len(found) == 1_000
 
 
-def test_a_portion_of_such_records_has_an_end(catalog: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_search_for_faulty_records_is_bounded(catalog: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(topic_tables, "_FAULTS_MAX", 5)
     fail_for(monkeypatch, Transaction, "append", lambda rows: "a" in rows.column_names and 13 in rows["a"].to_pylist())
     open_tables(catalog).add(records([{"a": 13}] * 20), {0: 20})
@@ -79,9 +80,7 @@ def test_a_portion_of_such_records_has_an_end(catalog: Any, monkeypatch: pytest.
     assert "or one of 9 beside it" in reasons(catalog)[19]
 
 
-def test_a_table_or_catalog_that_fails_by_itself_blames_no_record(
-    catalog: Any, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_persistent_table_or_catalog_failure_rejects_no_record(catalog: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     tables = open_tables(catalog)
     with monkeypatch.context() as patch:
         fail_for(patch, Transaction, "append", lambda rows: True)
@@ -92,7 +91,7 @@ def test_a_table_or_catalog_that_fails_by_itself_blames_no_record(
     assert offsets_in(catalog, "orders_rejected") == []
 
 
-def test_a_catalog_that_fails_by_chance_blames_no_record(catalog: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_transient_catalog_failure_rejects_no_record(catalog: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     tables, left = open_tables(catalog), [3]
 
     def is_unlucky(rows: Any) -> bool:
@@ -104,7 +103,7 @@ def test_a_catalog_that_fails_by_chance_blames_no_record(catalog: Any, monkeypat
     assert (offsets_in(catalog, "orders"), offsets_in(catalog, "orders_rejected")) == ([(0, 0)], [])
 
 
-def test_a_registry_that_refuses_to_answer_blames_no_record(catalog: Any) -> None:
+def test_a_registry_that_refuses_requests_causes_no_rejected_records(catalog: Any) -> None:
     with schema_registry() as schemas:
         schemas.answers["/schemas/ids/1"] = 401
         settings = effective({"raylog.table.schema": "avro"})
@@ -114,7 +113,9 @@ def test_a_registry_that_refuses_to_answer_blames_no_record(catalog: Any) -> Non
     assert offsets_in(catalog, "orders_rejected") == []
 
 
-def test_a_commit_that_was_made_all_the_same_is_not_made_again(catalog: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_commit_that_succeeded_despite_an_error_is_not_repeated(
+    catalog: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
     real = Transaction.commit_transaction
 
     def commit(self: Any) -> Any:
@@ -141,7 +142,7 @@ NAMES = [
 
 @pytest.mark.parametrize("pair", [*NAMES, *(pair[::-1] for pair in NAMES)])
 @pytest.mark.parametrize("at_once", [True, False])
-def test_names_that_iceberg_cannot_tell_apart_stop_no_table(catalog: Any, pair: Any, at_once: bool) -> None:
+def test_names_that_iceberg_cannot_distinguish_do_not_block_a_table(catalog: Any, pair: Any, at_once: bool) -> None:
     first, second = pair
     portions = [[first, second, {"b": 1}]] if at_once else [[first], [second], [{"b": 1}]]
     offset = 0

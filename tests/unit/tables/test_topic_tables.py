@@ -1,4 +1,4 @@
-"""The tables of a topic: each record is in one of them once, whoever dies or writes at the same time."""
+"""Each record appears exactly once in a topic's tables, despite crashes and concurrent writers."""
 
 import json
 import random
@@ -22,11 +22,11 @@ EMPTY = record_type(a="int", b={"type": "map", "values": record_type("Nothing")}
 
 
 class Killed(BaseException):
-    """The process that writes ends here."""
+    """Simulates a crash of the writing process."""
 
 
 class MortalCatalog:
-    """The writer may die before a commit, after it, or never hear that it succeeded."""
+    """A catalog whose writer may crash before or after a commit, or lose the response to a successful one."""
 
     def __init__(self, catalog: Any, rng: random.Random) -> None:
         self._catalog = catalog
@@ -60,13 +60,13 @@ class MortalCatalog:
 
 
 def value(rng: random.Random) -> object:
-    """Some do not fit."""
+    """Return a random value, which may not fit the table."""
     return rng.choice([{"a": 1}, {"a": 1}, {"a": 2, "new": "x"}, {"a": "text"}, b"no JSON", None])
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
-def test_each_record_is_there_once_whoever_dies_and_however_many_write(catalog: Any, seed: int) -> None:
+def test_each_record_is_written_once_despite_crashes_and_concurrent_writers(catalog: Any, seed: int) -> None:
     rng = random.Random(seed)
     topic = [[value(rng) for _ in range(20)] for _ in range(_PARTITIONS)]
     everything = [(partition, offset) for partition in range(_PARTITIONS) for offset in range(20)]
@@ -83,7 +83,7 @@ def test_each_record_is_there_once_whoever_dies_and_however_many_write(catalog: 
 
 
 def write(catalog: Any, topic: list[list[object]], rng: random.Random) -> Iterator[None]:
-    """A round, a step at a time."""
+    """Run one round of writing, and yield between its steps."""
     tables = open_tables(catalog)
     yield
     while True:
@@ -95,7 +95,7 @@ def write(catalog: Any, topic: list[list[object]], rng: random.Random) -> Iterat
         yield
 
 
-def test_a_writer_that_lost_does_nothing(catalog: Any) -> None:
+def test_a_writer_that_loses_a_race_commits_nothing(catalog: Any) -> None:
     open_tables(catalog)
     first, second = open_tables(catalog), open_tables(catalog)
     first.add(records([{"a": 1}] * 3), {0: 3})
@@ -105,12 +105,12 @@ def test_a_writer_that_lost_does_nothing(catalog: Any) -> None:
     assert open_tables(catalog).offsets == {0: 3}
 
 
-def test_offsets_without_records_are_passed_over(catalog: Any) -> None:
+def test_offsets_without_records_are_skipped(catalog: Any) -> None:
     open_tables(catalog).add(records([]), {0: 7})
     assert open_tables(catalog).offsets == {0: 7}
 
 
-def test_what_others_do_to_the_table_stays(catalog: Any) -> None:
+def test_external_changes_to_the_table_are_preserved(catalog: Any) -> None:
     open_tables(catalog).add(records([{"a": 1}, {"a": 2}]), {0: 2})
     catalog.load_table(("shop", "orders")).delete("a == 1")
     open_tables(catalog).add(records([{"a": 3}], first=2), {0: 3})
@@ -137,15 +137,15 @@ def test_maps_of_records_grow_with_their_schema(catalog: Any) -> None:
         (EMPTY, avro(EMPTY, {"a": 1, "b": {"x": {}}})),
     ],
 )
-def test_fields_that_can_have_no_value_are_no_columns(catalog: Any, schema: dict[str, Any], value: Any) -> None:
-    """Parquet has no objects without fields."""
+def test_fields_that_can_have_no_value_get_no_columns(catalog: Any, schema: dict[str, Any], value: Any) -> None:
+    """Parquet does not support structs without fields."""
     open_tables(catalog, schema=json.dumps(schema)).add(records([value]), {0: 1})
     (row,) = catalog.load_table(("shop", "orders")).scan().to_arrow().to_pylist()
     assert row["a"] == 1
     assert "b" not in row
 
 
-def test_files_are_partitioned_as_the_topic_says_now(catalog: Any) -> None:
+def test_files_are_partitioned_by_the_topics_current_setting(catalog: Any) -> None:
     for first, partitioning in enumerate(("day", "month", "none")):
         open_tables(catalog, partitioning=partitioning).add(records([{"a": 1}], first=first), {0: first + 1})
     files = catalog.load_table(("shop", "orders")).inspect.files()
@@ -154,7 +154,7 @@ def test_files_are_partitioned_as_the_topic_says_now(catalog: Any) -> None:
     assert offsets_in(catalog, "orders") == [(0, 0), (0, 1), (0, 2)]
 
 
-def test_a_topic_created_again_gets_a_new_table(catalog: Any) -> None:
+def test_a_recreated_topic_gets_a_new_table(catalog: Any) -> None:
     open_tables(catalog).add(records([{"a": 1}, b"bad"]), {0: 2})
     again = replace(OWNER, topic_id=TopicId(UUID(int=3)))
     tables = open_tables(catalog, owner=again)
@@ -168,8 +168,8 @@ def test_a_topic_created_again_gets_a_new_table(catalog: Any) -> None:
     assert misfit["reason"].startswith("The value is not JSON")
 
 
-def test_two_topics_with_one_name_have_a_table_each(catalog: Any) -> None:
-    """As a-b and a_b have, and in Glue Orders and orders."""
+def test_two_topics_that_map_to_one_table_name_get_separate_tables(catalog: Any) -> None:
+    """Examples are a-b and a_b, or Orders and orders in Glue."""
     other = replace(OWNER, topic_id=TopicId(UUID(int=2)), others=frozenset({OWNER.topic_id}))
     open_tables(catalog, owner=other).add(records([{"a": 1}, b"bad"]), {0: 2})
     open_tables(catalog).add(records([b"bad", {"a": "text"}, {"a": "text"}]), {0: 3})
@@ -186,7 +186,7 @@ def test_the_table_of_another_cluster_is_left_alone(catalog: Any) -> None:
         open_tables(catalog)
 
 
-def test_a_table_that_is_no_topics_is_left_alone(catalog: Any) -> None:
+def test_a_table_that_belongs_to_no_topic_is_left_alone(catalog: Any) -> None:
     catalog.create_namespace("shop")
     catalog.create_table(("shop", "orders"), records([]).cast(records([]).schema).select(["key"]).schema)
     with pytest.raises(InvalidError, match="does not belong to this cluster"):

@@ -1,4 +1,4 @@
-"""Each value names its schema, which the registry has."""
+"""Decoding of values that refer to a schema in the registry."""
 
 import json
 import pickle
@@ -30,7 +30,7 @@ def read(registry: SchemaRegistry, *values: bytes) -> tuple[list[Any], dict[int,
     return found.to_pylist(), misfits
 
 
-def test_records_of_several_schemas_are_in_the_same_columns(registry: Registry) -> None:
+def test_records_of_several_schemas_share_columns(registry: Registry) -> None:
     registry.add(1, OLD)
     registry.add(2**31, NEW)
     old, new = avro(OLD, {"id": 1}, 1), avro(NEW, {"id": 2**40, "city": "Rome"}, 2**31)
@@ -43,7 +43,7 @@ def test_records_of_several_schemas_are_in_the_same_columns(registry: Registry) 
     assert len(registry.asked) == 2
 
 
-def test_a_schema_may_name_others(registry: Registry) -> None:
+def test_a_schema_may_reference_other_schemas(registry: Registry) -> None:
     place = {"name": "Place", "subject": "a place", "version": 3}
     named = record_type("Place", city="string")
     registry.answers["/subjects/a%20place/versions/3"] = {"schema": json.dumps(named)}
@@ -53,7 +53,7 @@ def test_a_schema_may_name_others(registry: Registry) -> None:
     assert read(SchemaRegistry(HttpRegistry(registry.url)), value)[0] == [record]
 
 
-def test_a_schema_may_name_types_that_are_no_records_and_those_that_no_column_has(registry: Registry) -> None:
+def test_a_schema_may_reference_non_record_types_and_unused_unsupported_types(registry: Registry) -> None:
     types = {
         "Color": {"type": "enum", "name": "Color", "symbols": ["red"]},
         "Two": {"type": "fixed", "name": "Two", "size": 2},
@@ -81,7 +81,7 @@ def test_ids_may_have_eight_bytes_or_be_guids(registry: Registry) -> None:
     assert misfits == {3: "The value does not begin with the number of a schema."}
 
 
-def test_the_last_header_with_an_id_counts() -> None:
+def test_the_last_header_with_an_id_wins() -> None:
     type_ = pa.list_(pa.struct([("key", pa.string()), ("value", pa.binary())]))
     name = "__value_schema_id"
     headers = [[(name, b"x"), (name, b"\1")], None, [("a", b"b")], [(name, None)], [(name, b"\1")]]
@@ -91,7 +91,7 @@ def test_the_last_header_with_an_id_counts() -> None:
     assert with_ids(values, pa.nulls(5, type_)) is values
 
 
-def test_a_busy_registry_is_asked_again_when_it_says(registry: Registry) -> None:
+def test_a_busy_registry_is_retried_after_the_delay_that_it_requests(registry: Registry) -> None:
     registry.add(1, OLD)
     value, waits = avro(OLD, {"id": 1}, 1), list[float]()
     registry.busy = ["7", "", "0", "Wed, 21 Oct 2026 07:28:00 GMT"]
@@ -103,7 +103,7 @@ def test_a_busy_registry_is_asked_again_when_it_says(registry: Registry) -> None
     assert waits[4:] == [20]
 
 
-def test_rounds_keep_what_they_know_and_ask_again_for_what_was_missing(registry: Registry) -> None:
+def test_known_schemas_stay_cached_between_rounds_and_missing_ones_are_requested_again(registry: Registry) -> None:
     registry.add(1, OLD)
     values = [avro(OLD, {"id": 1}, number) for number in (1, 2)]
     assert read(kept_registry(registry.url), *values)[1] == {1: "The registry has no schema 2."}
@@ -130,7 +130,7 @@ def test_values_without_a_known_schema_do_not_fit(registry: Registry) -> None:
     assert misfits[2].startswith("Invalid schema: line 1")
 
 
-def test_a_registry_that_is_away_makes_no_misfits(registry: Registry) -> None:
+def test_a_registry_failure_raises_an_error_instead_of_rejecting_values(registry: Registry) -> None:
     registry.answers["/schemas/ids/1"] = 503
     with pytest.raises(RetryError, match="returned a server error"):
         read(SchemaRegistry(HttpRegistry(registry.url)), b"\0\0\0\0\1")
@@ -139,7 +139,7 @@ def test_a_registry_that_is_away_makes_no_misfits(registry: Registry) -> None:
         read(SchemaRegistry(HttpRegistry(registry.url)), b"\0\0\0\0\1")
 
 
-def test_it_logs_in_and_keeps_the_password_to_itself(registry: Registry) -> None:
+def test_the_client_authenticates_and_does_not_reveal_the_password(registry: Registry) -> None:
     client = SchemaRegistry(HttpRegistry(registry.url.replace("://", "://me:p%40ss@")))
     with pytest.raises(InvalidError, match="no usable schema for the subject 'orders-value'") as refused:
         client.newest("orders")
@@ -148,12 +148,12 @@ def test_it_logs_in_and_keeps_the_password_to_itself(registry: Registry) -> None
 
 
 @pytest.mark.parametrize("url", ["file:///etc", "registry:8081", "http://"])
-def test_other_addresses_are_refused(url: str) -> None:
+def test_non_http_urls_are_refused(url: str) -> None:
     with pytest.raises(InvalidError, match="must begin with http"):
         SchemaRegistry(HttpRegistry(url))
 
 
-def test_a_new_column_takes_the_numbers_of_all_schemas_that_come_with_it(registry: Registry) -> None:
+def test_a_new_column_fits_the_numeric_types_of_all_schemas_in_the_batch(registry: Registry) -> None:
     schemas = [record_type(a="int"), record_type(a="double"), record_type(a="long")]
     values = []
     for number, (schema, value) in enumerate(zip(schemas, (1, 1.5, 2**40), strict=True), 1):

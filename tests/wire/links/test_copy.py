@@ -19,7 +19,7 @@ def produce(cluster, topic, values, **settings):
 
 
 def consume(cluster, topic, count, **settings):
-    """The first records of partition 0, as plain values."""
+    """Return the first records of partition 0, as plain values."""
     consumer = Consumer(
         {
             "bootstrap.servers": cluster.bootstrap,
@@ -39,7 +39,7 @@ def consume(cluster, topic, count, **settings):
     return found
 
 
-def test_records_are_the_sources_before_and_after_the_link(source, target, new_source_topic, link):
+def test_records_written_before_and_after_linking_match_the_source(source, target, new_source_topic, link):
     topic = new_source_topic()
     produce(source, topic, ["a", "b", "c"])
     link(topic)
@@ -48,7 +48,7 @@ def test_records_are_the_sources_before_and_after_the_link(source, target, new_s
 
 
 def test_a_consumer_that_is_ahead_of_the_copy_waits_for_it(source, target, new_source_topic, link):
-    """Its group has committed the offset in the source."""
+    """The consumer's group committed its offset in the source."""
     topic = new_source_topic()
     produce(source, topic, ["a", "b"])
     link(topic)
@@ -62,7 +62,7 @@ def test_a_consumer_that_is_ahead_of_the_copy_waits_for_it(source, target, new_s
     consumer.close()
 
 
-def test_nothing_is_lost_doubled_or_reordered_while_leaders_move_and_die(source, target, new_source_topic, link):
+def test_nothing_is_lost_duplicated_or_reordered_while_leaders_move_and_die(source, target, new_source_topic, link):
     topic = new_source_topic()
     link(topic)
     is_done = threading.Event()

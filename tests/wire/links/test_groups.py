@@ -1,5 +1,5 @@
-"""Groups that live in the source of a link: members of both clusters are one group, until the group moves with its
-positions."""
+"""Groups that are coordinated by a link's source: members on both clusters form one group, until the group moves to the
+target with its offsets."""
 
 import asyncio
 import threading
@@ -18,7 +18,7 @@ pytestmark = pytest.mark.long
 PARTITIONS = 4
 FAST = {"heartbeat.interval.ms": 100, "session.timeout.ms": 6_000, "log_level": 0}
 PROTOCOLS = {"classic": FAST, "consumer": {"group.protocol": "consumer", "log_level": 0}}
-"""Of groups (KIP-848), with the settings of their members."""
+"""The group protocols (KIP-848), each with the settings for its members."""
 
 
 class Reads(list):
@@ -27,16 +27,16 @@ class Reads(list):
     def __init__(self) -> None:
         super().__init__()
         self.uncommitted: list[str] = []
-        """Those whose commit failed, as it may while a coordinator dies or the group rebalances."""
+        """The values whose commit failed, which can happen when a coordinator dies or the group rebalances."""
 
     def expect(self, wanted: list[str], what: str) -> None:
-        """Waits until everything is read. A record may be read again only after a commit that its member saw fail."""
+        """Wait until every value is read. A record may be read again only if its member saw the commit fail."""
         assert_eventually(lambda: set(self) >= set(wanted), what)
         assert not Counter(self) - Counter(wanted) - Counter(self.uncommitted), "read again, or never written"
 
 
 class Reader:
-    """A consumer in a thread of its own: it notes what it reads, and commits that at once."""
+    """A consumer on its own thread, which records each value that it reads and commits it immediately."""
 
     def __init__(
         self, cluster: Any, group: str, topic: str, read: Reads, protocol: str = "classic", **settings: Any
@@ -83,7 +83,7 @@ class Reader:
 
 @pytest.fixture
 def reader() -> Iterator[Callable[..., Reader]]:
-    """Makes readers, which are closed in the end."""
+    """Yield a factory for readers, and close them after the test."""
     readers: list[Reader] = []
 
     def make(*arguments: Any, **settings: Any) -> Reader:
@@ -96,7 +96,7 @@ def reader() -> Iterator[Callable[..., Reader]]:
 
 
 def until_shared(*readers: Reader) -> None:
-    """Wait until each partition has one reader, and each reader has some."""
+    """Wait until each partition has one reader, and each reader has at least one partition."""
 
     def is_shared() -> bool:
         every = [partition for reader in readers for partition in reader.assigned]
@@ -132,7 +132,7 @@ def listed(cluster: Any) -> set[str]:
 
 
 def serving(cluster: Any) -> Any:
-    """The parts of the cluster's controller."""
+    """Return the components of the cluster's controller."""
     return cluster._running.controller._controller._serving()
 
 
@@ -148,8 +148,7 @@ def until_replicated(target: Any, link: str, count: int) -> None:
 
 
 def promote(target: Any, topic: str, *, given_up: str = "") -> None:
-    """Make the topic the target's own, with all that has been copied. ``given_up``: the link, for a promotion by
-    force."""
+    """Promote the topic with the records copied so far. For a forced promotion, ``given_up`` names the link."""
     from raylog.controller.metadata.records import SourceGivenUp, TopicsPromoted
 
     async def write() -> None:
@@ -167,7 +166,7 @@ def members(cluster: Any, group: str) -> set[str]:
 
 
 def reported(target: Any, link: str) -> dict[str, Any]:
-    """What the controller knows of the link's groups, by name."""
+    """Return the controller's view of the link's groups, by name."""
 
     async def read() -> dict[str, Any]:
         return {group.group_id: group for group in serving(target).links._groups.of(link)}
@@ -187,7 +186,7 @@ def coordinator_of(cluster: Any, group: str) -> int:
 
 
 def until_moving(target: Any, group: str) -> None:
-    """Wait until the group's requests begin to be held, or were."""
+    """Wait until the coordinator has started to hold the group's requests. The move may have finished by then."""
     from raylog.leader.links.groups.source_group import Phase
 
     groups = target.leader(coordinator_of(target, group))._parts.links.groups
@@ -201,14 +200,14 @@ def until_moving(target: Any, group: str) -> None:
 
 
 def until_looked_at(target: Any, group: str) -> None:
-    """Wait until the coordinator has looked at all groups of the sources once more."""
+    """Wait until the coordinator has completed another full check of the sources' groups."""
     sync = target.leader(coordinator_of(target, group))._parts.links._group_sync
     rounds = sync.rounds
     until(lambda: sync.rounds > rounds + 1, "the sources' groups are looked at")
 
 
 def copied(target: Any, group: str) -> int:
-    """The sum of the group's offsets in the copy."""
+    """Return the sum of the group's offsets in the copy."""
     from raylog.coordination.internal import group_partition
 
     number = group_partition(group, len(target.leaders_of("__consumer_offsets")))
@@ -218,7 +217,7 @@ def copied(target: Any, group: str) -> int:
 
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
-def test_an_application_moves_one_member_after_the_other_and_then_its_group_follows(
+def test_an_application_moves_one_member_at_a_time_and_then_its_group_follows(
     source: Any, target: Any, new_source_topic: Any, link: Any, reader: Any, protocol: str
 ) -> None:
     topic = new_source_topic(partitions=PARTITIONS)
@@ -252,7 +251,7 @@ def test_an_application_moves_one_member_after_the_other_and_then_its_group_foll
 
 
 def test_a_new_group_may_wait_long_for_its_first_members(tmp_path: Any, target: Any, link: Any, reader: Any) -> None:
-    """The source does not say meanwhile which topics they use. Whoever joined stays in the group."""
+    """During the wait, the source does not report the members' topics. Members that have joined stay in the group."""
     from raylog.model.links import LinkDeletion
     from tests.harness.cluster import running
     from tests.wire.conftest import topic_maker
@@ -271,9 +270,7 @@ def test_a_new_group_may_wait_long_for_its_first_members(tmp_path: Any, target: 
         target.run(target._running.controller.delete_link(deletion))
 
 
-def test_groups_without_members_move_without_being_asked_for(
-    source: Any, target: Any, new_source_topic: Any, link: Any
-) -> None:
+def test_groups_without_members_move_automatically(source: Any, target: Any, new_source_topic: Any, link: Any) -> None:
     topic, other = new_source_topic(partitions=PARTITIONS), new_source_topic(partitions=PARTITIONS)
     commit(source, f"idle-{topic}", topic, 7)
     commit(source, f"other-{topic}", other, 8)
@@ -283,12 +280,12 @@ def test_groups_without_members_move_without_being_asked_for(
     assert f"other-{topic}" not in listed(target), "it has nothing to do with the link"
     promote(target, topic)
     until_moved(target, name, f"idle-{topic}")
-    commit(source, f"idle-{topic}", topic, 3)  # by somebody who has missed the promotion
+    commit(source, f"idle-{topic}", topic, 3)  # a client that is unaware of the promotion
     assert committed(target, f"idle-{topic}", topic) == [7] * PARTITIONS
     assert f"idle-{topic}" in listed(target)
 
 
-def test_a_group_that_was_here_before_gets_its_positions_in_linked_topics(
+def test_a_group_that_already_exists_on_the_target_gets_its_offsets_in_linked_topics(
     source: Any, target: Any, new_source_topic: Any, link: Any
 ) -> None:
     topic, own = new_source_topic(partitions=PARTITIONS), new_source_topic(partitions=PARTITIONS)
@@ -309,7 +306,7 @@ def test_a_group_that_was_here_before_gets_its_positions_in_linked_topics(
     assert committed(target, group, topic) == [3] * PARTITIONS, "what it commits here counts"
 
 
-def test_a_group_whose_link_is_deleted_goes_on_here_though_members_are_still_connected_to_the_source(
+def test_a_group_continues_on_the_target_after_link_deletion_despite_members_on_the_source(
     source: Any, target: Any, new_source_topic: Any, link: Any, reader: Any
 ) -> None:
     from raylog.model.links import LinkDeletion
@@ -329,7 +326,7 @@ def test_a_group_whose_link_is_deleted_goes_on_here_though_members_are_still_con
     assert committed(target, f"of-{topic}", topic) == [50] * PARTITIONS
 
 
-def test_positions_survive_a_source_that_dies_for_good(tmp_path: Any, target: Any, link: Any) -> None:
+def test_offsets_survive_the_permanent_loss_of_the_source(tmp_path: Any, target: Any, link: Any) -> None:
     from tests.harness.cluster import running
     from tests.wire.conftest import topic_maker
 
@@ -347,10 +344,8 @@ def test_positions_survive_a_source_that_dies_for_good(tmp_path: Any, target: An
     assert committed(target, f"there-{topic}", topic) == [5] * PARTITIONS
 
 
-async def test_consumers_of_another_library_go_on_too(
-    source: Any, target: Any, new_source_topic: Any, link: Any
-) -> None:
-    """aiokafka keeps its partitions when it hears of a rebalance, and commits by itself."""
+async def test_aiokafka_consumers_also_continue(source: Any, target: Any, new_source_topic: Any, link: Any) -> None:
+    """aiokafka keeps its partitions when it is notified of a rebalance, and commits automatically."""
     from aiokafka import AIOKafkaConsumer
 
     topic = new_source_topic(partitions=PARTITIONS)

@@ -1,4 +1,4 @@
-"""``raylog link`` between two clusters of this process: one is the source of the other."""
+"""``raylog link`` between two in-process clusters, one of which is the source of the other."""
 
 import contextlib
 import io
@@ -20,7 +20,7 @@ Cli = Callable[..., str]
 
 @pytest.fixture
 def cli(source: Any, target: Any, capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> Cli:
-    """Run a command line on the cluster that topics move to, or on the source."""
+    """Run a command on the target cluster, or on the source."""
     monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO()))
 
     def run_cli(*arguments: str, at_source: bool = False, fails: bool = False) -> str:
@@ -35,7 +35,7 @@ def cli(source: Any, target: Any, capfd: pytest.CaptureFixture[str], monkeypatch
 
 
 def until(told: Callable[[], Any], is_right: Callable[[Any], bool]) -> Any:
-    """What is told once it is right. A test that waits in vain ends by its time limit."""
+    """Poll until the value satisfies ``is_right``, and return it. Only the test's timeout limits the wait."""
     while not is_right(value := told()):
         pass
     return value
@@ -46,7 +46,7 @@ def topics_of(cli: Cli) -> dict[str, int]:
 
 
 def linked(cli: Cli, name: str) -> dict[str, Any]:
-    """The topics of a link, by name."""
+    """Return the topics of a link, by name."""
     [link] = json.loads(cli("link", "status", name, "--json"))
     return {topic["topic"]: topic for topic in link["topics"]}
 
@@ -67,7 +67,7 @@ def test_topics_are_linked_with_their_partitions_and_settings(orders: str, cli: 
     assert described["configs"] == {"cleanup.policy": "compact", "raylog.link": "legacy"}
 
 
-def test_what_changes_in_the_source_comes_along(orders: str, cli: Cli) -> None:
+def test_changes_in_the_source_are_replicated(orders: str, cli: Cli) -> None:
     cli("topics", "create", "orders-eu", "orders-own", at_source=True)
     cli("topics", "partitions", "orders", "-n", "4", at_source=True)
     cli("topics", "configs", "orders", "-s", "retention.ms=3600000", at_source=True)
@@ -80,7 +80,7 @@ def test_what_changes_in_the_source_comes_along(orders: str, cli: Cli) -> None:
     assert "already" in link["not_linked"]["orders-own"]
 
 
-def test_a_topic_that_is_deleted_here_stays_deleted(orders: str, cli: Cli) -> None:
+def test_a_topic_that_is_deleted_on_the_target_stays_deleted(orders: str, cli: Cli) -> None:
     cli("topics", "create", "orders-old", at_source=True)
     until(lambda: topics_of(cli), lambda topics: "orders-old" in topics)
     cli("topics", "delete", "orders-old", "--yes")
@@ -95,7 +95,7 @@ def test_a_topic_that_is_deleted_here_stays_deleted(orders: str, cli: Cli) -> No
     cli("topics", "delete", "orders-old", "--yes")
 
 
-def test_the_source_decides_what_a_linked_topic_is(orders: str, cli: Cli) -> None:
+def test_the_source_controls_a_linked_topics_partitions_and_settings(orders: str, cli: Cli) -> None:
     assert "linked to another cluster" in cli("topics", "partitions", "orders", "-n", "9", fails=True)
     assert "linked to another cluster" in cli("topics", "configs", "orders", "-s", "retention.ms=1", fails=True)
     assert "cannot be set" in cli("topics", "configs", "orders", "-u", "raylog.link", fails=True)
@@ -137,7 +137,7 @@ def test_records_are_deleted_in_the_source(
     until(lambda: begin(target.bootstrap, topic), lambda offset: offset == 2)
 
 
-def test_topics_are_promoted_unless_somebody_writes_to_the_source(
+def test_topics_are_promoted_unless_a_producer_writes_to_the_source(
     orders: str, source: Any, target: Any, cli: Cli
 ) -> None:
     cli("topics", "create", "orders-noisy", "orders-quiet", at_source=True)
@@ -185,7 +185,7 @@ def test_topics_are_promoted_unless_somebody_writes_to_the_source(
 
 @contextlib.contextmanager
 def noise(bootstrap: str, topic: str) -> Iterator[None]:
-    """Somebody writes to the topic again and again."""
+    """Produce to the topic continuously during the block."""
     is_over = threading.Event()
 
     def write() -> None:
@@ -208,14 +208,14 @@ def produce(bootstrap: str, topic: str, value: bytes) -> None:
 
 
 def begin(bootstrap: str, topic: str) -> int:
-    """The log start offset of partition 0."""
+    """Return the log start offset of partition 0."""
     admin = AdminClient({"bootstrap.servers": bootstrap})
     [told] = admin.list_offsets({TopicPartition(topic, 0): OffsetSpec.earliest()}).values()
     return int(told.result(20).offset)
 
 
 def consumed(bootstrap: str, topic: str, count: int) -> list[bytes]:
-    """The first values of partition 0."""
+    """Return the first values of partition 0."""
     consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": "none", "enable.auto.commit": False})
     consumer.assign([TopicPartition(topic, 0, 0)])
     values: list[bytes] = []

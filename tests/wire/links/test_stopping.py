@@ -13,7 +13,7 @@ LIST_GROUPS = 16
 
 
 def test_a_leader_stops_although_a_request_to_the_source_fails_meanwhile(target, new_source_topic, link, monkeypatch):
-    """The request to one broker fails as the leader's tasks are cancelled, while that to the other one is in flight."""
+    """The request to one broker fails just as the leader's tasks are cancelled, while another request is in flight."""
     monkeypatch.setattr("raylog.model.runtime.tasks._CANCEL_AGAIN_S", 3600)  # the first cancellation must suffice
     topic = new_source_topic()
     name = link(topic)

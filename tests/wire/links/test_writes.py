@@ -1,5 +1,4 @@
-"""Producers of this cluster write to topics whose source decides, before, in and after a promotion, and while things
-die."""
+"""Producers on the target write to linked topics before, during and after a promotion, and while leaders fail."""
 
 import threading
 
@@ -13,19 +12,19 @@ pytestmark = pytest.mark.long
 PLAIN = {"enable.idempotence": False, "acks": 1}
 
 PROMOTION_S_MAX = 120
-"""One that is called off, as the machine was busy, is tried again after 40 s."""
+"""A promotion that is cancelled because the machine was busy is retried after 40 s."""
 
 
 def records(cluster, topic, partition=0, *, is_transactional=False):
-    """All records of a partition, as plain values. In a transactional one each record has a marker behind it. The last
-    marker may still be on its way."""
+    """Return all records of a partition, as plain values. In a transactional partition, a marker follows each record,
+    and the last marker may still be in flight."""
     consumer = Consumer(
         {
             "bootstrap.servers": cluster.bootstrap,
             "group.id": "reader",
             "enable.auto.commit": False,
             "auto.offset.reset": "earliest",
-            "isolation.level": "read_uncommitted",  # its end offset is behind the last record, also before the marker
+            "isolation.level": "read_uncommitted",  # the end offset covers the last record even before its marker
         }
     )
     _, end_offset = consumer.get_watermark_offsets(TopicPartition(topic, partition), timeout=20)
@@ -41,7 +40,7 @@ def records(cluster, topic, partition=0, *, is_transactional=False):
 
 
 def promote(target, link, topic):
-    """Returns when the topic is the target's own. Nobody may have written to the source past the target."""
+    """Promote the topic and wait for completion. No producer may have written directly to the source."""
     from raylog.model.links import Promotion, When
 
     async def order():
@@ -54,7 +53,7 @@ def promote(target, link, topic):
 
 
 def check(load, found, *, is_ordered=True):
-    """Each acknowledged record is there once, and those of the producer are in order."""
+    """Check that each acknowledged record appears exactly once, and in the producer's order if ``is_ordered``."""
     for partition, acknowledged in load.places.items():
         assert set(acknowledged) <= set(found[partition])
         values = [value for _, value in found[partition]]
@@ -63,7 +62,7 @@ def check(load, found, *, is_ordered=True):
 
 
 @pytest.mark.parametrize("settings", [{}, PLAIN])
-def test_what_producers_write_here_is_in_both_clusters(source, target, new_source_topic, link, settings):
+def test_records_produced_to_the_target_reach_both_clusters(source, target, new_source_topic, link, settings):
     topic = new_source_topic(partitions=2)
     link(topic)
     with SteadyProducer(target.bootstrap, topic, range(2), **settings) as load:
@@ -74,7 +73,7 @@ def test_what_producers_write_here_is_in_both_clusters(source, target, new_sourc
 
 
 @pytest.mark.parametrize("settings", [{}, PLAIN])
-def test_a_promotion_under_load_loses_doubles_and_reorders_nothing(source, target, new_source_topic, link, settings):
+def test_a_promotion_under_load_loses_duplicates_and_reorders_nothing(source, target, new_source_topic, link, settings):
     topic = new_source_topic(partitions=2)
     name = link(topic)
     with SteadyProducer(target.bootstrap, topic, range(2), **settings) as load:
@@ -89,7 +88,7 @@ def test_a_promotion_under_load_loses_doubles_and_reorders_nothing(source, targe
         assert len(found[number]) > len(before)
 
 
-def test_leaders_that_die_and_partitions_that_move_cost_nothing(source, target, new_source_topic, link):
+def test_leader_failures_and_partition_moves_lose_no_records(source, target, new_source_topic, link):
     topic = new_source_topic(partitions=2)
     link(topic)
     with SteadyProducer(target.bootstrap, topic, range(2)) as load:
@@ -105,7 +104,7 @@ def test_leaders_that_die_and_partitions_that_move_cost_nothing(source, target, 
     check(load, found)
 
 
-def test_a_partition_that_moves_doubles_nothing_of_a_plain_producer(source, target, new_source_topic, link):
+def test_a_partition_move_duplicates_no_records_of_a_non_idempotent_producer(source, target, new_source_topic, link):
     topic = new_source_topic()
     link(topic)
     with SteadyProducer(target.bootstrap, topic, range(1), **PLAIN) as load:
@@ -116,7 +115,7 @@ def test_a_partition_that_moves_doubles_nothing_of_a_plain_producer(source, targ
             load.advance()
     found = {0: records(target, topic)}
     assert found[0] == records(source, topic)
-    check(load, found, is_ordered=False)  # it has several requests under way, and may send one again
+    check(load, found, is_ordered=False)  # the producer has several requests in flight, and may retry one
 
 
 def test_leaders_that_die_in_the_middle_of_a_promotion(source, target, new_source_topic, link):

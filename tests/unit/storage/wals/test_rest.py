@@ -1,4 +1,4 @@
-"""A file WAL that rests leaves entries to their slots."""
+"""While a file WAL is bypassed, entries become durable through their slots only."""
 
 import asyncio
 from dataclasses import replace
@@ -24,7 +24,7 @@ async def rest(writer: Writer) -> None:
 
 
 async def resting(disk: PosixDisk) -> Writer:
-    """A writer whose entries 1 and 2 are in the WAL and in a slot, entry 3 in the WAL alone, and 4 to 9 nowhere yet."""
+    """Return a writer with entries 1 and 2 in the WAL and a slot, 3 only in the WAL, and 4 to 9 not yet written."""
     writer = await Writer(disk).open(1)
     assert not writer.wal.can_bypass, "it has nothing that would replace what earlier writers left"
     writer.wal.append(entry(1))
@@ -43,7 +43,7 @@ async def resting(disk: PosixDisk) -> Writer:
 
 
 async def goes_on_with(writer: Writer, disk: PosixDisk, lsn: int) -> None:
-    """The rest ends, and a successor finds what comes after it, and nothing else."""
+    """End the bypass, append an entry, and check that a successor recovers only that entry."""
     writer.wal.set_bypass(is_on=False)
     writer.wal.append(entry(lsn))
     await writer.until_durable(lsn)
@@ -53,7 +53,7 @@ async def goes_on_with(writer: Writer, disk: PosixDisk, lsn: int) -> None:
     await successor.wal.close()
 
 
-async def test_entries_are_durable_with_their_slots_and_the_wal_goes_on_behind_them(disk: PosixDisk) -> None:
+async def test_entries_become_durable_with_their_slots_and_the_wal_resumes_after_them(disk: PosixDisk) -> None:
     writer = await resting(disk)
     writer.wal.flushed(Lsn(6))
     assert writer.wal.durable_lsn == 6
@@ -71,7 +71,7 @@ async def test_entries_can_be_read_back_wherever_they_are(disk: PosixDisk) -> No
     await writer.wal.close()
 
 
-async def test_who_waits_to_read_back_is_served_when_a_rest_begins(disk: PosixDisk) -> None:
+async def test_a_waiting_read_back_completes_when_a_bypass_begins(disk: PosixDisk) -> None:
     writer = await resting(disk)
     writer.wal.set_bypass(is_on=False)
     reading = asyncio.create_task(writer.wal.read_back(Lsn(10), Lsn(10)))
@@ -83,7 +83,7 @@ async def test_who_waits_to_read_back_is_served_when_a_rest_begins(disk: PosixDi
     await writer.wal.close()
 
 
-async def test_closing_writes_what_waits(disk: PosixDisk) -> None:
+async def test_closing_writes_the_queued_entries(disk: PosixDisk) -> None:
     writer = await resting(disk)
     writer.wal.flushed(Lsn(5))
     await writer.wal.close()
@@ -92,7 +92,7 @@ async def test_closing_writes_what_waits(disk: PosixDisk) -> None:
     await successor.wal.close()
 
 
-async def test_what_waits_in_memory_is_limited(disk: PosixDisk) -> None:
+async def test_the_queue_in_memory_is_bounded(disk: PosixDisk) -> None:
     writer = await resting(disk)
     writer.wal._limits = replace(writer.wal._limits, resting_bytes_max=writer.wal._queued_bytes)
     assert not writer.wal.has_room(1) and writer.wal.has_room(0, beyond_bytes=1)
@@ -101,8 +101,8 @@ async def test_what_waits_in_memory_is_limited(disk: PosixDisk) -> None:
     await writer.wal.close()
 
 
-async def test_what_slots_have_before_a_rest_begins_does_not_wait_any_more(disk: PosixDisk) -> None:
-    """Otherwise it takes the room of all that could come, and nothing else comes that would make room."""
+async def test_entries_flushed_before_a_bypass_begins_leave_the_queue(disk: PosixDisk) -> None:
+    """Otherwise they could fill the queue and block new entries, so that no later flush would free the space."""
     writer = await resting(disk)
     writer.wal.flushed(Lsn(9))
     writer.wal.set_bypass(is_on=False)
@@ -119,7 +119,7 @@ async def test_what_slots_have_before_a_rest_begins_does_not_wait_any_more(disk:
     await goes_on_with(writer, disk, 13)
 
 
-async def test_what_an_earlier_writer_adds_after_a_rest_does_not_count(disk: PosixDisk) -> None:
+async def test_entries_that_an_earlier_writer_adds_after_a_bypass_are_ignored(disk: PosixDisk) -> None:
     writer = await resting(disk)
     writer.wal.flushed(Lsn(9))
     await writer.wal.close()

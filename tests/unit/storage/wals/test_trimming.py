@@ -1,4 +1,4 @@
-"""Segments are given back once the bucket has their entries, and not before; until then these are read back."""
+"""Segments are released only once their entries are in the bucket. Until then, the entries can be read back."""
 
 import asyncio
 import threading
@@ -12,7 +12,7 @@ from raylog.storage.wals.wal_format import decode_segment_header
 from tests.unit.storage.wals.writer import PARTITION, SEGMENT_BYTES, Writer, entry, turn_until
 
 
-async def test_trimmed_segments_are_used_again_and_their_old_content_never_comes_back(disk: PosixDisk) -> None:
+async def test_trimmed_segments_are_reused_and_their_old_content_never_reappears(disk: PosixDisk) -> None:
     writer = await Writer(disk, capacity_bytes=5 * SEGMENT_BYTES).open(1)
     body = bytes(10_000)
     for lsn in range(1, 121):
@@ -30,10 +30,8 @@ async def test_trimmed_segments_are_used_again_and_their_old_content_never_comes
 
 @pytest.mark.long
 @pytest.mark.parametrize(("entries", "body_bytes"), [(65, 10), (2, 600_000)])
-async def test_a_restart_does_not_read_again_what_the_bucket_has(
-    disk: PosixDisk, entries: int, body_bytes: int
-) -> None:
-    """Whatever came while a slot was being written."""
+async def test_a_restart_does_not_replay_flushed_entries(disk: PosixDisk, entries: int, body_bytes: int) -> None:
+    """This holds even if more entries arrived while a slot was being written."""
     writer = await Writer(disk, segment_bytes=4 << 20, capacity_bytes=40 << 20).open(1)
     last = 0
     for _ in range(3):
@@ -47,7 +45,7 @@ async def test_a_restart_does_not_read_again_what_the_bucket_has(
     await successor.wal.close()
 
 
-async def test_a_few_small_entries_are_not_worth_a_segment(disk: PosixDisk) -> None:
+async def test_a_few_small_entries_do_not_start_a_new_segment(disk: PosixDisk) -> None:
     writer = await Writer(disk).open(1)
     last = 0
     for _ in range(4):
@@ -61,7 +59,7 @@ async def test_a_few_small_entries_are_not_worth_a_segment(disk: PosixDisk) -> N
 
 
 async def _append(writer: Writer, last: int, count: int, body_bytes: int) -> int:
-    """So many entries behind the last one, durable and with a spare segment there; returns the new last one."""
+    """Append ``count`` entries after ``last``, wait for durability and a spare segment, and return the last LSN."""
     for lsn in range(last + 1, last + count + 1):
         writer.wal.append(entry(lsn, bytes(body_bytes)))
     await writer.until_durable(last + count)
@@ -101,13 +99,13 @@ def file_start(disk: PosixDisk, name: str) -> bytes:
     return (disk.folder / name).read_bytes()[:4096]
 
 
-async def test_what_is_not_in_the_bucket_yet_is_read_back_by_its_numbers(disk: PosixDisk) -> None:
+async def test_unflushed_entries_are_read_back_by_lsn(disk: PosixDisk) -> None:
     writer = await Writer(disk).open(1)
     bodies = {lsn: bytes([lsn % 251]) * (lsn * 977 % 9_000 + 1) for lsn in range(1, 101)}
     for lsn, body in bodies.items():
         writer.wal.append(entry(lsn, body))
     for first, last in ((1, 1), (1, 100), (37, 64), (100, 100)):
-        # The first one comes while nothing is written yet, and waits.
+        # The first read starts before anything is written, so it waits.
         found = await writer.wal.read_back(Lsn(first), Lsn(last))
         assert [(one.lsn, b"".join(one.parts)) for one in found] == list(bodies.items())[first - 1 : last]
         assert {one.partition for one in found} == {PARTITION}

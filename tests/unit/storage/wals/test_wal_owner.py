@@ -46,8 +46,8 @@ class Site:
         return {path: path.read_bytes() for path in paths if path.is_file() and path.suffix != ".lock"}
 
     async def run(self, bucket, *, wal="wal", writes=False, checks=True, before_open=None):
-        """Start a leader as recovery does, and return what it has replayed. Without ``checks`` it is of an earlier
-        version."""
+        """Start a leader as recovery does, and return the replayed entries. Without ``checks``, it behaves like an
+        earlier version."""
         user = WalUser(open_wal(parse_wal_class("w", self.url(wal)), LEADER, clock=CLOCK))
         async with await open_store(str(self.folder / bucket), clock=CLOCK, rng=RNG) as store:
             try:
@@ -125,7 +125,7 @@ async def test_a_bucket_that_is_moved_or_spelled_differently_keeps_its_wal(site)
         ("gs://a/raylog", False),
     ],
 )
-def test_a_cloud_bucket_is_known_by_its_name_and_prefix(url, is_same):
+def test_a_cloud_bucket_is_identified_by_its_name_and_prefix(url, is_same):
     assert is_same_bucket(BucketRef(bucket_id="1", url="s3://a/raylog"), BucketRef(bucket_id="1", url=url)) is is_same
 
 
@@ -192,7 +192,7 @@ async def test_a_claim_that_fails_at_any_step_is_repeated(tmp_path, monkeypatch,
 
 
 @pytest.mark.parametrize("has_hard_links", [True, False])
-def test_the_first_owner_record_stays(tmp_path: Path, monkeypatch, has_hard_links):
+def test_the_first_owner_record_is_never_overwritten(tmp_path: Path, monkeypatch, has_hard_links):
     if not has_hard_links:
         monkeypatch.setattr(os, "link", raises(errno.EPERM))
     disk = PosixDisk(tmp_path, "leader-000001")
@@ -200,7 +200,7 @@ def test_the_first_owner_record_stays(tmp_path: Path, monkeypatch, has_hard_link
     assert (disk.read_owner(), disk.names()) == (b"first", [])
 
 
-async def test_a_damaged_record_is_not_taken_for_none(tmp_path):
+async def test_a_damaged_record_is_not_treated_as_missing(tmp_path):
     site = Site(tmp_path, "file")
     await site.run("prod")
     next(tmp_path.rglob("owner")).write_bytes(b"{")

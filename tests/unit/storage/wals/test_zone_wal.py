@@ -1,4 +1,4 @@
-"""A WAL in three buckets: what is durable while one is slow or away, and what a successor recovers from any two."""
+"""A WAL in three buckets: durability while one is slow or unavailable, and recovery from any two."""
 
 import asyncio
 from collections.abc import AsyncIterator, Sequence
@@ -23,7 +23,7 @@ CLOCK = SystemClock()
 
 
 class Bucket(MemoryStore):
-    """While it is away nothing reaches it. While it is slow PUTs wait, and so do seals while it takes none."""
+    """A bucket that can be unavailable, which fails requests, or can delay seals and other PUTs independently."""
 
     def __init__(self) -> None:
         super().__init__(CLOCK)
@@ -111,7 +111,7 @@ def batches(first: int, last: int) -> list[tuple[int, bytes]]:
 
 
 @pytest.mark.parametrize("lost", [0, 1, 2])
-async def test_any_two_buckets_have_all(zones, lost):
+async def test_any_two_buckets_hold_every_entry(zones, lost):
     writer = await zones.writer().open(1)
     zones.buckets[(lost + 1) % 3].is_quick.clear()
     await append(writer, 1, 5)
@@ -139,7 +139,7 @@ def flush(writer: WalUser, lsn: int) -> None:
     writer.wal.flushed(Lsn(lsn))
 
 
-async def test_slots_let_objects_go(zones):
+async def test_wal_objects_are_deleted_once_their_entries_are_in_slots(zones):
     await append(await zones.writer().open(1), 1, 2)
     writer = await zones.writer().open(2)
     for lsn in range(1, 20):
@@ -151,7 +151,7 @@ async def test_slots_let_objects_go(zones):
 
 
 @pytest.mark.parametrize("lost", [0, 1, 2])
-async def test_any_two_buckets_give_back_what_no_slot_has(zones, lost):
+async def test_unflushed_entries_are_read_back_from_any_two_buckets(zones, lost):
     writer = await zones.writer().open(1)
     for lsn in range(1, 10):
         bucket = zones.buckets[lsn % 3]
@@ -164,8 +164,9 @@ async def test_any_two_buckets_give_back_what_no_slot_has(zones, lost):
     assert [(one.lsn, b"".join(one.parts)) for one in found] == batches(6, 9)
 
 
-async def test_a_slot_that_is_heard_of_late_frees_no_number_for_a_seal(zones):
-    """The taker has listed a bucket that lacks the old claim. Before its seal arrives, the old writer trims there."""
+async def test_a_late_flush_notification_frees_no_number_for_a_seal(zones):
+    """The new writer has listed a bucket that lacks the old claim. Before its seal arrives, the old writer trims that
+    bucket."""
     first, second, third = zones.buckets
     second.is_quick.clear()
     writer = await zones.writer().open(1)
@@ -175,7 +176,7 @@ async def test_a_slot_that_is_heard_of_late_frees_no_number_for_a_seal(zones):
     third.is_away = True
     opening = asyncio.create_task(zones.writer().open(2))
     await turn_until(lambda: second.seals and len(zones.keys(0)) == 2 + WINDOW)
-    first.is_quick.clear()  # where the old writer would meet a seal
+    first.is_quick.clear()  # the bucket in which the old writer would find a seal
     second.is_quick.set()
     writer.wal.append(entry(2))
     await turn_until(lambda: len(zones.keys(1)) == 2)
@@ -191,7 +192,7 @@ async def test_a_slot_that_is_heard_of_late_frees_no_number_for_a_seal(zones):
     await opening
 
 
-async def test_a_bucket_that_is_deleted_is_as_one_that_is_away(zones):
+async def test_a_deleted_bucket_is_treated_as_unavailable(zones):
     writer = await zones.writer().open(1)
     zones.buckets[0].error = InvalidError("there is no bucket")
     zones.buckets[0].is_away = True
@@ -201,7 +202,7 @@ async def test_a_bucket_that_is_deleted_is_as_one_that_is_away(zones):
     assert (await zones.writer().open(2, expected=True)).recovered == batches(1, 3)
 
 
-async def test_a_taker_turns_to_a_bucket_that_is_back(zones):
+async def test_a_new_writer_uses_a_bucket_that_has_recovered(zones):
     await append(await zones.writer().open(1), 1, 3)
     zones.buckets[0].is_away = True
     zones.buckets[1].takes_seals.clear()
@@ -211,7 +212,7 @@ async def test_a_taker_turns_to_a_bucket_that_is_back(zones):
     assert (await opening).recovered == batches(1, 3)
 
 
-async def test_the_only_bucket_left_is_not_sent_the_same_again_and_again(zones):
+async def test_the_only_responsive_bucket_is_not_sent_the_same_entries_repeatedly(zones):
     writer = await zones.writer(group_bytes_max=100).open(1)
     await turn_until(lambda: zones.keys(2))
     for bucket in zones.buckets[:2]:
@@ -224,7 +225,7 @@ async def test_the_only_bucket_left_is_not_sent_the_same_again_and_again(zones):
     await writer.until_durable(199)
 
 
-async def test_an_empty_bucket_is_no_witness(zones):
+async def test_an_empty_bucket_does_not_count_towards_the_majority(zones):
     writer = await zones.writer().open(1)
     await append(writer, 1, 3)
     zones.buckets[0] = Bucket()
@@ -235,7 +236,7 @@ async def test_an_empty_bucket_is_no_witness(zones):
     assert (await zones.writer().open(3, expected=True)).recovered == batches(1, 3)
 
 
-async def test_an_empty_object_stands_for_a_wal_that_is_lost(zones):
+async def test_an_empty_object_replaces_a_lost_wal(zones):
     for bucket in zones.buckets[:2]:
         await bucket.put(f"leaders/000001/wal/{0:020d}/log/{0:020d}", [])
     writer = await zones.writer().open(40, expected=True)
@@ -245,7 +246,7 @@ async def test_an_empty_object_stands_for_a_wal_that_is_lost(zones):
 
 @pytest.mark.parametrize(("later_s", "seals"), [(0, WINDOW), (3601, 0)])
 async def test_seals_are_aged_by_the_clock_of_their_bucket(zones, later_s, seals):
-    """It is years behind the machine's."""
+    """The bucket's clock is years behind the machine's."""
     clock = ManualClock()
     for bucket in zones.buckets:
         bucket._clock = clock
