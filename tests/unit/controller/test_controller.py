@@ -1,4 +1,4 @@
-"""The controller as gateways, leaders and admin clients meet it, across restarts and take-overs."""
+"""The controller as seen by gateways, leaders and admin clients, across restarts and takeovers."""
 
 import asyncio
 
@@ -29,7 +29,7 @@ async def created(controller, name="orders", partitions=4, **settings):
 
 
 async def routes_when(controller, condition):
-    """The first routing table that fulfils a condition."""
+    """Wait for the first routing table that satisfies ``condition``, and return it."""
     table = await controller.watch_routes(0)
     while not condition(table):
         table = (await controller.watch_routes(table.version)).over(table)
@@ -46,7 +46,7 @@ def topic_alteration(name, *changes):
 
 async def test_topics_keep_their_wal_class(cluster):
     controller = await cluster.start()
-    # No leader of that class is at work here, so nobody adopts the partitions.
+    # No leader of that class runs in this test, so the partitions are never adopted.
     topic = NewTopic(name="orders", partitions=4, configs={"raylog.wal": "object"})
     await controller.create_topics([topic], timeout_ms=1)
     await controller.check_wal_classes(["file", "object", "fast"])
@@ -55,7 +55,7 @@ async def test_topics_keep_their_wal_class(cluster):
     await controller.close()
     with pytest.raises(RefusedDeploymentError, match="add it with --wal object=URL"):
         await cluster.make(deployment_id="two", wal_classes=("file",)).start()
-    # The successor in a deployment goes on: its leaders of that class still run.
+    # A successor in the same deployment does start, because the leaders of that class are still running.
     controller = await cluster.start((), wal_classes=("file",))
     await controller.delete_topics([TopicSelector(name="orders")])
     await controller.check_wal_classes(["file"])
@@ -83,7 +83,7 @@ async def test_a_topic_is_created_once_its_partitions_are_adopted(cluster):
     assert (result.partitions, result.configs) == (4, {"retention.ms": "1000"})
 
 
-async def test_a_topic_that_no_leader_adopts_in_time_is_there_all_the_same(cluster):
+async def test_a_topic_exists_even_if_no_leader_adopts_it_in_time(cluster):
     controller = await cluster.start(leaders=())
     [result] = await controller.create_topics([NewTopic(name="orders", partitions=1)], timeout_ms=1)
     assert result.error_code == ErrorCode.none
@@ -93,7 +93,7 @@ async def test_a_topic_that_no_leader_adopts_in_time_is_there_all_the_same(clust
     assert again.error_code == ErrorCode.topic_already_exists
 
 
-async def test_everything_but_no_more_survives_a_restart(cluster, leader_endpoint):
+async def test_a_restart_preserves_the_metadata_and_does_not_restore_deleted_topics(cluster, leader_endpoint):
     first = await cluster.start()
     broker = await first.register_broker("node-a", "localhost", 9092, None)
     await created(first)
@@ -121,11 +121,11 @@ async def test_everything_but_no_more_survives_a_restart(cluster, leader_endpoin
     assert before.broker_configs["num.partitions"] == "3"
     assert set(after.topics) == {GROUPS, "orders"}
     assert await second.allocate_producer_ids(10) >= ids + 1000
-    # A leader that went on meanwhile need not register again.
+    # A leader that kept running during the restart need not register again.
     await second.watch_assignments(1, 1, 0)
 
 
-async def test_leaders_that_lead_something_are_ensured_again_after_a_restart(cluster):
+async def test_leaders_with_partitions_are_launched_again_after_a_restart(cluster):
     first = await cluster.start()
     await created(first)
     cluster.launcher.started.clear()
@@ -133,13 +133,13 @@ async def test_leaders_that_lead_something_are_ensured_again_after_a_restart(clu
     assert await cluster.launcher.wait_for(2) == [(1, "file"), (2, "file")]
 
 
-async def test_a_leader_that_cannot_be_started_is_tried_until_it_can(cluster):
+async def test_a_failed_leader_launch_is_retried_until_it_succeeds(cluster):
     cluster.launcher.refusals = 5
     await cluster.start()
     assert sorted(await cluster.launcher.wait_for(2)) == [(1, "file"), (2, "file")]
 
 
-async def test_a_class_gets_its_leaders_when_its_first_topic_comes(cluster):
+async def test_a_class_gets_its_leaders_when_its_first_topic_is_created(cluster):
     controller = await cluster.start()
     [result] = await controller.create_topics(
         [NewTopic(name="logs", partitions=2, configs={"raylog.wal": "object"})], timeout_ms=1
@@ -148,7 +148,7 @@ async def test_a_class_gets_its_leaders_when_its_first_topic_comes(cluster):
     assert (await cluster.launcher.wait_for(4))[2:] == [(3, "object"), (4, "object")]
 
 
-async def test_two_creators_of_one_topic_get_one_topic(cluster):
+async def test_only_one_concurrent_creation_of_a_topic_succeeds(cluster):
     controller = await cluster.start()
     results = await asyncio.gather(
         *(controller.create_topics([NewTopic(name="orders", partitions=2)]) for _ in range(5))
@@ -157,7 +157,7 @@ async def test_two_creators_of_one_topic_get_one_topic(cluster):
     assert codes == [0] + [ErrorCode.topic_already_exists] * 4
 
 
-async def test_changes_that_come_together_share_a_slot(cluster):
+async def test_concurrent_changes_share_a_slot(cluster):
     controller = await cluster.start()
     await created(controller)
     version = (await controller.watch_routes(0)).version
@@ -166,7 +166,7 @@ async def test_changes_that_come_together_share_a_slot(cluster):
     assert (await controller.watch_routes(version)).version <= version + 3
 
 
-async def test_producer_ids_are_given_out_once(cluster):
+async def test_producer_ids_are_allocated_only_once(cluster):
     controller = await cluster.start()
     firsts = await asyncio.gather(*(controller.allocate_producer_ids(10) for _ in range(20)))
     assert sorted(firsts) == list(range(firsts[0], firsts[0] + 200, 10))
@@ -183,7 +183,7 @@ async def test_producer_ids_do_not_make_a_new_routing_table(cluster):
     assert (await controller.watch_routes(0)).version == version
 
 
-async def test_who_has_a_table_is_only_told_what_has_changed(cluster):
+async def test_a_watcher_with_a_routing_table_receives_only_the_changes(cluster):
     controller = await cluster.start()
     gone = await controller.register_broker("node-a", "10.0.0.1", 9092, None)
     await controller.register_broker("node-b", "10.0.0.2", 9092, None)
@@ -198,20 +198,20 @@ async def test_who_has_a_table_is_only_told_what_has_changed(cluster):
     assert (after.completes, set(after.topics), after.leaders, after.brokers) == (before.version, {"more"}, {}, ())
     assert (after.gone.topics, after.gone.brokers) == (("doomed",), (gone.broker_id,))
     assert after.over(before) == await controller.watch_routes(0)
-    # A controller that has just begun does not know who has what.
+    # A restarted controller cannot compute changes since older versions, so it sends the full table.
     second = await cluster.restart()
     assert await second.watch_routes(after.version) == await second.watch_routes(0)
 
 
-async def test_a_leader_without_news_is_told_that_there_is_none(cluster, leader_endpoint):
+async def test_a_leaders_poll_returns_none_if_its_assignments_are_unchanged(cluster, leader_endpoint):
     cluster.limits = Limits(controller=ControllerLimits(leader_poll_s_max=0.01))
     controller = await cluster.start(leaders=(2,))
     assignments = await controller.register_leader(leader_endpoint(1))
     assert await controller.watch_assignments(1, 1, assignments.version) is None
 
 
-async def test_a_new_deployment_sends_nobody_to_where_an_earlier_one_listened(cluster):
-    """The bucket may be a copy, beside whose original it is opened: what is sent there would be acknowledged there."""
+async def test_a_new_deployment_does_not_route_to_an_earlier_deployments_addresses(cluster):
+    """The bucket may be a copy whose original cluster still runs, and that cluster would acknowledge the writes."""
     controller = await cluster.start()
     await created(controller)
     broker = await controller.register_broker("node-a", "10.0.0.1", 9092, None)
@@ -226,7 +226,7 @@ async def test_a_new_deployment_sends_nobody_to_where_an_earlier_one_listened(cl
     assert await other.register_broker("node-a", "10.0.0.1", 9092, None) == broker
 
 
-async def test_a_second_cluster_on_the_bucket_ends_when_the_first_one_always_comes_back(cluster):
+async def test_a_second_cluster_on_the_bucket_is_refused_when_the_first_keeps_taking_it_back(cluster):
     now_ms = SystemClock().wall_ms()
     first, second = f"{now_ms - 60_000}-aa", f"{now_ms}-bb"
     await created(await cluster.start(deployment_id=first))
@@ -234,14 +234,16 @@ async def test_a_second_cluster_on_the_bucket_ends_when_the_first_one_always_com
         for deployment_id in (second, first):
             before = cluster.controllers[-1]
             await cluster.start((), deployment_id=deployment_id)
-            with pytest.raises(FencedError):  # by itself, with nothing to write
+            with pytest.raises(FencedError):  # it detects the fencing even with nothing to write
                 await before.closed
     with pytest.raises(RefusedDeploymentError, match="running on this bucket"):
         await cluster.start((), deployment_id=second)
     assert set((await (await cluster.start((), deployment_id=first)).watch_routes(0)).topics) == {GROUPS, "orders"}
 
 
-async def test_a_new_cluster_takes_no_tokens_for_others_unless_told_to_and_an_old_one_goes_on(cluster, caplog):
+async def test_an_unverified_token_audience_needs_an_opt_in_on_a_new_cluster_and_warns_on_an_existing_one(
+    cluster, caplog
+):
     tokens = {KEYS_URL: "https://idp/keys", ISSUER: "https://idp"}
     with pytest.raises(RefusedDeploymentError, match=rf"{AUDIENCE} is not set.*{UNVERIFIED_AUDIENCE} to true"):
         await cluster.start((), broker_configs=tokens)
@@ -268,15 +270,15 @@ async def test_a_node_keeps_its_broker_id_and_a_dead_one_is_retired(cluster):
     assert (await controller.watch_routes(0)).brokers == (moved, b)
 
 
-async def test_an_address_is_one_brokers(cluster):
-    """A cluster started again on its bucket from a machine of another name does not send clients to both."""
+async def test_an_address_belongs_to_only_one_broker(cluster):
+    """A cluster restarted on its bucket from a machine with another name does not advertise both brokers."""
     controller = await cluster.start()
     await controller.register_broker("10.0.0.1", "127.0.0.1", 9092, None)
     broker = await controller.register_broker("10.0.0.2", "127.0.0.1", 9092, None)
     assert (await controller.watch_routes(0)).brokers == (broker,)
 
 
-async def test_a_leaders_new_open_is_routed_to_and_its_old_one_is_turned_away(cluster, leader_endpoint):
+async def test_a_leaders_new_log_epoch_is_routed_to_and_older_epochs_are_fenced(cluster, leader_endpoint):
     controller = await cluster.start()
     await created(controller)
     before = await controller.watch_routes(0)
@@ -296,7 +298,7 @@ async def test_a_leaders_new_open_is_routed_to_and_its_old_one_is_turned_away(cl
     cluster.leaders.clear()
 
 
-async def test_strange_leaders_are_refused(cluster, leader_endpoint):
+async def test_unknown_and_unregistered_leaders_are_refused(cluster, leader_endpoint):
     controller = await cluster.start(leaders=())
     with pytest.raises(InvalidError, match="no leader 99"):
         await controller.register_leader(leader_endpoint(99))
@@ -314,7 +316,7 @@ async def test_a_leader_learns_of_creation_settings_and_deletion_by_its_assignme
     assert len(orders) == 2
     await controller.report_adopted(1, 1, [Adopted(partition=a.partition, epoch_base=-1) for a in orders])
     await creation
-    # From now on a log that does not know them has lost them.
+    # They are now marked as adopted, so a log that does not contain them has lost them.
     again = await controller.register_leader(leader_endpoint(1))
     assert {a.topic_name: a.adopted for a in again.partitions} == {GROUPS: False, "orders": True}
     await controller.alter_configs([topic_alteration("orders", change("retention.ms", "77"))])
@@ -326,7 +328,7 @@ async def test_a_leader_learns_of_creation_settings_and_deletion_by_its_assignme
     assert set(await controller.deleted_of(led)) == {a.partition for a in orders}
     assignments = await controller.watch_assignments(1, 1, assignments.version)
     assert {a.topic_name for a in assignments.partitions} == {GROUPS}
-    # A report that comes late is no error, and brings nothing back.
+    # A late report is not an error, and does not restore the topic.
     await controller.report_adopted(1, 1, [Adopted(partition=orders[0].partition, epoch_base=-1)])
     assert "orders" not in (await controller.watch_routes(0)).topics
 
@@ -361,7 +363,7 @@ async def test_validate_only_changes_nothing(cluster):
     assert (await controller.watch_routes(0)).version == version
 
 
-async def test_a_request_that_repeats_itself_is_refused_where_it_does(cluster):
+async def test_only_the_duplicate_entries_of_a_request_are_refused(cluster):
     controller = await cluster.start()
     results = await controller.create_topics([NewTopic(name=n, partitions=1) for n in ("a", "b", "a")])
     assert [r.error_code for r in results] == [ErrorCode.invalid_request, 0, ErrorCode.invalid_request]
@@ -371,7 +373,7 @@ async def test_a_request_that_repeats_itself_is_refused_where_it_does(cluster):
     assert {r.error_code for r in altered} == {ErrorCode.invalid_request}
 
 
-async def test_who_is_replaced_while_it_starts_says_so(cluster, monkeypatch):
+async def test_a_controller_replaced_during_its_start_raises_fenced_error(cluster, monkeypatch):
     first, second = cluster.make(), cluster.make(deployment_id="two")
     put, replaced = cluster.store.put_if_absent, []
 
@@ -386,14 +388,14 @@ async def test_who_is_replaced_while_it_starts_says_so(cluster, monkeypatch):
         await first.start()
 
 
-async def test_a_long_poll_returns_the_same_after_a_while(cluster):
+async def test_a_long_poll_returns_the_current_table_after_its_timeout(cluster):
     cluster.limits = Limits(controller=ControllerLimits(poll_s_max=0.01))
     controller = await cluster.start()
     table = await controller.watch_routes(0)
     assert (await controller.watch_routes(10**9)).version >= table.version
 
 
-async def test_of_two_controllers_the_later_one_serves_and_the_earlier_one_ends(cluster):
+async def test_a_new_controller_serves_and_fences_the_previous_one(cluster):
     first = await cluster.start()
     await created(first)
     watching = asyncio.ensure_future(first.watch_routes((await first.watch_routes(0)).version))
@@ -409,7 +411,7 @@ async def test_of_two_controllers_the_later_one_serves_and_the_earlier_one_ends(
     assert "orders" in (await second.watch_routes(0)).topics
 
 
-async def test_before_its_start_and_after_its_close_it_says_so(cluster):
+async def test_calls_before_start_and_after_close_raise_retry_error(cluster):
     controller = cluster.make()
     with pytest.raises(RetryError):
         await controller.watch_routes(0)
@@ -421,7 +423,7 @@ async def test_before_its_start_and_after_its_close_it_says_so(cluster):
         await controller.watch_routes(0)
 
 
-async def test_the_metadata_is_checkpointed_and_read_back_from_there(cluster):
+async def test_metadata_is_checkpointed_and_restored_from_the_checkpoint(cluster):
     cluster.limits = Limits(controller=ControllerLimits(checkpoint_slots=5, poll_s_max=5.0))
     controller = await cluster.start()
     await controller.register_broker("node-a", "localhost", 9092, None)
@@ -435,14 +437,14 @@ async def test_the_metadata_is_checkpointed_and_read_back_from_there(cluster):
     assert (after.topics, after.leaders, after.brokers) == (before.topics, before.leaders, before.brokers)
 
 
-async def test_bad_settings_are_refused_at_once(cluster):
+async def test_invalid_settings_are_refused_immediately(cluster):
     with pytest.raises(InvalidError, match="default WAL class 'tape'"):
         cluster.make(default_wal="tape")
     with pytest.raises(InvalidError, match="Unknown broker config name"):
         cluster.make(broker_configs={"num.fridges": "3"})
 
 
-async def test_status_tells_of_leaders_brokers_and_counts(cluster):
+async def test_status_reports_leaders_brokers_and_counts(cluster):
     controller = await cluster.start()
     await controller.register_broker("node-a", "localhost", 9092, "r1")
     await created(controller)
@@ -455,7 +457,7 @@ async def test_status_tells_of_leaders_brokers_and_counts(cluster):
     ]
 
 
-async def test_client_quotas_are_shown_to_gateways_and_survive_the_controller(cluster):
+async def test_client_quotas_reach_gateways_and_survive_a_controller_restart(cluster):
     def alteration(entity, **changes):
         return QuotaAlteration(entity=entity, changes=tuple(changes.items()))
 

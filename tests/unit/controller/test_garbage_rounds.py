@@ -1,4 +1,4 @@
-"""When garbage is collected, and what a failed round changes: nothing but the log."""
+"""Scheduling of garbage collection rounds. A failed round is logged and does not stop later rounds."""
 
 import asyncio
 import logging
@@ -19,7 +19,7 @@ async def no_floors() -> dict[str, int]:
 
 
 class StopAfter:
-    """A clock that notes what is slept, and ends the test when it has slept enough."""
+    """A clock that records each sleep, and cancels the caller after the given number of sleeps."""
 
     def __init__(self, sleeps: int) -> None:
         self.left = sleeps
@@ -41,7 +41,7 @@ class StopAfter:
         self.slept.append(seconds)
 
 
-async def test_rounds_go_on_whatever_a_round_meets(caplog):
+async def test_rounds_continue_after_errors(caplog):
     rounds: list[frozenset[TopicPartition]] = []
     errors = iter([RetryError("The bucket is away."), CorruptError("A slot is broken."), None])
 
@@ -66,7 +66,7 @@ async def test_rounds_go_on_whatever_a_round_meets(caplog):
     assert [record.levelname for record in caplog.records] == ["INFO", "ERROR"]
 
 
-async def test_a_controller_that_does_not_serve_skips_the_round():
+async def test_a_controller_that_is_not_serving_skips_the_round():
     async def collect(led):
         raise AssertionError("it is not known what is led")
 
@@ -103,11 +103,12 @@ async def test_on_a_disk_a_round_begins_as_soon_as_there_may_be_something_to_col
         await collect_in_rounds(
             collect, lambda: LED, clock=clock, interval_s=200, log=role_logger("controller"), floors=floors, look_s=3
         )
-    # By the news; the next look is ten times as far away as a round took. Then by the interval, without any.
+    # Two rounds start because the floors changed, and the poll after a round waits ten times the round's duration. The
+    # third starts after the interval, without a change.
     assert collected[:4] == [12, 33, 234]
 
 
-async def test_on_a_disk_a_round_that_had_to_wait_follows_without_further_news():
+async def test_on_a_disk_a_deferred_round_is_retried_without_further_changes():
     clock = StopAfter(20)
     collected: list[float] = []
 

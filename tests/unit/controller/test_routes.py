@@ -1,4 +1,4 @@
-"""Whoever applies the changes since its version has what there is now."""
+"""Versioned routes: applying the changes since any known version yields the current state."""
 
 import pytest
 from hypothesis import given
@@ -23,7 +23,7 @@ def test_changes_since_any_version_lead_to_the_newest(mappings: list[dict[str, i
     assert kept.since(len(mappings) - 1) == ({}, ())
 
 
-def test_the_memory_of_what_has_gone_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_history_of_removed_keys_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(routes, "_GONE_MAX", 2)
     kept: Versioned[int, str] = Versioned()
     for version in range(1, 6):

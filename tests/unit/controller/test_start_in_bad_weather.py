@@ -1,5 +1,5 @@
-"""Each request of a controller's start fails a few times, in each way in which S3 fails; it comes up with
-everything."""
+"""Controller start-up under S3 faults: each request fails a few times with each kind of fault, and the controller still
+recovers all its topics."""
 
 import pytest
 
@@ -10,7 +10,7 @@ pytestmark = pytest.mark.long
 
 
 @pytest.mark.parametrize("fault", Fault)
-async def test_a_controller_starts_whatever_request_fails(cluster, fault):
+async def test_a_controller_starts_whichever_request_fails(cluster, fault):
     bucket = FailingStore()
     cluster.store = bucket.retried()
     controller = await cluster.start()

@@ -1,4 +1,4 @@
-"""Tables are written whatever their tasks meet, and several tasks at a time."""
+"""Scheduling of table writes: several tasks run concurrently, and writes continue after a task fails."""
 
 import asyncio
 from collections.abc import AsyncIterator, Collection
@@ -32,7 +32,7 @@ DONE = TableOutcome(size_bytes=5)
 
 
 class Yielding(StopAfter):
-    """Others run while it sleeps."""
+    """A clock that lets other tasks run during each sleep."""
 
     async def sleep(self, seconds: float) -> None:
         for _ in range(9):
@@ -51,7 +51,7 @@ def metadata(**topics: dict[str, str]) -> Any:
 TABLE = {"raylog.table": "iceberg", "raylog.table.delay.ms": "3000"}
 
 
-async def test_a_table_that_hangs_holds_up_no_other_and_faults_are_told() -> None:
+async def test_a_hanging_table_does_not_block_others_and_table_status_is_reported() -> None:
     known = metadata(orders=TABLE)
     registry = CollectorRegistry()
     tables = TableRounds(lambda: known, ControllerMetrics(registry), Yielding(12), role_logger("controller"))
@@ -74,7 +74,7 @@ async def test_a_table_that_hangs_holds_up_no_other_and_faults_are_told() -> Non
     assert registry.get_sample_value("raylog_controller_tables_behind_seconds") == 11
 
 
-async def test_it_waits_for_the_metadata() -> None:
+async def test_rounds_wait_for_the_metadata() -> None:
     def away() -> Any:
         raise RetryError("The controller is replaying its metadata log.")
 
@@ -90,7 +90,8 @@ def finish(schedule: TableSchedule, batch: TableBatch, now_s: float, outcome: Ta
 
 
 def rounds(outcomes: dict[int, TableOutcome]) -> list[tuple[int, set[TopicId]]]:
-    """When which tables are written, if each second somebody looks. ``outcomes`` are those of some tasks."""
+    """Poll the schedule every second, and return which tables are written when. ``outcomes`` overrides the outcomes of
+    tasks by their number."""
     schedule = TableSchedule()
     found: list[tuple[int, set[TopicId]]] = []
     for now_s in range(9):
@@ -104,11 +105,11 @@ def test_each_table_has_its_delay() -> None:
     assert rounds({}) == [(0, {FAST, SLOW}), (3, {FAST}), (5, {SLOW}), (6, {FAST})]
 
 
-def test_a_table_that_is_behind_goes_on_at_once() -> None:
+def test_a_table_that_is_behind_is_written_again_immediately() -> None:
     assert rounds({1: TableOutcome(is_behind=True)})[:3] == [(0, {FAST, SLOW}), (1, {FAST, SLOW}), (4, {FAST})]
 
 
-def test_many_tables_are_shared_out_to_a_few_tasks() -> None:
+def test_many_tables_are_distributed_over_a_few_tasks() -> None:
     schedule = TableSchedule()
     delays_s = dict.fromkeys(TOPICS, 60.0)
     batches = schedule.due(delays_s, 0)
@@ -119,7 +120,7 @@ def test_many_tables_are_shared_out_to_a_few_tasks() -> None:
     assert not set(more.topics) & {topic for batch in batches for topic in batch.topics}
 
 
-def test_a_table_that_loses_its_task_goes_on_alone_until_it_is_written() -> None:
+def test_a_table_whose_task_is_lost_is_isolated_until_it_is_written() -> None:
     schedule = TableSchedule()
     delays_s = dict.fromkeys(TOPICS[:10], 3.0)
     (batch,) = schedule.due(delays_s, 0)
@@ -141,7 +142,7 @@ def test_a_table_that_loses_its_task_goes_on_alone_until_it_is_written() -> None
     assert (written.topics, written.is_isolated) == (found[0].topics, False)
 
 
-def test_a_task_that_can_write_no_tables_is_tried_again_soon() -> None:
+def test_tables_left_unwritten_by_a_failed_task_are_retried_soon() -> None:
     schedule = TableSchedule()
     (batch,) = schedule.due({FAST: 60.0, SLOW: 60.0}, 0)
     schedule.record_outcome(batch, FAST, DONE, 1)
@@ -152,7 +153,7 @@ def test_a_task_that_can_write_no_tables_is_tried_again_soon() -> None:
     assert (again.topics, again.is_isolated) == ((SLOW,), False)
 
 
-def test_what_is_told_of_tables() -> None:
+def test_the_schedule_reports_each_tables_lag_fault_and_size() -> None:
     schedule = TableSchedule()
     (batch,) = schedule.due({FAST: 3.0}, 10)
     assert schedule.behind_s(12) == 2
@@ -172,7 +173,7 @@ def test_what_is_told_of_tables() -> None:
 
 
 @pytest.mark.parametrize("later_s", [10, 100])
-def test_a_shorter_delay_counts_at_once(later_s: float) -> None:
+def test_a_shorter_delay_takes_effect_immediately(later_s: float) -> None:
     schedule = TableSchedule()
     (batch,) = schedule.due({FAST: 3600.0}, 0)
     finish(schedule, batch, 1)

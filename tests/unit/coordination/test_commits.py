@@ -1,4 +1,4 @@
-"""OffsetCommit, OffsetFetch and OffsetDelete: who may, and what is then there."""
+"""OffsetCommit, OffsetFetch and OffsetDelete: which requests are accepted, and which offsets they leave stored."""
 
 from typing import Any
 from uuid import UUID
@@ -12,7 +12,7 @@ ID, LATER_ID = UUID(int=1), UUID(int=2)
 ALL_STATES = ("Empty", "PreparingRebalance", "CompletingRebalance", "Stable")
 
 
-def test_a_member_commits_and_anyone_fetches(eager: Any) -> None:
+def test_a_member_commits_and_any_client_can_fetch(eager: Any) -> None:
     (member,), generation = eager.stable_group()
     assert eager.commit_error(42, member_id=member, generation=generation) is ErrorCode.none
     assert eager.committed() == 42
@@ -28,14 +28,14 @@ def test_metadata_and_leader_epoch_are_kept(driver: Any) -> None:
         assert (found.committed_offset, found.committed_leader_epoch, found.metadata) == (7, 5, "ß" * 100)
 
 
-def test_a_consumer_without_a_group_commits_too(driver: Any) -> None:
+def test_a_consumer_that_is_not_a_group_member_can_commit(driver: Any) -> None:
     assert driver.commit_error(42) is ErrorCode.none
     assert driver.committed() == 42
     assert driver.state() == "Empty"
     assert driver.crash().committed() == 42
 
 
-def test_what_was_never_committed_is_minus_one(driver: Any) -> None:
+def test_an_uncommitted_offset_is_minus_one(driver: Any) -> None:
     assert driver.committed() == -1
     driver.commit(42)
     assert driver.committed(partition=1) == driver.committed(topic="other") == -1
@@ -61,7 +61,7 @@ def test_who_may_commit_to_a_stable_group(eager: Any, change: dict[str, Any], er
     assert eager.committed() == (42 if error is ErrorCode.none else -1)
 
 
-def test_a_refused_commit_makes_no_group(driver: Any) -> None:
+def test_a_refused_commit_creates_no_group(driver: Any) -> None:
     assert driver.commit_error(42, generation=3, member_id="ghost") is ErrorCode.group_id_not_found
     assert driver.describe().error_code is ErrorCode.group_id_not_found
 
@@ -72,14 +72,14 @@ def test_a_member_of_an_emptied_group_may_not_commit(eager: Any) -> None:
     assert eager.commit_error(42, member_id=member, generation=generation) is ErrorCode.unknown_member_id
 
 
-def test_commits_go_on_while_a_rebalance_is_prepared(eager: Any) -> None:
+def test_commits_are_accepted_while_a_rebalance_is_being_prepared(eager: Any) -> None:
     (member,), generation = eager.stable_group()
     eager.new_member()
     assert eager.state() == "PreparingRebalance"
     assert eager.commit_error(42, member_id=member, generation=generation) is ErrorCode.none
 
 
-def test_before_its_assignment_a_member_has_nothing_to_commit(eager: Any) -> None:
+def test_a_member_cannot_commit_before_it_has_its_assignment(eager: Any) -> None:
     (member,), generation = eager.stable_group()
     eager.join(member)
     assert eager.state() == "CompletingRebalance"
@@ -88,21 +88,21 @@ def test_before_its_assignment_a_member_has_nothing_to_commit(eager: Any) -> Non
     assert error is ErrorCode.rebalance_in_progress
 
 
-def test_commits_keep_a_member_in(eager: Any) -> None:
+def test_commits_keep_a_members_session_alive(eager: Any) -> None:
     (member,), generation = eager.stable_group()
     for offset in range(5):
         eager.advance(9_000)
         assert eager.commit_error(offset, member_id=member, generation=generation) is ErrorCode.none
 
 
-def test_metadata_that_is_too_long_is_refused_alone(driver: Any) -> None:
+def test_oversized_metadata_fails_only_its_own_partition(driver: Any) -> None:
     offsets = [requests.offset(9, partition=at, metadata="x" * size) for at, size in enumerate((4_096, 4_097))]
     result = driver.call(requests.commit(*offsets))
     assert requests.codes(result) == [ErrorCode.none, ErrorCode.offset_metadata_too_large]
     assert (driver.committed(partition=0), driver.committed(partition=1)) == (9, -1)
 
 
-def test_a_topic_made_again_does_not_inherit_offsets(driver: Any) -> None:
+def test_a_recreated_topic_does_not_inherit_offsets(driver: Any) -> None:
     driver.commit(42, topic_id=ID)
     assert driver.committed(topic_id=ID) == 42
     assert driver.committed(topic_id=LATER_ID) == -1
@@ -110,7 +110,7 @@ def test_a_topic_made_again_does_not_inherit_offsets(driver: Any) -> None:
     assert driver.committed(topic_id=LATER_ID) == 3
 
 
-def test_offsets_of_an_unknown_topic_id_are_anybodys(driver: Any) -> None:
+def test_offsets_committed_without_a_topic_id_match_any_id(driver: Any) -> None:
     driver.commit(42)
     assert driver.committed(topic_id=ID) == 42
 
@@ -127,7 +127,7 @@ def test_deleting_offsets(eager: Any) -> None:
         assert coordinator.committed(topic="other") == -1
 
 
-def test_offsets_of_other_protocols_are_not_deleted_under_their_members(eager: Any) -> None:
+def test_offsets_of_other_protocols_are_not_deleted_while_the_group_has_members(eager: Any) -> None:
     eager.stable_group(protocol_type="connect", protocols=(("compatible", b""),))
     assert eager.delete_offsets({"orders": [0]}).error_code is ErrorCode.non_empty_group
     assert eager.delete_offsets({"orders": [0]}, group_id="x").error_code is ErrorCode.group_id_not_found

@@ -52,7 +52,7 @@ def test_a_group_in_a_rebalance_is_described_without_metadata(eager: Any) -> Non
     assert [member.member_metadata for member in described.members] == [b"", b""]
 
 
-def test_a_group_that_is_not_there(driver: Any) -> None:
+def test_an_unknown_group_is_not_found(driver: Any) -> None:
     described = driver.describe("nobody")
     assert (described.error_code, described.group_state) == (ErrorCode.group_id_not_found, "Dead")
     assert driver.delete("nobody") is ErrorCode.group_id_not_found
@@ -75,7 +75,7 @@ def test_a_deleted_group_is_gone_with_its_offsets(eager: Any) -> None:
         assert listed(coordinator) == set()
 
 
-def test_a_group_with_the_name_of_a_deleted_one_begins_anew(eager: Any) -> None:
+def test_a_group_with_the_name_of_a_deleted_one_starts_from_scratch(eager: Any) -> None:
     (member,), _ = eager.stable_group()
     eager.leave(member)
     eager.delete()

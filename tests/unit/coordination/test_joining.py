@@ -1,4 +1,5 @@
-"""JoinGroup and SyncGroup of dynamic members, from an empty group to a stable one, as Kafka's coordinator answers."""
+"""JoinGroup and SyncGroup for dynamic members, from an empty group to a stable one, with the same responses as Kafka's
+coordinator."""
 
 from collections.abc import Callable
 from typing import Any
@@ -13,7 +14,7 @@ def test_a_new_member_is_first_told_its_id(driver: Any) -> None:
     assert told.generation_id == -1
 
 
-def test_an_old_client_joins_at_once(eager: Any) -> None:
+def test_an_old_client_joins_without_first_requesting_an_id(eager: Any) -> None:
     token = eager.join(version=3, new_member_uuid="4711")
     eager.advance(1)
     joined = eager.answer(token)
@@ -28,7 +29,7 @@ def test_the_first_generation_waits_for_more_members(driver: Any) -> None:
     assert driver.answer(first).generation_id == 1
 
 
-def test_the_wait_is_extended_for_each_that_comes(driver: Any) -> None:
+def test_the_initial_delay_is_extended_for_each_new_member(driver: Any) -> None:
     _, first = driver.new_member()
     driver.advance(2_000)
     _, second = driver.new_member()
@@ -38,7 +39,7 @@ def test_the_wait_is_extended_for_each_that_comes(driver: Any) -> None:
     assert driver.answer(first).generation_id == driver.answer(second).generation_id == 1
 
 
-def test_the_wait_ends_with_the_rebalance_timeout(driver: Any) -> None:
+def test_the_initial_delay_is_bounded_by_the_rebalance_timeout(driver: Any) -> None:
     first = driver.new_member(rebalance_timeout_ms=7_000)[1]
     for _ in range(20):
         driver.advance(500)
@@ -46,7 +47,7 @@ def test_the_wait_ends_with_the_rebalance_timeout(driver: Any) -> None:
     assert driver.answer(first).error_code is ErrorCode.none
 
 
-def test_only_the_leader_is_told_who_is_in(eager: Any) -> None:
+def test_only_the_leader_receives_the_member_list(eager: Any) -> None:
     members, generation = eager.stable_group(3)
     tokens = [eager.join(member, protocols=(("range", b"new"),)) for member in members]
     answers = [eager.answer(token) for token in tokens]
@@ -57,7 +58,7 @@ def test_only_the_leader_is_told_who_is_in(eager: Any) -> None:
     assert {answer.leader for answer in answers} == {members[0]}
 
 
-def test_everyone_gets_the_leaders_assignment(eager: Any) -> None:
+def test_every_member_gets_the_leaders_assignment(eager: Any) -> None:
     members, _ = eager.stable_group(3)
     assert eager.state() == "Stable"
     described = {member.member_id: member for member in eager.describe().members}
@@ -65,7 +66,7 @@ def test_everyone_gets_the_leaders_assignment(eager: Any) -> None:
     assert described[members[0]].client_host == "/10.0.0.1"
 
 
-def test_members_that_the_leader_forgets_get_an_empty_assignment(eager: Any) -> None:
+def test_members_that_the_leader_omits_get_an_empty_assignment(eager: Any) -> None:
     first, second = (eager.new_member() for _ in range(2))
     eager.advance(1)
     leader = eager.answer(first[1])
@@ -90,7 +91,7 @@ def test_a_repeated_sync_gets_the_same_assignment(eager: Any) -> None:
 
 
 @pytest.mark.parametrize("size", [1, 3])
-def test_a_member_that_joins_a_stable_group_makes_a_rebalance(eager: Any, size: int) -> None:
+def test_a_member_that_joins_a_stable_group_triggers_a_rebalance(eager: Any, size: int) -> None:
     members, generation = eager.stable_group(size)
     newcomer, waiting = eager.new_member()
     assert waiting not in eager.answers
@@ -100,14 +101,14 @@ def test_a_member_that_joins_a_stable_group_makes_a_rebalance(eager: Any, size: 
     assert newcomer in {member.member_id for member in eager.answer(tokens[0]).members}
 
 
-def test_a_follower_that_joins_again_without_change_makes_no_rebalance(eager: Any) -> None:
+def test_a_follower_that_rejoins_unchanged_triggers_no_rebalance(eager: Any) -> None:
     members, generation = eager.stable_group(2)
     answer = eager.answer(eager.join(members[1]))
     assert (answer.error_code, answer.generation_id, answer.members) == (ErrorCode.none, generation, ())
     assert eager.state() == "Stable"
 
 
-def test_the_leader_makes_a_rebalance_by_joining_again(eager: Any) -> None:
+def test_the_leader_triggers_a_rebalance_by_rejoining(eager: Any) -> None:
     members, generation = eager.stable_group(2)
     waiting = eager.join(members[0])
     assert waiting not in eager.answers
@@ -115,7 +116,7 @@ def test_the_leader_makes_a_rebalance_by_joining_again(eager: Any) -> None:
     assert eager.answer(waiting).generation_id == generation + 1
 
 
-def test_a_join_repeated_before_the_sync_is_answered_with_the_same_generation(eager: Any) -> None:
+def test_a_join_repeated_before_the_sync_gets_the_same_generation(eager: Any) -> None:
     first, second = (eager.new_member() for _ in range(2))
     eager.advance(1)
     again = eager.answer(eager.join(first[0]))
@@ -125,7 +126,7 @@ def test_a_join_repeated_before_the_sync_is_answered_with_the_same_generation(ea
     assert eager.state() == "CompletingRebalance"
 
 
-def test_changed_metadata_before_the_sync_makes_a_rebalance(eager: Any) -> None:
+def test_changed_metadata_before_the_sync_triggers_a_rebalance(eager: Any) -> None:
     first, second = (eager.new_member() for _ in range(2))
     eager.advance(1)
     waiting = eager.sync(second[0], 1)
@@ -134,7 +135,7 @@ def test_changed_metadata_before_the_sync_makes_a_rebalance(eager: Any) -> None:
     assert eager.state() == "PreparingRebalance"
 
 
-def test_of_two_joins_of_a_member_the_later_counts(driver: Any) -> None:
+def test_a_members_second_join_supersedes_its_first(driver: Any) -> None:
     member, first = driver.new_member()
     second = driver.join(member)
     assert driver.answer(first).error_code is ErrorCode.rebalance_in_progress
@@ -150,7 +151,7 @@ def test_members_agree_on_the_protocol_that_most_prefer(eager: Any) -> None:
     assert {eager.answer(token).protocol_name for token in tokens} == {"range"}
 
 
-def test_a_protocol_that_one_member_does_not_speak_is_not_chosen(eager: Any) -> None:
+def test_a_protocol_that_one_member_does_not_support_is_not_chosen(eager: Any) -> None:
     both = (("sticky", b"s"), ("range", b"r"))
     tokens = [eager.new_member(protocols=own)[1] for own in (both, both, (("range", b"r"),))]
     eager.advance(1)
@@ -173,7 +174,7 @@ def test_a_refused_first_member_leaves_no_group(driver: Any, values: dict[str, A
     assert driver.describe().error_code is ErrorCode.group_id_not_found
 
 
-def test_an_empty_group_takes_another_protocol_type(eager: Any) -> None:
+def test_an_empty_group_accepts_another_protocol_type(eager: Any) -> None:
     (member,), _ = eager.stable_group()
     eager.leave(member)
     told = eager.answer(eager.join(protocol_type="connect", protocols=(("compatible", b""),)))
@@ -207,7 +208,7 @@ def test_an_id_that_the_group_does_not_know_is_refused(eager: Any) -> None:
         ({"group_id": "other"}, ErrorCode.unknown_member_id),
     ],
 )
-def test_syncs_that_do_not_fit_are_refused(eager: Any, change: dict[str, Any], error: ErrorCode) -> None:
+def test_invalid_syncs_are_refused(eager: Any, change: dict[str, Any], error: ErrorCode) -> None:
     (member,), generation = eager.stable_group()
     values = {"member_id": member, "generation": generation, **change}
     assert eager.answer(eager.sync(**values)).error_code is error
@@ -219,7 +220,7 @@ def test_a_sync_during_the_next_rebalance_is_refused(eager: Any) -> None:
     assert eager.answer(eager.sync(member, generation)).error_code is ErrorCode.rebalance_in_progress
 
 
-def test_a_full_group_takes_no_more_members(make_driver: Callable[..., Any]) -> None:
+def test_a_full_group_accepts_no_more_members(make_driver: Callable[..., Any]) -> None:
     driver = make_driver(group_size_max=2, initial_rebalance_delay_ms=0)
     members, generation = driver.stable_group(2)
     refused = driver.answer(driver.join())
@@ -227,7 +228,7 @@ def test_a_full_group_takes_no_more_members(make_driver: Callable[..., Any]) -> 
     assert [driver.heartbeat(member, generation) for member in members] == [ErrorCode.none] * 2
 
 
-def test_ids_are_not_given_out_without_end(make_driver: Callable[..., Any]) -> None:
+def test_the_number_of_pending_member_ids_is_limited(make_driver: Callable[..., Any]) -> None:
     driver = make_driver(pending_members_max=3)
     told = [driver.answer(driver.join()).error_code for _ in range(5)]
     assert told == [ErrorCode.member_id_required] * 3 + [ErrorCode.group_max_size_reached] * 2
@@ -235,7 +236,7 @@ def test_ids_are_not_given_out_without_end(make_driver: Callable[..., Any]) -> N
     assert driver.answer(driver.join()).error_code is ErrorCode.member_id_required
 
 
-def test_a_group_above_a_lowered_limit_sheds_the_last_to_come(make_driver: Callable[..., Any]) -> None:
+def test_a_group_above_a_lowered_limit_rejects_the_last_member_to_join(make_driver: Callable[..., Any]) -> None:
     driver = make_driver(group_size_max=3, initial_rebalance_delay_ms=0)
     members, _ = driver.stable_group(3)
     smaller = make_driver(log=driver.log, group_size_max=2, initial_rebalance_delay_ms=0)

@@ -1,4 +1,4 @@
-"""The log of a coordinator stays short, and wherever a crash falls the next coordinator finds the same state."""
+"""Rewriting keeps a coordinator's log short, and the next coordinator loads the same state after any crash."""
 
 from collections.abc import Callable, Iterable
 from typing import Any
@@ -14,7 +14,7 @@ MakeDriver = Callable[..., Any]
 
 
 def table(records: Iterable[KeyValue]) -> dict[bytes, bytes]:
-    """What a reader of the records knows at their end."""
+    """Return the state that results from replaying the records."""
     known: dict[bytes, bytes] = {}
     for key, value in records:
         known.pop(key, None)
@@ -41,7 +41,7 @@ def test_the_log_stays_short(make_driver: MakeDriver) -> None:
 
 
 @pytest.mark.long
-def test_state_that_is_larger_than_the_limit_is_not_rewritten_all_the_time(make_driver: MakeDriver) -> None:
+def test_state_larger_than_the_limit_is_not_rewritten_continually(make_driver: MakeDriver) -> None:
     driver = make_driver(**SMALL)
     for partition in range(500):
         driver.commit(1, partition=partition)
@@ -71,7 +71,7 @@ def test_members_survive_a_rewrite_and_a_crash(make_driver: MakeDriver) -> None:
     assert [successor.answer(successor.sync(member, generation)).assignment for member in members] == [b"0", b"1", b"2"]
 
 
-def test_a_rebalance_under_way_is_rewritten_as_it_was_before(make_driver: MakeDriver) -> None:
+def test_a_rewrite_during_a_rebalance_stores_the_previous_generation(make_driver: MakeDriver) -> None:
     driver = make_driver(**SMALL)
     members, generation = driver.stable_group(2)
     driver.new_member()
@@ -83,7 +83,7 @@ def test_a_rebalance_under_way_is_rewritten_as_it_was_before(make_driver: MakeDr
     assert [successor.answer(successor.sync(member, generation)).assignment for member in members] == [b"0", b"1"]
 
 
-def test_a_chunk_of_several_batches_is_waited_for(make_driver: MakeDriver) -> None:
+def test_a_rewrite_waits_for_all_batches_of_a_chunk(make_driver: MakeDriver) -> None:
     driver = make_driver(**SMALL, append_bytes_max=50)
     driver.holds_appends = True
     for offset in range(100):
@@ -120,7 +120,7 @@ def test_a_coordinator_that_loads_a_long_log_rewrites_it(make_driver: MakeDriver
     assert successor.crash().committed() == 500
 
 
-def test_nothing_is_rewritten_while_there_is_nothing(make_driver: MakeDriver) -> None:
+def test_the_log_stays_short_when_there_is_no_state_to_rewrite(make_driver: MakeDriver) -> None:
     driver = make_driver(**SMALL)
     for _ in range(200):
         driver.commit(1)
@@ -131,7 +131,7 @@ def test_nothing_is_rewritten_while_there_is_nothing(make_driver: MakeDriver) ->
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(5))
-def test_a_crash_at_any_point_finds_what_was_durable(make_driver: MakeDriver, seed: int) -> None:
+def test_durable_state_survives_a_crash_at_any_point(make_driver: MakeDriver, seed: int) -> None:
     import random
 
     rng = random.Random(seed)

@@ -1,8 +1,8 @@
-"""Naive consumers come, go, crash and restart while coordinators change under them; seeded, so that a failure repeats.
+"""Simulation in which naive consumers join, leave, crash and restart while coordinators fail over. Runs are seeded, so
+failures are reproducible.
 
-What must hold at every moment: no partition has two owners within one generation; what is committed never goes back.
-And once nothing fails any more: every consumer is in, of one generation, and every partition is owned.
-"""
+Safety: no partition has two owners within one generation, and committed offsets never decrease. Liveness: once the
+faults stop, all consumers are members of the same generation and every partition has an owner."""
 
 import random
 from collections.abc import Callable
@@ -25,7 +25,7 @@ RESET = (ErrorCode.unknown_member_id, ErrorCode.fenced_instance_id, ErrorCode.il
 
 @dataclass
 class Consumer:
-    """A client as simple as they come: join, sync, then heartbeat and commit what it owns, one further each time."""
+    """A minimal client: it joins, syncs, then sends heartbeats and commits, advancing its offsets by one each time."""
 
     name: str
     world: "World"
@@ -35,7 +35,7 @@ class Consumer:
     owned: dict[int, int] = field(default_factory=dict)
     """Next offset by partition."""
     waits_for: int | None = None
-    """Token of the request under way."""
+    """Token of the request in flight."""
     phase: str = "join"
     is_running: bool = True
 
@@ -45,7 +45,7 @@ class Consumer:
             self.member_id, self.generation = "", -1
 
     def tick(self) -> None:
-        """Look for an answer; without a request under way make the next one."""
+        """Poll for a response, and send the next request if none is in flight."""
         driver = self.world.driver
         if self.waits_for is not None:
             if self.waits_for not in driver.answers:
@@ -134,7 +134,7 @@ class World:
         self.names = 0
         self.consumers: list[Consumer] = []
         self.late: list[tuple[Consumer, dict[str, Any]]] = []
-        """Commits that the network may yet deliver, of connections that were given up."""
+        """Commits from abandoned connections that the network may still deliver."""
         self.committed = dict.fromkeys(range(PARTITIONS), -1)
 
     def add(self, instance_id: str | None = None) -> None:
@@ -148,13 +148,13 @@ class World:
             case 0 if len(running) < 6:
                 self.add(rng.choice((None, f"static{rng.randrange(3)}")))
             case 1 if running:
-                self.consumers.remove(rng.choice(running))  # killed: never heard of again
+                self.consumers.remove(rng.choice(running))  # killed, and never restarted
             case 2 if running:
                 leaving = rng.choice(running)
                 self.consumers.remove(leaving)
                 self.driver.ask(requests.leave((leaving.member_id, leaving.instance_id)))
             case 3 if running:
-                rng.choice(running).is_running = False  # a long pause: it keeps believing what it knows
+                rng.choice(running).is_running = False  # a long pause, during which its state goes stale
             case 4:
                 for consumer in self.consumers:
                     consumer.is_running = True
@@ -173,7 +173,7 @@ class World:
                 self.driver.settle(rng.randrange(3))
 
     def deliver_late(self) -> None:
-        """A commit of a generation that its sender has left by now."""
+        """Deliver a delayed commit from a generation that its sender has since left."""
         consumer, request = self.late.pop(self.rng.randrange(len(self.late)))
         if consumer.generation != request["generation"] and consumer.phase == "heartbeat":
             self.driver.ask(consumer.commit_request(**{**request, "member_id": consumer.member_id}))
@@ -183,7 +183,7 @@ class World:
         for consumer in self.consumers:
             if consumer.waits_for is None:
                 continue
-            # Its request has failed, done or not: it asks again, and what it was about to do it has not done.
+            # The request failed, whether or not it took effect. The consumer retries, or rejoins if it was committing.
             consumer.waits_for = None
             if consumer.phase == "commit":
                 consumer.rejoin()
@@ -198,7 +198,8 @@ class World:
     def check(self) -> None:
         owners: dict[tuple[int, int], str] = {}
         for consumer in self.consumers:
-            # Two of one instance id may both believe until the earlier hears that it is fenced; it cannot commit.
+            # Two consumers with one instance id may both claim a partition until the older one learns that it is
+            # fenced. The older one cannot commit.
             owner = consumer.instance_id or consumer.name
             for partition in consumer.owned:
                 known = owners.setdefault((consumer.generation, partition), owner)
@@ -233,7 +234,7 @@ def test_consumers_come_and_go(make_driver: Callable[..., Any], seed: int) -> No
     for consumer in list(world.consumers):
         consumer.is_running = True
         if consumer.instance_id is not None and taken.setdefault(consumer.instance_id, consumer) is not consumer:
-            world.consumers.remove(consumer)  # two with one name would fence each other for ever
+            world.consumers.remove(consumer)  # two with the same instance id would fence each other for ever
     if not world.consumers:
         world.add()
     before = dict(world.committed)

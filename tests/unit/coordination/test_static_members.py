@@ -1,4 +1,4 @@
-"""Static members (KIP-345, KIP-814): they keep their place through a restart, and two with one name cannot be."""
+"""Static members (KIP-345, KIP-814): they keep their assignment across a restart, and instance ids are unique."""
 
 from typing import Any
 
@@ -8,7 +8,7 @@ from kio.schema.errors import ErrorCode
 
 @pytest.fixture
 def group(eager: Any) -> tuple[Any, list[str], int]:
-    """A stable group of two static members ``one`` (it leads) and ``two``."""
+    """A stable group of two static members, ``one`` (the leader) and ``two``."""
     tokens = [eager.join(group_instance_id=name) for name in ("one", "two")]
     eager.advance(1)
     members = [eager.answer(token).member_id for token in tokens]
@@ -36,7 +36,7 @@ def test_a_follower_that_restarts_keeps_its_assignment_without_a_rebalance(group
     assert driver.heartbeat(members[0], generation, group_instance_id="one") is ErrorCode.none
 
 
-def test_a_leader_that_restarts_leads_on_and_does_not_assign(group: Group) -> None:
+def test_a_leader_that_restarts_stays_leader_and_skips_assignment(group: Group) -> None:
     driver, members, generation = group
     answer = driver.answer(driver.join(group_instance_id="one"))
     assert answer.skip_assignment
@@ -46,14 +46,14 @@ def test_a_leader_that_restarts_leads_on_and_does_not_assign(group: Group) -> No
     assert driver.heartbeat(members[1], generation) is ErrorCode.none
 
 
-def test_an_old_client_that_restarts_as_leader_is_told_of_the_leader_that_was(group: Group) -> None:
+def test_an_old_client_that_restarts_as_leader_is_given_the_previous_leader_id(group: Group) -> None:
     driver, members, generation = group
     answer = driver.answer(driver.join(group_instance_id="one", version=8))
     assert (answer.leader, answer.members, answer.skip_assignment) == (members[0], (), False)
     assert driver.answer(driver.sync(answer.member_id, generation)).assignment == b"a"
 
 
-def test_the_one_before_is_fenced(group: Group) -> None:
+def test_the_previous_member_with_the_instance_id_is_fenced(group: Group) -> None:
     driver, members, generation = group
     driver.join(group_instance_id="two")
     fenced = ErrorCode.fenced_instance_id
@@ -66,7 +66,7 @@ def test_the_one_before_is_fenced(group: Group) -> None:
     assert driver.heartbeat(members[1], generation) is ErrorCode.unknown_member_id
 
 
-def test_two_with_one_name_in_a_new_group(driver: Any) -> None:
+def test_a_duplicate_instance_id_in_a_new_group_fences_the_first_member(driver: Any) -> None:
     first = driver.join(group_instance_id="one")
     second = driver.join(group_instance_id="one")
     assert driver.answer(first).error_code is ErrorCode.fenced_instance_id
@@ -74,7 +74,7 @@ def test_two_with_one_name_in_a_new_group(driver: Any) -> None:
     assert len(driver.answer(second).members) == 1
 
 
-def test_one_that_restarts_during_a_rebalance_joins_it(group: Group) -> None:
+def test_a_member_that_restarts_during_a_rebalance_joins_it(group: Group) -> None:
     driver, members, generation = group
     newcomer = driver.join(group_instance_id="three")
     leader = driver.join(members[0], group_instance_id="one")
@@ -82,7 +82,7 @@ def test_one_that_restarts_during_a_rebalance_joins_it(group: Group) -> None:
     assert {driver.answer(token).generation_id for token in (newcomer, leader, restarted)} == {generation + 1}
 
 
-def test_one_that_restarts_before_the_assignment_makes_a_rebalance(eager: Any) -> None:
+def test_a_member_that_restarts_before_the_assignment_triggers_a_rebalance(eager: Any) -> None:
     tokens = [eager.join(group_instance_id=name) for name in ("one", "two")]
     eager.advance(1)
     first, second = (eager.answer(token).member_id for token in tokens)
@@ -94,7 +94,7 @@ def test_one_that_restarts_before_the_assignment_makes_a_rebalance(eager: Any) -
     assert eager.answer(restarted).generation_id == 2
 
 
-def test_one_that_restarts_with_another_protocol_makes_a_rebalance(eager: Any) -> None:
+def test_a_member_that_restarts_with_another_protocol_triggers_a_rebalance(eager: Any) -> None:
     both = (("sticky", b""), ("range", b""))
     token = eager.join(group_instance_id="one", protocols=both)
     eager.advance(1)
@@ -112,7 +112,7 @@ def test_the_new_id_is_known_to_the_next_coordinator(group: Group) -> None:
     assert successor.heartbeat(members[1], generation, group_instance_id="two") is ErrorCode.fenced_instance_id
 
 
-def test_the_new_id_is_told_only_when_it_is_durable(group: Group) -> None:
+def test_the_new_id_is_returned_only_when_it_is_durable(group: Group) -> None:
     driver, members, generation = group
     driver.holds_appends = True
     waiting = driver.join(group_instance_id="two")
@@ -150,7 +150,7 @@ def test_static_members_time_out_like_others(group: Group) -> None:
     assert driver.state() == "Empty"
 
 
-def test_an_id_given_to_a_dynamic_member_is_not_taken_by_a_static_one(driver: Any) -> None:
+def test_a_static_member_cannot_use_an_id_issued_to_a_dynamic_member(driver: Any) -> None:
     told = driver.answer(driver.join())
     refused = driver.answer(driver.join(told.member_id, group_instance_id="one"))
     assert refused.error_code is ErrorCode.invalid_request

@@ -1,4 +1,4 @@
-"""Heartbeat and LeaveGroup, and what happens to members that are not heard of any more."""
+"""Heartbeat and LeaveGroup, and the removal of members that stop responding."""
 
 from collections.abc import Callable
 from typing import Any
@@ -7,14 +7,14 @@ import pytest
 from kio.schema.errors import ErrorCode
 
 
-def test_heartbeats_keep_a_member_in(eager: Any) -> None:
+def test_heartbeats_keep_a_members_session_alive(eager: Any) -> None:
     (member,), generation = eager.stable_group()
     for _ in range(10):
         eager.advance(9_999)
         assert eager.heartbeat(member, generation) is ErrorCode.none
 
 
-def test_a_member_that_is_not_heard_of_is_dropped(eager: Any) -> None:
+def test_a_member_that_stops_sending_heartbeats_is_removed(eager: Any) -> None:
     members, generation = eager.stable_group(2)
     eager.advance(9_000)
     eager.heartbeat(members[0], generation)
@@ -24,7 +24,7 @@ def test_a_member_that_is_not_heard_of_is_dropped(eager: Any) -> None:
     assert eager.heartbeat(members[1], generation) is ErrorCode.unknown_member_id
 
 
-def test_when_the_last_member_fails_the_group_is_empty_and_stays(eager: Any) -> None:
+def test_the_group_remains_as_empty_when_its_last_member_fails(eager: Any) -> None:
     (member,), generation = eager.stable_group()
     eager.advance(10_000)
     assert eager.state() == "Empty"
@@ -40,20 +40,20 @@ def test_when_the_last_member_fails_the_group_is_empty_and_stays(eager: Any) -> 
         ({"group_instance_id": "nobody"}, ErrorCode.unknown_member_id),
     ],
 )
-def test_heartbeats_that_do_not_fit_are_refused(eager: Any, change: dict[str, Any], error: ErrorCode) -> None:
+def test_invalid_heartbeats_are_refused(eager: Any, change: dict[str, Any], error: ErrorCode) -> None:
     (member,), generation = eager.stable_group()
     values = {"member_id": member, "generation": generation, **change}
     assert eager.heartbeat(**values) is error
 
 
-def test_a_heartbeat_before_the_assignment_is_good(eager: Any) -> None:
+def test_a_heartbeat_before_the_assignment_is_accepted(eager: Any) -> None:
     member, _ = eager.new_member()
     eager.advance(1)
     assert eager.state() == "CompletingRebalance"
     assert eager.heartbeat(member, 1) is ErrorCode.none
 
 
-def test_an_id_that_nobody_comes_with_is_forgotten(eager: Any) -> None:
+def test_an_unused_pending_member_id_expires(eager: Any) -> None:
     eager.stable_group()
     told = eager.answer(eager.join())
     eager.advance(9_000)
@@ -63,7 +63,7 @@ def test_an_id_that_nobody_comes_with_is_forgotten(eager: Any) -> None:
     assert eager.state() == "Stable"
 
 
-def test_an_id_given_out_delays_a_rebalance_only_for_its_session(eager: Any) -> None:
+def test_a_pending_member_id_delays_a_rebalance_only_until_its_session_expires(eager: Any) -> None:
     members, generation = eager.stable_group(2)
     eager.answer(eager.join())
     tokens = [eager.join(member) for member in members]
@@ -72,7 +72,7 @@ def test_an_id_given_out_delays_a_rebalance_only_for_its_session(eager: Any) -> 
     assert [eager.answer(token).generation_id for token in tokens] == [generation + 1] * 2
 
 
-def test_a_new_member_waits_in_its_first_join_for_five_minutes_only(make_driver: Callable[..., Any]) -> None:
+def test_a_new_members_first_join_times_out_after_five_minutes(make_driver: Callable[..., Any]) -> None:
     driver = make_driver(initial_rebalance_delay_ms=0)
     (member,), generation = driver.stable_group(rebalance_timeout_ms=1_800_000)
     waiting = driver.join(version=3)
@@ -84,7 +84,7 @@ def test_a_new_member_waits_in_its_first_join_for_five_minutes_only(make_driver:
     assert driver.answer(waiting).error_code is ErrorCode.unknown_member_id
 
 
-def test_members_that_do_not_come_to_a_rebalance_are_dropped(eager: Any) -> None:
+def test_members_that_do_not_rejoin_in_a_rebalance_are_removed(eager: Any) -> None:
     members, generation = eager.stable_group(3, rebalance_timeout_ms=5_000)
     tokens = [eager.join(member, rebalance_timeout_ms=5_000) for member in members[:2]]
     assert tokens[0] not in eager.answers
@@ -94,7 +94,7 @@ def test_members_that_do_not_come_to_a_rebalance_are_dropped(eager: Any) -> None
     assert eager.answer(eager.join(members[2])).error_code is ErrorCode.unknown_member_id
 
 
-def test_a_leader_that_does_not_come_is_replaced(eager: Any) -> None:
+def test_a_leader_that_does_not_rejoin_is_replaced(eager: Any) -> None:
     members, _ = eager.stable_group(3, rebalance_timeout_ms=5_000)
     changed = {"protocols": (("range", b"new"),), "rebalance_timeout_ms": 5_000}
     tokens = [eager.join(member, **changed) for member in members[1:]]
@@ -126,7 +126,7 @@ def test_members_that_do_not_ask_for_their_assignment_are_dropped(eager: Any) ->
     assert eager.heartbeat(first[0], 1) is ErrorCode.rebalance_in_progress
 
 
-def test_a_leader_that_never_assigns_does_not_hold_the_others_for_ever(eager: Any) -> None:
+def test_a_leader_that_never_assigns_does_not_block_the_others_for_ever(eager: Any) -> None:
     first, second = (eager.new_member(rebalance_timeout_ms=8_000) for _ in range(2))
     eager.advance(1)
     waiting = eager.sync(second[0], 1)
@@ -136,7 +136,7 @@ def test_a_leader_that_never_assigns_does_not_hold_the_others_for_ever(eager: An
     assert eager.heartbeat(first[0], 1) is ErrorCode.unknown_member_id
 
 
-def test_leaving_makes_a_rebalance(eager: Any) -> None:
+def test_leaving_triggers_a_rebalance(eager: Any) -> None:
     members, generation = eager.stable_group(2)
     assert eager.leave(members[1]) == (ErrorCode.none,)
     assert eager.heartbeat(members[0], generation) is ErrorCode.rebalance_in_progress
@@ -164,13 +164,13 @@ def test_each_leaving_member_has_its_own_error(eager: Any) -> None:
     assert eager.leave("a", "b", group_id="other") == (ErrorCode.unknown_member_id,) * 2
 
 
-def test_an_unknown_member_that_leaves_disturbs_nobody(eager: Any) -> None:
+def test_an_unknown_member_that_leaves_triggers_no_rebalance(eager: Any) -> None:
     (member,), generation = eager.stable_group()
     eager.leave("ghost")
     assert eager.heartbeat(member, generation) is ErrorCode.none
 
 
-def test_a_pending_member_that_leaves_disturbs_nobody(eager: Any) -> None:
+def test_a_pending_member_that_leaves_triggers_no_rebalance(eager: Any) -> None:
     (member,), generation = eager.stable_group()
     told = eager.answer(eager.join())
     assert eager.leave(told.member_id) == (ErrorCode.none,)
@@ -178,14 +178,14 @@ def test_a_pending_member_that_leaves_disturbs_nobody(eager: Any) -> None:
     assert eager.answer(eager.join(told.member_id)).error_code is ErrorCode.unknown_member_id
 
 
-def test_one_that_leaves_during_a_rebalance_is_not_waited_for(eager: Any) -> None:
+def test_a_rebalance_does_not_wait_for_a_member_that_leaves(eager: Any) -> None:
     members, generation = eager.stable_group(3)
     waiting = [eager.join(member) for member in members[:2]]
     eager.leave(members[2])
     assert [eager.answer(token).generation_id for token in waiting] == [generation + 1] * 2
 
 
-def test_one_that_leaves_while_its_join_waits_is_answered(driver: Any) -> None:
+def test_a_pending_join_fails_when_its_member_leaves(driver: Any) -> None:
     member, waiting = driver.new_member()
     driver.leave(member)
     assert driver.answer(waiting).error_code is ErrorCode.unknown_member_id
@@ -193,7 +193,7 @@ def test_one_that_leaves_while_its_join_waits_is_answered(driver: Any) -> None:
     assert driver.state() == "Empty"
 
 
-def test_one_removed_while_its_sync_waits_is_answered(eager: Any) -> None:
+def test_a_pending_sync_fails_when_its_member_is_removed(eager: Any) -> None:
     first, second = (eager.new_member() for _ in range(2))
     eager.advance(1)
     waiting = eager.sync(second[0], 1)

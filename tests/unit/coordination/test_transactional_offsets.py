@@ -1,5 +1,5 @@
-"""Offsets that a producer's transaction is to commit (KIP-98, KIP-447): kept apart until it ends, through crashes
-too."""
+"""Transactional offset commits (KIP-98, KIP-447): offsets stay pending until the transaction ends, including across
+crashes."""
 
 from typing import Any
 
@@ -13,7 +13,7 @@ def stable_errors(driver: Any) -> list[ErrorCode]:
     return [found.error_code for found in driver.fetched(WANTED, require_stable=True).values()]
 
 
-def test_they_are_unstable_until_the_transaction_ends(driver: Any) -> None:
+def test_offsets_are_unstable_until_the_transaction_ends(driver: Any) -> None:
     driver.commit(42)
     driver.commit(50, producer=(1, 0))
     assert stable_errors(driver) == [ErrorCode.unstable_offset_commit, ErrorCode.none]
@@ -22,7 +22,7 @@ def test_they_are_unstable_until_the_transaction_ends(driver: Any) -> None:
     assert driver.committed(require_stable=True) == 50
 
 
-def test_those_of_an_aborted_transaction_are_forgotten(driver: Any) -> None:
+def test_offsets_of_an_aborted_transaction_are_discarded(driver: Any) -> None:
     driver.commit(42)
     driver.commit(50, producer=(1, 0))
     driver.end_transaction(1, 0, is_commit=False)
@@ -30,7 +30,7 @@ def test_those_of_an_aborted_transaction_are_forgotten(driver: Any) -> None:
 
 
 @pytest.mark.parametrize(("is_commit", "expected"), [(True, 50), (False, 42)])
-def test_a_crash_before_the_end_changes_nothing(driver: Any, is_commit: bool, expected: int) -> None:
+def test_pending_offsets_survive_a_crash(driver: Any, is_commit: bool, expected: int) -> None:
     driver.commit(42)
     driver.commit(50, producer=(1, 0))
     successor = driver.crash()
@@ -39,13 +39,13 @@ def test_a_crash_before_the_end_changes_nothing(driver: Any, is_commit: bool, ex
     assert successor.crash().committed(require_stable=True) == expected
 
 
-def test_the_end_is_answered_when_it_is_durable(driver: Any) -> None:
+def test_a_marker_is_acknowledged_only_when_it_is_durable(driver: Any) -> None:
     driver.commit(50, producer=(1, 0))
     driver.holds_appends = True
     with pytest.raises(AssertionError, match="no answer yet"):
         driver.end_transaction(1, 0, is_commit=True)
     with pytest.raises(AssertionError, match="no answer yet"):
-        driver.end_transaction(1, 0, is_commit=True)  # nor is it the second time
+        driver.end_transaction(1, 0, is_commit=True)  # a retry gets no response either
     assert stable_errors(driver.crash())[0] is ErrorCode.unstable_offset_commit
 
 
@@ -57,7 +57,7 @@ def test_one_transaction_may_commit_for_several_groups(driver: Any) -> None:
     assert [driver.committed(group_id=group_id) for group_id in ("first", "second", "third")] == [7, 7, -1]
 
 
-def test_a_marker_that_comes_twice_does_not_end_the_next_transaction(driver: Any) -> None:
+def test_a_duplicate_marker_does_not_end_the_next_transaction(driver: Any) -> None:
     driver.commit(7, producer=(1, 3))
     driver.end_transaction(1, 4, is_commit=True, raises_epoch=True)
     driver.commit(9, producer=(1, 4))
@@ -70,7 +70,7 @@ def test_a_marker_that_comes_twice_does_not_end_the_next_transaction(driver: Any
 def test_who_may_commit_in_a_transaction(eager: Any) -> None:
     (member,), generation = eager.stable_group()
     producer = (1, 0)
-    # Before KIP-447 producers did not say who consumes for them.
+    # Before KIP-447, producers did not send the consumer's member id and generation.
     assert eager.commit_error(1, producer=producer) is ErrorCode.none
     assert eager.commit_error(1, producer=producer, member_id=member, generation=generation) is ErrorCode.none
     stale = eager.commit_error(1, producer=producer, member_id=member, generation=generation + 1)
@@ -80,7 +80,7 @@ def test_who_may_commit_in_a_transaction(eager: Any) -> None:
     assert unknown is ErrorCode.group_id_not_found, "gateways tell clients from before version 6 ILLEGAL_GENERATION"
 
 
-def test_a_group_that_is_deleted_takes_them_along(driver: Any) -> None:
+def test_deleting_a_group_discards_its_pending_offsets(driver: Any) -> None:
     driver.commit(50, producer=(1, 0))
     successor = driver.crash()
     for coordinator in (driver, successor):
@@ -90,14 +90,14 @@ def test_a_group_that_is_deleted_takes_them_along(driver: Any) -> None:
         assert coordinator.crash().committed() == -1
 
 
-# Whichever was asked for later counts, as by the records' offsets in Kafka's OffsetMetadataManager. ``crashes``: the
-# coordinator changes before each step; ``rewrites``: its log is written again, in another order than it was.
+# The later request wins, as in Kafka's OffsetMetadataManager, which compares the records' offsets. With ``crashes``,
+# the coordinator fails over after each step. With ``rewrites``, its log is also rewritten in a different order.
 
 ways = pytest.mark.parametrize(("crashes", "rewrites"), [(False, False), (True, False), (True, True)])
 
 
 def played(make_driver: Any, steps: list[Any], *, crashes: bool, rewrites: bool) -> Any:
-    """The coordinator after these steps. All of them come in one millisecond, and the clock then goes back."""
+    """Run the steps and return the coordinator. The clock goes back after each step, so timestamps give no order."""
     driver = make_driver(rewrite_bytes_min=500, rewrite_chunk_bytes=100, rewrite_factor=2)
     for step in steps:
         step(driver)
@@ -143,14 +143,14 @@ def deleted(driver: Any) -> None:
         ([staged(1), deleted, plain(2), ended()], 2),
     ],
 )
-def test_the_later_offset_counts(
+def test_the_later_offset_wins(
     make_driver: Any, steps: list[Any], expected: int, crashes: bool, rewrites: bool
 ) -> None:
     driver = played(make_driver, steps, crashes=crashes, rewrites=rewrites)
     assert driver.committed(require_stable=True) == driver.crash().committed() == expected
 
 
-def test_an_open_transaction_keeps_its_group(driver: Any) -> None:
+def test_an_open_transaction_keeps_its_group_from_expiring(driver: Any) -> None:
     driver.commit(1)
     driver.commit(2, producer=(1, 0))
     driver.advance(driver.settings.offsets_retention_ms)

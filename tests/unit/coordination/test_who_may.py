@@ -1,6 +1,6 @@
-"""What each request about offsets is answered, by the group's state and by who asks: as Kafka 4.4's ClassicGroup has it
-(validateOffsetCommit, validateOffsetDelete, validateDeleteGroup) and its GroupMetadataManager for groups that are not
-there."""
+"""The response to each offset request, by group state and sender. The expected errors follow Kafka 4.4's ClassicGroup
+(validateOffsetCommit, validateOffsetDelete, validateDeleteGroup), and its GroupMetadataManager for groups that do not
+exist."""
 
 from collections.abc import Callable
 from typing import Any
@@ -23,7 +23,7 @@ STATES = ("Dead", "Empty", "PreparingRebalance", "CompletingRebalance", "Stable"
 
 
 def in_state(driver: Any, state: str, **values: Any) -> tuple[str, int]:
-    """The group's one member, and the generation."""
+    """Put the group into ``state``, and return its first member and the generation."""
     if state == "Dead":
         return "member", 1
     (member,), generation = driver.stable_group(**values)
@@ -91,7 +91,7 @@ OTHERS = {
 
 @pytest.mark.parametrize("state", STATES)
 @pytest.mark.parametrize("request_name", OTHERS)
-def test_what_else_may_be_done(eager: Any, state: str, request_name: str) -> None:
+def test_deletions_and_fetches_in_each_group_state(eager: Any, state: str, request_name: str) -> None:
     in_state(eager, state)
     topics = {"other" if "another" in request_name else "orders": [0]}
     match request_name.split()[0]:
@@ -112,7 +112,7 @@ def test_offsets_of_other_protocols_are_deleted_only_without_members(eager: Any,
     assert eager.delete_offsets({"orders": [0]}).error_code is expected
 
 
-def test_only_plain_commits_keep_a_member_in(eager: Any) -> None:
+def test_only_non_transactional_commits_keep_a_members_session_alive(eager: Any) -> None:
     (member,), generation = eager.stable_group()
     own = {"member_id": member, "generation": generation}
     eager.advance(9_000)

@@ -126,7 +126,7 @@ async def test_an_object_that_becomes_needed_between_two_batches_stays(monkeypat
             await put_marker(store, CreationHold(number=1, url="x"), rng)
         elif change == "rewrite":
             await store.put(needed, [b"x"])
-        else:  # the restore's pin has come and gone
+        else:  # the restore has already created and removed its pin
             restored.append(needed)
             clock.now_s += 2 * HOUR_S
 

@@ -1,4 +1,5 @@
-"""Garbage collection on logs that go on being written: what is needed stays whatever happens between its requests."""
+"""Garbage collection of logs that are still being written: needed objects survive whatever happens between the
+collector's requests."""
 
 import asyncio
 import contextlib
@@ -65,7 +66,7 @@ ROUNDS = count()
 
 
 class MeddledStore(MemoryStore):
-    """Somebody else does something before each of its requests, and between the pages of a listing."""
+    """A store that calls ``meddle`` before each list, get and delete, and after each listed object."""
 
     def __init__(self, inner: MemoryStore, meddle: Callable[[], Awaitable[None]], clock: ManualClock) -> None:
         super().__init__(clock)
@@ -122,7 +123,7 @@ class Writer:
         return partition
 
     async def append(self, *numbers: int) -> int:
-        """A slot with one row for each of these partitions."""
+        """Append a slot with one row for each of these partitions."""
         rows = []
         for place, number in enumerate(numbers):
             partition = TopicPartition(TopicId(UUID(int=7)), number)
@@ -138,7 +139,7 @@ class Writer:
         return slot
 
     async def compact(self, number: int) -> None:
-        """The whole partition into a segment, announced before it is named. Nothing else is written meanwhile."""
+        """Compact the whole partition into a segment, announced before it is referenced. No other writes interleave."""
         partition = TopicPartition(TopicId(UUID(int=7)), number)
         rows = list(self.state.partitions[partition].core.index)
         segment = self.slot
@@ -186,7 +187,7 @@ async def slots_of(store: MemoryStore) -> list[int]:
     return [int(found.key[-20:]) for found in [f async for f in store.list(f"{LOG}log/")]]
 
 
-async def test_what_retention_leaves_behind_goes_though_what_is_older_stays(store, clock, caplog):
+async def test_expired_slots_are_deleted_even_though_older_slots_stay(store, clock, caplog):
     writer = await Writer(store, clock, Limits()).open()
     kept, expired = await writer.adopt(0), await writer.adopt(1)
     first = await writer.append(0)
@@ -207,7 +208,7 @@ async def test_what_retention_leaves_behind_goes_though_what_is_older_stays(stor
     assert again.log.open_slot == writer.slot + 1
 
 
-async def test_a_deleted_topics_data_goes_and_its_leaders_log_can_still_be_opened(store, clock):
+async def test_a_deleted_topics_data_is_collected_and_its_leaders_log_can_still_be_opened(store, clock):
     writer = await Writer(store, clock, Limits()).open()
     partition = await writer.adopt(0)
     for _ in range(4):
@@ -220,7 +221,7 @@ async def test_a_deleted_topics_data_goes_and_its_leaders_log_can_still_be_opene
     assert (await Writer(store, clock, Limits()).open()).log.epoch == 2
 
 
-async def test_orphans_of_a_fenced_writer_go(store, clock):
+async def test_orphans_of_a_fenced_writer_are_deleted(store, clock):
     old = await Writer(store, clock, Limits()).open()
     await old.adopt(0)
     orphan = slot_key(LOG, old.slot + 2)
@@ -237,7 +238,7 @@ async def test_orphans_of_a_fenced_writer_go(store, clock):
     await _assert_whole(store, clock, Limits(), new)
 
 
-async def test_nothing_goes_when_a_led_partition_is_led_in_no_log_or_a_log_cannot_be_read(store, clock):
+async def test_nothing_is_deleted_when_a_led_partition_is_in_no_log_or_a_log_is_unreadable(store, clock):
     writer = await Writer(store, clock, Limits()).open()
     partition = await writer.adopt(0)
     await writer.append(0)
@@ -261,11 +262,11 @@ NO_GRACE = replace(
     log=LogLimits(trim_grace_s=0.001, replay_prefetch=2),
     garbage=GarbageLimits(grace_s=0.001, delete_keys_max=2),
 )
-"""The order alone has to hold."""
+"""Almost no grace period, so safety depends only on the order of operations."""
 
 
 async def act(writer: Writer, rng: random.Random) -> None:
-    """What a leader does with its log: anything."""
+    """Perform a random operation on the log: append, expire, checkpoint, compact or collect garbage."""
     writer.clock.now_s += rng.choice((0.0, 0.0005, 0.002))
     led = [led for led in writer.state.partitions.values() if led.core.log_end_offset > led.core.log_start_offset]
     match rng.randrange(7):
@@ -285,7 +286,7 @@ async def act(writer: Writer, rng: random.Random) -> None:
 
 
 class Meddler:
-    """Does ``act`` between the requests of others, one at a time."""
+    """Runs ``act`` between the collector's requests, one call at a time."""
 
     def __init__(self, act: Callable[[], Awaitable[None]], rng: random.Random) -> None:
         self._act, self._rng = act, rng
@@ -297,7 +298,7 @@ class Meddler:
 
     async def meddle(self) -> None:
         if not self.turn.locked() and self._rng.random() < 0.5:
-            # A read that is given up does not cut short what somebody else does.
+            # Cancelling the collector's read must not interrupt the concurrent operation.
             await asyncio.shield(asyncio.ensure_future(self.act()))
 
 
@@ -309,7 +310,9 @@ BOTH_WAYS = pytest.mark.parametrize(
 
 @pytest.mark.long
 @BOTH_WAYS
-async def test_a_leader_that_does_anything_between_the_requests_never_loses_what_it_needs(store, clock, seed, limits):
+async def test_a_leader_that_writes_between_the_collectors_requests_never_loses_needed_objects(
+    store, clock, seed, limits
+):
     rng = random.Random(seed)
     writer = await Writer(store, clock, NO_GRACE).open()
     for number in range(3):
@@ -318,7 +321,7 @@ async def test_a_leader_that_does_anything_between_the_requests_never_loses_what
     for _ in range(4):
         for _ in range(8):
             await leader.act()
-        with contextlib.suppress(RetryError):  # trimmed each time while it was read: the next round will do
+        with contextlib.suppress(RetryError):  # the log was trimmed during every read: leave it to the next round
             await collect(MeddledStore(store, leader.meddle, clock), clock, limits)
         async with leader.turn:
             await _assert_whole(store, clock, NO_GRACE, writer)
@@ -332,8 +335,8 @@ async def test_a_leader_that_does_anything_between_the_requests_never_loses_what
 
 @pytest.mark.long
 @BOTH_WAYS
-async def test_a_branch_that_is_created_between_the_requests_never_loses_what_it_needs(store, clock, seed, limits):
-    """Its creation goes step by step, while the leader goes on, too."""
+async def test_a_branch_created_between_the_collectors_requests_never_loses_needed_objects(store, clock, seed, limits):
+    """The branch is created step by step while the leader keeps writing."""
     rng = random.Random(seed)
     writer = await Writer(store, clock, NO_GRACE).open()
     for number in range(3):
@@ -375,7 +378,7 @@ async def test_a_branch_that_is_created_between_the_requests_never_loses_what_it
 
 
 async def _assert_whole(store: MemoryStore, clock: ManualClock, limits: Limits, writer: Writer) -> None:
-    """The log reads as its writer knows it, and every row's object is there."""
+    """Assert that the stored log matches the writer's state, and that every row's object exists."""
     marked = await mark_leader_log(store, LEADER, clock=clock, rng=random.Random(1), limits=limits.log)
     assert set(marked.mark.references) == {object_key(row) for _, row in writer.rows()}
     assert set(marked.mark.references) <= store._objects.keys()
@@ -383,17 +386,17 @@ async def _assert_whole(store: MemoryStore, clock: ManualClock, limits: Limits, 
 
 
 def _as_slot(content: bytes, number: int) -> bytes:
-    """The same slot under another number."""
+    """Re-encode a slot with another slot number."""
     record = decode_footer(content, "test")
     meta = meta_from_tail(content, record, "test")
     body = content[64 : 64 + record.body_bytes]
     return b"".join(encode_slot(replace(record, slot=number), [body], meta))
 
 
-async def test_what_moved_stays_whole_and_its_handover_goes_when_nobody_begins_with_it_any_more(
+async def test_a_moved_partition_stays_intact_and_its_handover_is_deleted_once_no_replay_needs_it(
     store: MemoryStore, clock: ManualClock
 ) -> None:
-    """The source is checkpointed at every step; its slots and the handover are needed by the target's log alone."""
+    """The source is checkpointed at every step, so only the target's log needs its slots and the handover."""
     limits = Limits(log=LogLimits(trim_grace_s=1), garbage=GarbageLimits(grace_s=1))
     source = await Writer(store, clock, limits).open()
     target = await Writer(store, clock, limits, LeaderId(2)).open()
@@ -411,9 +414,9 @@ async def test_what_moved_stays_whole_and_its_handover_goes_when_nobody_begins_w
     await source.event(HandOver(partition=partition, end_offset=3, epoch_base=0, handover=77, first_slot=min(slots)))
 
     async def later(led: Any = (partition,)) -> set[str]:
-        """A round once everything is old; the handovers that are left."""
+        """Run a round after the grace period, and return the remaining handovers."""
         clock.now_s += 10
-        with contextlib.suppress(RetryError):  # led nowhere: between the two leaders everything stays
+        with contextlib.suppress(RetryError):  # between the two leaders no log has the partition, so nothing is deleted
             await collect(store, clock, limits, led)
         return {found.key[-2:] for found in [f async for f in store.list(f"{LOG}handover/")]}
 
@@ -433,7 +436,7 @@ async def test_what_moved_stays_whole_and_its_handover_goes_when_nobody_begins_w
     assert set(marked.mark.references) == {slot_key(LOG, slot) for slot in slots}
 
 
-async def test_replay_that_needs_a_handover_which_is_gone_begins_again_only_if_there_is_a_checkpoint_for_it(
+async def test_replay_with_a_missing_handover_is_retried_only_if_a_checkpoint_covers_it(
     store: MemoryStore, clock: ManualClock
 ) -> None:
     limits = Limits()
@@ -450,7 +453,7 @@ async def test_replay_that_needs_a_handover_which_is_gone_begins_again_only_if_t
 
 
 async def with_metadata(store: MemoryStore, version: int = BRANCHES_SINCE) -> None:
-    """A cluster whose topics have all been deleted."""
+    """Write the metadata of a cluster whose topics have all been deleted."""
     state = encode_records([ClusterCreated(cluster_id="MkU3OEVBNTcwNTJENDM2Qk")], version)
     await write_checkpoint(store, METADATA_PREFIX, Checkpoint(slot=1, epoch=1, writer_id=bytes(16), state=state))
 

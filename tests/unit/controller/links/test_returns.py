@@ -1,4 +1,4 @@
-"""Topics go back to their source, by a controller whose leaders are the test."""
+"""Failback of topics to their source, with a real controller and the test acting as its leaders."""
 
 import asyncio
 
@@ -28,16 +28,16 @@ def start_scale_down(linked, *topics):
 
 
 async def report_groups(linked):
-    """All coordinators of groups know what has happened so far."""
+    """Report that every group coordinator has caught up with the current metadata."""
     await linked.metadata.settled()
     version = linked.metadata.slot
     for leader_id in linked.metadata.durable.topic(GroupsTopic).leaders:
         await linked.controller.report_linked_groups(leader_id, LogEpoch(1), version, version, [])
 
 
-async def test_a_topic_is_the_sources_again_once_both_have_the_same(linked):
+async def test_a_topic_fails_back_once_the_source_has_caught_up(linked):
     await promote(linked)
-    await linked.report(**FOLLOWED, is_ready=True)  # in no hold
+    await linked.report(**FOLLOWED, is_ready=True)  # the topic is not held yet
     going = start_scale_down(linked)
     await linked.until(lambda: linked.is_held)
     assert linked.topic.followed_by == "old"
@@ -46,11 +46,11 @@ async def test_a_topic_is_the_sources_again_once_both_have_the_same(linked):
     await linked.until(lambda: linked.topic.link == "old")
     going.cancel()
     assert not linked.is_held
-    await linked.report(**FOLLOWED)  # by a leader that has not heard of it
+    await linked.report(**FOLLOWED)  # from a leader that has not seen the failback yet
     [told] = await linked.controller.links("old")
     assert "have not measured the lag of the copy" in str(told["topics"][0]["in_the_way"])
     await report_groups(linked)
-    await start_scale_down(linked)  # again, as a caller does whose answer was lost
+    await start_scale_down(linked)  # a retry, as after a lost response
 
 
 @pytest.mark.parametrize(
@@ -61,7 +61,7 @@ async def test_a_topic_is_the_sources_again_once_both_have_the_same(linked):
         ({"source_end_offset": -1}, "have not measured the lag"),
     ],
 )
-async def test_what_is_in_the_way_of_a_return_is_told_and_ends_no_link(linked, values, said):
+async def test_obstacles_to_failback_are_reported_and_block_unforced_link_deletion(linked, values, said):
     await promote(linked)
     await linked.report(**{**FOLLOWED, **values})
     with pytest.raises(InvalidError, match=rf"{said}.*No topic was failed back"):
@@ -74,7 +74,7 @@ async def test_what_is_in_the_way_of_a_return_is_told_and_ends_no_link(linked, v
     assert linked.topic.followed_by == ""
 
 
-async def test_there_is_no_way_back_without_a_source_that_follows(linked):
+async def test_failback_is_refused_unless_the_topic_is_replicated_back(linked):
     with pytest.raises(InvalidError, match="No topic is replicated back"):
         await start_scale_down(linked)
     await promote(linked, keeps_source=False)
@@ -82,7 +82,7 @@ async def test_there_is_no_way_back_without_a_source_that_follows(linked):
         await start_scale_down(linked, "orders")
 
 
-async def test_a_link_ends_once_its_source_has_what_is_here(linked):
+async def test_link_deletion_waits_for_the_source_to_catch_up(linked):
     await promote(linked)
     await linked.report(**{**FOLLOWED, "end_offset": 12})
     ending = asyncio.ensure_future(linked.controller.delete_link(LinkDeletion(name="old")))
@@ -95,7 +95,7 @@ async def test_a_link_ends_once_its_source_has_what_is_here(linked):
     await ending
 
 
-async def test_a_source_that_was_given_up_stays_so_though_the_controller_restarts(linked):
+async def test_an_abandoned_source_stays_abandoned_after_a_controller_restart(linked):
     await linked.report(fault="The source is away.")
     promotion = linked.promote(When.FORCED)
     await linked.until(lambda: linked.is_held)

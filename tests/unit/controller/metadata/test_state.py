@@ -1,5 +1,5 @@
-"""The metadata's state machine under random histories: always valid, and the same after a replay or from a
-checkpoint."""
+"""The metadata state machine under random histories: its state is always valid, and is the same after a replay or a
+restore from a checkpoint."""
 
 from dataclasses import replace
 from random import Random
@@ -98,7 +98,7 @@ STEPS = st.one_of(
 
 
 def decide(state, rng, step):
-    """The records of a step; none if it is refused or has nothing to work on."""
+    """Return the records for a step, or none if the step is refused or does not apply."""
     try:
         match step:
             case ("create", name, count, wal, dedicated):
@@ -205,12 +205,12 @@ def decide(state, rng, step):
 
 
 def assigned(state, leader_id, has_successor=lambda _: True):
-    """What a leader is to lead."""
+    """Return the partitions assigned to a leader."""
     return state.assignments(leader_id, has_successor)[0]
 
 
 def told(state, leader_id):
-    """What news a leader must hear of; that it has adopted a partition is its own."""
+    """Return the state whose changes a leader must be notified of. Adoption is excluded: the leader reports it."""
     kept, handing_over = state.assignments(leader_id, lambda successor: state.leaders[successor].endpoint is not None)
     return [*(replace(one, adopted=False, taken_from=None) for one in kept), *sorted(handing_over)]
 
@@ -243,8 +243,8 @@ def test_any_history_is_valid_and_the_same_from_the_log_and_from_a_checkpoint(st
 
 
 @given(st.lists(STEPS, max_size=30))
-def test_routes_kept_between_tables_are_those_made_anew(steps):
-    """Also by somebody who follows them, and misses some."""
+def test_incrementally_maintained_routes_match_routes_built_from_scratch(steps):
+    """A client that applies the deltas also gets the same table, even if it skips versions."""
     rng, state, maker = Random(1), MetadataState(), RouteMaker(RULES)
     followed = EMPTY_ROUTING_TABLE
     for version, step in enumerate(steps, start=1):
@@ -257,7 +257,7 @@ def test_routes_kept_between_tables_are_those_made_anew(steps):
             assert followed == table
 
 
-def test_validate_finds_what_must_not_be():
+def test_validate_detects_a_partition_whose_leader_does_not_exist():
     state = MetadataState()
     state.apply(TopicCreated(topic_id=UUID(int=1), name="a", configs={}, leaders=(1,)))
     with pytest.raises(AssertionError, match="leader does not exist"):
@@ -273,7 +273,7 @@ def test_a_promoted_topic_may_be_held_for_its_failback():
     state.validate()
 
 
-def test_an_adoption_of_a_partition_deleted_meanwhile_says_nothing():
+def test_adoption_of_a_deleted_partition_is_ignored():
     state = MetadataState()
     for record in create_topic(state, RULES, NewTopic(name="a", partitions=1), UUID(int=1)).records:
         state.apply(record)
@@ -283,7 +283,7 @@ def test_an_adoption_of_a_partition_deleted_meanwhile_says_nothing():
     assert not state.topics
 
 
-def test_a_partition_that_is_released_is_the_next_leaders_and_a_late_adoption_by_the_last_one_says_nothing():
+def test_a_released_partition_passes_to_the_next_leader_and_late_adoption_by_the_previous_one_is_ignored():
     state = MetadataState()
     for record in create_topic(state, RULES, NewTopic(name="a", partitions=1), UUID(int=1)).records:
         state.apply(record)

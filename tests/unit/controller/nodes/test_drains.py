@@ -1,5 +1,4 @@
-"""A node that drains: its partitions go to leaders elsewhere, then clients are sent elsewhere, then nothing is left on
-it."""
+"""Draining a node: its partitions move to leaders on other nodes, clients are redirected, and the node is cleared."""
 
 import asyncio
 from dataclasses import dataclass, field, replace
@@ -22,7 +21,7 @@ from raylog.model.errors import InvalidError, RetryError
 from tests.unit.controller.nodes.world import A_LEAVES, A, B, C, World
 
 
-def test_all_that_a_draining_node_leads_moves_to_the_least_loaded_elsewhere():
+def test_all_partitions_of_a_draining_node_move_to_the_least_loaded_leaders():
     world = World(A, B, C)
     world.create(9)
     world.adopt()
@@ -34,7 +33,7 @@ def test_all_that_a_draining_node_leads_moves_to_the_least_loaded_elsewhere():
     assert emptied(world.state, world.nodes) == [A_LEAVES]
 
 
-def test_what_is_still_being_taken_over_moves_later():
+def test_partitions_that_are_not_yet_adopted_move_later():
     world = World(A, B)
     world.create(4)
     world.drain(A_LEAVES, B)
@@ -46,11 +45,11 @@ def test_what_is_still_being_taken_over_moves_later():
     assert world.led() == {"b": 4}
 
 
-def test_a_move_to_a_node_that_drains_as_well_goes_elsewhere():
+def test_a_move_is_redirected_when_its_target_node_also_drains():
     world = World(A, B, C)
     world.create(3)
     world.adopt()
-    world.drain(A_LEAVES, B, C)  # a's partition is to go to b or c
+    world.drain(A_LEAVES, B, C)  # a's partition will move to b or c
     [partition] = world.state.led_by(1)
     target = world.state.partition(partition).moving_to
     leaving = B if world.state.leaders[target].node == "b" else C
@@ -59,7 +58,7 @@ def test_a_move_to_a_node_that_drains_as_well_goes_elsewhere():
     assert world.state.leaders[world.state.partition(partition).moving_to].node not in ("a", leaving.name)
 
 
-def test_a_move_to_a_node_that_drains_meanwhile_is_called_off():
+def test_a_move_is_cancelled_when_the_target_node_drains_instead_of_the_source():
     world = World(A, B)
     world.create(2)
     world.adopt()
@@ -72,17 +71,17 @@ def test_a_move_to_a_node_that_drains_meanwhile_is_called_off():
     assert world.led() == {"a": 2}
 
 
-def test_what_leaves_goes_to_leaders_that_are_there_rather_than_to_those_that_lead_least():
+def test_evacuation_prefers_running_leaders_to_less_loaded_ones_that_are_starting():
     world = World(A, B, C)
     world.create(9)
     world.adopt()
-    world.starting = {3}  # c's, which could take it only when the node may be gone
+    world.starting = {3}  # c's leader, which might not start until the draining node is gone
     world.drain(A_LEAVES, B, C)
     world.release()
     assert world.led() == {"b": 6, "c": 3}
 
 
-def test_what_waits_for_a_leader_to_start_goes_to_one_that_comes_up_before_it():
+def test_a_move_to_a_starting_leader_is_redirected_to_one_that_starts_first():
     world = World(A, B, C)
     world.create(6)
     world.adopt()
@@ -95,7 +94,7 @@ def test_what_waits_for_a_leader_to_start_goes_to_one_that_comes_up_before_it():
     assert world.led() == {"b": 4, "c": 2}
 
 
-def test_what_waits_for_the_only_leader_elsewhere_goes_on_waiting():
+def test_a_move_keeps_waiting_for_the_only_available_leader_to_start():
     world = World(A, B)
     world.create(2)
     world.adopt()
@@ -116,7 +115,7 @@ def test_a_dedicated_leaders_partition_gets_another_dedicated_leader():
     assert all(leader.dedicated for leader in world.state.leaders.values())
 
 
-def test_what_no_other_node_can_lead_stays():
+def test_a_partition_that_no_other_node_can_lead_stays():
     world = World(A, Node(name="b", mounts={"object": ""}))
     world.create(1)
     world.adopt()
@@ -129,7 +128,7 @@ def test_what_no_other_node_can_lead_stays():
     assert (left.partitions, left.staying) == (1, {"file": 1})
 
 
-def test_an_operators_drain_lasts_until_that_start_of_the_node_is_gone():
+def test_an_operators_drain_lasts_until_the_node_restarts():
     world = World(A, B)
     world.order("a")
     assert world.nodes == (A_LEAVES, B)
@@ -141,7 +140,7 @@ def test_an_operators_drain_lasts_until_that_start_of_the_node_is_gone():
     assert world.state.draining == {}
 
 
-def test_an_operators_drain_is_taken_back_and_rays_is_not():
+def test_an_operators_drain_can_be_cancelled_but_rays_cannot():
     world = World(A, B, C)
     world.order("a")
     world.order("a", drain=False)
@@ -151,7 +150,7 @@ def test_an_operators_drain_is_taken_back_and_rays_is_not():
         order_drain(world.state, world.nodes, "a", drain=False)
 
 
-def test_clients_are_sent_to_other_nodes_from_a_drains_beginning():
+def test_clients_are_sent_to_other_nodes_as_soon_as_a_drain_begins():
     world = World(A, B, C)
     world.order("b")
     assert world.shown() == ["a", "c"]
@@ -178,7 +177,7 @@ def test_the_last_node_is_not_drained():
     assert (world.nodes, world.state.draining) == ((A,), {}), "the other has gone, so this one has its share again"
 
 
-def test_a_node_that_is_given_back_is_emptied_and_can_be_taken_back():
+def test_scale_down_empties_a_node_and_can_be_cancelled():
     world = World(A, B)
     world.create(4)
     world.adopt()
@@ -193,7 +192,7 @@ def test_a_node_that_is_given_back_is_emptied_and_can_be_taken_back():
     assert cancel_scale_down(world.state, "b") == ()
 
 
-def test_what_is_given_back_is_an_operators_as_soon_as_he_says_so():
+def test_an_operators_order_overrides_a_scale_down():
     world = World(A, B)
     world.apply(start_scale_down(world.state, world.nodes, "b"))
     world.order("b")
@@ -205,7 +204,7 @@ def test_what_is_given_back_is_an_operators_as_soon_as_he_says_so():
     assert world.state.draining == {}
 
 
-def test_of_a_node_that_came_back_nothing_is_given_back():
+def test_a_node_restart_ends_its_scale_down():
     world = World(A, B)
     world.apply(start_scale_down(world.state, world.nodes, "b"))
     world.drain(A, replace(B, start_id="again"))
@@ -213,7 +212,7 @@ def test_of_a_node_that_came_back_nothing_is_given_back():
     assert start_scale_down(world.state, world.nodes, "c") == (), "it is not there"
 
 
-def test_nothing_new_goes_to_a_draining_node():
+def test_no_partitions_are_placed_on_a_draining_node():
     world = World(A, B)
     world.create(2)
     world.create(2, **{"raylog.leader": "dedicated"})
@@ -229,7 +228,7 @@ def test_nothing_new_goes_to_a_draining_node():
     assert "on node 'b', which is drained" in result.error_message
 
 
-def test_a_free_dedicated_leader_elsewhere_is_used_again():
+def test_a_free_dedicated_leader_on_another_node_is_reused():
     world = World(A, B)
     world.create(4, **{"raylog.leader": "dedicated"})
     world.adopt()
@@ -246,7 +245,7 @@ def test_a_free_dedicated_leader_elsewhere_is_used_again():
 
 @dataclass
 class NodeLauncher:
-    """Records what it was asked for."""
+    """Records the calls that it receives."""
 
     calls: list[tuple[object, ...]] = field(default_factory=list)
     refusals: int = 0
@@ -284,7 +283,7 @@ async def test_the_controller_opens_nodes_and_clears_those_that_are_drained(clus
     assert (await controller.watch_routes(0)).brokers == (a,)
     drain = (await controller.status())["nodes"][1]["drain"]
     assert drain == {"partitions": 2, "staying": {}, "is_over": False}
-    # b's leader has not adopted anything: it is not cleared before it has, and has released it again.
+    # b's leader has not adopted its partitions yet. The node is cleared only after it adopts and releases them.
     assert ("clear", "b", 2) not in nodes.calls
     await controller.see_nodes([A])
     assert (await controller.status())["nodes"][0]["drain"] is None
@@ -295,7 +294,7 @@ async def test_the_controller_opens_nodes_and_clears_those_that_are_drained(clus
     assert [node["drain"] for node in state["nodes"]] == [None, None]
 
 
-async def test_a_node_that_leads_nothing_is_cleared_at_once_and_opened_again_when_the_drain_is_taken_back(cluster):
+async def test_a_node_without_partitions_is_cleared_immediately_and_reopened_when_the_drain_is_cancelled(cluster):
     nodes = NodeLauncher()
     empty = replace(C, mounts={})
     controller = await cluster.start((), nodes=[A, empty], node_launcher=nodes, leaders_per_class=1)
@@ -304,7 +303,7 @@ async def test_a_node_that_leads_nothing_is_cleared_at_once_and_opened_again_whe
     await controller.register_broker("c", "h", 3, None)
     await controller.drain_node("c")
     await nodes.called(("clear", "c"))
-    await controller.register_broker("c", "h", 3, None)  # by its gateway, which is not closed yet
+    await controller.register_broker("c", "h", 3, None)  # from its gateway, which is not closed yet
     assert (await controller.watch_routes(0)).brokers == (a,)
     assert (await controller.status())["nodes"][1]["drain"]["is_over"]
     nodes.calls.clear()
@@ -313,15 +312,15 @@ async def test_a_node_that_leads_nothing_is_cleared_at_once_and_opened_again_whe
 
 
 class HangingLauncher(NodeLauncher):
-    """Ray does not answer."""
+    """A launcher whose calls to start gateways hang, as when Ray does not respond."""
 
     async def ensure_gateways(self, node: str) -> None:
         await asyncio.get_running_loop().create_future()
 
 
-async def test_a_node_is_emptied_whatever_is_waited_for_elsewhere(cluster):
-    here = replace(A, name="node-a")  # where the leaders of these tests say that they are
+async def test_evacuation_starts_even_while_the_node_launcher_hangs(cluster):
+    here = replace(A, name="node-a")  # the node that the leaders in these tests register on
     controller = await cluster.start((1,), nodes=[here, B], node_launcher=HangingLauncher(), leaders_per_class=1)
     await controller.drain_node("node-a")
-    while (await controller.status())["moving_partitions"] < 2:  # noqa: ASYNC110  (nobody tells)
+    while (await controller.status())["moving_partitions"] < 2:  # noqa: ASYNC110  (no event to wait for)
         await asyncio.sleep(0)

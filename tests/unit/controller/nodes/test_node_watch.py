@@ -1,4 +1,4 @@
-"""A controller whose nodes stop answering, with a launcher that knows nothing of it."""
+"""The controller's handling of nodes that stop responding, when the launcher does not notice the failure."""
 
 import asyncio
 from collections import Counter
@@ -18,7 +18,7 @@ NODES = [Node(name=name, start_id=f"start-{name}", mounts={"file": "", "object":
 
 
 class Probe:
-    """Each look asks all nodes but the controller's own."""
+    """A fake node probe. Each round probes every node except the controller's own."""
 
     def __init__(self):
         self.silent = set()
@@ -39,14 +39,14 @@ class Probe:
         return node not in self.without_bucket
 
     async def wait_for_probes(self, count):
-        """So many more looks have ended."""
+        """Wait until ``count`` more probe rounds have finished."""
         for _ in range(2 * (count + 1)):
             self.next = asyncio.Event()
             await self.next.wait()
 
 
 async def _with_a_leader_on_each_node(cluster, leader_endpoint, probe):
-    """The controller, and the leaders by node."""
+    """Start a cluster with a leader on each node. Return the controller and the leader ids by node."""
     controller = await cluster.start((), nodes=NODES, node_probe=probe, own_node="a")
     await controller.create_topics([NewTopic(name="t", partitions=6)], timeout_ms=0)
     leaders = {}
@@ -63,7 +63,7 @@ async def _brokers(controller):
     return "".join(sorted(broker.node_id for broker in (await controller.watch_routes(0)).brokers))
 
 
-async def test_leaders_of_a_node_that_stops_answering_get_one_successor_each(cluster, leader_endpoint):
+async def test_leaders_of_an_unresponsive_node_get_one_successor_each(cluster, leader_endpoint):
     probe = Probe()
     _, leaders = await _with_a_leader_on_each_node(cluster, leader_endpoint, probe)
     await probe.wait_for_probes(3)
@@ -74,17 +74,17 @@ async def test_leaders_of_a_node_that_stops_answering_get_one_successor_each(clu
     assert set(probe.asked) == {"b", "c"}
 
 
-async def test_nobody_is_lost_when_the_controller_is_cut_off_in_the_middle_of_a_round(cluster, leader_endpoint):
+async def test_no_leader_is_replaced_when_the_controller_is_cut_off_in_the_middle_of_a_round(cluster, leader_endpoint):
     probe = Probe()
     await _with_a_leader_on_each_node(cluster, leader_endpoint, probe)
     await probe.wait_for_probes(3)
-    probe.cut_off_after = "b"  # which answers for the last time, while c already does not
+    probe.cut_off_after = "b"  # b responds one last time, but c is already unreachable in that round
     await probe.wait_for_probes(10)
     assert probe.silent == {"b", "c"}
     assert cluster.launcher.replaced == []
 
 
-async def test_clients_are_not_sent_to_a_node_while_it_does_not_answer(cluster, leader_endpoint):
+async def test_clients_are_not_sent_to_a_node_while_it_is_unresponsive(cluster, leader_endpoint):
     probe = Probe()
     controller, _ = await _with_a_leader_on_each_node(cluster, leader_endpoint, probe)
     assert await _brokers(controller) == "abc"
@@ -95,15 +95,15 @@ async def test_clients_are_not_sent_to_a_node_while_it_does_not_answer(cluster, 
         await controller.register_broker("b", "b", 9092, None)
     probe.silent = set()
     await probe.wait_for_probes(3)
-    await controller.register_broker("b", "b", 9092, None)  # as its gateways do once they see that they are left out
+    await controller.register_broker("b", "b", 9092, None)  # as its gateways do when the routes omit them
     assert await _brokers(controller) == "abc"
 
 
-async def test_a_node_without_a_bucket_counts_as_one_that_does_not_answer(cluster, leader_endpoint):
+async def test_a_node_that_cannot_reach_the_bucket_counts_as_unresponsive(cluster, leader_endpoint):
     probe = Probe()
     controller, leaders = await _with_a_leader_on_each_node(cluster, leader_endpoint, probe)
     probe.without_bucket = {"b"}
-    await controller.report_silent_bucket("c")  # which has it: a request was slow
+    await controller.report_silent_bucket("c")  # c can reach the bucket: one request was slow
     await controller.report_silent_bucket("b")
     await probe.wait_for_probes(10)
     assert [leader_id for leader_id, _ in cluster.launcher.replaced] == [leaders["b"]]
@@ -114,7 +114,9 @@ async def test_a_node_without_a_bucket_counts_as_one_that_does_not_answer(cluste
     assert await _brokers(controller) == "abc"
 
 
-async def test_nobody_is_lost_when_the_bucket_is_silent_to_the_controller_too(cluster, leader_endpoint, monkeypatch):
+async def test_no_leader_is_replaced_when_the_controller_cannot_reach_the_bucket_either(
+    cluster, leader_endpoint, monkeypatch
+):
     probe = Probe()
     controller, _ = await _with_a_leader_on_each_node(cluster, leader_endpoint, probe)
 
@@ -128,7 +130,7 @@ async def test_nobody_is_lost_when_the_bucket_is_silent_to_the_controller_too(cl
     assert cluster.launcher.replaced == []
 
 
-async def test_a_node_that_is_away_for_a_while_goes_on_draining(cluster, leader_endpoint):
+async def test_a_node_keeps_draining_after_it_was_briefly_unavailable(cluster, leader_endpoint):
     probe = Probe()
     controller, _ = await _with_a_leader_on_each_node(cluster, leader_endpoint, probe)
     await controller.drain_node("b")
@@ -161,13 +163,13 @@ async def test_a_node_that_is_away_for_a_while_goes_on_draining(cluster, leader_
         "the others have never answered, so they say nothing",
     ],
 )
-def test_a_node_is_away_while_it_does_not_answer_unless_the_controller_is_cut_off(looks, away):
+def test_an_unresponsive_node_is_unavailable_unless_the_controller_is_cut_off(looks, away):
     judge = FailureDetector()
     found = [judge.away({word[0]: word[1] == "+" for word in look.split()}, now_s=1.0) for look in looks]
     assert found == [frozenset(names.split()) for names in away]
 
 
-def test_a_node_that_has_never_answered_gets_more_time():
+def test_a_node_that_has_never_responded_gets_more_time():
     judge = FailureDetector()
     found = [judge.away({"b": False, "c": True}, now_s=now_s) for now_s in (5.0, 15.0, 15.1)]
     assert found == [frozenset(), frozenset(), frozenset("b")]
@@ -196,7 +198,7 @@ def _node(name, mount="", *, draining=False, leaders=1):
         "nobody reports nodes",
     ],
 )
-def test_a_leader_is_started_at_home_or_where_its_wal_is(leader_on, mount, nodes, expected):
+def test_a_leader_starts_on_its_home_node_or_on_a_node_with_its_wal(leader_on, mount, nodes, expected):
     state = MetadataState()
     state.apply(LeaderAdded(leader_id=1, wal_class="file", node=leader_on, mount=mount))
     assert home(state.leaders[1], nodes, Counter("aab")) == expected

@@ -1,4 +1,4 @@
-"""A topic that changes its WAL class: its partitions move to leaders of the next one, whatever comes in between."""
+"""Changing a topic's WAL class: its partitions move to leaders of the new class, despite concurrent changes."""
 
 from collections import Counter
 from dataclasses import replace
@@ -17,7 +17,7 @@ from tests.unit.controller.nodes.world import A_LEAVES, A, B, World
 
 @pytest.fixture(params=["nodes", "nobody reports nodes"])
 def world(request):
-    """A topic of four partitions, t1, whose leaders are of the class 'file'."""
+    """A cluster with one topic, t1, whose four partitions have leaders of the class 'file'."""
     made = World(*((A, B) if request.param == "nodes" else ()))
     made.create(4)
     made.adopt()
@@ -25,7 +25,7 @@ def world(request):
 
 
 def settle(world):
-    """The leaders do what they are told until there is nothing more to do."""
+    """Run rounds, with the leaders completing every move, until nothing changes."""
     before = None
     while before != world.state.topics:
         before = dict(world.state.topics)
@@ -35,7 +35,7 @@ def settle(world):
         world.adopt()
 
 
-def test_its_partitions_move_to_leaders_of_the_next_class_evenly(world):
+def test_partitions_are_spread_evenly_over_leaders_of_the_new_class(world):
     world.change_wal("t1", "object")
     assert world.classes() == {"file": 4}, "they are led until their next leaders are there"
     settle(world)
@@ -45,7 +45,7 @@ def test_its_partitions_move_to_leaders_of_the_next_class_evenly(world):
     assert not world.state.topic("t1").next_wal
 
 
-def test_topics_of_one_partition_that_change_together_are_spread_as_well():
+def test_single_partition_topics_that_change_together_are_spread_evenly():
     world = World(A, B)
     for _ in range(6):
         world.create(1)
@@ -56,7 +56,7 @@ def test_topics_of_one_partition_that_change_together_are_spread_as_well():
     assert (world.classes(), world.led()) == ({"object": 6}, {"a": 3, "b": 3})
 
 
-def test_without_the_setting_it_goes_back_to_the_default_class(world):
+def test_removing_the_setting_restores_the_default_class(world):
     world.change_wal("t1", "object")
     settle(world)
     world.change_wal("t1", None)
@@ -65,7 +65,7 @@ def test_without_the_setting_it_goes_back_to_the_default_class(world):
     assert world.state.topic("t1").configs == {}
 
 
-def test_a_change_that_is_taken_back_leaves_everything_where_it_was(world):
+def test_a_change_reverted_before_any_move_completes_leaves_partitions_in_place(world):
     before = world.state.topic("t1").partitions
     world.change_wal("t1", "object")
     world.run_round()
@@ -76,7 +76,7 @@ def test_a_change_that_is_taken_back_leaves_everything_where_it_was(world):
     assert not world.state.topic("t1").next_wal
 
 
-def test_a_change_that_is_taken_back_halfway_brings_back_what_has_moved(world):
+def test_a_change_reverted_halfway_moves_partitions_back(world):
     world.change_wal("t1", "object")
     world.run_round()
     world.release(1)
@@ -85,7 +85,7 @@ def test_a_change_that_is_taken_back_halfway_brings_back_what_has_moved(world):
     assert world.classes() == {"file": 4}
 
 
-def test_partitions_that_are_still_being_taken_over_follow_later():
+def test_partitions_that_are_not_yet_adopted_move_later():
     world = World(A, B)
     world.create(2)
     world.change_wal("t1", "object")
@@ -95,7 +95,7 @@ def test_partitions_that_are_still_being_taken_over_follow_later():
     assert world.classes() == {"object": 2}
 
 
-def test_further_partitions_are_of_the_next_class_at_once(world):
+def test_added_partitions_use_the_new_class_immediately(world):
     world.change_wal("t1", "object")
     world.apply(add_partitions(world.state, world.rules, "t1", 6).records)
     assert world.classes() == {"file": 4, "object": 2}
@@ -119,19 +119,19 @@ def test_dedicated_leaders_are_started_a_few_at_a_time(world):
     assert all(leader.dedicated and leader.wal_class == "object" for leader in leaders)
 
 
-def test_a_draining_nodes_partitions_go_to_the_next_class_elsewhere():
+def test_a_draining_nodes_partitions_move_to_the_new_class_on_another_node():
     world = World(A, B)
     world.create(4)
     world.adopt()
     world.change_wal("t1", "object")
     world.run_round()
-    world.starting = set(world.state.leaders)  # nobody is there yet, so what leaves could be sent about
+    world.starting = set(world.state.leaders)  # no leader is running yet, so moves could be redirected repeatedly
     world.drain(A_LEAVES, B)
     settle(world)
     assert (world.classes(), world.led()) == ({"object": 4}, {"b": 4})
 
 
-def test_what_kept_a_node_from_being_drained_may_leave_in_another_class():
+def test_changing_the_class_frees_partitions_that_blocked_a_drain():
     only_object = Node(name="b", start_id="start-b", mounts={"object": ""})
     world = World(A, only_object)
     world.create(2)
@@ -144,7 +144,7 @@ def test_what_kept_a_node_from_being_drained_may_leave_in_another_class():
     assert world.led() == {"b": 2}
 
 
-def test_a_change_waits_while_no_node_takes_the_next_class():
+def test_a_change_waits_while_no_node_accepts_the_new_class():
     with_object, without = A, replace(B, mounts={"file": ""})
     world = World(with_object, without)
     world.create(4)
@@ -158,7 +158,7 @@ def test_a_change_waits_while_no_node_takes_the_next_class():
     assert (world.classes(), world.led()) == ({"object": 4}, {"a": 4})
 
 
-def test_moves_by_hand_stay_in_the_next_class(world):
+def test_a_manual_move_to_the_previous_class_is_refused(world):
     world.change_wal("t1", "object")
     world.run_round()
     present = world.state.topic("t1").partitions[0].leader_id
@@ -166,7 +166,7 @@ def test_moves_by_hand_stay_in_the_next_class(world):
     assert "has the WAL class 'file', but topic 't1' uses 'object'" in refused.error_message
 
 
-def test_both_classes_are_needed_until_the_change_is_over(world):
+def test_both_classes_are_needed_until_the_change_is_complete(world):
     world.change_wal("t1", "object")
     world.run_round()
     assert "is in the WAL class 'file'" in missing_wal_class_error(world.state, ["object"])
@@ -175,7 +175,7 @@ def test_both_classes_are_needed_until_the_change_is_over(world):
     assert missing_wal_class_error(world.state, ["object"]) is None
 
 
-def test_a_class_that_nobody_could_lead_is_refused():
+def test_a_class_that_is_unknown_or_on_no_node_is_refused():
     world = World(replace(A, mounts={"file": ""}))
     world.create(1)
     for wal, reason in (("tape", "there is no WAL class 'tape'"), ("object", "no node has the WAL class 'object'")):

@@ -1,4 +1,4 @@
-"""Which leaders nodes get, and where leaders may run when nodes come and go."""
+"""Placement of leader processes on nodes, as nodes join and leave."""
 
 from collections import Counter
 from dataclasses import replace
@@ -18,12 +18,12 @@ RULES = ClusterRules(wal_classes=("file", "object"), default_wal="file", leaders
 
 
 def node(name, *, disk="", leaders=1, draining=False):
-    """One that has both WAL classes, the file class's on its ``disk``."""
+    """Return a node with both WAL classes, where the file class is mounted on ``disk``."""
     return Node(name=name, mounts={"file": disk, "object": ""}, leaders=leaders, is_draining=draining)
 
 
 class World:
-    """A state, and the nodes that it is told of."""
+    """The metadata state and the nodes that are currently reported."""
 
     def __init__(self, *nodes):
         self.state = MetadataState()
@@ -31,7 +31,7 @@ class World:
         self.topics = 0
 
     def create(self, partitions, **configs):
-        """A topic; its partitions by node."""
+        """Create a topic and return its partition count by node."""
         self.topics += 1
         topic = NewTopic(name=f"t{self.topics}", partitions=partitions, configs=configs)
         rules = replace(RULES, nodes=self.nodes)
@@ -61,7 +61,7 @@ def test_partitions_are_spread_over_the_leaders_of_all_nodes():
     assert [leader.node for leader in world.state.leaders.values()] == ["a", "a", "b"]
 
 
-def test_a_node_that_joins_gets_leaders_of_the_classes_in_use_which_later_topics_have():
+def test_a_new_node_gets_leaders_of_the_classes_in_use_and_later_topics_use_them():
     world = World(node("a"))
     world.create(2)
     added = world.see(node("a"), node("b"))
@@ -70,7 +70,7 @@ def test_a_node_that_joins_gets_leaders_of_the_classes_in_use_which_later_topics
     assert world.see(node("a"), node("b")) == []
 
 
-def test_several_classes_get_leaders_of_different_numbers():
+def test_leaders_of_different_classes_get_distinct_ids():
     world = World(node("a"))
     world.create(1)
     world.create(1, **{"raylog.wal": "object"})
@@ -79,7 +79,7 @@ def test_several_classes_get_leaders_of_different_numbers():
     assert world.see(node("a"), node("b"), node("c")) == []
 
 
-def test_a_leader_that_is_started_elsewhere_belongs_there_from_then_on():
+def test_a_leader_that_starts_on_another_node_is_reassigned_to_that_node():
     world = World(node("a"), node("b"))
     world.create(2)
     world.register(2, "a")
@@ -87,7 +87,7 @@ def test_a_leader_that_is_started_elsewhere_belongs_there_from_then_on():
     assert world.create(2) == {"a": 1, "b": 1}, "the node has a leader of its own again"
 
 
-def test_a_leader_that_a_dead_node_left_is_one_too_many_and_gets_nothing_new():
+def test_a_leader_displaced_from_a_dead_node_is_surplus_and_gets_no_new_partitions():
     world = World(node("a"), node("b"))
     world.create(4)
     assert surplus(world.state, world.nodes) == set()
@@ -100,7 +100,7 @@ def test_a_leader_that_a_dead_node_left_is_one_too_many_and_gets_nothing_new():
     assert surplus(world.state, world.nodes) == set()
 
 
-def test_the_leader_that_leads_least_is_the_one_too_many():
+def test_the_leaders_with_the_fewest_partitions_are_surplus():
     world = World(node("a"), node("b"), node("c"))
     world.create(3)
     world.create(1, **{"raylog.leader": "dedicated"})
@@ -110,7 +110,7 @@ def test_the_leader_that_leads_least_is_the_one_too_many():
     assert surplus(world.state, world.nodes) == {2, 3}, "the first leads two, and dedicated ones do not count"
 
 
-def test_one_too_many_that_has_ended_is_the_next_nodes():
+def test_a_stopped_surplus_leader_is_reused_for_the_next_node():
     world = World(node("a"))
     world.create(1)
     world.see(node("a"), node("b"))
@@ -120,7 +120,7 @@ def test_one_too_many_that_has_ended_is_the_next_nodes():
     assert world.see(node("a"), node("c")) == [LeaderPlaced(leader_id=2, node="c")]
 
 
-def test_nodes_that_come_and_go_under_new_names_do_not_gather_leaders():
+def test_leaders_do_not_accumulate_when_nodes_are_replaced_under_new_names():
     world = World(node("a"))
     world.create(2)
     for number in range(5):
@@ -128,7 +128,7 @@ def test_nodes_that_come_and_go_under_new_names_do_not_gather_leaders():
     assert [leader.node for leader in world.state.leaders.values()] == ["a", "spot-4"]
 
 
-def test_an_idle_leader_is_not_placed_where_its_wal_is_not():
+def test_an_idle_leader_is_only_placed_on_a_node_with_its_wal():
     world = World(node("a", disk="da"), node("b", disk="db"))
     world.create(1)
     assert [(leader.node, leader.mount) for leader in world.state.leaders.values()] == [("a", "da"), ("b", "db")]
@@ -138,7 +138,7 @@ def test_an_idle_leader_is_not_placed_where_its_wal_is_not():
     assert placed == LeaderPlaced(leader_id=2, node="d", mount="db")
 
 
-def test_a_leader_waits_for_its_mount_and_takes_it_from_any_node():
+def test_a_leader_waits_for_its_mount_and_accepts_any_node_that_has_it():
     world = World(node("a", disk="da"), node("b", disk="db"))
     world.create(2)
     leader = world.state.leaders[2]
@@ -150,13 +150,13 @@ def test_a_leader_waits_for_its_mount_and_takes_it_from_any_node():
     assert not waits_for_a_node(leader, []), "nobody tells of nodes"
 
 
-def test_a_draining_node_gets_nothing_new():
+def test_a_draining_node_gets_no_new_partitions():
     world = World(node("a"), node("b", draining=True))
     assert world.create(4) == {"a": 4}
     assert world.create(2, **{"raylog.leader": "dedicated"}) == {"a": 2}
 
 
-def test_a_class_that_no_node_has_is_placed_all_the_same_and_waits():
+def test_leaders_of_a_class_that_no_node_has_are_created_and_wait_for_a_node():
     world = World(Node(name="a", mounts={"object": ""}))
     assert world.create(2) == {"": 2}
     assert all(waits_for_a_node(leader, world.nodes) for leader in world.state.leaders.values())

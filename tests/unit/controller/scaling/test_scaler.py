@@ -1,4 +1,4 @@
-"""The size in a controller: load has it ask for nodes, empty one and give it back, and take it back, also across
+"""Autoscaling in the controller: it requests, drains, releases and reclaims nodes as load changes, including across
 restarts."""
 
 import asyncio
@@ -31,7 +31,7 @@ EPOCH = LogEpoch(1)
 
 @dataclass
 class Ray:
-    """Takes requests for nodes, and has roles started and ended on nodes at once."""
+    """A fake Ray that records requests for nodes, and starts and stops roles immediately."""
 
     requests: list[SizeRequest] = field(default_factory=list)
     cleared: list[str] = field(default_factory=list)
@@ -56,15 +56,15 @@ class Ray:
         self.cleared.append(node)
 
     async def asked(self, nodes: int) -> None:
-        """Until so many nodes are what is asked for."""
+        """Wait until the latest request is for this number of nodes."""
         while not self.requests or self.requests[-1].total != nodes:
             self.news.clear()
             await self.news.wait()
 
 
 class Leaders:
-    """Leader n is on the n-th node; each does what it is told to, and one load is on whoever leads the topic. Each node
-    has a gateway."""
+    """Fake leaders, with leader n on the n-th node. Each follows its assignments, and the topic's leader reports the
+    whole load. Each node has a gateway."""
 
     def __init__(self, controller):
         self.controller = controller
@@ -112,7 +112,7 @@ class Leaders:
 
 @pytest.fixture
 async def world(cluster):
-    """One node with one leader that leads everything, and a Ray."""
+    """A cluster that is not started yet, with a fake Ray."""
     cluster.limits = LIMITS
     ray = Ray()
     made = World(cluster, ray)
@@ -155,7 +155,7 @@ class World:
 
 
 async def grown(world) -> None:
-    """Two nodes, as load wanted them."""
+    """Start with one node and raise the load until the cluster has two."""
     await world.start(A)
     await world.controller.create_topics([NewTopic(name="t", partitions=1)], timeout_ms=0)
     await world.serve(1, "a")
@@ -168,7 +168,7 @@ async def grown(world) -> None:
 
 
 async def shrunk(world) -> None:
-    """The second node is empty, and given back."""
+    """Grow to two nodes, then lower the load until the second is drained and released."""
     await grown(world)
     world.leaders.load = 100.0
     await world.ray.asked(1)
@@ -176,7 +176,7 @@ async def shrunk(world) -> None:
     assert await world.drained() == ["b"]
 
 
-async def test_load_has_nodes_asked_for_and_its_end_has_them_emptied_and_given_back(world):
+async def test_nodes_are_requested_under_load_then_drained_and_released_when_it_drops(world):
     await shrunk(world)
     size = await world.size()
     assert (size["verdict"], size["serving"], size["given_back"]) == ("enough", 1, ["b"])
@@ -186,7 +186,7 @@ async def test_load_has_nodes_asked_for_and_its_end_has_them_emptied_and_given_b
     assert await world.drained() == []
 
 
-async def test_gateways_with_too_much_to_do_have_nodes_asked_for(world):
+async def test_overloaded_gateways_trigger_a_request_for_nodes(world):
     await world.start(A)
     await world.serve(1, "a")
     await world.ray.asked(1)
@@ -195,14 +195,14 @@ async def test_gateways_with_too_much_to_do_have_nodes_asked_for(world):
     assert (await world.size())["demand"]["kind"] == "gateways"
 
 
-async def test_a_node_that_nobody_took_serves_again_when_load_comes_back(world):
+async def test_a_released_node_that_ray_has_not_removed_serves_again_when_load_returns(world):
     await shrunk(world)
     world.leaders.load = 900.0
     await world.ray.asked(2)
     assert await world.drained() == []
 
 
-async def test_what_is_given_back_stays_so_across_a_restart_and_can_be_taken_back(world):
+async def test_a_released_node_stays_released_across_a_restart_and_can_be_reclaimed(world):
     await shrunk(world)
     asked = len(world.ray.requests)
     await world.controller.close()
@@ -216,7 +216,7 @@ async def test_what_is_given_back_stays_so_across_a_restart_and_can_be_taken_bac
     assert await world.drained() == []
 
 
-async def test_an_operators_drain_is_not_taken_back(world):
+async def test_scaling_does_not_cancel_an_operators_drain(world):
     await shrunk(world)
     await world.controller.drain_node("b")
     world.leaders.load = 900.0
@@ -224,12 +224,12 @@ async def test_an_operators_drain_is_not_taken_back(world):
     assert await world.drained() == ["b"]
 
 
-async def test_while_ray_takes_no_request_it_is_asked_again(world):
+async def test_requests_are_retried_while_ray_is_unavailable(world):
     world.ray.refusals = 5
     await grown(world)
 
 
-async def test_the_bounds_can_be_changed_and_scaling_be_ended_while_it_runs(world):
+async def test_scaling_can_be_disabled_at_run_time_by_changing_its_bounds(world):
     await shrunk(world)
     change = ConfigChange(key="raylog.scaling.nodes.max", op=0, value="0")
     await world.controller.alter_configs([ConfigAlteration(resource_type=4, name="", changes=(change,))])
@@ -238,7 +238,7 @@ async def test_the_bounds_can_be_changed_and_scaling_be_ended_while_it_runs(worl
     assert await world.size() is None
 
 
-async def test_a_cluster_whose_size_is_nobodys_business_asks_for_nothing(world):
+async def test_a_cluster_without_autoscaling_requests_no_nodes(world):
     await world.start(A, **{"raylog.scaling.nodes.max": "1"})
     await world.serve(1, "a")
     for _ in range(100):

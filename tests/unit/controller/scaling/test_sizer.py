@@ -1,5 +1,4 @@
-"""The size planner in time: loads go up and down, nodes come and go, and what is asked for follows, fast up and slowly
-down."""
+"""The size planner over time: as load and nodes change, the requested size rises quickly and falls slowly."""
 
 from dataclasses import replace
 from random import Random
@@ -32,8 +31,8 @@ C = replace(A, name="c", use=0.2)
 
 
 class World:
-    """Equal nodes, and a load in nodes' worth. Ray is as told: ``nodes`` were asked for last, and come and go as
-    ``ray`` says."""
+    """A cluster of identical nodes, with ``load`` measured in units of one node's capacity. Nodes join and leave when
+    ``ray`` acts on the latest request."""
 
     def __init__(self, nodes=1, goals=GOALS):
         self.sizer = Sizer()
@@ -76,8 +75,7 @@ class World:
         self.nodes[name] = replace(self.nodes[name], standing=standing)
 
     def ray(self):
-        """What Ray does: it starts the nodes that are asked for, and takes empty ones that are not. Drains are over at
-        once."""
+        """Act as Ray: start the requested nodes and remove the empty ones. Drains complete immediately."""
         for name in [name for name, node in self.nodes.items() if node.standing is Standing.LEFT]:
             del self.nodes[name]
         for name, node in self.nodes.items():
@@ -87,7 +85,7 @@ class World:
             self.join()
 
     def run(self, seconds):
-        """Verdicts and numbers of serving nodes, each once."""
+        """Run for ``seconds``. Return the pairs of verdict and serving node count, without consecutive repeats."""
         seen = []
         for _ in range(round(seconds / LOOK_S)):
             plan = self.next_plan()
@@ -113,7 +111,7 @@ def test_load_goes_up_and_down_and_nodes_follow():
     assert world.run(600) == [(Verdict.ENOUGH, 1)]
 
 
-def test_one_node_at_a_time_goes_and_each_is_empty_before_the_next():
+def test_nodes_leave_one_at_a_time_and_each_is_empty_before_the_next():
     world = World(nodes=4)
     world.load = 0.4
     while world.next_plan().verdict is not Verdict.SHRINKS:
@@ -127,7 +125,7 @@ def test_one_node_at_a_time_goes_and_each_is_empty_before_the_next():
     assert world.request.total == 3
 
 
-def test_a_node_that_goes_is_taken_back_when_more_is_wanted():
+def test_a_leaving_node_is_reclaimed_when_load_rises():
     world = World(nodes=3)
     world.load = 0.4
     while world.next_plan().verdict is not Verdict.SHRINKS:
@@ -140,7 +138,7 @@ def test_a_node_that_goes_is_taken_back_when_more_is_wanted():
     assert len(world.serving()) == 3
 
 
-def test_an_empty_node_that_nobody_takes_serves_again_before_others_are_asked_for():
+def test_an_empty_node_that_ray_has_not_removed_is_reclaimed_before_new_nodes_are_requested():
     world = World(nodes=2)
     world.load = 0.2
     while world.next_plan().verdict is not Verdict.SHRINKS:
@@ -167,7 +165,7 @@ def test_a_node_that_a_job_keeps_is_not_mistaken_for_its_groups_minimum():
         assert (Verdict.TAKES_BACK in verdicts) != runs_jobs
 
 
-def test_nothing_is_given_back_while_a_leader_has_not_told_what_it_does():
+def test_no_node_is_released_while_a_leader_has_not_reported_its_load():
     world = World(nodes=3)
     world.load = 0.1
     world.is_measured = False
@@ -178,7 +176,7 @@ def test_nothing_is_given_back_while_a_leader_has_not_told_what_it_does():
     assert len(world.serving()) == 1
 
 
-def test_a_drain_does_not_begin_while_a_leader_has_not_told_what_it_does():
+def test_a_drain_does_not_begin_while_a_leader_has_not_reported_its_load():
     world = World(nodes=3)
     world.load = 0.1
     world.run(295)
@@ -186,7 +184,7 @@ def test_a_drain_does_not_begin_while_a_leader_has_not_told_what_it_does():
     assert world.run(300) == [(Verdict.UNMEASURED, 3)]
 
 
-def test_what_is_known_to_be_needed_is_asked_for_though_not_all_is_known():
+def test_known_demand_is_requested_even_if_measurements_are_incomplete():
     world = World()
     world.load = 1.0
     world.is_measured = False
@@ -194,7 +192,7 @@ def test_what_is_known_to_be_needed_is_asked_for_though_not_all_is_known():
     assert len(world.serving()) == 2
 
 
-def test_a_controller_that_starts_asks_for_nothing_before_it_knows_what_is_needed():
+def test_a_new_controller_makes_no_request_until_it_knows_the_demand():
     world = World(nodes=2)
     world.load = 0.3
     world.is_measured = False
@@ -203,7 +201,7 @@ def test_a_controller_that_starts_asks_for_nothing_before_it_knows_what_is_neede
     assert world.next_plan().request.total == 2
 
 
-def test_a_node_that_is_lost_is_asked_for_again():
+def test_a_lost_node_is_requested_again():
     world = World(nodes=3)
     world.load = 1.2
     world.run(60)
@@ -212,7 +210,7 @@ def test_a_node_that_is_lost_is_asked_for_again():
     assert (plan.verdict, plan.request.total) == (Verdict.GROWS, 3)
 
 
-def test_the_bounds_are_told_when_they_bind():
+def test_the_verdict_reports_when_a_bound_limits_the_size():
     world = World(nodes=2, goals=replace(GOALS, nodes_max=2))
     world.load = 3.0
     assert world.run(60)[-1] == (Verdict.AT_MOST, 2)
@@ -221,13 +219,13 @@ def test_the_bounds_are_told_when_they_bind():
     assert world.run(400)[-1] == (Verdict.AT_LEAST, 2)
 
 
-def test_fewer_than_the_least_are_made_more():
+def test_a_cluster_below_the_minimum_grows_to_it():
     world = World(goals=replace(GOALS, nodes_min=3))
     world.run(60)
     assert len(world.serving()) == 3
 
 
-def test_that_each_node_must_stay_is_told_with_its_reason():
+def test_the_plan_gives_the_reason_why_each_node_must_stay():
     world = World(nodes=2)
     world.nodes["n1"] = replace(world.nodes["n1"], mounts={"file": "", "fast": "disk-1"})
     world.load = 0.1
@@ -237,7 +235,7 @@ def test_that_each_node_must_stay_is_told_with_its_reason():
     assert plan.staying == {"head": Stays.HEAD, "n1": Stays.ONLY_TAKER}
 
 
-def test_before_the_windows_are_over_it_says_that_it_waits():
+def test_the_verdict_reports_a_pending_change_until_its_window_has_elapsed():
     world = World(nodes=2)
     world.load = 1.0
     world.run(60)
@@ -248,7 +246,7 @@ def test_before_the_windows_are_over_it_says_that_it_waits():
 
 
 @pytest.mark.parametrize("low", [0.45, 0.9])
-def test_a_load_that_swings_faster_than_the_windows_moves_nothing(low):
+def test_load_that_oscillates_faster_than_the_windows_does_not_change_the_size(low):
     world = World(nodes=4)
     world.load = 2.0
     world.run(60)
@@ -262,7 +260,7 @@ def test_a_load_that_swings_faster_than_the_windows_moves_nothing(low):
 
 @pytest.mark.long
 def test_a_node_that_ray_keeps_serves_again_and_its_group_is_left_alone():
-    """Ray takes no node of a group that is at its minimum, and nobody says what that is."""
+    """Ray does not remove nodes from a group that is at its minimum, and does not report that minimum."""
     world = World(nodes=3)
     for name in ("n1", "n2"):
         world.nodes[name] = replace(world.nodes[name], group=name)
@@ -286,7 +284,7 @@ def test_a_node_that_ray_keeps_serves_again_and_its_group_is_left_alone():
 
 
 class Told:
-    """A window of 15 s up and 300 s down, told what is needed every 5 s."""
+    """A window of 15 s for scaling up and 300 s for scaling down, with demand sampled every 5 s."""
 
     def __init__(self, first):
         self.window = Window(first)
@@ -294,7 +292,7 @@ class Told:
         self.now_s = 0.0
 
     def tell(self, need, seconds=0.0):
-        """For so long; what the number was after each look."""
+        """Report ``need`` for ``seconds``, and return the size after each sample."""
         seen = []
         for _ in range(max(1, round(seconds / 5))):
             self.number = self.window.settle(self.now_s, self.number, need, up_s=15.0, down_s=300.0)
@@ -303,18 +301,18 @@ class Told:
         return seen
 
 
-def test_it_goes_up_once_that_was_needed_for_the_short_window():
+def test_size_rises_once_demand_has_lasted_for_the_short_window():
     assert Told(2).tell(5, 25) == [2, 2, 2, 2, 5]
 
 
-def test_it_goes_up_no_further_than_was_needed_all_the_time():
+def test_size_rises_only_to_the_demand_sustained_throughout_the_window():
     told = Told(2)
     told.tell(2, 20)
     assert told.tell(5, 10) == [2, 2]
     assert told.tell(3, 15) == [2, 3, 3]
 
 
-def test_it_goes_down_only_after_the_long_window():
+def test_size_falls_only_after_the_long_window():
     told = Told(5)
     told.tell(5, 10)
     seen = told.tell(2, 330)
@@ -322,7 +320,7 @@ def test_it_goes_down_only_after_the_long_window():
     assert set(seen) == {5, 2}
 
 
-def test_it_goes_down_to_the_most_that_was_needed_meanwhile():
+def test_size_falls_to_the_peak_demand_within_the_window():
     told = Told(5)
     told.tell(2, 200)
     told.tell(3, 5)
@@ -335,7 +333,7 @@ def test_a_blip_changes_nothing():
     assert set(told.tell(9, 5) + told.tell(3, 400) + told.tell(1, 5) + told.tell(3, 400)) == {3}
 
 
-def test_it_is_always_within_what_was_needed_lately():
+def test_size_is_always_within_the_range_of_recent_demand():
     rng = Random(7)
     told, needs = Told(4), [4]
     for _ in range(500):
@@ -353,11 +351,11 @@ def stays(node, *others, need=NEED):
     return why_it_stays(ClusterView(nodes=(node, *others), demands=()), need, GroupMinimums(), node)
 
 
-def test_the_least_loaded_goes():
+def test_the_least_loaded_node_leaves():
     assert leaves(A, B, C) == "b"
 
 
-def test_of_equally_loaded_ones_that_with_fewer_partitions_goes_and_then_the_youngest():
+def test_ties_are_broken_by_fewest_partitions_and_then_by_youngest_node():
     assert leaves(replace(A, partitions=3), replace(A, name="b", partitions=2)) == "b"
     assert leaves(A, replace(A, name="b", age_s=5.0), replace(A, name="c", age_s=9.0)) == "b"
 
@@ -369,18 +367,18 @@ def test_the_head_and_the_controllers_node_stay():
     assert stays(replace(A, has_controller=True), B) is Stays.CONTROLLER
 
 
-def test_the_only_node_that_takes_a_class_stays():
+def test_the_only_node_that_accepts_a_class_stays():
     fast = replace(C, mounts={"file": "", "fast": "disk-c"})
     assert stays(replace(B, mounts={"file": "", "fast": "disk-b"}), A) is Stays.ONLY_TAKER
     assert stays(fast, A, replace(B, mounts=fast.mounts, standing=Standing.DRAINED)) is Stays.ONLY_TAKER
 
 
-def test_a_node_with_a_disk_of_its_own_may_go_where_others_take_the_class():
+def test_a_node_with_its_own_disk_may_leave_if_other_nodes_accept_the_class():
     own = replace(B, mounts={"file": "", "fast": "disk-b"})
     assert stays(own, A, replace(C, mounts={"file": "", "fast": "disk-c"})) is None
 
 
-def test_a_node_with_a_class_of_which_so_many_are_needed_stays():
+def test_a_node_stays_if_its_class_would_have_too_few_nodes():
     nfs = {"file": "", "nfs": ""}
     need = replace(NEED, by_class={"nfs": 2})
     b, c = replace(B, mounts=nfs), replace(C, mounts=nfs)
@@ -401,9 +399,9 @@ def test_no_zone_is_emptied():
     assert stays(far, *near, replace(far, name="head", is_head=True, only_coordinates=True)) is Stays.ONLY_IN_ZONE
 
 
-def test_the_last_one_stays():
+def test_the_last_serving_node_stays():
     assert leaves(A, replace(B, standing=Standing.LEAVING)) is None
 
 
-def test_what_drains_already_is_not_chosen_again():
+def test_a_draining_node_is_not_chosen_again():
     assert leaves(A, replace(B, standing=Standing.LEAVING), C) == "c"

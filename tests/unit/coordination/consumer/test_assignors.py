@@ -1,4 +1,4 @@
-"""The server's assignors, on drawn groups."""
+"""The server-side assignors, on fixed and randomly generated groups."""
 
 import random
 from collections import Counter
@@ -20,7 +20,7 @@ def places(share):
 
 
 def check(members, sizes, shares):
-    """Every partition that somebody subscribes to has one owner, who subscribes to its topic."""
+    """Assert that every subscribed partition has exactly one owner, which subscribes to its topic."""
     owners = Counter(place for share in shares.values() for place in places(share))
     assert owners == Counter((topic_id, number) for topic_id, size in sizes.items() for number in range(size))
     assert shares.keys() == members.keys()
@@ -29,7 +29,7 @@ def check(members, sizes, shares):
 
 
 def again(members, shares, **changed):
-    """The same members, who have these shares now."""
+    """Return the same members, with ``shares`` as their current assignments."""
     after = {member_id: one._replace(held=shares.get(member_id, {})) for member_id, one in members.items()}
     return {**after, **changed}
 
@@ -47,7 +47,7 @@ def test_ranges_put_the_same_partitions_of_equal_topics_together():
     assert shares == {"m0": {A: {0, 1}, B: {0, 1}}, "m1": {A: {2}, B: {2}}}
 
 
-def test_ranges_begin_with_static_members_whose_ids_may_change():
+def test_ranges_order_static_members_first_by_instance_id():
     members = {
         "z": Candidate("i1", frozenset({A}), {}),
         "a": Candidate(None, frozenset({A}), {}),
@@ -58,7 +58,7 @@ def test_ranges_begin_with_static_members_whose_ids_may_change():
 
 @pytest.mark.parametrize("assign", [assign_ranges, assign_uniformly])
 @pytest.mark.parametrize("seed", range(40))
-def test_every_partition_has_one_owner_whatever_happens(assign, seed):
+def test_every_partition_has_one_owner_after_random_changes(assign, seed):
     rng = random.Random(seed)
     sizes = {topic_id: rng.randint(1, 12) for topic_id in (A, B, C)}
     is_even = rng.random() < 0.5
@@ -98,13 +98,13 @@ def test_uniform_moves_no_more_than_it_must():
     assert moved(more, assign_uniformly(fewer, {A: 12})) == 2
 
 
-def test_uniform_keeps_what_it_has_not_changed_as_it_is():
+def test_uniform_reuses_unchanged_assignment_objects():
     members = candidates(3)
     shares = assign_uniformly(members, {A: 6})
     assert all(assign_uniformly(again(members, shares), {A: 6})[m] is shares[m] for m in members)
 
 
-def test_members_of_a_topic_of_their_own_leave_the_shared_one_to_others():
+def test_a_member_with_an_exclusive_topic_leaves_the_shared_topic_to_others():
     members = {"one": Candidate(None, frozenset({A, B}), {}), "two": Candidate(None, frozenset({B}), {})}
     shares = assign_uniformly(members, {A: 4, B: 4})
     assert shares == {"one": {A: {0, 1, 2, 3}}, "two": {B: {0, 1, 2, 3}}}

@@ -1,4 +1,4 @@
-"""A group of many members costs little."""
+"""Large consumer groups are cheap to coordinate."""
 
 from typing import Any
 
@@ -12,11 +12,11 @@ MEMBERS = 500
 
 
 @pytest.mark.long
-def test_many_members_come_and_stay(driver: Any, monkeypatch: Any) -> None:
+def test_many_members_join_with_few_reassignments_and_heartbeat_cheaply(driver: Any, monkeypatch: Any) -> None:
     assigned = []
     assign = participation.assign
     monkeypatch.setattr(participation, "assign", lambda *args: (assigned.append(1), assign(*args)))
-    monkeypatch.setattr(driver.core, "validate", lambda: None)  # for each event it would look at everything
+    monkeypatch.setattr(driver.core, "validate", lambda: None)  # it would scan the whole state on every event
     driver.see({"orders": MEMBERS})
     epochs = {f"m{number}": driver.enter(f"m{number}").member_epoch for number in range(MEMBERS)}
     assert len(assigned) < 110, "each member that came had all partitions assigned anew"
@@ -43,14 +43,14 @@ def test_many_members_come_and_stay(driver: Any, monkeypatch: Any) -> None:
     assert group.members["m7"].metadata is before
 
 
-def test_the_next_coordinator_never_finds_half_of_an_assignment(make_driver: Any) -> None:
-    """It would have partitions twice, and others not at all."""
+def test_the_next_coordinator_never_loads_a_partial_assignment(make_driver: Any) -> None:
+    """A partial assignment would give some partitions two owners and others none."""
     driver = make_driver(append_bytes_max=1, consumer_assignors=("range",))
     driver.see({"orders": 12})
     for member_id in "bc":
         driver.enter(member_id)
     driver.holds_appends = True
-    driver.ask_entering("a")  # "b" gets some of what "c" has
+    driver.ask_entering("a")  # "b" gets some of the partitions of "c"
     while driver.under_way:
         driver.crash().core.validate()
         driver.settle(1)

@@ -1,4 +1,4 @@
-"""Offsets of consumer groups: members name their epochs, and the offsets of an unused group expire."""
+"""Offsets of consumer groups: requests carry member epochs, and the offsets of an unused group expire."""
 
 from typing import Any
 
@@ -23,7 +23,7 @@ def fetch_error(group: Any, member_id: str | None, epoch: int) -> ErrorCode:
     return found.error_code  # type: ignore[no-any-return]
 
 
-def test_only_members_of_the_present_epoch_commit_and_fetch(group: Any) -> None:
+def test_only_members_with_the_current_epoch_commit_and_fetch(group: Any) -> None:
     assert group.commit_error(1, member_id="a", generation=1) is ErrorCode.none
     assert group.commit_error(2, member_id="a", generation=7) is ErrorCode.stale_member_epoch
     assert group.commit_error(2, member_id="b", generation=1) is ErrorCode.unknown_member_id
@@ -35,7 +35,7 @@ def test_only_members_of_the_present_epoch_commit_and_fetch(group: Any) -> None:
     assert fetch_error(group, None, -1) is ErrorCode.none, "a tool may always look"
 
 
-def test_a_commit_that_a_heartbeat_has_overtaken_is_good_for_what_the_member_still_has(group: Any) -> None:
+def test_a_commit_overtaken_by_a_heartbeat_is_valid_for_partitions_the_member_still_owns(group: Any) -> None:
     group.see({"orders": 2})
     group.enter("b")
     group.beat("a", 1)
@@ -46,7 +46,7 @@ def test_a_commit_that_a_heartbeat_has_overtaken_is_good_for_what_the_member_sti
     assert fetch_error(group, "a", 1) is ErrorCode.none
 
 
-def test_a_transactions_producer_is_told_the_same(group: Any) -> None:
+def test_transactional_commits_also_check_the_member_epoch(group: Any) -> None:
     assert group.commit_error(1, producer=(5, 0)) is ErrorCode.none
     assert group.commit_error(1, producer=(5, 0), member_id="a", generation=1) is ErrorCode.none
     assert group.commit_error(1, producer=(5, 0), member_id="a", generation=7) is ErrorCode.stale_member_epoch
@@ -73,7 +73,7 @@ def test_offsets_stay_while_the_group_is_used_and_seven_days_longer(group: Any) 
     assert "readers" not in group.crash().core.groups
 
 
-def test_tools_see_the_group(group: Any) -> None:
+def test_admin_requests_list_the_group_and_delete_it_only_when_empty(group: Any) -> None:
     group.commit(5, member_id="a", generation=1)
     listed = group.listed()
     assert [(one.group_id, one.group_type, one.group_state, one.protocol_type) for one in listed] == [

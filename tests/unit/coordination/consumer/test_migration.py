@@ -1,4 +1,5 @@
-"""A group changes its protocol while it runs, in both directions. Members of both kinds share it meanwhile."""
+"""Online migration of a group between the classic and consumer protocols, in both directions. Members of both kinds
+share the group during the migration."""
 
 from typing import Any
 
@@ -24,7 +25,7 @@ def group(make_driver: Any) -> Any:
 
 
 def classic_group(group: Any, *shares: tuple[int, ...], **values: Any) -> tuple[list[str], int]:
-    """A stable classic group whose members have these partitions. Returns the members and the generation."""
+    """Create a stable classic group whose members own these partitions. Return the members and the generation."""
     entering = [group.new_member(**values) for _ in shares]
     group.advance(1)
     joined = [member for member, _ in entering]
@@ -41,7 +42,7 @@ def classic_group(group: Any, *shares: tuple[int, ...], **values: Any) -> tuple[
 
 
 def rejoin(group: Any, member: str, **values: Any) -> tuple[int, list[int]]:
-    """A classic member of a consumer group joins again, and syncs. Returns its generation and its partitions."""
+    """Rejoin and sync a classic member of a consumer group. Return its generation and its partitions."""
     joined = group.answer(group.join(member, **values))
     assert joined.error_code is ErrorCode.none
     assert joined.leader == ""
@@ -51,7 +52,7 @@ def rejoin(group: Any, member: str, **values: Any) -> tuple[int, list[int]]:
 
 
 def cooperative(*owned: int) -> tuple[tuple[str, bytes], ...]:
-    """The metadata of a cooperative member that still has these partitions."""
+    """Return the metadata of a cooperative member that still owns these partitions."""
     return (("range", cooperative_metadata(owned)),)
 
 
@@ -87,7 +88,7 @@ def test_a_group_moves_to_the_consumer_protocol_and_back(group: Any) -> None:
     assert group.answer(group.sync(old, again.generation_id, {old: plan(0, 1, 2, 3)})).assignment == plan(0, 1, 2, 3)
 
 
-def test_a_cooperative_member_goes_on_with_what_it_keeps(group: Any) -> None:
+def test_a_cooperative_member_keeps_the_partitions_that_are_not_revoked(group: Any) -> None:
     (old,), generation = classic_group(group, (0, 1, 2, 3), protocols=cooperative(0, 1, 2, 3))
     new = group.enter("new")
     assert group.heartbeat(old, generation) is ErrorCode.rebalance_in_progress
@@ -110,7 +111,7 @@ def test_offsets_stay_and_members_commit_with_their_own_epochs(group: Any) -> No
     assert group.commit_error(9, member_id="new", generation=new.member_epoch) is ErrorCode.none
 
 
-def test_a_classic_member_that_does_not_come_when_called_is_dropped(group: Any) -> None:
+def test_a_classic_member_that_does_not_rejoin_in_time_is_removed(group: Any) -> None:
     (old,), generation = classic_group(group, (0, 1, 2, 3), rebalance_timeout_ms=20_000)
     new = group.enter("new")
     for _ in range(4):
@@ -120,8 +121,8 @@ def test_a_classic_member_that_does_not_come_when_called_is_dropped(group: Any) 
     assert requests.assigned(group.beat("new", new.member_epoch)) == {ORDERS: {0, 1, 2, 3}}
 
 
-def test_a_group_changes_while_it_rebalances(group: Any) -> None:
-    """Who waits for the others is told to join again."""
+def test_a_group_migrates_during_a_rebalance(group: Any) -> None:
+    """A member whose JoinGroup is pending is told to rejoin."""
     (first, second), generation = classic_group(group, (0, 1), (2, 3))
     waiting = group.join(first, protocols=(("range", subscription("orders", version=0)),))
     new = group.enter("new")
@@ -146,7 +147,7 @@ def test_the_next_coordinator_finds_either_the_old_group_or_the_new_one(group: A
         assert len(group.consumer_group().members) == 3
 
 
-def test_static_members_take_their_partitions_along(group: Any) -> None:
+def test_static_members_keep_their_partitions_when_they_change_protocol(group: Any) -> None:
     token = group.join(group_instance_id="i")
     group.advance(1)
     joined = group.answer(token)
@@ -160,8 +161,8 @@ def test_static_members_take_their_partitions_along(group: Any) -> None:
     assert group.beat("new", new.member_epoch, instance_id="i").error_code is ErrorCode.unknown_member_id
 
 
-def test_static_members_come_back_into_a_full_group(make_driver: Any) -> None:
-    """With either protocol, while the group changes its own."""
+def test_static_members_can_rejoin_a_full_group(make_driver: Any) -> None:
+    """They can use either protocol while the group is migrating."""
     group = make_driver(initial_rebalance_delay_ms=0, consumer_group_size_max=2)
     group.see({"orders": 4})
     token = group.join(group_instance_id="i")
@@ -174,7 +175,7 @@ def test_static_members_come_back_into_a_full_group(make_driver: Any) -> None:
     assert group.enter("new", instance_id="i").error_code is ErrorCode.none
 
 
-def test_empty_groups_change_at_once(group: Any) -> None:
+def test_empty_groups_migrate_immediately(group: Any) -> None:
     group.commit(5)
     assert group.enter("new").member_epoch == 1
     group.beat("new", -1)
@@ -185,7 +186,7 @@ def test_empty_groups_change_at_once(group: Any) -> None:
 
 
 @pytest.mark.parametrize("assignment", [b"own format", plan(0)[:-4] + b"\0\0\0\1x"])
-def test_groups_with_an_assignor_of_their_own_stay_classic(group: Any, assignment: bytes) -> None:
+def test_groups_with_a_custom_assignor_stay_classic(group: Any, assignment: bytes) -> None:
     member, token = group.new_member()
     group.advance(1)
     generation = group.answer(token).generation_id
@@ -197,7 +198,7 @@ def test_groups_with_an_assignor_of_their_own_stay_classic(group: Any, assignmen
 @pytest.mark.parametrize(
     ("policy", "codes"), [("upgrade", "none"), ("downgrade", "group_id_not_found"), ("disabled", "group_id_not_found")]
 )
-def test_the_cluster_may_forbid_it(make_driver: Any, policy: str, codes: str) -> None:
+def test_the_migration_policy_can_forbid_upgrades_and_downgrades(make_driver: Any, policy: str, codes: str) -> None:
     driver = make_driver(initial_rebalance_delay_ms=0, migration=policy)
     driver.see({"orders": 4})
     (old,), _ = classic_group(driver, (0, 1, 2, 3))
@@ -207,7 +208,7 @@ def test_the_cluster_may_forbid_it(make_driver: Any, policy: str, codes: str) ->
         assert driver.consumer_group().members[0].member_id == old
 
 
-def test_a_member_of_a_group_that_went_back_joins_again(group: Any) -> None:
+def test_a_consumer_protocol_member_can_rejoin_a_downgraded_group(group: Any) -> None:
     classic_group(group, (0, 1, 2, 3))
     new = group.enter("new")
     group.beat("new", -1)
@@ -215,7 +216,7 @@ def test_a_member_of_a_group_that_went_back_joins_again(group: Any) -> None:
     assert group.enter("new").error_code is ErrorCode.none
 
 
-def test_classic_members_that_do_not_fit_are_refused(group: Any) -> None:
+def test_invalid_requests_from_classic_members_are_refused(group: Any) -> None:
     (old,), generation = classic_group(group, (0, 1, 2, 3))
     group.enter("new")
     other = (("sticky", b"\0\0\0\0\0\0\xff\xff\xff\xff"),)
@@ -226,8 +227,8 @@ def test_classic_members_that_do_not_fit_are_refused(group: Any) -> None:
     assert group.leave("ghost") == (ErrorCode.unknown_member_id,)
 
 
-def test_the_next_coordinator_goes_on_with_the_rebalance_of_a_group_that_went_back(group: Any) -> None:
-    """Otherwise nobody would have the partitions of the member that has gone."""
+def test_the_next_coordinator_resumes_the_rebalance_of_a_downgraded_group(group: Any) -> None:
+    """Otherwise the partitions of the member that left would have no owner."""
     (old,), generation = classic_group(group, (0, 1, 2, 3))
     new = group.enter("new")
     assert group.heartbeat(old, generation) is ErrorCode.rebalance_in_progress
@@ -245,7 +246,7 @@ def test_the_next_coordinator_goes_on_with_the_rebalance_of_a_group_that_went_ba
     assert group.heartbeat(old, again.generation_id) is ErrorCode.none, "the rebalance is over"
 
 
-def test_a_member_that_was_not_called_yet_when_the_group_went_back_can_still_commit(group: Any) -> None:
+def test_a_member_that_had_not_rejoined_before_the_downgrade_can_still_commit(group: Any) -> None:
     (old,), generation = classic_group(group, (0, 1, 2, 3))
     group.enter("new")
     group.beat("new", -1)
@@ -253,8 +254,8 @@ def test_a_member_that_was_not_called_yet_when_the_group_went_back_can_still_com
     assert group.heartbeat(old, generation) is ErrorCode.rebalance_in_progress
 
 
-def test_offsets_do_not_expire_early_because_an_empty_group_changes(group: Any) -> None:
-    """They count from when the last member has gone, however old they are."""
+def test_offsets_do_not_expire_early_when_an_empty_group_migrates(group: Any) -> None:
+    """Retention starts when the last member leaves, however old the offsets are."""
     group.commit(5)
     group.advance(group.settings.offsets_retention_ms)
     group.enter("new")
@@ -270,7 +271,7 @@ def test_offsets_do_not_expire_early_because_an_empty_group_changes(group: Any) 
     assert not group.core.groups
 
 
-def test_classic_members_notice_new_partitions_by_themselves(make_driver: Any) -> None:
+def test_new_partitions_trigger_a_rebalance_of_classic_members(make_driver: Any) -> None:
     driver = make_driver(initial_rebalance_delay_ms=0, migration="upgrade")
     driver.see({"orders": 2})
     (old,), _ = classic_group(driver, (0, 1))

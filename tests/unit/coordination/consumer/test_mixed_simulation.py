@@ -1,6 +1,6 @@
-"""Consumers of both protocols share a group, come and go, and change its protocol all the time, while coordinators die.
-No committed offset goes back, which it would if two consumers had a partition. In the end somebody has each partition.
-"""
+"""Simulation of a group with consumers of both protocols. They join and leave, which keeps changing the group's
+protocol, while coordinators crash. Committed offsets never decrease, as they would if two consumers owned one
+partition. At the end, every partition has an owner."""
 
 import random
 from collections.abc import Callable, Generator
@@ -20,7 +20,7 @@ SIZE_MAX = 6
 ORDERS = topic_id("orders")
 
 Script = Generator[tuple[Any, dict[str, Any]] | Event, Any, None]
-"""What a consumer does: it yields its requests, and gets their answers. None: the answer was lost."""
+"""A consumer's behaviour: it yields requests and receives their responses, or None if a response was lost."""
 
 
 class Consumer:
@@ -31,7 +31,7 @@ class Consumer:
         self.is_running = True
         self.is_modern = script is modern
         self.positions: dict[int, int] = {}
-        """The partitions that it has, with the next offset in each."""
+        """The next offset of each partition that the consumer owns."""
         self.acknowledged: dict[int, int] = {}
         self.token: int | None = None
         self._script = script(self)
@@ -61,7 +61,7 @@ class Consumer:
             self.acknowledged |= asked
 
     def take(self, numbers: frozenset[int], **sender: Any) -> Script:
-        """Go on with partitions where the group has committed."""
+        """Resume these partitions from the group's committed offsets."""
         answer = yield requests.fetch({"orders": sorted(numbers)}, topic_id=ORDERS, **sender)
         if answer is not None and answer.groups[0].error_code is ErrorCode.none:
             found = requests.offsets_in(answer)
@@ -181,7 +181,7 @@ class World:
             self.driver.ask(requests.leave((consumer.member_id, consumer.instance_id)))
 
     def restart(self, consumer: Consumer) -> None:
-        """A static member comes back, perhaps with the other protocol."""
+        """Restart a static member, possibly with the other protocol."""
         if consumer.is_modern:
             self.leave(consumer, epoch=-2)
         else:

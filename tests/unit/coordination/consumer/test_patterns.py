@@ -1,4 +1,4 @@
-"""Subscriptions by regular expression: which topics are found, when, and for whom."""
+"""Subscriptions by regular expression: which topics match, when, and for which members."""
 
 from typing import Any
 
@@ -25,17 +25,17 @@ def topics(answer: Any) -> Any:
     return None if requests.assigned(answer) is None else set(requests.assigned(answer))
 
 
-def test_a_pattern_finds_whole_names_at_once(group: Any) -> None:
+def test_a_pattern_matches_whole_names_immediately(group: Any) -> None:
     assert topics(enter(group)) == {topic_id("orders"), topic_id("orders-eu")}
     assert topics(enter(group, regex="order")) == set()
 
 
-def test_names_and_a_pattern_add_up(group: Any) -> None:
+def test_topic_names_and_a_pattern_are_combined(group: Any) -> None:
     answer = group.enter("a", "paid", topic_regex="orders")
     assert topics(answer) == {topic_id("orders"), topic_id("paid")}
 
 
-def test_new_topics_are_found_soon_but_not_all_the_time(group: Any) -> None:
+def test_new_topics_are_matched_soon_but_not_on_every_heartbeat(group: Any) -> None:
     enter(group)
     group.advance(3_000)
     group.see({"orders-us": 1})
@@ -50,7 +50,7 @@ def test_new_topics_are_found_soon_but_not_all_the_time(group: Any) -> None:
     assert group.log.end_offset == size
 
 
-def test_only_topics_that_the_member_may_describe_are_found(group: Any) -> None:
+def test_only_topics_that_the_member_may_describe_are_matched(group: Any) -> None:
     read = Acl(2, "orders", 3, "User:alice", "*", 3, 3)
     group.see(acls=(read,))
     assert topics(enter(group, user="alice")) == {topic_id("orders")}
@@ -63,12 +63,12 @@ def test_only_topics_that_the_member_may_describe_are_found(group: Any) -> None:
     assert topics(answer) == {topic_id("orders"), topic_id("orders-eu")}
 
 
-def test_internal_topics_are_left_out(group: Any) -> None:
+def test_internal_topics_are_excluded(group: Any) -> None:
     group.see({}, topic_route("__consumer_offsets", 1, internal=True))
     assert len(topics(enter(group, regex=".*"))) == 3
 
 
-def test_a_pattern_that_nobody_uses_any_more_is_forgotten(group: Any) -> None:
+def test_an_unused_pattern_is_removed_from_the_group(group: Any) -> None:
     enter(group)
     enter(group, "b", "paid")
     group.beat("b", 2, topic_regex="", topic_names=("paid",))
@@ -77,7 +77,7 @@ def test_a_pattern_that_nobody_uses_any_more_is_forgotten(group: Any) -> None:
     assert group.crash().core.groups["readers"].found == {}
 
 
-def test_the_next_coordinator_knows_what_was_found(group: Any) -> None:
+def test_the_next_coordinator_loads_the_matched_topics(group: Any) -> None:
     enter(group)
     size = group.log.end_offset
     group = group.crash()
@@ -86,7 +86,7 @@ def test_the_next_coordinator_knows_what_was_found(group: Any) -> None:
 
 
 @pytest.mark.long
-def test_patterns_that_nobody_uses_any_more_are_forgotten(group: Any) -> None:
+def test_unused_patterns_are_evicted_from_the_match_cache(group: Any) -> None:
     for number in range(1000):
         enter(group, regex=f"orders-{number}.*")
     assert len(group.known.topics._matches) < 300

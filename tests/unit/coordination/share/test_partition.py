@@ -1,4 +1,4 @@
-"""The records of a share group's partition, beside a simple model that knows each offset by itself."""
+"""Record states in a share partition, including a comparison with a simple model that tracks each offset."""
 
 from collections import Counter
 from random import Random
@@ -48,7 +48,7 @@ def test_each_record_goes_to_one_member(partition) -> None:
     assert (partition.start, partition.end, partition.unfinished) == (10, 15, 5)
 
 
-def test_only_who_has_a_record_may_acknowledge_it(partition) -> None:
+def test_only_the_member_that_acquired_a_record_may_acknowledge_it(partition) -> None:
     rules = Rules()
     partition.acquire("a", everything(0, 9), rules)
     assert not partition.acknowledge("b", [acknowledgement(0, 9)], rules)
@@ -60,7 +60,7 @@ def test_only_who_has_a_record_may_acknowledge_it(partition) -> None:
     assert partition.acknowledge("a", [acknowledgement(0, 1)], rules), "what lies before the start does not matter"
 
 
-def test_released_records_come_first_and_again_until_they_are_given_up(partition) -> None:
+def test_released_records_are_redelivered_first_until_the_delivery_limit(partition) -> None:
     rules = Rules(deliveries_max=2)
     partition.acquire("a", everything(0, 9), rules)
     release = acknowledgement(0, 3, Verdict.ACCEPT, Verdict.RELEASE, Verdict.REJECT, Verdict.GAP)
@@ -72,7 +72,7 @@ def test_released_records_come_first_and_again_until_they_are_given_up(partition
     assert partition.start == 4
 
 
-def test_a_lock_ends_with_its_time_and_is_renewed_by_its_member(partition) -> None:
+def test_a_lock_expires_unless_its_member_renews_it(partition) -> None:
     rules = Rules()
     partition.acquire("a", everything(0, 9), rules)
     ((first, _),) = partition.holders.items()
@@ -84,8 +84,8 @@ def test_a_lock_ends_with_its_time_and_is_renewed_by_its_member(partition) -> No
     assert partition.acknowledge("a", [acknowledgement(5, 9)], rules)
 
 
-def test_a_lost_answer_costs_no_records(partition) -> None:
-    """The member asks again, perhaps another coordinator, and has what it had before."""
+def test_a_lost_response_loses_no_records(partition) -> None:
+    """The member retries, possibly on another coordinator, and gets the records of the lost response again."""
     rules = Rules()
     partition.acquire("a", everything(0, 4), rules)
     partition.acquire("b", everything(5, 6), rules)
@@ -95,7 +95,7 @@ def test_a_lost_answer_costs_no_records(partition) -> None:
     assert ranges(successor.acquire("a", everything(0, 11), rules, is_repeated=True)) == [(7, 9, 1)]
 
 
-def test_a_record_that_ends_its_members_is_given_up(partition) -> None:
+def test_a_record_that_crashes_its_consumers_is_dead_after_the_delivery_limit(partition) -> None:
     rules = Rules(deliveries_max=3, keeps_dead=True)
     for delivery in range(1, 4):
         assert ranges(partition.acquire("a", everything(0, 0), rules)) == [(0, 0, delivery)]
@@ -105,8 +105,8 @@ def test_a_record_that_ends_its_members_is_given_up(partition) -> None:
 
 @pytest.mark.parametrize("ending", ["session", "lock", "release"])
 @pytest.mark.parametrize("deliveries_max", [3, 4, 5, 10])
-def test_one_bad_record_takes_no_good_one_along(partition, deliveries_max: int, ending: str) -> None:
-    """Whoever gets the record 6 fails, and says nothing of what came with it."""
+def test_one_poison_record_does_not_exhaust_good_records(partition, deliveries_max: int, ending: str) -> None:
+    """A member that gets record 6 fails without accepting any of the records delivered with it."""
     rules = Rules(deliveries_max=deliveries_max, keeps_dead=True)
     done, sizes = set(), []
     while (at := partition.next_offset(rules)) is not None and at < 20:
@@ -131,7 +131,7 @@ def test_one_bad_record_takes_no_good_one_along(partition, deliveries_max: int, 
     assert len(sizes) == deliveries_max and sizes == sorted(sizes, reverse=True) and sizes[-1] == 1
 
 
-def test_new_records_do_not_come_with_one_on_its_last_attempt(partition) -> None:
+def test_new_records_are_not_delivered_with_a_record_on_its_last_attempt(partition) -> None:
     rules = Rules(deliveries_max=3)
     for _ in range(2):
         partition.acquire("a", everything(0, 1), rules)
@@ -144,7 +144,7 @@ def test_new_records_do_not_come_with_one_on_its_last_attempt(partition) -> None
 
 
 def test_offsets_without_records_are_finished(partition) -> None:
-    """Compaction, markers and aborted transactions leave such offsets, and retention takes records that were free."""
+    """Compaction, markers and aborted transactions leave such offsets, and retention deletes available records."""
     rules = Rules()
     assert ranges(partition.acquire("a", Scan(0, 20, ((3, 5), (9, 9))), rules)) == [(3, 5, 1), (9, 9, 1)]
     assert (partition.start, partition.end) == (3, 21)
@@ -158,7 +158,7 @@ def test_a_reader_that_has_skipped_records_gets_none(partition) -> None:
     assert partition.end == 0
 
 
-def test_no_more_records_are_begun_than_allowed(partition) -> None:
+def test_records_in_flight_do_not_exceed_the_lock_limit(partition) -> None:
     rules = Rules(locks_max=10)
     assert ranges(partition.acquire("a", Scan(0, 19, ((0, 7), (8, 19))), rules)) == [(0, 9, 1)]
     assert partition.next_offset(rules) is None
@@ -184,15 +184,15 @@ def test_dead_records_wait_for_their_copies(partition) -> None:
 
 
 class Model:
-    """One entry for each offset."""
+    """A reference model with one entry for each offset."""
 
     def __init__(self) -> None:
         self.end = 0
         self.records: dict[int, list] = {}
-        """Deliveries, and the member that has the record, or None."""
+        """For each offset, the delivery count and the member that holds the record, or None."""
 
     def acquire(self, member, scan, rules):
-        """With three deliveries the last one is the only one that is made alone."""
+        """Acquire records. With a limit of three deliveries, only the last attempt is delivered on its own."""
         runs = {offset for first, last in scan.runs for offset in range(first, last + 1)}
         got = []
         free = [at for at in range(scan.first, scan.last + 1) if self.records.get(at, [0, ""])[1] is None]
@@ -237,7 +237,7 @@ class Model:
 
 
 @pytest.mark.parametrize("seed", range(40))
-def test_it_agrees_with_the_model(seed: int) -> None:
+def test_the_partition_agrees_with_the_model(seed: int) -> None:
     random = Random(seed)
     rules = Rules(deliveries_max=3, locks_max=random.choice((10, 60)))
     partition, model = SharePartition(topic="orders", end=0), Model()
@@ -317,7 +317,7 @@ def test_an_outage_drains_in_batches_and_a_new_record_does_not_wait(deliveries_m
 
 @pytest.mark.parametrize("ending", ["session", "lock", "release"])
 @pytest.mark.parametrize("seed", range(10))
-def test_poison_records_in_an_outage_take_no_good_ones_along(seed, ending):
+def test_poison_records_in_an_outage_do_not_exhaust_good_records(seed, ending):
     rules, poison = Rules(keeps_dead=True), sorted(Random(seed).sample(range(500), 1 + 4 * seed))
     partition = after_an_outage(500, rules)
     delivered = Counter(

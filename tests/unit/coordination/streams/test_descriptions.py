@@ -1,4 +1,4 @@
-"""The description of a topology (KIP-1331): whom the coordinator asks, and how long it keeps the answer."""
+"""Topology descriptions (KIP-1331): which member the coordinator asks for one, and how long it keeps it."""
 
 from dataclasses import replace
 from typing import Any
@@ -18,7 +18,7 @@ from tests.unit.coordination.streams.conftest import COUNTS
 
 
 def nodes(name: str = "reader", kind: int = 1) -> TopologyDescription:
-    """An application with one processor."""
+    """Return the description of an application with one processor."""
     part = TopologyDescriptionSubtopology(
         subtopology_id="0", nodes=(TopologyDescriptionNode(name=name, node_type=kind),)
     )
@@ -55,7 +55,7 @@ def test_one_member_is_asked_until_there_is_a_description(driver: Any) -> None:
     assert driver.app().topology_description == NODES
 
 
-def test_a_description_outlives_its_coordinator_and_goes_with_its_topology(driver: Any) -> None:
+def test_a_description_survives_a_coordinator_crash_but_not_a_new_topology(driver: Any) -> None:
     driver.start("a")
     describe(driver)
     successor = driver.crash()
@@ -67,7 +67,7 @@ def test_a_description_outlives_its_coordinator_and_goes_with_its_topology(drive
     assert (successor.app().topology_description, successor.crash().app().topology_description) == (None, None)
 
 
-def test_a_description_goes_with_its_group(driver: Any) -> None:
+def test_a_description_is_deleted_with_its_group(driver: Any) -> None:
     driver.start("a")
     describe(driver)
     driver.stop("a")
@@ -87,7 +87,7 @@ def test_a_description_goes_with_its_group(driver: Any) -> None:
         ({"content": nodes("n" * 2_000_000)}, ErrorCode.invalid_request),
     ],
 )
-def test_others_are_refused(driver: Any, values: dict[str, Any], error: ErrorCode) -> None:
+def test_invalid_description_updates_are_refused(driver: Any, values: dict[str, Any], error: ErrorCode) -> None:
     assert describe(driver).error_code is ErrorCode.unknown_member_id, "there is no group yet"
     driver.start("a")
     refused = describe(driver, **values)

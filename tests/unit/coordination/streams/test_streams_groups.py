@@ -1,4 +1,4 @@
-"""Streams groups in their coordinator (KIP-1071): members, tasks, topics, and what a crash leaves."""
+"""Streams groups in the coordinator (KIP-1071): members, tasks, topics and crash recovery."""
 
 from dataclasses import replace
 from types import SimpleNamespace
@@ -24,7 +24,7 @@ def codes(answer) -> list:
 
 
 def settle(driver, *members, rounds=6):
-    """Members do at once what they are told, until nothing moves."""
+    """Run heartbeat rounds in which members apply their assignments immediately, so that the group converges."""
     owned: dict = {name: {} for name in members}
     epochs = dict.fromkeys(owned, 0)
     for _ in range(rounds):
@@ -40,7 +40,7 @@ def settle(driver, *members, rounds=6):
     return owned, epochs
 
 
-def test_a_member_gets_all_tasks_once_the_topics_are_there(driver) -> None:
+def test_a_member_gets_all_tasks_once_the_internal_topics_exist(driver) -> None:
     first = driver.start("a")
     assert (codes(first), tasks_in(first)) == ([StatusCode.MISSING_INTERNAL_TOPICS], {})
     assert [(topic.name, topic.partitions, topic.configs) for topic in driver.created] == [
@@ -61,7 +61,7 @@ def test_a_member_gets_all_tasks_once_the_topics_are_there(driver) -> None:
     )
 
 
-def test_no_task_is_given_out_before_its_owner_has_released_it(driver) -> None:
+def test_no_task_is_reassigned_before_its_owner_has_released_it(driver) -> None:
     (own, epochs) = settle(driver, "a")
     assert own["a"] == ALL
     joined = driver.start("b")
@@ -146,7 +146,7 @@ def test_offsets_are_committed_with_the_members_epoch(driver) -> None:
     assert refused.error_code is ErrorCode.stale_member_epoch
 
 
-def test_topics_that_are_missing_or_wrong_are_a_status(driver) -> None:
+def test_missing_topics_are_reported_as_a_status_and_new_partitions_become_tasks(driver) -> None:
     other = application(subtopology("0", "nothing"))
     answer = driver.start("a", other)
     assert (answer.error_code, codes(answer)) == (ErrorCode.none, [StatusCode.MISSING_SOURCE_TOPICS])
@@ -157,7 +157,7 @@ def test_topics_that_are_missing_or_wrong_are_a_status(driver) -> None:
     assert tasks_in(driver.stream("a", answer.member_epoch)) == tasks(_0=[0, 1, 2, 3])
 
 
-def test_topics_that_come_just_before_a_member_goes_are_noticed(driver) -> None:
+def test_topics_created_just_before_a_member_leaves_are_noticed(driver) -> None:
     other = application(subtopology("0", "nothing"))
     epochs = [driver.start(name, other).member_epoch for name in ("a", "b")]
     driver.see({"nothing": 2})
@@ -166,7 +166,7 @@ def test_topics_that_come_just_before_a_member_goes_are_noticed(driver) -> None:
     assert (codes(answer), tasks_in(answer)) == ([], tasks(_0=[0, 1]))
 
 
-def test_topics_are_created_with_the_members_rights(driver) -> None:
+def test_topics_are_created_with_the_members_permissions(driver) -> None:
     common = {"host": "*", "operation": Operation.CREATE, "permission": Permission.ALLOW, "pattern": Pattern.LITERAL}
     acl = Acl(resource=Resource.TOPIC, name="words", principal="User:ann", **common)
     driver.see(acls=(acl,))
@@ -267,7 +267,7 @@ def test_a_member_that_becomes_a_static_one_leaves_no_task_behind(driver) -> Non
     assert driver.crash().app().members == before.members
 
 
-def test_one_member_ends_the_application(driver) -> None:
+def test_one_member_can_shut_down_the_application(driver) -> None:
     _, epochs = settle(driver, "a", "b")
     driver.stop("a", shuts_down=True)
     driver = driver.crash()
@@ -276,7 +276,7 @@ def test_one_member_ends_the_application(driver) -> None:
     assert codes(driver.start("c")) == []
 
 
-def test_members_learn_who_answers_queries(driver) -> None:
+def test_members_learn_which_endpoint_serves_queries_for_each_partition(driver) -> None:
     settle(driver, "b")
     driver.stop("b")
     endpoint = Endpoint(host="host", port=50_000)
@@ -297,7 +297,7 @@ def test_members_learn_who_answers_queries(driver) -> None:
     ).partitions_by_user_endpoint == (told,)
 
 
-def test_standby_copies(driver) -> None:
+def test_standby_replicas_are_assigned(driver) -> None:
     settle(driver, "a", "b")
     driver.see(group_configs={"app": {"streams.num.standby.replicas": "1"}})
     owned, _ = settle(driver, "a", "b", rounds=8)
@@ -306,7 +306,7 @@ def test_standby_copies(driver) -> None:
     assert driver.app().group_state == "Stable"
 
 
-def test_a_crash_takes_nothing_back(driver) -> None:
+def test_a_crash_preserves_epochs_and_assignments(driver) -> None:
     owned, epochs = settle(driver, "a", "b")
     before = driver.app()
     driver = driver.crash()

@@ -1,7 +1,6 @@
-"""Transactions that have something in the source of a link, through a crash between any two steps.
+"""Transactions that also write to a link's source cluster, with a crash between any two steps.
 
-``Source`` stands for the source's coordinator, with Kafka's rules for clients from before KIP-890.
-"""
+``Source`` simulates the source's coordinator, with Kafka's rules for clients from before KIP-890."""
 
 import itertools
 from collections.abc import Callable, Iterator
@@ -40,7 +39,7 @@ class Source:
         self.status = "Ongoing"
 
     def end(self, asked: EndInSource) -> bool:
-        """What ``SourceTransactions.end`` makes of the answer."""
+        """Return the outcome that ``SourceTransactions.end`` would derive from the response."""
         if asked.producer != self.producer:
             return False
         if self.status == "Ongoing":
@@ -57,7 +56,7 @@ def source() -> Source:
 
 
 def steps(driver: Any, source: Source, producer: tuple[int, int], *, raises_epoch: bool) -> Iterator[None]:
-    """A transaction gets something here and in the source. Each step may be the last one before a crash."""
+    """Add writes in both clusters to a transaction. Yield between steps, so that the caller can inject a crash."""
     driver.add(producer, ORDERS, BILLS, raises_epoch=raises_epoch)
     yield
     transaction = driver.transaction()
@@ -75,7 +74,7 @@ def steps(driver: Any, source: Source, producer: tuple[int, int], *, raises_epoc
 def meet(
     driver: Any, producer: tuple[int, int], there: SourceProducer, *, takes_part: bool = True, **asked: Any
 ) -> ErrorCode:
-    """``asked`` may have the start of another transaction."""
+    """Send SetSourceProducer. ``asked`` can override the start time with that of another transaction."""
     started_ms = driver.transaction().started_ms
     asked = {"producer": there, "started_ms": started_ms if takes_part else -1, **asked}
     met = SetSourceProducer(producer_id=producer[0], producer_epoch=producer[1], **asked)
@@ -84,7 +83,7 @@ def meet(
 
 
 def begun(driver: Any, source: Source, *, raises_epoch: bool = False) -> tuple[int, int]:
-    """A producer whose transaction has something in both."""
+    """Return a producer whose open transaction has writes in both clusters."""
     producer: tuple[int, int] = driver.producer()
     for _ in steps(driver, source, producer, raises_epoch=raises_epoch):
         pass
@@ -92,7 +91,7 @@ def begun(driver: Any, source: Source, *, raises_epoch: bool = False) -> tuple[i
 
 
 def decide(driver: Any, source: Source) -> None:
-    """The source ends what it has been asked to end."""
+    """Let the source handle the oldest pending request to end a transaction, and report the outcome."""
     asked = driver.asked.pop(0)
     driver.handle(SourceDecided(asked.transactional_id, source.end(asked)))
 
@@ -127,8 +126,8 @@ def test_after_a_crash_the_source_is_asked_again(
 
 
 @pytest.mark.parametrize("comes", ["its time is over", "another producer comes"])
-def test_what_the_source_has_committed_is_committed_here(driver: Any, source: Source, comes: str) -> None:
-    """Its client has gone away with the coordinator, before the outcome was recorded here."""
+def test_a_transaction_committed_in_the_source_is_committed_locally(driver: Any, source: Source, comes: str) -> None:
+    """The client and the coordinator both failed before the outcome was recorded locally."""
     producer = begun(driver, source)
     driver.end(producer)
     source.end(driver.asked[0])
@@ -145,7 +144,7 @@ def test_what_the_source_has_committed_is_committed_here(driver: Any, source: So
 
 
 @both_kinds
-def test_a_client_whose_transaction_the_source_has_aborted_hears_of_it(
+def test_a_client_gets_an_error_if_the_source_has_aborted_its_transaction(
     driver: Any, source: Source, raises_epoch: bool
 ) -> None:
     producer = begun(driver, source, raises_epoch=raises_epoch)
@@ -157,7 +156,7 @@ def test_a_client_whose_transaction_the_source_has_aborted_hears_of_it(
     assert late is (ErrorCode.invalid_txn_state if raises_epoch else ErrorCode.producer_fenced)
 
 
-def test_a_time_out_decides_nothing_while_the_source_is_away(driver: Any, source: Source) -> None:
+def test_a_timeout_decides_nothing_while_the_source_is_unavailable(driver: Any, source: Source) -> None:
     producer = begun(driver, source)
     driver.advance(60_000)
     (asked,) = driver.asked
@@ -171,10 +170,10 @@ def test_a_time_out_decides_nothing_while_the_source_is_away(driver: Any, source
 
 @both_kinds
 @both_ends
-def test_every_step_may_be_the_last_before_a_crash(
+def test_both_clusters_agree_after_a_crash_at_any_step(
     make_driver: Callable[..., Any], raises_epoch: bool, is_commit: bool
 ) -> None:
-    """The client goes on with the next coordinator: it sends the batch again, or gives up. Both clusters end alike."""
+    """With the next coordinator, the client resends the batch or gives up. Both clusters reach the same outcome."""
     for last in itertools.count():
         for sends_again in (True, False):
             driver, source = make_driver(), Source()
@@ -195,8 +194,8 @@ def test_every_step_may_be_the_last_before_a_crash(
             return
 
 
-def test_another_epoch_here_needs_another_one_there(driver: Any, source: Source) -> None:
-    """As sequence numbers begin anew."""
+def test_a_new_local_epoch_needs_a_new_epoch_in_the_source(driver: Any, source: Source) -> None:
+    """Sequence numbers restart with each epoch."""
     producer = begun(driver, source, raises_epoch=True)
     assert driver.transaction().producer_in("old") == source.producer
     assert driver.transaction().producer_in("other") is None
@@ -205,7 +204,7 @@ def test_another_epoch_here_needs_another_one_there(driver: Any, source: Source)
     driver.write_markers()
     transaction = driver.transaction()
     assert transaction.producer_in("old") is None and not transaction.is_decided_by_source
-    assert transaction.source.producer == source.producer  # it goes on from there
+    assert transaction.source.producer == source.producer  # kept as the basis for the next epoch
     producer = driver.given(ended)
     for _ in steps(driver, source, producer, raises_epoch=True):
         pass
@@ -213,8 +212,8 @@ def test_another_epoch_here_needs_another_one_there(driver: Any, source: Source)
     assert source.epoch == 6
 
 
-def test_a_new_producer_owes_nothing_to_the_one_before(driver: Any, source: Source) -> None:
-    """The source may know a newer one than the last that came by here."""
+def test_a_new_producer_does_not_inherit_the_previous_source_producer(driver: Any, source: Source) -> None:
+    """The source may know a newer producer than the last one that this coordinator saw."""
     producer = begun(driver, source)
     driver.end(producer)
     decide(driver, source)
@@ -223,7 +222,7 @@ def test_a_new_producer_owes_nothing_to_the_one_before(driver: Any, source: Sour
     assert driver.transaction().source is None
 
 
-def test_a_source_that_takes_part_too_late_is_refused(driver: Any, source: Source) -> None:
+def test_adding_the_source_to_a_transaction_too_late_is_refused(driver: Any, source: Source) -> None:
     producer = driver.producer()
     assert meet(driver, producer, source.producer, started_ms=1) is ErrorCode.invalid_txn_state
     driver.add(producer)
@@ -232,7 +231,7 @@ def test_a_source_that_takes_part_too_late_is_refused(driver: Any, source: Sourc
     driver.write_markers()
     assert meet(driver, producer, source.producer) is ErrorCode.invalid_txn_state
     driver.advance(1)
-    driver.add(producer)  # the next one has nothing there
+    driver.add(producer)  # the next transaction has no writes in the source
     assert meet(driver, producer, source.producer, started_ms=began_ms) is ErrorCode.invalid_txn_state
     driver.end(producer)
     driver.write_markers()

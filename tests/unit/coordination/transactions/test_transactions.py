@@ -17,7 +17,7 @@ LAST_EPOCH = 2**15 - 2
 
 
 def at_epoch(epoch: int, driver: Any) -> tuple[Any, tuple[int, int]]:
-    """The next coordinator, whose log says that the producer has come so far, and that producer."""
+    """Store ``epoch`` for a new producer in the log, then crash. Return the next coordinator and the producer."""
     producer_id, _ = driver.producer()
     ((key, value),) = driver.log.records()
     driver.log.append(((key, records.encode_value(replace(records.decode_value(value), producer_epoch=epoch))),))
@@ -34,7 +34,7 @@ def error(driver: Any, token: int) -> ErrorCode:
 
 @both_kinds
 @pytest.mark.parametrize("is_commit", [True, False])
-def test_all_partitions_get_the_same_end(driver: Any, raises_epoch: bool, is_commit: bool) -> None:
+def test_all_partitions_get_the_same_outcome(driver: Any, raises_epoch: bool, is_commit: bool) -> None:
     producer_id, epoch = driver.producer()
     driver.add((producer_id, epoch), ORDERS, raises_epoch=raises_epoch)
     driver.add((producer_id, epoch), BILLS, raises_epoch=raises_epoch)
@@ -49,7 +49,7 @@ def test_all_partitions_get_the_same_end(driver: Any, raises_epoch: bool, is_com
 
 
 @both_kinds
-def test_markers_are_written_only_once_the_end_is_durable(driver: Any, raises_epoch: bool) -> None:
+def test_markers_are_written_only_once_the_outcome_is_durable(driver: Any, raises_epoch: bool) -> None:
     producer = driver.producer()
     driver.add(producer, raises_epoch=raises_epoch)
     driver.holds_appends = True
@@ -64,7 +64,7 @@ def test_markers_are_written_only_once_the_end_is_durable(driver: Any, raises_ep
 
 
 @both_kinds
-def test_the_next_transaction_waits_for_the_end_of_this_one(driver: Any, raises_epoch: bool) -> None:
+def test_the_next_transaction_waits_for_the_previous_one_to_complete(driver: Any, raises_epoch: bool) -> None:
     producer = driver.producer()
     driver.add(producer, raises_epoch=raises_epoch)
     producer = driver.given(driver.end(producer, raises_epoch=raises_epoch))
@@ -75,8 +75,8 @@ def test_the_next_transaction_waits_for_the_end_of_this_one(driver: Any, raises_
     assert driver.transaction().partitions == {BILLS}
 
 
-def test_a_transaction_is_aborted_though_it_still_waits_to_begin(driver: Any) -> None:
-    """Old clients send EndTxn without waiting for the answer to AddPartitionsToTxn: to librdkafka a refusal is
+def test_a_transaction_can_be_aborted_while_it_waits_to_begin(driver: Any) -> None:
+    """Old clients send EndTxn without waiting for the AddPartitionsToTxn response, and librdkafka treats a refusal as
     fatal."""
     producer = driver.producer()
     driver.add(producer)
@@ -89,7 +89,7 @@ def test_a_transaction_is_aborted_though_it_still_waits_to_begin(driver: Any) ->
     assert not driver.markers
 
 
-def test_who_has_waited_too_long_is_told_to_try_again(driver: Any) -> None:
+def test_a_request_that_waits_too_long_gets_a_retriable_error(driver: Any) -> None:
     producer = driver.producer()
     driver.add(producer)
     driver.end(producer)
@@ -101,7 +101,7 @@ def test_who_has_waited_too_long_is_told_to_try_again(driver: Any) -> None:
 
 
 @both_kinds
-def test_an_end_is_answered_once_more(driver: Any, raises_epoch: bool) -> None:
+def test_a_retried_end_txn_gets_the_same_response(driver: Any, raises_epoch: bool) -> None:
     producer = driver.producer()
     driver.add(producer, raises_epoch=raises_epoch)
     first = driver.given(driver.end(producer, raises_epoch=raises_epoch))
@@ -116,7 +116,7 @@ def test_an_end_is_answered_once_more(driver: Any, raises_epoch: bool) -> None:
 
 
 @both_kinds
-def test_a_new_producer_fences_the_one_before_it(driver: Any, raises_epoch: bool) -> None:
+def test_a_new_producer_fences_the_previous_one(driver: Any, raises_epoch: bool) -> None:
     old = driver.producer()
     driver.add(old, raises_epoch=raises_epoch)
     asked = driver.init()
@@ -135,7 +135,7 @@ def test_a_transaction_that_takes_too_long_is_aborted(driver: Any, raises_epoch:
     producer = driver.producer(timeout_ms=10_000)
     driver.add(producer, raises_epoch=raises_epoch)
     driver.advance(6_000)
-    driver = driver.crash()  # its time goes on
+    driver = driver.crash()  # the timeout keeps running across the crash
     driver.advance(3_999)
     assert driver.status() == "Ongoing"
     driver.advance(1)
@@ -143,11 +143,11 @@ def test_a_transaction_that_takes_too_long_is_aborted(driver: Any, raises_epoch:
     assert (written.marker.is_commit, written.marker.producer_epoch) == (False, producer[1] + 1)
     late = error(driver, driver.end(producer, raises_epoch=raises_epoch))
     assert late is (ErrorCode.invalid_txn_state if raises_epoch else ErrorCode.producer_fenced)
-    # It may go on after an error, as nobody else has come.
+    # The producer may recover from the error, because no other producer has taken its transactional id.
     assert driver.given(driver.init(producer)) == (producer[0], producer[1] + 1)
 
 
-def test_a_producer_that_goes_on_after_an_error_may_ask_again(driver: Any) -> None:
+def test_a_producer_may_retry_an_epoch_bump_after_an_error(driver: Any) -> None:
     producer = driver.producer()
     raised = driver.given(driver.init(producer))
     assert raised == (producer[0], producer[1] + 1)
@@ -167,7 +167,7 @@ def test_an_abort_without_a_transaction_raises_the_epoch(driver: Any) -> None:
     assert error(driver, driver.end(raised, is_commit=False)) is ErrorCode.none
 
 
-def test_an_abort_of_nothing_leaves_the_transaction_before_it_alone(driver: Any) -> None:
+def test_an_empty_abort_does_not_affect_the_previous_transaction(driver: Any) -> None:
     producer = driver.producer()
     driver.add(producer, raises_epoch=True)
     producer = driver.given(driver.end(producer, raises_epoch=True))
@@ -223,7 +223,7 @@ def test_partitions_are_verified(driver: Any) -> None:
     assert driver.add((7, 0), verifies_only=True) == {ORDERS: ErrorCode.invalid_producer_id_mapping}
 
 
-def test_partitions_that_are_known_cost_nothing(driver: Any) -> None:
+def test_adding_a_partition_again_writes_nothing(driver: Any) -> None:
     producer = driver.producer()
     driver.add(producer, ORDERS, BILLS)
     end_offset = driver.log.end_offset
@@ -231,7 +231,7 @@ def test_partitions_that_are_known_cost_nothing(driver: Any) -> None:
     assert driver.log.end_offset == end_offset
 
 
-def test_what_is_not_acceptable(driver: Any) -> None:
+def test_invalid_requests_are_refused(driver: Any) -> None:
     assert error(driver, driver.init(timeout_ms=0)) is ErrorCode.invalid_transaction_timeout
     too_long = driver.settings.timeout_ms_max + 1
     assert error(driver, driver.init(timeout_ms=too_long)) is ErrorCode.invalid_transaction_timeout
@@ -274,7 +274,7 @@ def test_listing(driver: Any) -> None:
     assert driver.call(requests.list_transactions(states=["Odd"])).unknown_state_filters == ("Odd",)
 
 
-def test_the_log_stays_short_and_says_the_same(make_driver: Any) -> None:
+def test_rewriting_keeps_the_log_short_and_preserves_the_state(make_driver: Any) -> None:
     driver = make_driver(rewrite_bytes_min=3_000, rewrite_chunk_bytes=300, rewrite_factor=2)
     producers = {name: driver.producer(transactional_id=name) for name in ("a", "b", "c")}
     for _ in range(100):
@@ -288,7 +288,7 @@ def test_the_log_stays_short_and_says_the_same(make_driver: Any) -> None:
     assert driver.crash().call(requests.list_transactions()) == everything
 
 
-def test_a_transaction_within_one_log_ends_with_its_outcome(driver: Any) -> None:
+def test_a_transaction_within_one_log_completes_without_separate_marker_writes(driver: Any) -> None:
     producer = driver.producer()
     driver.add(producer, ORDERS, BILLS)
     driver.here, driver.holds_appends = frozenset([ORDERS, BILLS]), True
@@ -301,7 +301,7 @@ def test_a_transaction_within_one_log_ends_with_its_outcome(driver: Any) -> None
     assert not driver.markers
 
 
-def test_partitions_of_other_logs_hear_of_the_outcome_once_it_is_durable(driver: Any) -> None:
+def test_partitions_of_other_logs_get_markers_once_the_outcome_is_durable(driver: Any) -> None:
     producer = driver.producer()
     driver.add(producer, ORDERS, BILLS)
     driver.here, driver.holds_appends = frozenset([ORDERS]), True
@@ -312,7 +312,7 @@ def test_partitions_of_other_logs_hear_of_the_outcome_once_it_is_durable(driver:
     assert driver.write_markers().partitions == {BILLS}
 
 
-def test_the_coordinators_own_leader_waits_only_for_refusals(driver: Any) -> None:
+def test_a_leader_that_shares_the_coordinators_log_waits_only_for_refusals(driver: Any) -> None:
     producer_id, epoch = driver.producer()
     driver.holds_appends = True
     good, bad = (
