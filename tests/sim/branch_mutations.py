@@ -7,7 +7,6 @@ from unittest.mock import patch
 
 from raylog.branches import create, restore, unflushed
 from raylog.bucket import present, snapshot
-from raylog.controller.admin import past_topics
 from raylog.deletion import collector, intents
 from raylog.deletion.pins import needed_by_branches
 from raylog.leader.log import recovery
@@ -139,13 +138,6 @@ def nothing_is_collected_while_a_branch_is_begun() -> Iterator[None]:
 def a_creation_looks_whether_it_was_waited_for() -> Iterator[None]:
     """The creation of a branch does not check whether its hold has expired."""
     with patch.object(create, "_check_hold_exists", _none):
-        yield
-
-
-@mutation(anomaly="does not come back within the grace", directed="restored")
-def a_deletion_leaves_a_sign() -> Iterator[None]:
-    """Deleting a topic writes no marker object to retain its data."""
-    with patch.object(past_topics, "announce_deletion", _none):
         yield
 
 

@@ -22,7 +22,6 @@ from tests.sim.loop import Process
 from tests.sim.nemesis import Nemesis
 from tests.sim.order_scenarios import PIPELINED_SHAPE, pipelined
 from tests.sim.past_scenarios import COLLECTED_PAST_SHAPE, UNKEPT_SHAPE, collected_past, overslept, unkept
-from tests.sim.restore_scenarios import RESTORED_SHAPE, restored
 from tests.sim.run import RECOVERY_S_MAX, Run, amid_random_trouble, random_trouble
 from tests.sim.shape import EAGER_BALANCE, EAGER_BALANCE_CONFIGS, SPILLING_BYTES, Shape, limits
 from tests.sim.transactions import TIMEOUT_MS
@@ -436,7 +435,6 @@ SCENARIOS = {
     "branched_file_wals": (FLUSHED_SHAPE, branched_file_wals),
     "sleeping_creator": (BRANCHED_SHAPE, sleeping_creator),
     "unflushed": (UNFLUSHED_SHAPE, unflushed),
-    "restored": (RESTORED_SHAPE, restored),
     "unkept": (UNKEPT_SHAPE, unkept),
     "collected_past": (COLLECTED_PAST_SHAPE, collected_past),
     "overslept": (UNKEPT_SHAPE, overslept),

@@ -47,7 +47,6 @@ HAPPENED = {
     "branched": {"branch": 3, "collected": 6},
     "branched_file_wals": {"branch": 1},
     "unflushed": {"branch": 15, "restored": 12, "kill": 3, "move": 3},
-    "restored": {"restored": 2, "collected": 6},
     "unkept": {"pause": 2, "restored": 1, "not-restored": 1, "no-branch": 1},
     "overslept": {"pause": 2, "restored": 2},
     "collected_past": {"no-branch": 3},

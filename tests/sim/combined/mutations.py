@@ -10,7 +10,7 @@ from raylog.backup.target import Target
 from raylog.branches import deleted_topic, detach, manage, unflushed
 from raylog.bucket import parent_link
 from raylog.bucket.source import Source
-from raylog.controller.admin import inherited_retention
+from raylog.controller.admin import inherited_retention, past_topics
 from raylog.controller.leaders.leader_keeper import LeaderKeeper
 from raylog.controller.links import standby
 from raylog.deletion import collector, past
@@ -147,6 +147,12 @@ def idle_leaders_release_deleted_topics() -> Iterator[None]:
 @mutation(anomaly="never deletes", combined=True, directed="combined/idle_deletion")
 def deleted_topics_of_idle_leaders_are_collected() -> Iterator[None]:
     yield from _patched(_RELEASE, (DeletedTopics, "among", _resolves_to(None)))
+
+
+@mutation(anomaly=_NO_RESTORE, combined=True, directed="combined/moving_restore")
+def a_deletion_leaves_a_sign() -> Iterator[None]:
+    """Deleting a topic writes no marker object to retain its data."""
+    yield from _patched((past_topics, "announce_deletion", _resolves_to([])))
 
 
 @mutation(anomaly=_NO_RESTORE, combined=True, directed="combined/moving_restore")

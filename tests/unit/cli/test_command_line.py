@@ -109,7 +109,7 @@ def test_a_command_without_arguments_shows_its_help(cli: Any, arguments: list[st
 
 
 @pytest.mark.long
-def test_every_command_has_help(cli: Any) -> None:
+def test_the_short_help_option_works_at_every_level(cli: Any) -> None:
     assert cli("--help").code == 0
     for command in (
         "serve",

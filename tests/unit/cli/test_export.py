@@ -32,8 +32,10 @@ def test_a_destination_that_is_not_an_export_folder_is_rejected(
     cli: Any, tmp_path: Path, make: Any, sentence: str
 ) -> None:
     make(tmp_path / "kafka")
+    before = set(tmp_path.rglob("*"))
     outcome = cli("export", "--store", str(tmp_path), "--to", str(tmp_path / "kafka"))
     assert (outcome.code, outcome.out) == (1, "")
+    assert set(tmp_path.rglob("*")) == before
     assert sentence in outcome.err
 
 

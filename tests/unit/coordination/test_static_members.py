@@ -21,9 +21,12 @@ def group(eager: Any) -> tuple[Any, list[str], int]:
 Group = tuple[Any, list[str], int]
 
 
-def test_a_static_member_is_not_asked_to_join_twice(group: Group) -> None:
-    _, members, _ = group
-    assert members[0].startswith("one-")
+def test_a_static_member_is_not_asked_to_join_twice(eager: Any) -> None:
+    token = eager.join(group_instance_id="one")
+    eager.advance(1)
+    answer = eager.answer(token)
+    assert (answer.error_code, answer.generation_id) == (ErrorCode.none, 1)
+    assert answer.member_id.startswith("one-")
 
 
 def test_a_follower_that_restarts_keeps_its_assignment_without_a_rebalance(group: Group) -> None:

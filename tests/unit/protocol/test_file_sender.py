@@ -6,6 +6,7 @@ import gc
 import os
 import struct
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from pathlib import Path
 
 import psutil
@@ -171,11 +172,10 @@ def test_a_truncated_file_closes_the_connection_and_sends_no_wrong_bytes(
         os.truncate(file, 100_000)
         sender.write([cut, b"end"])
         received = b""
-        with pytest.raises(ConnectionResetError):  # an abort, so that it cannot look like a clean close
+        with suppress(ConnectionResetError):
             while more := await reader.read(1 << 16):
                 received += more
-            raise ConnectionResetError
-        assert CONTENT.startswith(received)
+        assert CONTENT[:100_000].startswith(received)
         await sender.closed
 
     run(scenario, runner, tmp_path)

@@ -68,7 +68,7 @@ def test_no_task_is_reassigned_before_its_owner_has_released_it(driver) -> None:
     assert tasks_in(joined) == {}
     told = driver.stream("a", epochs["a"])
     assert sum(map(len, tasks_in(told).values())) == 3
-    assert tasks_in(driver.stream("b", joined.member_epoch, owned={})) is None or not tasks_in(joined)
+    assert not tasks_in(driver.stream("b", joined.member_epoch, owned={}))
     assert driver.stream("a", told.member_epoch, owned=ALL).member_epoch == told.member_epoch, (
         "the member has not released its tasks yet"
     )

@@ -134,12 +134,11 @@ async def test_clients_are_redirected_for_unreachable_coordinators(world, networ
     client = await world.client()
     request = FindCoordinatorRequest(coordinator_keys=("g",), key_type=0)
     (near,) = (await client.ask(request)).coordinators
-    network.cut = {"node-b", "node-c"}
+    network.cut = {"node-b"}
     await codes(client, 0)
     (elsewhere,) = (await client.ask(request)).coordinators
     assert (near.error_code, near.node_id) == (ErrorCode.none, 2)
-    assert elsewhere.error_code is ErrorCode.none
-    assert elsewhere.node_id in (2, 3)
+    assert (elsewhere.error_code, elsewhere.node_id) == (ErrorCode.none, 3)
 
 
 @pytest.mark.long

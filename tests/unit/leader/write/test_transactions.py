@@ -133,14 +133,22 @@ async def test_a_batch_that_the_coordinator_rejects_is_not_written(
 
 
 async def test_a_batch_whose_transaction_ends_while_it_awaits_the_coordinator_is_not_written(
-    cluster: Any, kit: Any
+    cluster: Any, kit: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    """The coordinator's first response accepts the batch, but predates the marker."""
     client = await cluster.lead(kit.assignment())
+    ask = cluster.peers.ask_coordinator
+
+    async def accept_once(*arguments: Any, **options: Any) -> Any:
+        response = await ask(*arguments, **options)
+        cluster.peers.code = ErrorCode.producer_fenced
+        return response
+
+    monkeypatch.setattr(cluster.peers, "ask_coordinator", accept_once)
     cluster.peers.may_answer.clear()
     late = client.send(write(kit))
     await cluster.peers.is_asked.wait()
     await client.ask(end(is_commit=False))
-    cluster.peers.code = ErrorCode.producer_fenced
     cluster.peers.may_answer.set()
     assert codes(await late) == {0: ErrorCode.invalid_producer_epoch}
     assert await read(kit, client) == ([], 1)
