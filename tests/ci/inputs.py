@@ -1,6 +1,6 @@
 """Decides which files a step's result depends on, so that an edit discards only the results that it can change.
 
-Every file is an input of every step, with three exceptions: pages, test files, and the mutations' recorded seeds.
+Every file is an input of every step, except for pages, test files, benchmark results and the mutations' recorded seeds.
 """
 
 import re
@@ -11,7 +11,9 @@ from pathlib import Path
 from tests.ci.steps import Step
 from tests.ci.tree import hash_of
 
-_READ_BY_FEW = re.compile(r"docs/.*|.*\.md|mkdocs\.yml|tests/(.*/)?test_\w+\.py|tests/sim/detection/seeds\.json")
+_READ_BY_FEW = re.compile(
+    r"docs/.*|bench/results/.*|.*\.md|mkdocs\.yml|tests/(.*/)?test_\w+\.py|tests/sim/detection/seeds\.json"
+)
 _TEST_NAME = re.compile(r"(?<!def )\btest_\w+")
 
 

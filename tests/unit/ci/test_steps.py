@@ -64,6 +64,7 @@ def test_each_tree_has_its_own_seeds():
     ("edited", "repeated"),
     [
         ("CHANGELOG.md", {"test"}),
+        ("bench/results/traffic.csv", {"test"}),
         ("docs/getting-started/tutorial.md", {"test", "test-cluster/tutorial"}),
         ("tests/cluster/test_tutorial.py", {"test", "test-cluster/tutorial"}),
         ("tests/sim/detection/seeds.json", {"test", "mutations"}),
