@@ -12,8 +12,7 @@ from typing import Final
 from raylog.client.connection import addresses_in
 from raylog.client.key_stores import store_properties
 from raylog.model.errors import InvalidError
-from raylog.model.text.properties import parse_properties
-from raylog.model.text.text_files import text_of, without_mark
+from raylog.model.text.properties import parse_properties, read_properties_text
 from raylog.source.login import CLIENT_ID, CLIENT_SECRET, EXTENSIONS, SCOPE, TOKEN_URL
 
 _JAAS: Final = "sasl.jaas.config"
@@ -77,24 +76,11 @@ class PropertiesFile:
 def read_properties_file(path: Path) -> PropertiesFile:
     """Read a client properties file, and the truststore and keystore that it names. Raises InvalidError."""
     what = f"The properties file {path}"
-    text = _text_in(path, what)
+    text = read_properties_text(path.expanduser(), what)
     try:
         return _translated(_settings_in(text))
     except InvalidError as error:
         raise InvalidError(f"{what} cannot be used: {error}.") from None
-
-
-def _text_in(path: Path, what: str) -> str:
-    """Read the file as UTF-8, or else as Latin-1, which is Java's encoding for properties."""
-    try:
-        data = without_mark(path.expanduser().read_bytes(), what)
-    except OSError as error:
-        raise InvalidError(f"{what} cannot be read: {error.strerror}.") from None
-    try:
-        data.decode()
-    except UnicodeDecodeError:
-        data = data.decode("latin-1").encode()
-    return text_of(data, what)
 
 
 def _settings_in(text: str) -> dict[str, str]:
