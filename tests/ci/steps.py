@@ -29,7 +29,7 @@ _DIRECTED_SEEDS = 220
 _DIRECTED_SEEDS_PER_STEP = 20
 _SPARE_SEEDS_IN_CI = 50
 """The seeds that each process may search in place of outdated recorded ones."""
-_LONG_SHARES = 8
+_LONG_SHARES = 10
 _SMOKE_TESTS = ("tests/cluster/test_serve.py", "tests/wire/test_confluent.py", "tests/unit/model")
 """For the versions of Python between the oldest and the newest."""
 _FREQUENT = ("test-long/", "test-compiled", "test-containers", "test-package/wheel", "test-hosts/one-fault")
@@ -61,8 +61,8 @@ _LANGUAGE_TOOLS = {"java": ("java", "javac", "mvn"), "go": ("go",), "node": ("no
 _SECONDS = {
     "lint": 60,
     "docs": 20,
-    "test": 210,
-    "test-conda": 240,
+    "test": 100,
+    "test-conda": 130,
     "test-oldest-ray": 150,
     "test-long": 130,
     "test-compiled": 120,

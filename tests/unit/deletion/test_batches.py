@@ -155,6 +155,6 @@ async def test_memory_grows_only_by_the_compact_references(monkeypatch, can_list
         finally:
             tracemalloc.stop()
 
-    # The interpreter's own tables and other threads can add to a single measurement.
-    small, large = [min(await peak_bytes(live), await peak_bytes(live)) for live in (2000, 6000)]
-    assert large - small < 20 * 4000
+    # Caches that earlier tests have filled change a peak by up to 300 KB, so the difference must be much larger.
+    small, large = await peak_bytes(2000), await peak_bytes(42_000)
+    assert large - small < 20 * 40_000

@@ -83,7 +83,8 @@ async def test_the_memory_of_a_check_grows_only_by_the_compact_references(monkey
         finally:
             tracemalloc.stop()
 
-    assert await peak_bytes(2500) - await peak_bytes(500) < 20 * 2000
+    small, large = await peak_bytes(500), await peak_bytes(20_500)
+    assert large - small < 20 * 20_000
 
 
 def test_a_listing_behaves_like_a_dictionary():
