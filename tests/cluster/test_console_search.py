@@ -10,6 +10,8 @@ from tests.harness.serve import ServeProcess
 
 _RECORDS = 400_000
 _VALUE = b"hay " * 25
+_FLUSHED = ("--default-wal", "object")
+"""Acknowledged records are then in the bucket. Unflushed ones would be read through the gateways."""
 
 
 def _answered_bytes(server: ServeProcess) -> float:
@@ -22,7 +24,7 @@ def _answered_bytes(server: ServeProcess) -> float:
 
 def test_an_old_record_is_found_past_the_gateways(start_serve) -> None:
     port = free_port()
-    server = start_serve(None, "--console", f"127.0.0.1:{port}")
+    server = start_serve(None, *_FLUSHED, "--console", f"127.0.0.1:{port}")
     browser = Browser(f"http://127.0.0.1:{port}")
     browser.session()
     browser.ask("POST", "/topics", {"name": "old", "partitions": 3})
@@ -40,7 +42,9 @@ def test_an_old_record_is_found_past_the_gateways(start_serve) -> None:
 
 def test_old_records_are_found_by_their_decoded_fields(start_serve) -> None:
     port, registry_port, id_ = free_port(), free_port(), 4611686018427387914
-    server = start_serve(None, "--console", f"127.0.0.1:{port}", "--registry", "--registry-port", str(registry_port))
+    server = start_serve(
+        None, *_FLUSHED, "--console", f"127.0.0.1:{port}", "--registry", "--registry-port", str(registry_port)
+    )
     registry, browser = Api(f"http://127.0.0.1:{registry_port}"), Browser(f"http://127.0.0.1:{port}")
     registry.register("avro", {"type": "record", "name": "A", "fields": [{"name": "id", "type": "long"}]})
     registry.register("proto", 'syntax = "proto3"; message P { int64 id = 1; }', schemaType="PROTOBUF")
