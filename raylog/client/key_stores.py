@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import Final
 
 from raylog.model.errors import InvalidError
+from raylog.model.text.paths import expand_home
 from raylog.source.settings import keystore_as_pem
 
 _BLOCK: Final = re.compile(r"-----BEGIN ([A-Z0-9 ]+)-----([A-Za-z0-9+/=\s]+)-----END \1-----")
@@ -33,7 +34,7 @@ def _take_store(settings: dict[str, str], store: str, inline: tuple[str, ...]) -
     password = settings.pop(f"{store}.password", "")
     texts = [settings.pop(f"{store}.{name}") for name in inline if f"{store}.{name}" in settings]
     if location := settings.pop(f"{store}.location", None):
-        texts.append(_pem_in(Path(location).expanduser(), password, store))
+        texts.append(_pem_in(Path(expand_home(location)), password, store))
     return "\n".join(texts) + "\n" if texts else None
 
 

@@ -76,11 +76,11 @@ class PropertiesFile:
 def read_properties_file(path: Path) -> PropertiesFile:
     """Read a client properties file, and the truststore and keystore that it names. Raises InvalidError."""
     what = f"The properties file {path}"
-    text = read_properties_text(path.expanduser(), what)
+    text = read_properties_text(path, what)
     try:
         return _translated(_settings_in(text))
     except InvalidError as error:
-        raise InvalidError(f"{what} cannot be used: {error}.") from None
+        raise InvalidError(f"{what} cannot be used: {str(error).removesuffix('.')}.") from None
 
 
 def _settings_in(text: str) -> dict[str, str]:
