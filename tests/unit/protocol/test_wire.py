@@ -116,14 +116,11 @@ def test_every_response_round_trips(key: int, version: int) -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    "schema",
-    sorted(
-        {request_schema(*api) for api in REQUESTS} | {response_schema(*api) for api in RESPONSES},
-        key=lambda schema: (schema.__name__, schema.__version__),
-    ),
-    ids=lambda schema: f"{schema.__name__}-{schema.__version__}",
+    ("schema_of", "key", "version"),
+    [*((request_schema, *api) for api in REQUESTS), *((response_schema, *api) for api in RESPONSES)],
 )
-def test_every_message_is_written_as_kio_writes_it(schema: Any) -> None:
+def test_every_message_is_written_as_kio_writes_it(schema_of: Any, key: int, version: int) -> None:
+    schema = schema_of(key, version)
     for elements in (0, 1, 3):
         message = example(schema, elements)
         ours = GatherBuffer()
