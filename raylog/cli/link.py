@@ -3,19 +3,18 @@
 The cluster does the work, so interrupting a waiting command does not cancel the operation.
 """
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection
 from typing import Annotated, Any
 
 import typer
 
+from raylog.cli.link_text import show_cancellation, show_links, show_plan
 from raylog.cli.options import TIME_HELP, Json, confirm, on_cluster, seconds_option, time_of
-from raylog.cli.output import note, note_until_done, print_json, print_table, say
-from raylog.cli.standby_text import replication_lines
+from raylog.cli.output import note, note_until_done, print_json
 from raylog.client.cluster import Cluster
 from raylog.client.controller import links_of, order_link
 from raylog.client.properties import PROPERTIES_VARIABLE, properties_of
 from raylog.model.errors import InvalidError, RetryError
-from raylog.model.standby import PRIMARY_LINK
 
 link = typer.Typer(help="Migrate topics from another Kafka cluster while clients keep running.", no_args_is_help=True)
 Name = Annotated[str, typer.Argument(metavar="NAME", help="The link's name.")]
@@ -124,7 +123,7 @@ def create(
         "bytes_per_s": _rate(rate),
     }
     order_link(cluster, name, "create", details)
-    _show(links_of(cluster, name), json=json)
+    show_links(links_of(cluster, name), json=json)
     if not json:
         note(f"You can now move clients to this cluster one by one. Check progress with 'raylog link status {name}'.")
 
@@ -198,7 +197,7 @@ def alter(
         "bytes_per_s": present["bytes_per_s"] if rate is None else _rate(rate),
     }
     order_link(cluster, name, "alter", details)
-    _show(links_of(cluster, name), json=json)
+    show_links(links_of(cluster, name), json=json)
 
 
 @link.command()
@@ -209,7 +208,7 @@ def status(
     json: Json = False,
 ) -> None:
     """Show the replication lag of linked topics, and anything that blocks their promotion."""
-    _show(links_of(cluster, name), json=json)
+    show_links(links_of(cluster, name), json=json)
 
 
 @link.command()
@@ -289,14 +288,14 @@ def promote(
     if keep_source and (cancel or force):
         raise InvalidError("--keep-source cannot be combined with --cancel or --force: choose one.")
     if dry_run and cancel:
-        return _show_cancellation(_named_topics(cluster, name, topics), json=json)
+        return show_cancellation(_named_topics(cluster, name, topics), json=json)
     if dry_run:
         found = [
             (topic, topic["in_the_way"] + (topic.get("against_keeping_source", []) if keep_source else []))
             for topic in _named_topics(cluster, name, topics)
             if topic["state"] != "promoted"
         ]
-        _show_plan("promoted", found, force=force, json=json)
+        show_plan("promoted", found, force=force, json=json)
         if when_ready and any(blockers for _, blockers in found):
             note("With --when-ready, each blocked topic would be promoted later, once its blockers are gone.")
         elif not force and any(blockers for _, blockers in found):
@@ -314,7 +313,7 @@ def promote(
         _until_promoted(cluster, name, topics or [])
     if not cancel:
         _until_groups_left(cluster, name, ("in the source", "returning"), "here")
-    _show(links_of(cluster, name), json=json)
+    show_links(links_of(cluster, name), json=json)
 
 
 @link.command("return")
@@ -349,13 +348,13 @@ def return_topics(
     """
     if dry_run:
         followed = [topic for topic in _named_topics(cluster, name, topics) if topic.get("source_follows")]
-        _show_plan("returned", [(topic, topic["in_the_way_of_return"]) for topic in followed], json=json)
+        show_plan("returned", [(topic, topic["in_the_way_of_return"]) for topic in followed], json=json)
         if any(topic["in_the_way_of_return"] for topic in followed):
             note("While any of these topics is blocked, none would be returned: select the others with --topic.")
         return None
     order_link(cluster, name, "return", {"topics": topics or []})
     _until_groups_left(cluster, name, ("returning",), "to the source")
-    _show(links_of(cluster, name), json=json)
+    show_links(links_of(cluster, name), json=json)
 
 
 @link.command()
@@ -411,47 +410,6 @@ def delete(
     if json:
         return print_json({"name": name, "deleted": True})
     note(f"Deleted the link '{name}'.")
-
-
-def _show(links: list[dict[str, Any]], *, json: bool) -> None:
-    if json:
-        return print_json(links)
-    print_links(links)
-
-
-def _show_plan(what: str, topics: list[tuple[dict[str, Any], list[str]]], *, force: bool = False, json: bool) -> None:
-    """Print the dry run of a promotion or failback: whether each topic would switch clusters, and what blocks it.
-
-    ``what`` is "promoted" or "returned". ``topics`` pairs each topic's status with the reasons that block it.
-    """
-    plan = [
-        {
-            "topic": topic["topic"],
-            what: force or not blockers,
-            "in_the_way": blockers,
-            "records_behind": topic["records_behind"],
-        }
-        for topic, blockers in topics
-    ]
-    if json:
-        return print_json(plan)
-    print_table(
-        ("topic", f"would be {what}", "records behind", "blockers"),
-        [(row["topic"], row[what], row["records_behind"], _joined(row["in_the_way"])) for row in plan],
-        empty=f"There is nothing to be {what}.",
-    )
-
-
-def _show_cancellation(topics: list[dict[str, Any]], *, json: bool) -> None:
-    """Print the dry run of ``promote --cancel``: the topics whose pending promotion would be cancelled."""
-    pending = [topic["topic"] for topic in topics if topic["when_ready"] and topic["state"] != "promoted"]
-    if json:
-        return print_json([{"topic": topic, "cancelled": True} for topic in pending])
-    print_table(
-        ("topic", "promotion would be cancelled"),
-        [(topic, True) for topic in pending],
-        empty="No promotion is pending, so there is nothing to cancel.",
-    )
 
 
 def _named_topics(cluster: Cluster, name: str, topics: list[str] | None) -> list[dict[str, Any]]:
@@ -521,87 +479,3 @@ def _until_groups_left(cluster: Cluster, name: str, states: Collection[str], whe
         ]
 
     note_until_done(left, min(cluster.timeout_s, _GROUPS_S_MAX), sentences_max=_SENTENCES_MAX)
-
-
-def print_links(links: Sequence[dict[str, Any]]) -> None:
-    if not links:
-        note("There are no links yet. Create one with 'raylog link create'.")
-    for link in links:
-        _print(link)
-
-
-def _print(link: dict[str, Any]) -> None:
-    follows = link["name"] == PRIMARY_LINK
-    print_table(
-        (
-            "topic",
-            "state",
-            "partitions",
-            "copied to",
-            "records behind",
-            "seconds behind",
-            "source is behind by",
-            "blockers" if follows else "promotion blockers",
-        ),
-        [_topic(topic) for topic in link["topics"]],
-        title=f"This cluster is a standby of {link['source']}"
-        if follows
-        else f"{link['name']}  (from {link['source']})",
-        empty=f"{link['source']} has no topics."
-        if follows
-        else f"The link '{link['name']}' from {link['source']} has no topics.",
-    )
-    if link["groups"]:
-        print_table(("group", "location", "move blockers"), [_group(group) for group in link["groups"]])
-    if follows:
-        say(*replication_lines(link))
-    elif link["fault"]:
-        say(f"Cannot replicate from the source cluster: {link['fault']}")
-    for topic in link["topics"]:
-        if count := topic.get("offsets_missing"):
-            say(f"Topic '{topic['topic']}' lacks {count} offsets: the source deleted them before they were replicated.")
-    for topic in link["topics"]:
-        for partition in topic["partitions"]:
-            if why := partition.get("fault"):
-                say(
-                    f"Cannot replicate partition {partition['partition']} of '{topic['topic']}' back to the source: "
-                    f"{why}"
-                )
-    for topic, why in link["not_linked"].items():
-        say(f"Topic '{topic}' is not linked: {why.rstrip('.')}.")
-    for sentence in link["notes"]:
-        say(sentence)
-
-
-def _topic(topic: dict[str, Any]) -> tuple[object, ...]:
-    copied = [each["copied_to"] for each in topic["partitions"] if each.get("copied_to") is not None]
-    is_followed = bool(topic.get("source_follows"))
-    state = "promoted, replicating to the source" if is_followed and topic["state"] == "promoted" else topic["state"]
-    behind = topic["records_behind"], topic["seconds_behind"]
-    return (
-        topic["topic"],
-        "linked, promotion pending" if topic["when_ready"] else state,
-        len(topic["partitions"]),
-        sum(copied) if copied else None,
-        *((None, None) if is_followed else behind),
-        _lag(*behind) if is_followed else None,
-        _joined(topic["in_the_way"]),
-    )
-
-
-def _lag(records: int | None, seconds: float | None) -> str | None:
-    return None if records is None or seconds is None else f"{records} records, {seconds:.1f} s"
-
-
-def _group(group: dict[str, Any]) -> tuple[object, ...]:
-    reasons = [group["fault"]] if group["fault"] else []
-    if group["outsiders"]:
-        reasons.append(f"Members are connected directly to the source: {', '.join(group['outsiders'])}.")
-    if group["waits_for"]:
-        reasons.append(f"It uses topics that are still linked: {', '.join(group['waits_for'])}.")
-    homes = {"moved": "here", "returning": "here, returning to the source"}
-    return group["group"], homes.get(group["state"], "in the source"), _joined(reasons)
-
-
-def _joined(sentences: Sequence[str]) -> str | None:
-    return " ".join(sentences) or None

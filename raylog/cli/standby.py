@@ -9,7 +9,7 @@ from typing import Annotated
 
 import typer
 
-from raylog.cli.link import print_links
+from raylog.cli.link_text import print_links
 from raylog.cli.options import Json, on_cluster
 from raylog.cli.output import note, print_json
 from raylog.cli.standby_text import promotion_report_lines
