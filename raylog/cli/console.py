@@ -87,7 +87,7 @@ def console(
 
     needs_login = _needs_login(cluster)
     if listen is not None:
-        _check_exposure(listen, needs_login=needs_login or without_login)
+        _check_exposure(listen, needs_login=needs_login or without_login, remedy="add --without-login")
     bound = reserve(AUTO if listen is None else listen)
     if bound is None:
         raise InvalidError("The console needs an address: specify --listen HOST:PORT.")
@@ -112,10 +112,13 @@ def reserve_address(config: ClusterConfig) -> "socket | None":
     from raylog.console.door import AUTO, reserve
 
     security = listeners_of(config)[0].security
+    is_requested = config.console not in ("", AUTO)
     if security.requires_certificate:
-        return None  # the cluster requires a client certificate, and the console has none
-    if config.console not in ("", AUTO):
-        _check_exposure(config.console, needs_login=security.sasl)
+        if is_requested:
+            note("The console is off, because the first listener requires a client certificate: run 'raylog console'.")
+        return None
+    if is_requested:
+        _check_exposure(config.console, needs_login=security.sasl, remedy="enable SASL on the first listener (--sasl)")
     return reserve(config.console)
 
 
@@ -175,13 +178,12 @@ def _needs_login(cluster: Cluster) -> bool:
     return protocol.lower().startswith("sasl") and not named
 
 
-def _check_exposure(listen: str, *, needs_login: bool) -> None:
+def _check_exposure(listen: str, *, needs_login: bool, remedy: str) -> None:
     """Raise InvalidError if the console would be reachable from other machines without authentication."""
-
     if not needs_login and not is_loopback(HostPort.parse(listen).host):
         raise InvalidError(
             f"Anyone who can reach {listen} could change the cluster without authenticating: listen on 127.0.0.1, or "
-            "add --without-login to 'raylog console'."
+            f"{remedy}."
         )
 
 

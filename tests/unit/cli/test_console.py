@@ -12,7 +12,7 @@ from tests.harness.command import run_command
 
 
 def test_others_may_reach_it_only_where_people_log_in() -> None:
-    with pytest.raises(InvalidError, match="without authenticating"):
+    with pytest.raises(InvalidError, match=r"without authenticating.*--sasl"):
         reserve_address(ClusterConfig(console="0.0.0.0:0"))
     with_logins = reserve_address(ClusterConfig(console="0.0.0.0:0", sasl=True))
     assert with_logins is not None
@@ -21,6 +21,11 @@ def test_others_may_reach_it_only_where_people_log_in() -> None:
 
 def test_the_command_asks_for_an_option_before_it_lets_everybody_in(capfd: pytest.CaptureFixture[str]) -> None:
     assert "--without-login" in run_command(capfd, "console", "--listen", "0.0.0.0:0", fails=True)
+
+
+def test_a_requested_console_that_cannot_log_in_is_reported(capfd: pytest.CaptureFixture[str]) -> None:
+    assert reserve_address(ClusterConfig(tls_client_ca="ca.pem", console="127.0.0.1:0")) is None
+    assert "requires a client certificate" in capfd.readouterr().err
 
 
 def test_there_is_none_where_it_could_not_ask() -> None:
