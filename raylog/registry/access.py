@@ -54,10 +54,11 @@ class Caller(NamedTuple):
         """Raise RegistryError unless the operation is allowed on a subject or a context."""
         if not self.may(operation, scope):
             kind, name = _resource(scope)
+            tool = "raylog acls allow" if operation in (Operation.READ, Operation.WRITE) else "kafka-acls.sh"
             raise RegistryError(
                 Code.DENIED,
                 f"User '{self.user}' needs {operation.name} on the {kind.name.lower()} '{name}': an administrator can "
-                "grant it with 'raylog acls allow'.",
+                f"grant it with '{tool}'.",
             )
 
 
