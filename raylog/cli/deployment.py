@@ -138,8 +138,7 @@ def drain(
 
     Clients keep running. The command waits until no Raylog process runs on the node. If that takes longer than
     --timeout, the command fails, but the drain continues. The node receives no new work until it leaves and rejoins the
-    cluster, or until you use --undo. Raylog drains a node automatically when Ray drains it or the cloud provider
-    announces its termination.
+    cluster, or until you use --undo. Raylog drains a node automatically when Ray drains it.
     """
     is_ordered = False
 

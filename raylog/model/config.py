@@ -74,7 +74,7 @@ class ClusterConfig:
     otherwise ``object``."""
     listen: str = DEFAULT_LISTEN
     advertise: str = ""
-    """The address that clients are told to connect to. Empty: the listen address, or this host's name if that is a
+    """The address that clients are told to connect to. Empty: the listen address, or the node's IP address if that is a
     wildcard."""
     tls_certificate: str = ""
     """Path of the PEM certificate for client connections, on each node. Empty disables TLS."""
