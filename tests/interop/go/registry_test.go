@@ -130,7 +130,8 @@ func TestRegistryModes(t *testing.T) {
 	expectEqual(t, client.SetMode(sr.WithParams(ctx, sr.Force), sr.ModeImport, subject)[0].Err, nil)
 	expectEqual(t, client.ResetMode(ctx, subject)[0].Err, nil)
 	next := must(client.CreateSchema(ctx, subject, avroRecord("Imported", "long")))
-	expectEqual(t, []int{next.ID, next.Version}, []int{7001, 6})
+	expectEqual(t, next.Version, 6)
+	expectEqual(t, next.ID > imported.ID+1_000_000, true) // the other registry may have deleted higher ids
 }
 
 func TestRegistryContexts(t *testing.T) {
