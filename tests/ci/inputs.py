@@ -1,6 +1,7 @@
 """Decides which files a step's result depends on, so that an edit discards only the results that it can change.
 
-Every file is an input of every step, except for pages, test files, benchmark results and the mutations' recorded seeds.
+Every file is an input of every step, except for pages, test files, benchmark results, the mutations' recorded seeds and
+the code that belongs to one suite.
 """
 
 import re
@@ -11,6 +12,16 @@ from pathlib import Path
 from tests.ci.steps import Step
 from tests.ci.tree import hash_of
 
+TARGETS_BY_FOLDER = {
+    "bench/": {"test-hosts"},
+    "deploy/helm/": {"test-containers", "test-kubernetes"},
+    "tests/chaos/": {"chaos"},
+    "tests/containers/": {"test-containers"},
+    "tests/hosts/": {"test-hosts"},
+    "tests/interop/": {"interop", "chaos", "test-hosts"},
+    "tests/kubernetes/": {"test-kubernetes"},
+}
+"""Only these targets use the code in a folder, besides those that read the whole tree."""
 _READ_BY_FEW = re.compile(
     r"docs/.*|bench/results/.*|.*\.md|mkdocs\.yml|tests/(.*/)?test_\w+\.py|tests/sim/detection/seeds\.json"
 )
@@ -23,7 +34,8 @@ def input_hashes(root: Path, files: Mapping[str, str], steps: Iterable[Step]) ->
     optional = {path for path in files if _READ_BY_FEW.fullmatch(path) and Path(path).stem not in named}
 
     def is_input(step: Step, path: str) -> bool:
-        return path not in optional or path.startswith(step.reads)
+        foreign = (folder for folder, targets in TARGETS_BY_FOLDER.items() if step.target not in targets)
+        return path.startswith(step.reads) or (path not in optional and not path.startswith(tuple(foreign)))
 
     return {step.name: hash_of(files, partial(is_input, step)) for step in steps}
 

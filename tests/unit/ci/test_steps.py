@@ -8,7 +8,7 @@ import tomllib
 import pytest
 
 from tests.ci.__main__ import has_passed, select
-from tests.ci.inputs import input_hashes
+from tests.ci.inputs import TARGETS_BY_FOLDER, input_hashes
 from tests.ci.runner import Result, Status
 from tests.ci.steps import RELEASES, ROOT, release_steps, rotating_steps, supported_pythons
 from tests.ci.tree import git, working_tree
@@ -16,6 +16,8 @@ from tests.ci.tree import git, working_tree
 STEPS = release_steps()
 NAMED_IN_CI = re.findall(r'^always="(.+)"', (ROOT / ".ci/run").read_text(), re.M)[0].split()
 ALWAYS = select(STEPS, [*NAMED_IN_CI, "test-conda", f"test-cluster/upgrade/{RELEASES[-1]}"])
+
+SAMPLE = ("test", "test-cluster/tutorial", "mutations", "sim/new", "chaos/kills", "test-kubernetes")
 
 
 def rotation(number):
@@ -68,9 +70,11 @@ def test_each_tree_has_its_own_seeds():
         ("docs/getting-started/tutorial.md", {"test", "test-cluster/tutorial"}),
         ("tests/cluster/test_tutorial.py", {"test", "test-cluster/tutorial"}),
         ("tests/sim/detection/seeds.json", {"test", "mutations"}),
-        ("tests/wire/test_imported.py", {"test", "test-cluster/tutorial", "mutations", "sim/new"}),
-        ("gateway/gateway.py", {"test", "test-cluster/tutorial", "mutations", "sim/new"}),
-        ("constraints.txt", {"test", "test-cluster/tutorial", "mutations", "sim/new"}),
+        ("tests/interop/builds.py", {"test", "chaos/kills"}),
+        ("deploy/helm/raylog/values.yaml", {"test", "test-kubernetes"}),
+        ("tests/wire/test_imported.py", set(SAMPLE)),
+        ("gateway/gateway.py", set(SAMPLE)),
+        ("constraints.txt", set(SAMPLE)),
     ],
 )
 def test_an_edit_discards_only_the_results_that_depend_on_it(tmp_path, edited, repeated):
@@ -78,9 +82,18 @@ def test_an_edit_discards_only_the_results_that_depend_on_it(tmp_path, edited, r
     for path, text in files.items():
         (tmp_path / path).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / path).write_text(text)
-    steps = select(STEPS, ["test", "test-cluster/tutorial", "mutations", "sim/new"])
+    steps = select(STEPS, SAMPLE)
     before, after = (input_hashes(tmp_path, tree, steps) for tree in (files, files | {edited: "after"}))
     assert {name for name in before if before[name] != after[name]} == repeated
+
+
+@pytest.mark.parametrize("folder", TARGETS_BY_FOLDER)
+def test_a_suites_code_is_an_input_of_every_target_that_imports_it(folder):
+    pattern = rf"^ *(from|import) {folder.rstrip('/').replace('/', '[.]')}[ .]"
+    command = ["git", "grep", "-lE", pattern, "--", "*.py", ":!tests/unit", ":!tests/deploy", ":!tests/ci"]
+    for path in subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False).stdout.split():
+        owners = [targets for other, targets in TARGETS_BY_FOLDER.items() if path.startswith(other)]
+        assert owners and owners[0] <= TARGETS_BY_FOLDER[folder], path
 
 
 def test_a_pattern_that_selects_nothing_is_refused():
