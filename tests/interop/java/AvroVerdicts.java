@@ -2,7 +2,9 @@ import com.fasterxml.jackson.databind.ObjectMapper;
 import java.io.File;
 import java.util.ArrayList;
 import java.util.Arrays;
+import java.util.HashMap;
 import java.util.List;
+import java.util.Map;
 import java.util.Objects;
 import org.apache.avro.Schema;
 import org.apache.avro.SchemaCompatibility;
@@ -34,9 +36,34 @@ public class AvroVerdicts {
         reader = new Schema.Parser().parse(reader.toString());
         writer = new Schema.Parser().parse(writer.toString());
         try {
-            return SchemaCompatibility.checkReaderWriterCompatibility(reader, writer).getType() == SchemaCompatibility.SchemaCompatibilityType.COMPATIBLE;
+            var checked = SchemaCompatibility.checkReaderWriterCompatibility(reader, writer).getType();
+            return checked == SchemaCompatibility.SchemaCompatibilityType.COMPATIBLE && !losesField(reader, Schema.applyAliases(writer, reader));
         } catch (RuntimeException error) { // a field's aliases match several of the writer's fields
             return null;
         }
+    }
+
+    /** The checker trusts a field's alias. A decoder first renames the writer's fields, and drops those that it did not rename. */
+    private static boolean losesField(Schema reader, Schema renamedWriter) {
+        for (var read : records(reader, new HashMap<>()).values())
+            for (var written : records(renamedWriter, new HashMap<>()).values())
+                if (read.getName().equals(written.getName()))
+                    for (var field : read.getFields())
+                        if (written.getField(field.name()) == null && field.aliases().stream().anyMatch(alias -> written.getField(alias) != null))
+                            return true;
+        return false;
+    }
+
+    private static Map<String, Schema> records(Schema schema, Map<String, Schema> found) {
+        switch (schema.getType()) {
+            case ARRAY -> records(schema.getElementType(), found);
+            case MAP -> records(schema.getValueType(), found);
+            case UNION -> schema.getTypes().forEach(branch -> records(branch, found));
+            case RECORD -> {
+                if (found.putIfAbsent(schema.getFullName(), schema) == null) schema.getFields().forEach(field -> records(field.schema(), found));
+            }
+            default -> {}
+        }
+        return found;
     }
 }
