@@ -23,6 +23,7 @@ from raylog.controller.metadata.records import AclsChanged, ClientQuotasSet, Rec
 from raylog.controller.metadata.state import MetadataState
 from raylog.model.acls import Acl, AclFilter
 from raylog.model.admin import (
+    LEADER_WAIT_MS_MAX,
     AdminResult,
     ConfigAlteration,
     ConfigResult,
@@ -220,5 +221,5 @@ class Admin:
             asked = {result.topic_id for result in results if not result.error_code}
             return all(topic.adopted for topic_id, topic in topics.items() if topic_id in asked)
 
-        await self._metadata.wait_until(are_adopted, max(0, timeout_ms) / 1000)
+        await self._metadata.wait_until(are_adopted, min(max(0, timeout_ms), LEADER_WAIT_MS_MAX) / 1000)
         return results

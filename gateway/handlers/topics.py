@@ -12,9 +12,9 @@ from kio.schema.errors import ErrorCode
 
 from raylog.gateway.broker.balancer_view import real_replicas
 from raylog.gateway.context import RequestContext
-from raylog.gateway.handlers.common.topic_creation import LEADER_WAIT_MS_MAX, wait_for_leaders, wait_for_routes
+from raylog.gateway.handlers.common.topic_creation import wait_for_leaders, wait_for_routes
 from raylog.gateway.registry import handles
-from raylog.model.admin import NewTopic, TopicResult, TopicSelector
+from raylog.model.admin import LEADER_WAIT_MS_MAX, NewTopic, TopicResult, TopicSelector
 from raylog.model.errors import RetryError
 from raylog.model.ids import TopicId
 from raylog.model.settings import broker_config, topic_config
@@ -87,13 +87,13 @@ async def _create_and_wait(
 ) -> list[TopicResult]:
     """Create topics or partitions, wait a few seconds at most for them to have leaders, and return each topic's result.
 
-    ``call`` sends the request to the controller. ``counts`` has each topic's expected partition count, or None to use
-    the count in the controller's result.
+    ``call`` sends the request to the controller, and waits for a restarting one until the request's timeout. ``counts``
+    has each topic's expected partition count, or None to use the count in the controller's result.
     """
     if not counts:
         return []
-    timeout_ms = max(0, min(to_ms(request.timeout), LEADER_WAIT_MS_MAX))
-    until_s = context.services.clock.monotonic() + timeout_ms / 1000
+    timeout_ms = max(0, to_ms(request.timeout))
+    until_s = context.services.clock.monotonic() + min(timeout_ms, LEADER_WAIT_MS_MAX) / 1000
     try:
         results = await call(validate_only=request.validate_only, timeout_ms=timeout_ms)
     except RetryError as error:

@@ -24,6 +24,8 @@ from raylog.model.routing import BrokerEndpoint, GatewayEndpoint, LeaderEndpoint
 from raylog.model.security import CredentialAlteration
 from raylog.model.sent import sent
 
+LEADER_WAIT_MS_MAX: Final = 5_000
+"""The maximum wait for a leader to adopt a new partition. This takes milliseconds if the leader is running."""
 BALANCE_RESOURCE: Final = 100
 """A Raylog-specific resource type, for which DescribeConfigs returns the result of ``ControllerClient.balance``."""
 NODE_RESOURCE: Final = 102
@@ -474,7 +476,7 @@ class ControllerClient(Protocol):
     async def create_topics(
         self, topics: Sequence[NewTopic], *, validate_only: bool = False, timeout_ms: int = 30_000
     ) -> list[TopicResult]:
-        """Create topics, and wait until all their partitions are adopted or ``timeout_ms`` expires."""
+        """Create topics, and wait until all their partitions are adopted, for ``LEADER_WAIT_MS_MAX`` at most."""
         ...
 
     async def delete_topics(

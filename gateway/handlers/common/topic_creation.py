@@ -12,15 +12,13 @@ from typing import Final
 from kio.schema.errors import ErrorCode
 
 from raylog.gateway.context import RequestContext
-from raylog.model.admin import NewTopic
+from raylog.model.admin import LEADER_WAIT_MS_MAX, NewTopic
 from raylog.model.errors import RetryError
 from raylog.model.routing import RoutingTable
 
 ROUTES_WAIT_S_MAX: Final = 5.0
 """The maximum wait for a change to reach the routing table. This normally takes milliseconds, but a gateway that cannot
 reach the controller must still respond."""
-LEADER_WAIT_MS_MAX: Final = 5_000
-"""The maximum wait for a leader to adopt a new partition. This takes milliseconds if the leader is running."""
 
 
 async def wait_for_routes(

@@ -83,9 +83,11 @@ async def test_a_topic_is_created_once_its_partitions_are_adopted(cluster):
     assert (result.partitions, result.configs) == (4, {"retention.ms": "1000"})
 
 
-async def test_a_topic_exists_even_if_no_leader_adopts_it_in_time(cluster):
+@pytest.mark.parametrize(("timeout_ms", "wait_ms_max"), [(1, 10**9), (10**9, 1)])
+async def test_a_topic_exists_even_if_no_leader_adopts_it_in_time(cluster, monkeypatch, timeout_ms, wait_ms_max):
+    monkeypatch.setattr("raylog.controller.admin.topic_admin.LEADER_WAIT_MS_MAX", wait_ms_max)
     controller = await cluster.start(leaders=())
-    [result] = await controller.create_topics([NewTopic(name="orders", partitions=1)], timeout_ms=1)
+    [result] = await controller.create_topics([NewTopic(name="orders", partitions=1)], timeout_ms=timeout_ms)
     assert result.error_code == ErrorCode.none
     table = await controller.watch_routes(0)
     assert not table.topics["orders"].partitions[0].adopted

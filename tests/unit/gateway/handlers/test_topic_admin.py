@@ -97,6 +97,12 @@ async def test_assignments_and_numbers_reach_the_controller(desk) -> None:
     assert timeout_ms == 1000
 
 
+async def test_a_restarting_controller_gets_the_requests_whole_timeout(desk) -> None:
+    await create(desk, 7, new(7, "fresh"), timeout=60_000)
+    ((_, (_, _, timeout_ms)),) = desk.controller.calls
+    assert timeout_ms == 60_000
+
+
 async def test_the_controllers_refusal_is_passed_on_with_its_reason(desk) -> None:
     desk.controller.refuses["fresh"] = ErrorCode.topic_already_exists
     (result,) = (await create(desk, 7, new(7, "fresh"))).topics
