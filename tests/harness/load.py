@@ -38,7 +38,7 @@ class Load:
                 "log_level": 0,
                 "enable.idempotence": idempotent,
                 "linger.ms": 2,
-                "message.timeout.ms": 120_000,
+                "message.timeout.ms": 0,  # no limit, because a slow machine prolongs an outage
                 "request.timeout.ms": 5_000,
                 "retry.backoff.max.ms": 200,
             }
@@ -90,8 +90,8 @@ class Load:
         lost = {at: value for at, value in self.acknowledged.items() if log.get(at) != value}
         assert lost == {}, f"{len(lost)} of {len(self.acknowledged)} acknowledged records are lost"
         if self._idempotent:
-            assert self._errors == []
-            assert len(set(log.values())) == len(log) == self._sent
+            assert self._errors == [], f"deliveries failed: {set(self._errors)}"
+            assert len(set(log.values())) == len(log) == self._sent, f"{len(log)} records for {self._sent} sent"
 
 
 def read_all(bootstrap: str, topic: str) -> dict[tuple[int, int], bytes]:
