@@ -253,7 +253,7 @@ def _host_steps() -> Iterator[Step]:
         elif step.name == "test-hosts/load_balancer":
             yield replace(step, tools=("haproxy", *_LANGUAGE_TOOLS["java"], *_LANGUAGE_TOOLS["go"]))
         else:
-            yield step
+            yield replace(step, arguments=(_HOST_PATIENCE,))
 
 
 @functools.cache
