@@ -10,13 +10,15 @@ and the samples. raylog/lab/measure.py computes the figures from it.
 
 import threading
 from collections.abc import Callable, Sequence
-from contextlib import ExitStack, closing
+from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 from typing import Final, Self
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, TopicPartition
 
+from raylog.client.cluster import Cluster
+from raylog.client.offsets import begin_and_end
 from raylog.lab.clients.client import Place
 from raylog.lab.clients.consumers import Member, found_of, part_of
 from raylog.lab.clients.producers import NumberedProducer, TransactionalProducer
@@ -97,11 +99,11 @@ def read_all(
     starts: dict[Part, int] = {}
     consumer = _consumer(place, {"enable.partition.eof": True})
     try:
-        bounds = _bounds(place, partitions)
-        starts = {partition: start for partition, (start, _) in bounds.items()}
+        bounds = begin_and_end(Cluster(bootstrap=place.bootstrap, timeout_s=_BOUNDS_S_MAX), partitions)
+        starts = {partition: bounds[partition][0] for partition in partitions}
         consumer.assign([TopicPartition(*partition, start) for partition, start in starts.items()])
         deadline = journal.now() + seconds_max
-        left = {partition for partition, (start, end) in bounds.items() if end > start}
+        left = {partition for partition, start in starts.items() if bounds[partition][1] > start}
         while left:
             if journal.now() > deadline:
                 journal.oddity(f"the logs could not be read to their ends in {seconds_max:.0f} s")
@@ -118,18 +120,12 @@ def read_all(
                     next_offset = record[0] + 1
                 if next_offset >= bounds[partition][1]:
                     left.discard(partition)
-    except KafkaException as error:
+    except (KafkaException, RaylogError) as error:
         journal.oddity(f"the logs could not be read to their ends: {error}")
     finally:
         consumer.close()
     for partition, log in found.items():
         journal.write(event, **partition.in_journal, start=starts.get(partition, 0), cluster=place.cluster, found=log)
-
-
-def _bounds(place: Place, partitions: Sequence[Part]) -> dict[Part, tuple[int, int]]:
-    """Return each partition's (log start offset, high watermark)."""
-    with closing(_consumer(place, {"isolation.level": "read_uncommitted"})) as consumer:
-        return {one: consumer.get_watermark_offsets(TopicPartition(*one), timeout=_BOUNDS_S_MAX) for one in partitions}
 
 
 def _consumer(place: Place, settings: dict[str, str | bool]) -> Consumer:

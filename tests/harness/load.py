@@ -8,6 +8,9 @@ from typing import TypeVar
 from confluent_kafka import Consumer, KafkaException, Message, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic, ResourceType
 
+from raylog.client.cluster import Cluster
+from raylog.client.offsets import begin_and_end
+
 _PARTITIONS = 4
 _EMPTY_POLLS_MAX = 120
 """One minute of polls. Missing records must fail an assertion before the test times out, as CI retries timeouts."""
@@ -100,11 +103,10 @@ def read_all(bootstrap: str, topic: str) -> dict[tuple[int, int], bytes]:
         {"bootstrap.servers": bootstrap, "log_level": 0, "group.id": "check", "enable.auto.commit": False}
     )
     try:
-        ends = {}
-        for partition in range(_PARTITIONS):
-            low, high = consumer.get_watermark_offsets(TopicPartition(topic, partition), timeout=60)
-            assert low == 0
-            ends[partition] = high
+        places = [(topic, partition) for partition in range(_PARTITIONS)]
+        bounds = begin_and_end(Cluster(bootstrap=bootstrap, timeout_s=60), places)  # retries while a partition moves
+        assert {start for start, _ in bounds.values()} == {0}
+        ends = {partition: end for (_, partition), (_, end) in bounds.items()}
         consumer.assign([TopicPartition(topic, partition, 0) for partition in range(_PARTITIONS)])
         log: dict[tuple[int, int], bytes] = {}
         empty_polls = 0

@@ -1,0 +1,52 @@
+"""Raylog's own clients repeat an offset lookup that arrives while its partition moves."""
+
+from itertools import count
+
+import pytest
+from confluent_kafka import Producer
+from kio.schema.errors import ErrorCode
+
+from raylog.client.cluster import Cluster
+from raylog.client.redrive.queue import LetterQueue
+from raylog.lab.clients.client import Place
+from raylog.lab.history.history import Part
+from raylog.lab.history.journal import Journal
+from raylog.lab.history.verdict import events_of
+from raylog.lab.run import read_all
+from raylog.leader.handlers import list_offsets
+from raylog.model.runtime.clock import SystemClock
+
+pytestmark = pytest.mark.long
+
+REFUSALS = 4
+
+
+@pytest.fixture
+def moving_topic(shared_cluster, new_topic, monkeypatch):
+    """A topic with one record, whose leader process refuses the first lookups."""
+    topic = new_topic()
+    producer = Producer({"bootstrap.servers": shared_cluster.bootstrap})
+    producer.produce(topic, b"record")
+    assert producer.flush(30) == 0
+    lookups, look_up = count(), list_offsets._list_led
+
+    async def refuse_at_first(*arguments):
+        if next(lookups) < REFUSALS:
+            return list_offsets.OffsetRejected(ErrorCode.not_leader_or_follower, "The partition has moved.")
+        return await look_up(*arguments)
+
+    monkeypatch.setattr(list_offsets, "_list_led", refuse_at_first)
+    yield topic
+    assert next(lookups) > REFUSALS
+
+
+def test_a_redrive_finds_the_range_of_its_dead_letters(shared_cluster, moving_topic):
+    with LetterQueue(Cluster(bootstrap=shared_cluster.bootstrap, timeout_s=30), moving_topic, "workers") as queue:
+        assert queue.offsets(0) == range(1)
+
+
+def test_an_experiment_reads_its_logs_to_their_ends(shared_cluster, moving_topic, tmp_path):
+    with Journal(tmp_path / "journal", SystemClock()) as journal:
+        read_all(Place(shared_cluster.bootstrap), journal, [Part(moving_topic, 0)], 60)
+    (entry,) = events_of(tmp_path / "journal")
+    assert (entry["event"], len(entry["found"])) == ("log", 1)
