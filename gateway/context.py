@@ -150,6 +150,11 @@ class Client(FetchClient, MetadataClient, Protocol):
         """Whether the client has read enough of its responses for the gateway to write more."""
         ...
 
+    @property
+    def has_disconnected(self) -> bool:
+        """Whether the client has closed the connection, and so no longer waits for any response."""
+        ...
+
     async def ready_for_records(self) -> None:
         """Wait until the client has read enough of its earlier responses for the gateway to send it more records.
 

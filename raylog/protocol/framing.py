@@ -149,6 +149,14 @@ class FrameProtocol(asyncio.BufferedProtocol):
         return isinstance(peer, tuple) and isinstance(own, tuple) and bool(peer[0] == own[0])
 
     @property
+    def has_disconnected(self) -> bool:
+        """Whether the connection has ended, even if the event loop has not noticed it yet."""
+        if self._transport is None or self._transport.is_closing():
+            return True
+        connection = self._transport.get_extra_info("socket")
+        return connection is not None and system.has_peer_closed(connection)
+
+    @property
     def is_sending_files(self) -> bool:
         """Whether file ranges, or data queued after them, are waiting to be sent."""
         return self._files is not None and self._files.unsent_bytes > 0

@@ -2,6 +2,7 @@
 
 import random
 import uuid
+from contextlib import closing
 
 import pytest
 from aiokafka import AIOKafkaProducer
@@ -93,6 +94,31 @@ def test_a_marker_of_a_client_ends_a_transaction(shared_cluster, new_topic, tran
     answer = connection.ask(27, 2, "WriteTxnMarkers", markers=(marker,))
     connection.close()
     assert answer.markers[0].topics[0].partitions[0].error_code is error
+
+
+def test_a_commit_that_its_client_abandoned_does_not_end_a_later_transaction(shared_cluster, new_topic):
+    """The request waits in the socket of a suspended gateway, while the client retries it elsewhere and goes on."""
+    topic = new_topic(PARTITIONS)
+    producer = transactional(shared_cluster.bootstrap, "abandons")
+    producer.begin_transaction()
+    write(producer, topic, [b"aborted"])
+    producer.flush(20)
+    abandoned = Connection(shared_cluster.bootstrap)
+
+    def describe(connection):
+        return connection.ask(65, 0, "DescribeTransactions", transactional_ids=("abandons",)).transaction_states[0]
+
+    state = describe(abandoned)
+    ids = {"producer_id": state.producer_id, "producer_epoch": state.producer_epoch}
+
+    async def send_while_the_cluster_is_blocked():
+        abandoned.send(26, 3, "EndTxn", transactional_id="abandons", committed=True, **ids)
+        abandoned.close()
+
+    shared_cluster.run(send_while_the_cluster_is_blocked())
+    with closing(Connection(shared_cluster.bootstrap)) as observer:
+        assert describe(observer).transaction_state == "Ongoing"
+    producer.abort_transaction(30)
 
 
 def test_a_second_producer_of_the_same_id_fences_the_first(shared_cluster, new_topic):

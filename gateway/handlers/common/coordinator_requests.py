@@ -9,6 +9,9 @@ Rules:
   the connection's next request.
 - The client gets NOT_COORDINATOR if the leader process is gone, and COORDINATOR_NOT_AVAILABLE if it times out. Clients
   then rediscover the coordinator and retry.
+- A request for a transaction coordinator is dropped if its client has disconnected. A gateway that was suspended finds
+  such requests in its sockets, long after their retries have succeeded elsewhere. Without KIP-890, an EndTxn does not
+  name its transaction, so it would commit a part of a later one.
 """
 
 import asyncio
@@ -24,7 +27,7 @@ from raylog.gateway.context import RequestContext
 from raylog.gateway.registry import Response
 from raylog.model.errors import RetryError, StaleRouteError
 from raylog.model.ids import LeaderId
-from raylog.model.routing import GroupsTopic
+from raylog.model.routing import GroupsTopic, TransactionsTopic
 from raylog.model.runtime.buffers import Buffer
 from raylog.model.runtime.tasks import discard_result, gather
 from raylog.protocol.refusals import refused
@@ -71,6 +74,8 @@ def ask(
     so that it is resent if the coordinator restarts quickly.
     """
     try:
+        if coordinators == TransactionsTopic and context.client.has_disconnected:
+            raise RetryError("The client has disconnected.")
         frame = context.router.send_entity(
             _coordinator_leader(context, name, coordinators),
             request,

@@ -220,6 +220,14 @@ def keep_alive(connection: socket.socket, idle_s: int) -> None:
             connection.setsockopt(socket.IPPROTO_TCP, getattr(socket, option), idle_s)
 
 
+def has_peer_closed(connection: socket.socket) -> bool:
+    """Return whether the peer has closed or reset the connection, even if data is still unread. Only Linux detects
+    a close reliably."""
+    watch = select.poll()
+    watch.register(connection.fileno(), getattr(select, "POLLRDHUP", select.POLLHUP))
+    return bool(watch.poll(0))
+
+
 class WritableWatch:
     """Calls ``on_writable`` on the running event loop whenever a socket can take more data. ``switch`` turns these
     notifications on and off.

@@ -319,6 +319,7 @@ class Desk:
             user="ANONYMOUS",
             software=("unknown", "unknown"),
             has_producer_id=False,
+            has_disconnected=False,
             is_consumer=False,
             zone=None,
         )
