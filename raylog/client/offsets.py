@@ -94,10 +94,12 @@ def list_offsets(
     return {(at.topic, at.partition): own.offset for at, own in responses.items() if not isinstance(own, RaylogError)}
 
 
-def begin_and_end(cluster: Cluster, partitions: Iterable[Partition]) -> dict[Partition, tuple[int, int]]:
-    """Return each partition's log start offset and end offset."""
+def begin_and_end(
+    cluster: Cluster, partitions: Iterable[Partition], *, read_committed: bool = False
+) -> dict[Partition, tuple[int, int]]:
+    """Return each partition's log start offset and end offset. ``read_committed`` is as in ``list_offsets``."""
     places = list(partitions)
-    begins, ends = list_offsets(cluster, places, EARLIEST), list_offsets(cluster, places, LATEST)
+    begins, ends = (list_offsets(cluster, places, at, read_committed=read_committed) for at in (EARLIEST, LATEST))
     return {place: (begins[place], ends[place]) for place in places}
 
 

@@ -97,7 +97,7 @@ def read_all(
     """
     found: dict[Part, list[tuple[int, str, int]]] = {partition: [] for partition in partitions}
     starts: dict[Part, int] = {}
-    consumer = _consumer(place, {"enable.partition.eof": True})
+    consumer = _consumer(place)
     try:
         bounds = begin_and_end(Cluster(bootstrap=place.bootstrap, timeout_s=_BOUNDS_S_MAX), partitions)
         starts = {partition: bounds[partition][0] for partition in partitions}
@@ -128,9 +128,9 @@ def read_all(
         journal.write(event, **partition.in_journal, start=starts.get(partition, 0), cluster=place.cluster, found=log)
 
 
-def _consumer(place: Place, settings: dict[str, str | bool]) -> Consumer:
+def _consumer(place: Place) -> Consumer:
     own = {"group.id": _GROUP, "enable.auto.commit": False, "auto.offset.reset": "error", "log_level": 0}
-    return Consumer({"bootstrap.servers": place.bootstrap, **own, **settings})
+    return Consumer({"bootstrap.servers": place.bootstrap, "enable.partition.eof": True, **own})
 
 
 class EventScheduler:

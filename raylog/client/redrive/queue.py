@@ -21,7 +21,7 @@ from confluent_kafka import KafkaError, Message, TopicPartition
 from raylog.client.cluster import Cluster, check_partition
 from raylog.client.connection import describe_resource
 from raylog.client.groups import by_name, no_group
-from raylog.client.offsets import EARLIEST, LATEST, list_offsets
+from raylog.client.offsets import begin_and_end
 from raylog.client.topic_identity import TopicIdentity
 from raylog.model.errors import InvalidError, RetryError
 from raylog.model.runtime.clock import SystemClock
@@ -313,8 +313,7 @@ class LetterQueue:
     def offsets(self, number: int) -> range:
         """Return the offset range of a partition of the dead-letter topic, up to its first open transaction."""
         place = (self.topic, number)
-        start, end = (list_offsets(self._cluster, [place], at, read_committed=True)[place] for at in (EARLIEST, LATEST))
-        return range(start, end)
+        return range(*begin_and_end(self._cluster, [place], read_committed=True)[place])
 
     def check_names(self) -> None:
         """Raise InvalidError if the user appears to have named the wrong group or dead-letter topic.
