@@ -7,12 +7,17 @@
 """
 
 import asyncio
+import math
 import re
+import socket
 from collections import deque
 from collections.abc import Iterator
+from contextlib import AbstractContextManager
 from random import Random
 from typing import Any
+from unittest.mock import patch
 
+from raylog.model.runtime import system
 from tests.sim.loop import Process, SimLoop, this_process
 from tests.sim.request_faults import Fault
 from tests.sim.trace import Trace
@@ -53,6 +58,27 @@ class SimSocket:
         """Do nothing, because the socket holds no resources."""
 
 
+class SimConnection:
+    """The socket of one side of a connection. It learns of the other side's close even while its process is paused."""
+
+    family = socket.AF_INET
+
+    def __init__(self, loop: SimLoop) -> None:
+        self._loop = loop
+        self.close_arrives_at = math.inf
+
+    def fileno(self) -> int:
+        return -1
+
+    def has_peer_closed(self) -> bool:
+        return self.close_arrives_at <= self._loop.time()
+
+
+def simulated_sockets() -> AbstractContextManager[object]:
+    """Replace the system calls that roles make on a connection's socket."""
+    return patch.multiple(system, keep_alive=lambda *_: None, has_peer_closed=SimConnection.has_peer_closed)
+
+
 class SimServer:
     def __init__(self, network: "SimNetwork", factory: Any, process: Process, sockets: list[SimSocket]) -> None:
         self._network = network
@@ -69,7 +95,8 @@ class SimTransport(asyncio.Transport):
     """One side of a connection."""
 
     def __init__(self, network: "SimNetwork", process: Process, peer_name: object) -> None:
-        super().__init__({"peername": peer_name})
+        self._socket = SimConnection(network.loop)
+        super().__init__({"peername": peer_name, "socket": self._socket})
         self._network = network
         self._loop = network.loop
         self._inbox: deque[bytes] = deque()
@@ -172,6 +199,7 @@ class SimTransport(asyncio.Transport):
         self._network.open.pop(self, None)
         self._inbox.clear()
         self._push(self.peer._ended, ending)
+        self.peer._socket.close_arrives_at = self._last_arrival
         if self.protocol is not None:
             self._loop.call_soon(self.protocol.connection_lost, error, context=self.process.context())
 
@@ -207,7 +235,8 @@ class SimTransport(asyncio.Transport):
             self._network.open.pop(self, None)
             if self._ending == "half-closed":
                 self._push(self.peer._ended, "eof")
-            self.protocol.connection_lost(error)
+            # As in asyncio, the tasks that the last bytes have started run first.
+            self._loop.call_soon(self.protocol.connection_lost, error, context=self.process.context())
 
     def _feed(self, content: bytes) -> None:
         view = memoryview(content)

@@ -27,6 +27,7 @@ from tests.sim.kafka import Client, Found, Gone, Part
 from tests.sim.loop import Deadlock, Process, SimLoop, forgotten
 from tests.sim.members import Member, committed_offsets
 from tests.sim.nemesis import Nemesis
+from tests.sim.network import simulated_sockets
 from tests.sim.operations import OPERATIONS
 from tests.sim.producer.applications import Producers
 from tests.sim.shape import SECOND_TOPIC, Shape
@@ -104,7 +105,7 @@ class Run:
 
     def execute(self) -> Report:
         content: list[bytes] = []
-        with logging_to(self.trace):
+        with logging_to(self.trace), simulated_sockets():
             try:
                 self.loop.run_until_complete(self._main())
                 content = self.loop.run_until_complete(self.cluster.bucket.content())

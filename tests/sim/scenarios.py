@@ -7,8 +7,6 @@ from dataclasses import replace
 from typing import Any
 
 from raylog.controller.controller import Controller
-from raylog.coordination.transactions.coordinator import TransactionCoordinator
-from raylog.coordination.transactions.state import Status
 from raylog.leader.leader import Leader
 from tests.harness.clocks import LoopClock
 from tests.sim import operations, page_scenarios, share_members, streams_members
@@ -24,7 +22,7 @@ from tests.sim.order_scenarios import PIPELINED_SHAPE, pipelined
 from tests.sim.past_scenarios import COLLECTED_PAST_SHAPE, UNKEPT_SHAPE, collected_past, overslept, unkept
 from tests.sim.run import RECOVERY_S_MAX, Run, amid_random_trouble, random_trouble
 from tests.sim.shape import EAGER_BALANCE, EAGER_BALANCE_CONFIGS, SPILLING_BYTES, Shape, limits
-from tests.sim.transactions import TIMEOUT_MS
+from tests.sim.transaction_scenarios import TRANSACTIONS_SHAPE, UNDECIDED_SHAPE, abandoned_commits, undecided
 from tests.sim.unflushed_scenarios import UNFLUSHED_SHAPE, unflushed
 from tests.sim.upload_scenarios import (
     LATE_REFERENCES_SHAPE,
@@ -79,9 +77,6 @@ STREAMS_GROUPS_SHAPE = Shape(
     has_streams_groups=True,
     broker_configs={**Shape().broker_configs, **streams_members.BROKER_CONFIGS},
 )
-TRANSACTIONS_SHAPE = Shape(has_transactions=True)
-UNDECIDED_SHAPE = Shape(has_transactions=True, wal_classes=("object", "file"))
-"""Coordinators use an object WAL, so that a decision takes long to become durable."""
 BALANCED_SHAPE = Shape(
     leaders_per_class=3,
     leaders_rest=True,
@@ -244,35 +239,6 @@ async def interrupted_take_over(run: Run) -> None:
     cluster.bucket.ambush = None
 
 
-async def undecided(run: Run) -> None:
-    """Kill coordinators that have received a commit but have not made it durable. The producer cannot retry in time."""
-    cluster = run.cluster
-    for _ in range(3):
-        await asyncio.sleep(run.rng.uniform(0.5, 2.0))
-        late: list[Process] = []
-        while not late:
-            await asyncio.sleep(run.rng.uniform(0.005, 0.03))
-            committing = [process for process in cluster.leaders.values() if _is_committing(process)]
-            await asyncio.sleep(run.rng.uniform(0.005, 0.03))  # some of the partitions could be told by now
-            late = [process for process in committing if _is_committing(process)]
-        for process in late:
-            cluster.kill(process)
-        for index in range(run.shape.gateways):
-            cluster.network.silence(f"node-{index}", "clients", 1.2 * TIMEOUT_MS / 1000)
-        await asyncio.sleep(1.4 * TIMEOUT_MS / 1000)
-
-
-def _is_committing(process: Process) -> bool:
-    parts = process.role._parts if isinstance(process.role, Leader) else None
-    runtimes = parts.coordinators.transactions._runtimes.values() if parts is not None else ()
-    return any(
-        entry.transaction.status is Status.PREPARE_COMMIT and entry.last_ref > runtime.core._log._durable_ref
-        for runtime in runtimes
-        if isinstance(runtime.core, TransactionCoordinator)
-        for entry in runtime.core._entries.values()
-    )
-
-
 async def returning(run: Run) -> None:
     """Move partitions back and forth, and kill leaders whose WALs still have entries of partitions that have left."""
     cluster = run.cluster
@@ -422,6 +388,7 @@ SCENARIOS = {
     "streams_groups": (STREAMS_GROUPS_SHAPE, random_trouble),
     "transactions": (TRANSACTIONS_SHAPE, random_trouble),
     "undecided": (UNDECIDED_SHAPE, undecided),
+    "abandoned_commits": (TRANSACTIONS_SHAPE, abandoned_commits),
     "compacted": (COMPACTED_SHAPE, compacted),
     "balanced": (BALANCED_SHAPE, balanced),
     "drained": (DRAINED_SHAPE, drained),

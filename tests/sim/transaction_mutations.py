@@ -10,9 +10,8 @@ from raylog.coordination.effects import WriteMarkers
 from raylog.coordination.state_log import StateLog
 from raylog.leader.write.transaction_verifier import TransactionVerifier
 from raylog.partition.partition import Partition
-from tests.sim.detection.anomalies import (
-    NO_RECOVERY,
-)
+from raylog.protocol.framing import FrameProtocol
+from tests.sim.detection.anomalies import NO_RECOVERY
 from tests.sim.detection.mutation import mutation
 
 _NOT_ATOMIC = "is torn|committed it|ended with committed=|was read as committed|with its records, and it is"
@@ -50,4 +49,11 @@ def open_transactions_survive_their_leader() -> Iterator[None]:
         right(self, leader_id, slot, rows, producers)
 
     with patch.object(Partition, "replay_slot", replay_slot):
+        yield
+
+
+@mutation(anomaly=_NOT_ATOMIC, directed="abandoned_commits")
+def abandoned_commits_are_dropped() -> Iterator[None]:
+    """A gateway forwards a transaction request although its client has disconnected."""
+    with patch.object(FrameProtocol, "has_disconnected", new=False):
         yield

@@ -131,6 +131,14 @@ class Transactor(Listener):
         rng = self._client.rng
         if self._dialect.raises_epoch and rng.random() < 0.1:
             await self._end(is_commit=False)  # abort an empty transaction
+        transaction = await self._begin()
+        if rng.random() < 0.05:
+            await asyncio.sleep(1.5 * TIMEOUT_MS / 1000)  # exceed the transaction timeout
+        await self._finish(transaction, is_commit=rng.random() < 0.7)
+
+    async def _begin(self) -> Transaction:
+        """Write a new transaction's records and offset."""
+        rng = self._client.rng
         transaction = Transaction(producer=self._id, number=len(self._ledger), has_offset=rng.random() < 0.5)
         self._ledger.append(transaction)
         parts = rng.sample(self._parts, rng.randint(1, len(self._parts)))
@@ -143,9 +151,10 @@ class Transactor(Listener):
         await self._write(transaction.values)
         if transaction.has_offset:
             await self._commit_offset(transaction)
-        if rng.random() < 0.05:
-            await asyncio.sleep(1.5 * TIMEOUT_MS / 1000)  # exceed the transaction timeout
-        is_commit = transaction.may_be_committed = rng.random() < 0.7
+        return transaction
+
+    async def _finish(self, transaction: Transaction, *, is_commit: bool) -> None:
+        transaction.may_be_committed = is_commit
         await self._end(is_commit=is_commit)
         transaction.is_committed = is_commit
         self._world.trace.event("tx-ended", f"{self._client.name} {transaction.number} {is_commit}")

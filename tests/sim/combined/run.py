@@ -2,11 +2,9 @@
 all."""
 
 import asyncio
-from unittest.mock import patch
 
 from raylog.backup.check import check_bucket
 from raylog.model.errors import RaylogError
-from raylog.model.runtime import system
 from tests.sim.combined import steps
 from tests.sim.combined.branches import no_progress
 from tests.sim.combined.environment import Environment, Violation
@@ -17,6 +15,7 @@ from tests.sim.combined.plan import Plan
 from tests.sim.combined.site import Site
 from tests.sim.combined.topics import check_collected
 from tests.sim.loop import Deadlock, Process, forgotten
+from tests.sim.network import simulated_sockets
 from tests.sim.run import Report, logging_to
 
 COMBINED = "combined"
@@ -33,8 +32,7 @@ def simulate_combined(seed: str) -> Report:
 
 def _execute(env: Environment, plan: Plan) -> Report:
     began_s, broken = env.now_s, []
-    without_sockets = patch.object(system, "keep_alive", lambda *_: None)
-    with logging_to(env.trace), env.places.mounted(), without_sockets:
+    with logging_to(env.trace), env.places.mounted(), simulated_sockets():
         try:
             env.loop.run_until_complete(Process(env.loop, "operator", "clients").run(_operate(Estate(env), plan)))
         except Violation as violation:
