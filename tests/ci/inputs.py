@@ -6,7 +6,6 @@ the code that belongs to one suite.
 
 import re
 from collections.abc import Iterable, Mapping
-from functools import partial
 from pathlib import Path
 
 from tests.ci.steps import Step
@@ -16,10 +15,13 @@ TARGETS_BY_FOLDER = {
     "bench/": {"test-hosts"},
     "deploy/helm/": {"test-containers", "test-kubernetes"},
     "tests/chaos/": {"chaos"},
+    "tests/compiled/": {"test-compiled"},
     "tests/containers/": {"test-containers"},
     "tests/hosts/": {"test-hosts"},
     "tests/interop/": {"interop", "chaos", "test-hosts"},
     "tests/kubernetes/": {"test-kubernetes"},
+    "tests/models/": {"model"},
+    "tests/sim/": {"sim", "mutations", "model", "test-compiled", "test-hosts"},
 }
 """Only these targets use the code in a folder, besides those that read the whole tree."""
 _READ_BY_FEW = re.compile(
@@ -33,11 +35,12 @@ def input_hashes(root: Path, files: Mapping[str, str], steps: Iterable[Step]) ->
     named = _named_by_other_files(root, files)
     optional = {path for path in files if _READ_BY_FEW.fullmatch(path) and Path(path).stem not in named}
 
-    def is_input(step: Step, path: str) -> bool:
-        foreign = (folder for folder, targets in TARGETS_BY_FOLDER.items() if step.target not in targets)
-        return path.startswith(step.reads) or (path not in optional and not path.startswith(tuple(foreign)))
+    def hash_for(step: Step) -> str:
+        reads = step.reads
+        foreign = tuple(folder for folder, targets in TARGETS_BY_FOLDER.items() if step.target not in targets)
+        return hash_of(files, lambda path: path.startswith(reads) or not (path in optional or path.startswith(foreign)))
 
-    return {step.name: hash_of(files, partial(is_input, step)) for step in steps}
+    return {step.name: hash_for(step) for step in steps}
 
 
 def _named_by_other_files(root: Path, files: Iterable[str]) -> set[str]:

@@ -70,6 +70,7 @@ def test_each_tree_has_its_own_seeds():
         ("docs/getting-started/tutorial.md", {"test", "test-cluster/tutorial"}),
         ("tests/cluster/test_tutorial.py", {"test", "test-cluster/tutorial"}),
         ("tests/sim/detection/seeds.json", {"test", "mutations"}),
+        ("tests/sim/network.py", {"test", "mutations", "sim/new"}),
         ("tests/interop/builds.py", {"test", "chaos/kills"}),
         ("deploy/helm/raylog/values.yaml", {"test", "test-kubernetes"}),
         ("tests/wire/test_imported.py", set(SAMPLE)),
