@@ -109,11 +109,15 @@ class Site:
         self.moments.clear()
         self._groups.append(f"{self.name}.{len(self._groups)}")
         self.append_times.forget()
+        if self.inherited_groups is not None:
+            self.inherited_groups = []  # the link repeats a group's lost move, with the offsets of the diverged source
 
     @property
     def groups(self) -> list[str]:
         """The groups of this cluster and of its ancestors."""
-        return [*(self.inherited_groups or (self.parent.groups if self.parent else ())), *self._groups]
+        if self.inherited_groups is not None:
+            return [*self.inherited_groups, *self._groups]
+        return [*(self.parent.groups if self.parent else ()), *self._groups]
 
     # Deployments
 
