@@ -188,6 +188,7 @@ class _WalTrace:
             (ZoneWal, "recover", self._recover),
             (ZoneWal, "append", self._append),
             (ZoneBucket, "put", self._put),
+            (ZoneBucket, "_put", self._answer),
             (ZoneWal, "_advance", self._advance),
             (ZoneWal, "cut", self._cut),
             (ZoneWal, "flushed", self._flushed),
@@ -246,15 +247,16 @@ class _WalTrace:
         after = self._model.sent(process, i)
         self._check("WAL put", after and (number, put) in after.under_way[i], f"{put} as {number} in bucket {i}")
         self._processes[wal] = after or process
+        right(bucket, meta, body, on_end)
 
-        def ended(error: Exception | None) -> None:
-            if error is None:
-                landed = self._ever.get((bucket.store._inner._bucket.objects, process.epoch, number))
-                self._check("WAL answer", landed == put, f"{put} as {number} in bucket {i}")
-                self._processes[wal] = self._model.answered(self._processes[wal], i, number, put)
-            on_end(error)
-
-        right(bucket, meta, body, ended)
+    async def _answer(self, right: Any, bucket: ZoneBucket, number: int, *arguments: Any) -> None:
+        """A PUT counts when it returns. Another bucket's callback may acknowledge it before its own callback runs."""
+        wal, i = self._place(bucket)
+        await right(bucket, number, *arguments)
+        process, put = self._processes[wal], self._sent[bucket._writer_id, number]
+        landed = self._ever.get((bucket.store._inner._bucket.objects, process.epoch, number))
+        self._check("WAL answer", landed == put, f"{put} as {number} in bucket {i}")
+        self._processes[wal] = self._model.answered(process, i, number, put)
 
     def _advance(self, right: Any, wal: ZoneWal, lsn: int) -> None:
         durable = self._processes[wal].durable
