@@ -49,6 +49,7 @@ _READS = {
     "test-examples": ("tests/examples/",),
     "test-console": ("tests/browser/",),
     "test-package": ("docs/", "README.md"),
+    "test-package/compiled_modules": ("README.md", "tests/unit/"),
     "test-cluster/tutorial": ("docs/",),
     "mutations": ("tests/sim/",),
     "model": ("tests/models/",),

@@ -21,8 +21,6 @@ _TESTS = (
     "tests/unit/storage/wals",
 )
 """The modules' unit tests. ``make test-compiled`` has those with clients."""
-_LOWERS_A_CONSTANT = "tests/unit/protocol/test_wire.py::test_records_of_a_large_message_are_views_of_its_frame"
-"""Compiled modules inline the constant. ``tests/compiled`` checks the same with large records."""
 _FIND = (
     "import sys; from importlib import import_module; print(*(import_module(name).__file__ for name in sys.argv[1:]))"
 )
@@ -49,5 +47,4 @@ def test_their_tests_pass(hook: dict[str, Any], tmp_path: Path) -> None:
     names = [module.removesuffix(".py").replace("/", ".") for module in hook["modules"]]
     found = run(sys.executable, "-c", _FIND, *names, cwd=place, **unpacked).split()
     assert len(found) == len(names) and all(file.endswith(".so") for file in found), found
-    options = ("-q", "-p", "no:cacheprovider", f"--deselect={_LOWERS_A_CONSTANT}")
-    run(sys.executable, "-m", "pytest", *options, *_TESTS, cwd=place, **unpacked)
+    run(sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", *_TESTS, cwd=place, **unpacked)

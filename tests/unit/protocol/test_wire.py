@@ -130,26 +130,33 @@ def test_every_message_is_written_as_kio_writes_it(schema_of: Any, key: int, ver
         assert b"".join(ours.finish()) == theirs.getvalue()
 
 
-@pytest.mark.parametrize("elements", [0, 2])
-@pytest.mark.parametrize(("key", "version"), [*((0, n) for n in range(3, 14)), *((1, n) for n in range(4, 18))])
-def test_records_of_a_large_message_are_views_of_its_frame(
-    key: int, version: int, elements: int, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(guard, "_LARGE_BYTES", 0)
-    decoded: Any
-    if key == 0:
-        message = example(request_schema(key, version), elements)
-        frame = frame_of(encode_request(message, correlation_id=1))
-        _, decoded = decode_request(frame)
-        found = [part.records for topic in decoded.topic_data for part in topic.partition_data]
-    else:
-        message = example(response_schema(key, version), elements)
-        frame = frame_of(encode_response(1, message))
-        _, decoded = decode_response(key, version, frame)
-        found = [part.records for topic in decoded.responses for part in topic.partitions]
-    assert decoded == message
-    assert len(found) == elements**2
-    assert all(records.obj is frame for records in found)
+def with_large_records(topics, field):
+    """Compiled modules inline their constants, so only a frame that really is large takes their path for those."""
+    records = Random(0).randbytes(guard._LARGE_BYTES)
+    return tuple(
+        replace(topic, **{field: tuple(replace(part, records=records) for part in getattr(topic, field))})
+        for topic in topics
+    )
+
+
+@pytest.mark.parametrize("version", range(3, 14))
+def test_the_records_of_a_large_produce_request_are_views_of_its_frame(version):
+    request = example(request_schema(0, version), 2)
+    request = replace(request, topic_data=with_large_records(request.topic_data, "partition_data"))
+    frame = frame_of(encode_request(request, correlation_id=1))
+    _, decoded = decode_request(frame)
+    assert decoded == request
+    assert [part.records.obj is frame for topic in decoded.topic_data for part in topic.partition_data] == [True] * 4
+
+
+@pytest.mark.parametrize("version", range(4, 18))
+def test_the_records_of_a_large_fetch_response_are_views_of_its_frame(version):
+    response = example(response_schema(1, version), 2)
+    response = replace(response, responses=with_large_records(response.responses, "partitions"))
+    frame = frame_of(encode_response(1, response))
+    _, decoded = decode_response(1, version, frame)
+    assert decoded == response
+    assert [part.records.obj is frame for topic in decoded.responses for part in topic.partitions] == [True] * 4
 
 
 @pytest.mark.parametrize("version", [8, 9])
