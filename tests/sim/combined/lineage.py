@@ -65,6 +65,8 @@ class Fork:
     """It has the groups' commits too, within the same bounds as the records."""
     caps_offsets: bool = True
     """It lowers committed offsets that lie beyond the end of their partition."""
+    repeats_group_moves: bool = False
+    """The link's target has lost a WAL, so a group may move again, with any later offset of the diverged source."""
 
     @classmethod
     def ongoing(cls) -> "Fork":

@@ -87,8 +87,9 @@ def _allowed_offsets(
     # An offset beyond the end of the copied partition moves back to that end, which lies between these two.
     end_min = ancestor.certain_end(partition, copied_before_s)
     own = [write.offset for write in topic.writes if write.partition == partition and write.offset is not None]
-    end_max = min(own, default=math.inf) if fork.caps_offsets else math.inf
-    for offset in _allowed_offsets(ancestor, partition, group, copied_before_s, fork.sent_before_s):
+    end_max = min(own, default=math.inf) if fork.caps_offsets and not fork.repeats_group_moves else math.inf
+    copied_until_s = math.inf if fork.repeats_group_moves else fork.sent_before_s
+    for offset in _allowed_offsets(ancestor, partition, group, copied_before_s, copied_until_s):
         allowed.update(range(min(offset, end_min), int(min(offset, end_max)) + 1))
     return allowed
 

@@ -110,7 +110,7 @@ class Site:
         self._groups.append(f"{self.name}.{len(self._groups)}")
         self.append_times.forget()
         if self.inherited_groups is not None:
-            self.inherited_groups = []  # the link repeats a group's lost move, with the offsets of the diverged source
+            self.fork.repeats_group_moves = True
 
     @property
     def groups(self) -> list[str]:

@@ -114,6 +114,13 @@ def test_an_inherited_offset_skips_no_record_of_the_copy(parent):
     assert accepted_offsets(branch) == [-1, 0]
 
 
+def test_a_group_that_moves_again_may_bring_a_later_offset_but_no_stale_one(parent):
+    for time_s in (4, 5, 15, 25):
+        consume(parent, time_s)
+    fork = Fork(acknowledged_before_s=10.0, sent_before_s=20.0, is_atomic=True, repeats_group_moves=True)
+    assert accepted_offsets(parent.forked(fork)) == [2, 3, 4]
+
+
 def test_a_recreated_topic_inherits_nothing(parent):
     consume(parent, 5)
     recreated = parent.recreated(partitions=1)
