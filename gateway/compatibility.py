@@ -28,6 +28,9 @@ generated from the source by `python -m gateway.compatibility`.
   local write. Raylog therefore allows at least 1 s for its durable write, and 30 s if the timeout is zero or negative.
   Raylog executes CreateTopics and other controller requests even with a timeout of zero, whereas KRaft responds with
   REQUEST_TIMED_OUT.
+- **Coordinator changes.** While a group's coordinator fails over or moves, OffsetFetch returns
+  COORDINATOR_LOAD_IN_PROGRESS. After NOT_COORDINATOR, librdkafka would never read its newly assigned partitions. Only a
+  gateway that is cut off from other nodes returns that error, to send clients to another broker.
 - **Throttling.** The throttle time in a response is 0 unless the client exceeds its quota (KIP-219). If clients send
   faster than the cluster can write, Raylog applies backpressure by reading their connections more slowly.
 - **Unsupported requests.** As in Kafka, a request for an unsupported API or version closes the connection. ApiVersions

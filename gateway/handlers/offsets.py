@@ -117,9 +117,19 @@ def _for_client(
 ) -> OffsetFetchResponseGroup:
     """Translate the coordinator's offsets for one group back to the topic names and ids that the client uses."""
     if group.error_code is not ErrorCode.none:
-        return replace(group, group_id=asked.group_id, topics=())
+        return replace(group, group_id=asked.group_id, topics=(), error_code=_fetch_error(context, group.error_code))
     topics = [shown for topic in group.topics if (shown := _topic(context, topic, is_all=asked.topics is None))]
     return replace(group, group_id=asked.group_id, topics=(*topics, *_of_unknown_ids(context, asked)))
+
+
+def _fetch_error(context: RequestContext, code: ErrorCode) -> ErrorCode:
+    """Report a coordinator that fails over or moves as loading, so that the client repeats its OffsetFetch here.
+
+    librdkafka repeats the request after no other coordinator error, and then never reads the partitions that it was
+    assigned. Every gateway serves every group, so clients must look for another one only if this one is cut off.
+    """
+    is_away = code in (ErrorCode.not_coordinator, ErrorCode.coordinator_not_available)
+    return ErrorCode.coordinator_load_in_progress if is_away and not context.routes.index.is_cut_off else code
 
 
 def _topic(

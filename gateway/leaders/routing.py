@@ -139,6 +139,11 @@ class RouteIndex:
         lost = self.out_of_reach.nodes | self.out_of_reach.brokers
         return [broker for broker in brokers if broker.node_id not in lost] or brokers
 
+    @property
+    def is_cut_off(self) -> bool:
+        """Whether this gateway has lost a node or leader process for long, and another broker may still reach it."""
+        return bool(self.other_brokers and (self.out_of_reach.lasting or self.out_of_reach.leaders))
+
     def redirects_clients(self, leader_id: LeaderId) -> bool:
         """Return whether to send the clients of a leader process to another broker.
 

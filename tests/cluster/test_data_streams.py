@@ -8,7 +8,7 @@ from contextlib import closing
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 
-from raylog.lab.ray_cluster import RayCluster, StartRaylog
+from raylog.lab.ray_cluster import RayCluster
 from tests.cluster.scoring_job import GROUP, WINDOW_RECORDS
 from tests.harness.load import create_topic, until
 from tests.harness.log_reader import whole_log
@@ -52,7 +52,7 @@ def by_user(bootstrap: str, topic: str) -> dict[bytes, list[bytes]]:
     return found
 
 
-def test_a_stream_through_kills_writes_what_a_batch_writes(cluster: RayCluster, start_raylog: StartRaylog) -> None:
+def test_a_stream_through_kills_writes_what_a_batch_writes(cluster, start_raylog, request):
     bootstrap = cluster.add_node("a", is_head=True).bootstrap
     start_raylog()
     for topic in ("orders", "scores", "batch"):
@@ -61,7 +61,10 @@ def test_a_stream_through_kills_writes_what_a_batch_writes(cluster: RayCluster, 
     def start_job() -> subprocess.Popen[bytes]:
         environment = {**cluster.environment, "RAYLOG_BOOTSTRAP_SERVER": bootstrap}
         command = [sys.executable, "-m", "tests.cluster.scoring_job", cluster.address, str(ORDERS)]
-        return subprocess.Popen(command, env=environment)
+        job = subprocess.Popen(command, env=environment)
+        request.addfinalizer(job.wait)
+        request.addfinalizer(job.kill)
+        return job
 
     job = start_job()
     order(bootstrap, 0, ORDERS // 2)

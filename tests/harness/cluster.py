@@ -2,7 +2,7 @@
 
 import asyncio
 import contextlib
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from random import Random
 from typing import Any
@@ -45,10 +45,13 @@ class _FaultSupervisor(Supervisor):
             if all(route.adopted and route.leader_id == destinations[key] for key, route in routes.items()):
                 return
 
-    async def kill_leader(self, leader_id: LeaderId) -> None:
+    async def fail_leader(self, leader_id: LeaderId) -> Leader:
         leader = await self._started_leader(leader_id)
         leader.fail(Killed())
-        await self._started_leader(leader_id, other_than=leader)
+        return leader
+
+    async def kill_leader(self, leader_id: LeaderId) -> None:
+        await self._started_leader(leader_id, other_than=await self.fail_leader(leader_id))
 
     async def restart_leader(self, leader_id: LeaderId) -> None:
         leader = await self._started_leader(leader_id)
@@ -105,6 +108,17 @@ class InProcessCluster(EmbeddedCluster):
     def kill_leader(self, leader_id: int) -> None:
         """Stop the leader as if its process had been killed, and wait for it to restart."""
         self.run(self._running.kill_leader(LeaderId(leader_id)))
+
+    @contextlib.contextmanager
+    def without_leaders(self, leader_ids: Iterable[int]) -> Iterator[None]:
+        """Kill leaders, and stop the controller until the block ends, so that they cannot restart."""
+        self.stop_controller()
+        try:
+            for leader_id in leader_ids:
+                self.run(self._running.fail_leader(LeaderId(leader_id)))
+            yield
+        finally:
+            self.start_controller()
 
     def restart_leader(self, leader_id: int) -> None:
         """Shut the leader down cleanly, and wait for it to restart."""

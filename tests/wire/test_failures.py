@@ -1,9 +1,12 @@
 """Clients recover from killed and restarted roles. Every acknowledged record is present exactly once, in order."""
 
+from contextlib import closing
+
 import pytest
-from confluent_kafka import Consumer
+from confluent_kafka import Consumer, Producer, TopicPartition
 
 from tests.harness.cluster import PATIENCE_S, running
+from tests.harness.load import until
 from tests.harness.steady_producer import PARTITIONS, SteadyProducer, assert_exactly_what_was_acknowledged
 
 
@@ -22,6 +25,28 @@ def test_leaders_are_killed_and_restarted_under_load(make_cluster, make_topic, w
         cluster.restart_leader(leader)
         producer.advance()
     assert_exactly_what_was_acknowledged(cluster.bootstrap, topic, producer.finish())
+
+
+def failed_offset_fetches(cluster):
+    samples = (sample for family in cluster.gateway_registries[0].collect() for sample in family.samples)
+    errors = (sample for sample in samples if sample.name == "raylog_gateway_error_answers_total")
+    return sum(sample.value for sample in errors if sample.labels["api"] == "OffsetFetch")
+
+
+def test_a_consumer_that_gets_a_partition_while_its_coordinator_is_down_resumes_at_its_offset(cluster, make_topic):
+    topic = make_topic(cluster)(1)
+    producer = Producer({"bootstrap.servers": cluster.bootstrap})
+    for value in (b"read", b"unread"):
+        producer.produce(topic, value)
+    assert producer.flush(PATIENCE_S) == 0
+    with closing(Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": "g"})) as consumer:
+        consumer.commit(offsets=[TopicPartition(topic, 0, 1)], asynchronous=False)
+        with cluster.without_leaders(set(cluster.leaders_of("__consumer_offsets"))):
+            consumer.assign([TopicPartition(topic, 0)])
+            until(lambda: failed_offset_fetches(cluster), "the consumer asks for its offset")
+        message = consumer.poll(PATIENCE_S)
+        assert message is not None
+        assert (message.error(), message.value()) == (None, b"unread")
 
 
 @pytest.mark.long

@@ -8,7 +8,7 @@ Rules:
   coordinator in order. A handler that contacts several coordinators must not use tasks, which would start only after
   the connection's next request.
 - The client gets NOT_COORDINATOR if the leader process is gone, and COORDINATOR_NOT_AVAILABLE if it times out. Clients
-  then rediscover the coordinator and retry.
+  then rediscover the coordinator and retry. OffsetFetch is an exception (``gateway.handlers.offsets``).
 - A request for a transaction coordinator is dropped if its client has disconnected. A gateway that was suspended finds
   such requests in its sockets, long after their retries have succeeded elsewhere. Without KIP-890, an EndTxn does not
   name its transaction, so it would commit a part of a later one.

@@ -11,7 +11,8 @@ from kio.schema.errors import ErrorCode
 from raylog.coordination import internal
 from raylog.coordination.internal import Api, ClientContext, group_partition
 from raylog.gateway.handlers.common.coordinator_requests import is_own
-from raylog.gateway.leaders.routing import RouteIndex
+from raylog.gateway.handlers.offsets import _fetch_error
+from raylog.gateway.leaders.routing import OutOfReach, RouteIndex
 from raylog.model.ids import BrokerId
 from raylog.model.routing import EMPTY_ROUTING_TABLE, BrokerEndpoint
 from raylog.protocol.messages import make, request_types
@@ -100,6 +101,8 @@ def error_of(api_key: int, version: int, response: Any) -> ErrorCode:
             return response.error_code  # type: ignore[no-any-return]
 
 
+LOADING = ErrorCode.coordinator_load_in_progress
+"""The only coordinator error after which librdkafka repeats an OffsetFetch."""
 each_api = pytest.mark.parametrize("api_key", VERSIONS)
 
 
@@ -111,7 +114,7 @@ def unanswered(head: Any, request: Any) -> asyncio.Future[None]:
 async def test_without_the_coordinators_topic(world: Any, api_key: int) -> None:
     topic_id = await world.topic("orders", [1])
     client = await world.client()
-    expected = ErrorCode.not_coordinator if api_key == Api.OFFSET_FETCH else ErrorCode.coordinator_not_available
+    expected = LOADING if api_key == Api.OFFSET_FETCH else ErrorCode.coordinator_not_available
     for version in VERSIONS[api_key]:
         response = await client.ask(request_for(api_key, version, "orders", topic_id))
         assert error_of(api_key, version, response) is expected
@@ -127,9 +130,27 @@ async def test_with_a_leader_that_goes_while_it_is_asked(world: Any, api_key: in
     client.send(*(request_for(api_key, version, "orders", topic_id) for version in versions))
     await leader.received(len(versions))
     await leader.kill()
+    expected = LOADING if api_key == Api.OFFSET_FETCH else ErrorCode.not_coordinator
     for version in versions:
         response = (await client.receive())[1]
-        assert error_of(api_key, version, response) is ErrorCode.not_coordinator
+        assert error_of(api_key, version, response) is expected
+
+
+@pytest.mark.parametrize(
+    ("nodes", "lost", "expected"),
+    [
+        ("ab", OutOfReach(nodes=frozenset("b")), LOADING),
+        ("ab", OutOfReach(nodes=frozenset("b"), lasting=frozenset("b")), ErrorCode.not_coordinator),
+        ("ab", OutOfReach(leaders=frozenset({1})), ErrorCode.not_coordinator),
+        ("a", OutOfReach(leaders=frozenset({1})), LOADING),
+    ],
+)
+def test_offset_fetch_sends_a_client_away_only_if_another_broker_may_do_better(nodes, lost, expected):
+    brokers = tuple(BrokerEndpoint(broker_id=ord(node), host=node, port=1, node_id=node) for node in nodes)
+    index = RouteIndex(replace(EMPTY_ROUTING_TABLE, brokers=brokers), "a", lost)
+    context = SimpleNamespace(routes=SimpleNamespace(index=index))
+    assert _fetch_error(context, ErrorCode.not_coordinator) is expected
+    assert _fetch_error(context, ErrorCode.stale_member_epoch) is ErrorCode.stale_member_epoch
 
 
 @each_api
