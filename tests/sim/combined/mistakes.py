@@ -10,7 +10,8 @@ from contextlib import suppress
 
 from raylog.branches.manage import delete_branch
 from raylog.model.errors import InvalidError
-from raylog.storage.keys import NEEDED_BY_BRANCHES_PREFIX
+from raylog.model.ids import LeaderId
+from raylog.storage.keys import NEEDED_BY_BRANCHES_PREFIX, leader_prefix
 from tests.sim.combined import backups, branches
 from tests.sim.combined.environment import Environment, Violation
 from tests.sim.combined.estate import Estate
@@ -59,11 +60,21 @@ async def _serve_with_foreign_wals(site: Site, wals: Wals) -> None:
             raise Violation(
                 f"leader {leader_id} of {site} has taken over the {leader.wal_class} WAL of another cluster"
             )
-    # A leader that the other cluster never ran has found no folder, and has created its own. It will wait for that
-    # folder, so the operator moves it to the right WAL.
-    for leader_id in (state.leaders.keys() & wals.disks.keys()) - used:
-        site.wals.disks[leader_id] = wals.disks.pop(leader_id)
+    # A leader that the other cluster never ran has found no WAL there, and has created its own. It will wait for that
+    # one, so the operator moves it to the right place.
+    for leader_id in sorted((state.leaders.keys() & wals.disks.keys()) - used):
+        await _move_wal(leader_id, wals, site.wals)
     env.trace.event("refused", deployment.failures[:1])
+
+
+async def _move_wal(leader_id: LeaderId, source: Wals, target: Wals) -> None:
+    target.disks[leader_id] = source.disks.pop(leader_id)
+    for old, new in zip(source.buckets, target.buckets, strict=True):
+        own = (leader_prefix(leader_id), f"wal-owners/{leader_id:020}")
+        moved = {key: body for key, body in (await old.items()).items() if key.startswith(own)}
+        for key, body in moved.items():
+            await new.objects.put(key, [body])
+        await old.objects.delete(list(moved))
 
 
 async def copy_onto_another_cluster(estate: Estate, source: Site) -> None:
