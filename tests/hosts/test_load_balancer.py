@@ -161,9 +161,9 @@ def _drain_node(clients: Clients) -> None:
     host.run(cluster.HEAD, f"raylog drain {network.ADDRESSES[_DRAINED]}")
     clients.wait_until("the drained node is not ready", lambda: not haproxy.server(_DRAINED).is_up)
     clients.wait_until("clients have left the drained node", lambda: not haproxy.server(_DRAINED).connections)
-    # HAProxy logs only its last check, and a quick drain may have stopped the gateway by then.
+    # HAProxy logs only its last check, and a quick drain may have stopped the gateway before or during that one.
     reason = haproxy.down_reason(_DRAINED)
-    assert "code: 503" in reason or "Connection refused" in reason
+    assert any(text in reason for text in ("code: 503", "Connection refused", "Connection reset")), reason
     host.kill(_DRAINED)
     clients.wait_for_progress()
 
