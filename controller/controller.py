@@ -133,7 +133,7 @@ class Parts:
         if any(isinstance(record, TopicDeleted) for record in records):
             self.leader_keeper.topics_deleted(affected)
         self.leader_keeper.committed(affected)
-        self.nodes.committed()
+        self.nodes.committed(records)
         self._context.metrics.show(self.metadata.durable)
 
 

@@ -16,6 +16,7 @@ from dataclasses import replace
 
 from raylog.controller.context import Context
 from raylog.controller.leaders.leader_keeper import LeaderKeeper
+from raylog.controller.metadata.records import LeaderRegistered, Record
 from raylog.controller.nodes.drains import emptied, evacuate, keep_drains, order_drain, retire, with_drains
 from raylog.controller.placement.node import Node
 from raylog.controller.placement.node_leaders import on_gone_nodes, register_broker, settle
@@ -112,9 +113,13 @@ class NodeKeeper:
         self._settle()
         self._wake_loops()
 
-    def committed(self) -> None:
-        """After a metadata commit, wake the background tasks that carry out any drain or WAL class change in
-        progress."""
+    def committed(self, records: Sequence[Record]) -> None:
+        """After a metadata commit, wake the background tasks that carry out any drain or WAL class change in progress.
+
+        A leader that registers away from its home leaves that node a leader short, if the node has returned meanwhile.
+        """
+        if self.reported and any(isinstance(record, LeaderRegistered) for record in records):
+            self._settle()
         if self._is_any_draining():
             self._wake_loops()
         elif changing_topics(self._metadata.durable):

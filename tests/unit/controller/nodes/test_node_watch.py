@@ -74,6 +74,15 @@ async def test_leaders_of_an_unresponsive_node_get_one_successor_each(cluster, l
     assert set(probe.asked) == {"b", "c"}
 
 
+async def test_a_node_that_returns_while_its_leader_starts_elsewhere_gets_another_one(cluster, leader_endpoint):
+    controller, leaders = await _with_a_leader_on_each_node(cluster, leader_endpoint, Probe())
+    await controller.see_nodes([NODES[0], NODES[2]])
+    await controller.see_nodes([NODES[0], replace(NODES[1], start_id="again"), NODES[2]])
+    await controller.register_leader(replace(leader_endpoint(leaders["b"], 2), node_id="a"))
+    homes = Counter(leader.node for leader in controller._serving().metadata.planned.leaders.values())
+    assert homes == {"a": 2, "b": 1, "c": 1}
+
+
 async def test_no_leader_is_replaced_when_the_controller_is_cut_off_in_the_middle_of_a_round(cluster, leader_endpoint):
     probe = Probe()
     await _with_a_leader_on_each_node(cluster, leader_endpoint, probe)
