@@ -159,6 +159,16 @@ def test_the_records_of_a_large_fetch_response_are_views_of_its_frame(version):
     assert [part.records.obj is frame for topic in decoded.responses for part in topic.partitions] == [True] * 4
 
 
+def test_messages_without_topics_round_trip_on_the_path_for_large_ones(monkeypatch):
+    monkeypatch.setattr(guard, "_LARGE_BYTES", 0)
+    for version in range(3, 14):
+        request = example(request_schema(0, version), 0)
+        assert decode_request(frame_of(encode_request(request, correlation_id=1)))[1] == request
+    for version in range(4, 18):
+        response = example(response_schema(1, version), 0)
+        assert decode_response(1, version, frame_of(encode_response(1, response))) == (1, response)
+
+
 @pytest.mark.parametrize("version", [8, 9])
 def test_null_records_stay_null(version: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(guard, "_LARGE_BYTES", 0)
