@@ -20,7 +20,7 @@ from raylog.controller.metadata.records import (
 from raylog.controller.metadata.state import MetadataState
 from raylog.model.admin import Adopted, Assignment, HandoverOffer, LeaderAssignments, Released
 from raylog.model.errors import FencedError, InvalidError, RetryError
-from raylog.model.features import INDEX_PAGES_SINCE, LINKS_SINCE
+from raylog.model.features import HANDOVER_CONFIGS_SINCE, INDEX_PAGES_SINCE, LINKS_SINCE
 from raylog.model.ids import LeaderId, LogEpoch, TopicPartition
 from raylog.model.load import LoadReport
 from raylog.model.routing import LeaderEndpoint
@@ -197,6 +197,7 @@ class LeaderService:
     def _assignments(self, leader_id: LeaderId) -> LeaderAssignments:
         state = self._metadata.durable
         partitions, handing_over = state.assignments(leader_id, self._watch.is_live)
+        handover_configs = {each.topic_id: state.topics[each.topic_id].led_configs for each in handing_over}
         return LeaderAssignments(
             version=self._version(leader_id),
             partitions=partitions,
@@ -205,6 +206,7 @@ class LeaderService:
             links=tuple(state.links.values()),
             next_producer_id=state.next_producer_id if self._metadata.version >= LINKS_SINCE else 0,
             seals_rows=self._metadata.version >= INDEX_PAGES_SINCE,
+            handover_configs=handover_configs if self._metadata.version >= HANDOVER_CONFIGS_SINCE else {},
         )
 
 

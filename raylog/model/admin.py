@@ -7,7 +7,7 @@ can forward them to clients.
 """
 
 from array import array
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Enum, auto
 from itertools import count, groupby
@@ -162,6 +162,17 @@ class LeaderAssignments:
     """The next unallocated producer id, which identifies this cluster's range of producer ids."""
     seals_rows: bool = False
     """Whether the metadata version allows index pages."""
+    handover_configs: dict[TopicId, dict[str, str]] = field(default_factory=dict)
+    """The overrides of the topics in ``handing_over``. A leader serves those partitions until it releases them, and
+    after a restart it has only the outdated settings from its log."""
+
+    def partition_configs(self) -> Iterator[tuple[TopicPartition, dict[str, str]]]:
+        """Yield each partition with its topic's overrides, including the partitions to hand over."""
+        for assigned in self.partitions:
+            yield assigned.partition, assigned.configs
+        for partition in self.handing_over:
+            if partition.topic_id in self.handover_configs:
+                yield partition, self.handover_configs[partition.topic_id]
 
     def __reduce__(self) -> tuple[Any, ...]:
         """Pickle grouped by topic, which takes a tenth of the time and space for thousands of partitions."""
@@ -175,7 +186,7 @@ class LeaderAssignments:
         taken = [(index, part.taken_from) for index, part in enumerate(self.partitions) if part.taken_from is not None]
         rest = self.handing_over, self.broker_configs
         # Earlier releases lack these fields, which the controller leaves unset until an upgrade is finished.
-        later = [self.links, self.next_producer_id, self.seals_rows]
+        later = [self.links, self.next_producer_id, self.seals_rows, self.handover_configs]
         while later and not later[-1]:
             later.pop()
         return _assignments_from, (self.version, topics, taken, *rest, *later)
@@ -190,6 +201,7 @@ def _assignments_from(
     links: tuple[Link, ...] = (),
     next_producer_id: int = 0,
     seals_rows: bool = False,
+    handover_configs: dict[TopicId, dict[str, str]] | None = None,
 ) -> LeaderAssignments:
     sources, index = dict(taken), count()
     partitions = [
@@ -211,6 +223,7 @@ def _assignments_from(
         links=links,
         next_producer_id=next_producer_id,
         seals_rows=seals_rows,
+        handover_configs=handover_configs or {},
     )
 
 

@@ -33,6 +33,8 @@ RETENTION_DEFAULTS_SINCE: Final = 13
 """The first version that records the configuration file's retention defaults, for copies of the cluster."""
 INDEX_PAGES_SINCE: Final = 13
 """The first version in which leaders move old index rows to pages in the bucket."""
+HANDOVER_CONFIGS_SINCE: Final = 13
+"""The first version in which every leader can receive the settings of the partitions that it must hand over."""
 
 FEATURES_BY_VERSION: Final = {
     6: "manual replica assignments, replication factors, per-broker settings, client metrics subscriptions",

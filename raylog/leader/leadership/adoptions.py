@@ -20,7 +20,7 @@ from raylog.leader_log.handover_reader import takeover_event
 from raylog.leader_log.releases import Releases
 from raylog.model.admin import Assignment, TakenFrom
 from raylog.model.errors import InvalidError
-from raylog.model.ids import LeaderEpoch, LogEpoch
+from raylog.model.ids import LeaderEpoch, LogEpoch, TopicPartition
 from raylog.model.runtime.logs import fields
 from raylog.partition.config import PartitionConfig, config_of
 from raylog.partition.flushed_state import PartitionSnapshot
@@ -51,7 +51,7 @@ class Adoptions:
 
     def configure(
         self,
-        assigned: Iterable[Assignment],
+        partition_configs: Iterable[tuple[TopicPartition, Mapping[str, str]]],
         broker_configs: Mapping[str, str],
         on_broker_configs: Callable[[Mapping[str, str]], None],
     ) -> None:
@@ -62,8 +62,8 @@ class Adoptions:
             self._broker_configs = dict(broker_configs)
             self._invalid_topics.clear()
             on_broker_configs(self._broker_configs)
-        for each in assigned:
-            hosted, configs = self._partitions.get(each.partition), each.configs
+        for partition, configs in partition_configs:
+            hosted = self._partitions.get(partition)
             if hosted is not None and (has_broker_change or hosted.configs != configs):
                 hosted.configs = dict(configs)
                 hosted.core.config = self._config(hosted.topic_name, configs)

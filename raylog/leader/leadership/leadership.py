@@ -136,7 +136,7 @@ class Leadership:
         """Apply an assignment update from the controller. First apply its topic settings, broker settings and links.
         Then hand over, release and adopt partitions to match it. Completed handovers are reported to the controller."""
         wanted = {assigned.partition: assigned async for assigned in yielding(assignments.partitions, self._clock)}
-        self.adoptions.configure(assignments.partitions, assignments.broker_configs, self._on_broker_configs)
+        self.adoptions.configure(assignments.partition_configs(), assignments.broker_configs, self._on_broker_configs)
         self._on_assignments(assignments)
         handing_over = dict.fromkeys(assignments.handing_over)
         mine = [*handing_over, *(partition for partition, assigned in wanted.items() if assigned.adopted)]

@@ -9,6 +9,7 @@ import pytest
 from raylog.controller.placement.node import Node
 from raylog.model.admin import Adopted, HandoverOffer, LeaderAssignments, Move, NewTopic, Released
 from raylog.model.errors import FencedError
+from raylog.model.features import HANDOVER_CONFIGS_SINCE
 from raylog.model.ids import LeaderId, LogEpoch, TopicPartition
 from raylog.model.limits import ControllerLimits, Limits
 
@@ -172,3 +173,18 @@ async def test_what_changed_after_the_handover_goes_with_the_partition(cluster: 
 def source_of(assignments: LeaderAssignments, partition: TopicPartition) -> Any:
     [source] = [a.taken_from for a in assignments.partitions if a.partition == partition]
     return source
+
+
+@pytest.mark.parametrize("is_upgraded", [True, False])
+async def test_a_handover_comes_with_settings_once_every_leader_can_decode_them(
+    cluster, leader_endpoint, monkeypatch, is_upgraded
+):
+    if not is_upgraded:
+        monkeypatch.setattr("raylog.controller.metadata.metadata_log.METADATA_VERSION", HANDOVER_CONFIGS_SINCE - 1)
+    controller = await cluster.start(())
+    partition = await led(controller, leader_endpoint, 1, 2)
+    before = dict((await controller.watch_assignments(ONE, EPOCH, 0)).partition_configs())
+    await order(controller, partition, TWO)
+    one = await controller.watch_assignments(ONE, EPOCH, 0)
+    assert one.handing_over == (partition,)
+    assert one.handover_configs == ({partition.topic_id: before[partition]} if is_upgraded else {})

@@ -83,6 +83,7 @@ class FakeController:
         *partitions: Assignment,
         broker_configs: dict[str, str] | None = None,
         handing_over: tuple[TopicPartition, ...] = (),
+        handover_configs: dict | None = None,
         links: tuple[Link, ...] = (),
         next_producer_id: int = 0,
     ) -> None:
@@ -91,6 +92,7 @@ class FakeController:
                 version=self.assignments.version + 1,
                 partitions=partitions,
                 handing_over=handing_over,
+                handover_configs=handover_configs or {},
                 broker_configs=broker_configs or {},
                 links=links,
                 next_producer_id=next_producer_id,

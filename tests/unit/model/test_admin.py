@@ -33,6 +33,7 @@ def test_assignments_arrive_as_they_were_in_their_order():
         links=(Link(name="old", bootstrap="k:9092"),),
         next_producer_id=1 << 33,
         seals_rows=True,
+        handover_configs={TopicId(UUID(int=3)): {"retention.ms": "-1"}},
     )
     defaults = LeaderAssignments(version=0, partitions=())
     assert all(getattr(sent, f.name) != getattr(defaults, f.name) for f in fields(sent)), "each field is to be seen"

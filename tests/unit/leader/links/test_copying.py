@@ -243,3 +243,16 @@ async def test_the_backoff_stays_short_while_the_source_has_no_leader(linked: An
     await linked.source.tell()
     await linked.until(lambda _: len(failures) >= 5)
     assert failures[:5] == [1, 2, 3, 3, 3]
+
+
+async def test_a_leader_that_restarts_during_a_move_does_not_copy_into_a_promoted_topic(linked, monkeypatch):
+    await linked.begin()
+    cluster, partition = linked.cluster, linked.hosted().partition
+    await cluster.crash()
+    copied = []
+    monkeypatch.setattr("raylog.leader.links.copier.Copier.add", lambda _, one: copied.append(one))
+    promoted = {partition.topic_id: {}}
+    await cluster.controller.assign(handing_over=(partition,), handover_configs=promoted, links=(linked.link,))
+    await cluster.start()
+    assert partition in cluster.controller.released
+    assert not copied
