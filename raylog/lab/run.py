@@ -172,7 +172,9 @@ class EventScheduler:
         for event, thread in zip(self._events, self._threads, strict=True):
             thread.join(_END_S_MAX)
             if thread.is_alive():
-                self._journal.oddity(f"'{event.label}' did not finish in time")
+                message = f"'{event.label}' did not finish in time"
+                self._say(message)
+                self._journal.oddity(message)
 
     def _run(self, event: Event) -> None:
         if self._ended.wait(max(self._began + event.at_s - self._journal.now(), 0.0)):

@@ -83,3 +83,18 @@ def test_events_that_have_not_started_when_the_load_ends_are_skipped(journal: Jo
         pass
     assert done == []
     assert _struck(journal) == []
+
+
+def test_the_user_is_told_about_an_event_that_outlasts_the_experiment(journal, monkeypatch):
+    monkeypatch.setattr("raylog.lab.run._END_S_MAX", 0)
+    said, begun, may_end = [], threading.Event(), threading.Event()
+
+    def execute(*_):
+        begun.set()
+        may_end.wait()
+
+    with EventScheduler([Event(at_s=0, kind=Kind.UPGRADE)], execute, journal, said.append) as scheduler:
+        assert begun.wait(60)
+    may_end.set()
+    scheduler._threads[0].join()
+    assert said == ["upgrade", "'upgrade' did not finish in time"]
