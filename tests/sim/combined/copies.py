@@ -11,6 +11,8 @@ from raylog.model.links import Link, Promotion
 from raylog.model.standby import PRIMARY_LINK, Primary, Stage
 from tests.sim.combined.branches import no_progress
 from tests.sim.combined.estate import Estate
+from tests.sim.combined.faults import restart_leaders_during_moves
+from tests.sim.combined.features import Feature
 from tests.sim.combined.lineage import Fork
 from tests.sim.combined.site import RECOVERY_S_MAX, Bond, Site
 
@@ -102,6 +104,10 @@ async def promote(estate: Estate, site: Site) -> None:
     site.fork.acknowledged_before_s = began_s
     site.inherited_groups = source.groups  # the link also brings later groups, with offsets of the diverged source
     _stand_alone(site, "promoted")
+    if Feature.MOVES in env.features and env.chance(0.7):
+        # These records must not reach the promoted topics. No group reads them, because its offsets would.
+        parts = [part for topic in source.topics.values() for part in topic.parts]
+        await asyncio.gather(restart_leaders_during_moves(site), source.writer(source.topics).write_to(parts))
     await site.audit()
 
 

@@ -71,6 +71,18 @@ class SiteNemesis(Nemesis):
             cluster.usurp(leader_id)
 
 
+async def restart_leaders_during_moves(site: Site) -> None:
+    """Kill the leaders and order moves, so that each successor must hand over partitions as soon as it starts."""
+    env, deployment = site.env, site.deployment
+    env.heal()
+    site.calm_ends()
+    with deployment.without_leaders(set(deployment.leaders)):
+        await asyncio.sleep(env.rng.uniform(1.0, 3.0))
+        Nemesis(deployment, Random(env.rng.getrandbits(64))).move()
+        await asyncio.sleep(1.0)
+    site.calm_begins()
+
+
 async def stall_a_commit(site: Site) -> None:
     """Stall a leader just before a commit, so that its markers are late, and move the transaction coordinator to it."""
     if site.transactor is None:

@@ -18,6 +18,7 @@ from raylog.deletion.marks import DeletedTopics
 from raylog.leader.links.partition_copy import PartitionCopy
 from raylog.leader.maintenance.idle_stop import IdleStop
 from raylog.leader.maintenance.lost_wal.repair import LostWalRepair
+from raylog.model.admin import LeaderAssignments
 from raylog.model.errors import NotFoundError
 from raylog.partition.cleaning import BatchFilter
 from raylog.storage.stores import branch_store
@@ -56,6 +57,10 @@ async def _copy_unchanged(self: PartitionCopy, records: Any, *_: object) -> Any:
     return records
 
 
+def _configs_without_handovers(self: LeaderAssignments) -> Iterator[Any]:
+    return ((assigned.partition, assigned.configs) for assigned in self.partitions)
+
+
 async def _read_parent_first(self: BranchStore, request: Any, send: Any) -> Any:
     """The link is read once, and whatever bucket is at its URL is trusted."""
     if request.kind in ("get", "head") and (link := await self.link()) is not None and request.key in link.keys:
@@ -87,6 +92,11 @@ def followers_get_the_markers_of_cleaned_logs() -> Iterator[None]:
 @mutation(anomaly=f"{_DAMAGE}|cannot be promoted", combined=True, directed="combined/cleaned_link")
 def links_get_the_markers_of_cleaned_logs() -> Iterator[None]:
     yield from _patched(*_MARKERS)
+
+
+@mutation(anomaly="outside the topic's lineage", combined=True, directed="combined/moving_link")
+def a_moving_partition_gets_current_settings() -> Iterator[None]:
+    yield from _patched((LeaderAssignments, "partition_configs", _configs_without_handovers))
 
 
 @mutation(anomaly="WAL of another cluster", combined=True, directed="combined/parents_wal")

@@ -45,6 +45,7 @@ SCRIPTS = {
     "idle_deletion": _script({F.RESTORE, F.IDLE_LEADERS}, topics.delete),
     "idle_coordinator": _script({F.RESTORE, F.IDLE_LEADERS, F.TRANSACTIONS}, idle_leaders.abandon_a_transaction),
     "moving_restore": _script({F.MOVES}, topics.delete_and_restore),
+    "moving_link": _script({F.MOVES}, copies.link, copies.promote),
     "moving_coordinator": _script({F.MOVES, F.TRANSACTIONS, F.HISTORY}, branches.branch_from_the_past),
     "paged_transactions": _script({F.PAGES, F.TRANSACTIONS, F.RETENTION}, *_AGE, steps.audit),
     "paged_branch": _script({F.PAGES, F.TRANSACTIONS}, steps.work, steps.work, branches.branch, branches.detach),

@@ -22,9 +22,9 @@ async def adopt(controller: Any, leader_id: LeaderId, assignments: LeaderAssignm
     await controller.report_adopted(leader_id, EPOCH, adopted)
 
 
-async def led(controller: Any, leader_endpoint: Any, *leaders: int) -> TopicPartition:
+async def led(controller: Any, leader_endpoint: Any, *leaders: int, **topic_options: Any) -> TopicPartition:
     """A partition of leader 1, adopted, of a topic that leader 2 has the other partition of."""
-    await controller.create_topics([NewTopic(name="t", partitions=2)], timeout_ms=0)
+    await controller.create_topics([NewTopic(name="t", partitions=2, **topic_options)], timeout_ms=0)
     for leader_id in leaders:
         assignments = await controller.register_leader(leader_endpoint(leader_id))
         await adopt(controller, LeaderId(leader_id), assignments, -1)
@@ -182,9 +182,9 @@ async def test_a_handover_comes_with_settings_once_every_leader_can_decode_them(
     if not is_upgraded:
         monkeypatch.setattr("raylog.controller.metadata.metadata_log.METADATA_VERSION", HANDOVER_CONFIGS_SINCE - 1)
     controller = await cluster.start(())
-    partition = await led(controller, leader_endpoint, 1, 2)
-    before = dict((await controller.watch_assignments(ONE, EPOCH, 0)).partition_configs())
+    configs = {"retention.ms": "-1"}
+    partition = await led(controller, leader_endpoint, 1, 2, configs=configs)
     await order(controller, partition, TWO)
     one = await controller.watch_assignments(ONE, EPOCH, 0)
     assert one.handing_over == (partition,)
-    assert one.handover_configs == ({partition.topic_id: before[partition]} if is_upgraded else {})
+    assert one.handover_configs == ({partition.topic_id: configs} if is_upgraded else {})
