@@ -109,6 +109,23 @@ async def promote(estate: Estate, site: Site) -> None:
         parts = [part for topic in source.topics.values() for part in topic.parts]
         await asyncio.gather(restart_leaders_during_moves(site), source.writer(source.topics).write_to(parts))
     await site.audit()
+    await _wait_for_group_move(site)
+
+
+async def _wait_for_group_move(site: Site) -> None:
+    """Wait before the source's consumer resumes, because a group takes the source's offsets until it has moved."""
+    group = site.parent.groups[-1]
+    commits = [commit for topic in site.parent.topics.values() for commit in topic.commits]
+    if not any(commit.group == group and commit.acknowledged_s < math.inf for commit in commits):
+        site.inherited_groups.remove(group)  # it may not exist yet, and then moves like any later group
+        return
+    async with site.env.within(RECOVERY_S_MAX, f"group {group} does not move to {site}"):
+        while True:
+            with suppress(RetryError):
+                [status] = await site.deployment.ask("links", _LINK)
+                if any(each["group"] == group and each["state"] == "moved" for each in status["groups"]):
+                    return
+            await asyncio.sleep(0.5)
 
 
 async def _order(site: Site, call: str, argument: object) -> None:
