@@ -19,6 +19,7 @@ from raylog.controller.ports import LeaderSite
 from raylog.model.errors import RetryError
 from raylog.model.features import INDEX_PAGES_SINCE
 from raylog.model.ids import LeaderId
+from raylog.model.routing import GroupsTopic
 from raylog.model.runtime.logs import fields
 from raylog.model.runtime.tasks import gather
 from raylog.model.standby import PRIMARY_LINK, Primary, Stage
@@ -227,6 +228,7 @@ class LeaderKeeper:
             and leader.node not in state.draining
             and _is_settled(state, leader_id)
             and not _replicates(state, leader_id)
+            and not _polls_source_groups(state, leader_id)
             and not _is_being_promoted(state)
         )
 
@@ -279,6 +281,13 @@ def _replicates(state: MetadataState, leader_id: LeaderId) -> bool:
     work, and no client request would restart it."""
     topics = (state.topics[partition.topic_id] for partition in state.led_by(leader_id))
     return any(topic.link or topic.followed_by for topic in topics)
+
+
+def _polls_source_groups(state: MetadataState, leader_id: LeaderId) -> bool:
+    """Return whether the leader copies group offsets from a link's source cluster and moves those groups. Their clients
+    may still use the source, so no request would restart it."""
+    groups = state.topic(GroupsTopic)
+    return any(name != PRIMARY_LINK for name in state.links) and groups is not None and leader_id in groups.leaders
 
 
 def _is_being_promoted(state: MetadataState) -> bool:

@@ -11,6 +11,7 @@ from raylog.branches import deleted_topic, detach, manage, unflushed
 from raylog.bucket import parent_link
 from raylog.bucket.source import Source
 from raylog.controller.admin import inherited_retention, past_topics
+from raylog.controller.leaders import leader_keeper
 from raylog.controller.leaders.leader_keeper import LeaderKeeper
 from raylog.controller.links import standby
 from raylog.deletion import collector, past
@@ -97,6 +98,11 @@ def links_get_the_markers_of_cleaned_logs() -> Iterator[None]:
 @mutation(anomaly="outside the topic's lineage", combined=True, directed="combined/moving_link")
 def a_moving_partition_gets_current_settings() -> Iterator[None]:
     yield from _patched((LeaderAssignments, "partition_configs", _configs_without_handovers))
+
+
+@mutation(anomaly="does not move", combined=True, directed="combined/idle_link")
+def a_link_keeps_group_coordinators_running() -> Iterator[None]:
+    yield from _patched((leader_keeper, "_polls_source_groups", _returns(False)))
 
 
 @mutation(anomaly="WAL of another cluster", combined=True, directed="combined/parents_wal")

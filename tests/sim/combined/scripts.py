@@ -44,6 +44,7 @@ SCRIPTS = {
     "idle_restore": _script({F.RESTORE, F.IDLE_LEADERS}, topics.delete_and_restore),
     "idle_deletion": _script({F.RESTORE, F.IDLE_LEADERS}, topics.delete),
     "idle_coordinator": _script({F.RESTORE, F.IDLE_LEADERS, F.TRANSACTIONS}, idle_leaders.abandon_a_transaction),
+    "idle_link": _script({F.GROUPS, F.IDLE_LEADERS}, copies.link, copies.promote),
     "moving_restore": _script({F.MOVES}, topics.delete_and_restore),
     "moving_link": _script({F.MOVES}, copies.link, copies.promote),
     "moving_coordinator": _script({F.MOVES, F.TRANSACTIONS, F.HISTORY}, branches.branch_from_the_past),

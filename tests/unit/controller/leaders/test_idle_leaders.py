@@ -5,9 +5,11 @@ from dataclasses import dataclass, field, replace
 
 import pytest
 
+from raylog.controller.metadata.records import LinkConfigured, LinkDeleted
 from raylog.model.admin import ConfigAlteration, ConfigChange, Move, NewTopic
 from raylog.model.errors import RetryError
 from raylog.model.ids import LeaderId, LogEpoch
+from raylog.model.links import Link
 from raylog.model.load import LoadReport
 from raylog.model.standby import PRIMARY_LINK, Primary, Stage
 
@@ -156,6 +158,20 @@ async def test_a_leader_that_replicates_is_not_stopped_on_an_outdated_report(wor
     topics.update({topic_id: replace(topic, **{direction: "source"}) for topic_id, topic in topics.items()})
     await world.suspend(1, 2)
     assert world.ender.ended == []
+
+
+async def test_group_coordinators_run_for_as_long_as_a_link_exists(world, monkeypatch):
+    monkeypatch.setattr("raylog.controller.links.links.Links.committed", lambda *_: None)  # no source is polled
+    await world.suspend(1)
+    metadata = world.controller._parts.metadata
+    metadata.submit([LinkConfigured.of(Link(name="source", bootstrap="127.0.0.1:1"))])
+    await world.starts(1)
+    await world.suspend(2)
+    assert await world.resting() == []
+    metadata.submit([LinkDeleted(name="source")])
+    await metadata.wait_until(lambda: not metadata.durable.links, 60)
+    await world.suspend(2)
+    assert world.ender.ended[-1] == 2
 
 
 @pytest.mark.parametrize("stage", list(Stage))
