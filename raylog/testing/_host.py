@@ -7,11 +7,13 @@ closes, so it does not outlive a test process that crashes.
 import asyncio
 import json
 import os
+import selectors
 import signal
 import socket
 import sys
 import tempfile
 import traceback
+from collections.abc import Iterator
 from contextlib import ExitStack, suppress
 from dataclasses import replace
 from pathlib import Path
@@ -149,14 +151,30 @@ def _respond(host: _Host, request: dict[str, Any]) -> dict[str, Any]:
         return {"failure": traceback.format_exc()}
 
 
+def _read_requests(fd: int) -> Iterator[dict[str, Any]]:
+    """Yield requests until their pipe closes or a signal arrives.
+
+    A signal does not interrupt a read if it arrives just before the call or in another thread, and Python would run its
+    handler only after the next request. So this also waits on Python's wakeup pipe.
+    """
+    signals, wakeup = os.pipe()
+    os.set_blocking(wakeup, False)
+    signal.set_wakeup_fd(wakeup)
+    # A buffer would hide requests from the selector.
+    with open(fd, "rb", buffering=0) as requests, selectors.DefaultSelector() as selector:
+        selector.register(requests, selectors.EVENT_READ)
+        selector.register(signals, selectors.EVENT_READ)
+        while all(key.fd != signals for key, _ in selector.select()) and (line := requests.readline()):
+            yield json.loads(line)
+
+
 def serve(requests_fd: int, responses_fd: int) -> None:
     """Handle requests until their pipe closes or SIGTERM arrives, and then stop all clusters."""
     signal.signal(signal.SIGTERM, lambda *_: sys.exit())
     host = _Host()
     try:
-        with suppress(BrokenPipeError), open(requests_fd, "rb") as requests, open(responses_fd, "w") as responses:
-            for line in requests:
-                request = json.loads(line)
+        with suppress(BrokenPipeError), open(responses_fd, "w") as responses:
+            for request in _read_requests(requests_fd):
                 print(json.dumps({"id": request["id"], **_respond(host, request)}), file=responses, flush=True)
     finally:
         signal.signal(signal.SIGTERM, signal.SIG_IGN)

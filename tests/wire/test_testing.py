@@ -59,6 +59,14 @@ with kafka_cluster(topics=["orders"], registry=True):
     input()
     os.killpg(0, signal.SIGKILL)
 """
+_HOST_WITH_A_SIGNAL_THREAD = """
+import signal, threading
+from raylog.testing._host import serve
+
+threading.Thread(target=threading.Event().wait, daemon=True).start()
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
+serve(0, 1)
+"""
 
 
 def example_of(page):
@@ -113,6 +121,18 @@ def test_a_new_cluster_starts_after_the_host_was_stopped():
             kafka.create_topic("late")
     with kafka_cluster(topics=["orders"]):
         pass
+
+
+@pytest.mark.long
+def test_the_host_exits_on_a_sigterm_that_interrupts_no_system_call():
+    """Another thread receives the signal, which has the same effect as its arrival just before the call."""
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+    with subprocess.Popen([sys.executable, "-c", _HOST_WITH_A_SIGNAL_THREAD], bufsize=0, **pipes) as host:
+        host.stdin.write(b'{"id": 1, "method": "stop_all", "arguments": {}}\n' * 2)
+        assert host.stdout.readline() == host.stdout.readline() == b'{"id": 1, "result": null}\n'
+        host.terminate()
+        until(lambda: host.poll() is not None, "the host has exited")
+    assert host.returncode == 0
 
 
 @pytest.mark.long
