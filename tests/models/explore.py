@@ -9,11 +9,11 @@ A state is a value: a NamedTuple or another tuple, of tuples, frozensets, number
 state are one from there on. So leave out of it what no step and no rule will look at again.
 """
 
-import gc
-from collections.abc import Hashable, Iterable, Iterator
-from contextlib import contextmanager
+from collections.abc import Hashable, Iterable
 from dataclasses import dataclass
 from typing import Generic, Protocol, TypeVar
+
+from tests.harness.python_gc import gc_paused
 
 State = TypeVar("State", bound=Hashable)
 
@@ -54,7 +54,7 @@ def explore(model: Model[State], *, states_max: int = 5_000_000) -> Explored[Sta
     there are more than ``states_max``, which take some GB: then nothing is known, and the model needs closer bounds."""
     came_by: dict[State, tuple[State, str] | None] = {model.start: None}
     nearest = [model.start]
-    with _without_garbage_collection():
+    with gc_paused():  # states have no cycles, and every collection would scan them all
         while nearest:
             next_ones = []
             for state in nearest:
@@ -76,15 +76,3 @@ def _way(came_by: dict[State, tuple[State, str] | None], state: State) -> tuple[
         state, step = origin
         steps.append(step)
     return tuple(reversed(steps))
-
-
-@contextmanager
-def _without_garbage_collection() -> Iterator[None]:
-    """States have no cycles, and Python would look through all of them again and again."""
-    was_on = gc.isenabled()
-    gc.disable()
-    try:
-        yield
-    finally:
-        if was_on:
-            gc.enable()
