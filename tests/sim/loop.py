@@ -19,6 +19,7 @@ from random import Random
 from typing import Any
 
 from raylog.model.runtime.unexpected import is_expected
+from tests.harness.python_gc import gc_paused
 from tests.sim.request_faults import Fault, RequestFaults
 from tests.sim.trace import Trace
 
@@ -140,18 +141,17 @@ def this_process() -> Process | None:
 def forgotten() -> Iterator[None]:
     """On exit, silently discard the unfinished work that was started in this context, as a power failure would."""
     gc.freeze()  # permanently, so that the collection after each run skips older objects
-    gc.disable()
     hook = sys.unraisablehook
     sys.unraisablehook = lambda _: None
     try:
-        yield
-        with warnings.catch_warnings():
-            warnings.simplefilter("ignore")  # unstarted coroutines were never awaited
-            while gc.collect():
-                pass  # again, because finalisers may keep other objects alive
+        with gc_paused():
+            yield
+            with warnings.catch_warnings():
+                warnings.simplefilter("ignore")  # unstarted coroutines were never awaited
+                while gc.collect():
+                    pass  # again, because finalisers may keep other objects alive
     finally:
         sys.unraisablehook = hook
-        gc.enable()
 
 
 class SimLoop(asyncio.BaseEventLoop):

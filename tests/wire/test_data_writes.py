@@ -1,6 +1,5 @@
 """What ``raylog.data`` writes is there whole and once, whichever driver, leader or gateway dies. No Ray runs here."""
 
-import gc
 import weakref
 from collections.abc import Callable, Iterator
 from random import Random
@@ -19,6 +18,7 @@ from raylog.data.write_rows import TransactionWriter, records_of
 from raylog.model.errors import FencedError, InvalidError
 from tests.harness.cluster import InProcessCluster
 from tests.harness.load import assert_eventually
+from tests.harness.python_gc import gc_paused
 from tests.harness.transactions import PARTITIONS, committed, expect
 
 pytestmark = pytest.mark.long
@@ -147,14 +147,11 @@ def test_an_offset_beyond_the_end_of_one_partition_does_not_stall_the_others(
 
 
 def test_a_writer_that_nobody_holds_is_gone_with_its_connections(shared_cluster: InProcessCluster) -> None:
-    gc.disable()  # it may come late
-    try:
+    with gc_paused():  # the writer must be freed without a collection
         writer = TransactionWriter(cluster_of(shared_cluster.bootstrap, {}), "short")
         is_there = weakref.ref(writer)
         del writer
         assert is_there() is None
-    finally:
-        gc.enable()
 
 
 def test_nothing_is_there_of_a_write_that_fails(
