@@ -231,6 +231,21 @@ def without_unneeded_processes(workers: int) -> Iterator[None]:
         yield
 
 
+def skip_unused_dashboard_server() -> None:
+    """Patch Ray so that a head with neither a dashboard nor usage statistics starts no dashboard server.
+
+    That process would only ask the metadata services of three clouds where it runs, and discard the result.
+    """
+    start_server = _private("ray._private.node:Node.start_api_server")
+    reports_usage = _private("ray._common.usage.usage_lib:usage_stats_enabled")
+
+    def start(self: Any, *, include_dashboard: bool | None, **options: Any) -> None:
+        if include_dashboard is not False or reports_usage():
+            start_server(self, include_dashboard=include_dashboard, **options)
+
+    _private("ray._private.node:Node").start_api_server = start
+
+
 def wait_for_slow_starts(timeout_s: float, poll_s: float) -> None:
     """Patch Ray so that starting a node from this process does not time out on a busy machine.
 

@@ -100,6 +100,7 @@ def run_ray(arguments: Sequence[str]) -> None:
         if "--head" in arguments:
             persist_gcs(os.environ)
             end_workers_after_head(arguments)
+            ray_internals.skip_unused_dashboard_server()
         system.raise_open_files_limit(_OPEN_FILES)  # Ray's processes inherit it
         ray_internals.wait_for_slow_starts(READY_TIMEOUT_S, POLL_S)
     from ray.scripts.scripts import cli

@@ -18,6 +18,7 @@ import typer
 import raylog.data as rd
 from bench import frame, report
 from bench.servers import RaylogServer
+from raylog.actors.ray_internals import skip_unused_dashboard_server
 from raylog.data.login import BOOTSTRAP_VARIABLE, cluster_of
 
 _LOAD_S: Final = 5.0
@@ -46,6 +47,7 @@ class _Model:
 def model_stream(records: Annotated[int, typer.Option(min=1, help="Number of input records.")] = 30_000) -> frame.Table:
     """Run the same slow-loading model on a static dataset, on ray.data.read_kafka, and on both kinds of stream."""
     server = RaylogServer(name="file", title="file WAL", wal="file")
+    skip_unused_dashboard_server()
     with server, ray.init(address="local", include_dashboard=False, log_to_driver=False):
         os.environ[BOOTSTRAP_VARIABLE] = server.bootstrap
         frame.create_topics(server.bootstrap, ["in", "out"], 4)

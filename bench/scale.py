@@ -135,6 +135,7 @@ def call_seconds() -> float:
     import ray
 
     from raylog.actors.loop_thread import LoopThread
+    from raylog.actors.ray_internals import skip_unused_dashboard_server
 
     class Callee:
         def __init__(self) -> None:
@@ -146,6 +147,7 @@ def call_seconds() -> float:
         async def pid(self) -> int:
             return os.getpid()
 
+    skip_unused_dashboard_server()
     ray.init(address="local", num_cpus=1, include_dashboard=False, log_to_driver=False, logging_level="error")
     try:
         actor: Any = ray.remote(num_cpus=0, max_concurrency=1000)(Callee).remote()

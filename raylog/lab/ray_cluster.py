@@ -116,8 +116,8 @@ class RayCluster:
 
     def give_notice(self, node: "RayNode") -> None:
         """Tell Ray that the node will be taken away, as a provider's preemption notice does."""
-        self._run(
-            *("ray", "drain-node", f"--address={self.address}", f"--node-id={node.ray_id}"),
+        self._run_ray(
+            *("drain-node", f"--address={self.address}", f"--node-id={node.ray_id}"),
             *("--reason=DRAIN_NODE_REASON_PREEMPTION", "--reason-message=test", "--deadline-remaining-seconds=600"),
         )
 
@@ -177,21 +177,22 @@ class RayCluster:
         if self._guardian is None:
             self._guardian = start_guardian(self._mark)
         text = ",".join(f"{key}={value}" for key, value in labels.items())
-        # Prefer 'raylog ray', which tolerates slow starts. Earlier releases lack that command.
-        ray = ("ray",) if "PYTHONSAFEPATH" in self._env else ("raylog", "ray")
-        self._run(
-            *(*ray, "start", *options, "--node-ip-address=127.0.0.1", "--num-cpus=1", "--disable-usage-stats"),
+        self._run_ray(
+            *("start", *options, "--node-ip-address=127.0.0.1", "--num-cpus=1", "--disable-usage-stats"),
             # The log monitor would not be the raylet's child. It would outlive its node, and read the logs of all other
             # nodes.
             *("--include-log-monitor=false", "--object-store-memory=80000000", f"--labels={text}"),
         )
 
-    def _run(self, program: str, *arguments: str) -> None:
+    def _run_ray(self, *arguments: str) -> None:
+        """Run this version's ``raylog ray``, which tolerates slow starts and contacts no cloud's metadata service."""
+        # With -E, only the node's processes import the sources given to run_version.
+        flags = ("-P", "-E") if "PYTHONSAFEPATH" in self._env else ("-P",)
         # Log to a file: the daemons that this command starts would hold a pipe open.
         output = self._folder / "ray.log"
         with output.open("ab") as out:
             done = subprocess.run(
-                [str(Path(sys.executable).with_name(program)), *arguments],
+                [sys.executable, *flags, "-m", "raylog.cli.main", "ray", *arguments],
                 env=self._env,
                 stdout=out,
                 stderr=out,
@@ -201,7 +202,7 @@ class RayCluster:
             )
         if done.returncode != 0:
             said = output.read_text(errors="replace")
-            raise RetryError(f"'{program} {arguments[0]}' failed (see {output}): {last_line(said)}")
+            raise RetryError(f"'ray {arguments[0]}' failed (see {output}): {last_line(said)}")
 
     def _newest_node(self, name: str, port: int) -> "RayNode":
         raylet = max(self.processes("raylet/raylet"), key=lambda process: process.create_time())

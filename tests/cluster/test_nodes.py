@@ -46,6 +46,7 @@ async def _round_trip(producing: RayNode, consuming: RayNode, topic: str) -> byt
 def test_each_node_is_a_broker_and_serves_every_partition(cluster: RayCluster, start_raylog: StartRaylog) -> None:
     a = cluster.add_node("a", is_head=True, zone="east")
     b = cluster.add_node("b", zone="west")
+    assert not cluster.processes("dashboard/dashboard.py"), "This process would contact the clouds' metadata services."
     start_raylog()
     ports = broker_ports(a.bootstrap)
     assert sorted(ports.values()) == sorted((a.port, b.port))

@@ -37,6 +37,14 @@ def kafka(tmp_path_factory):
         server.kill()
 
 
+@pytest.fixture(autouse=True)
+def _no_cloud_lookup(tmp_path, monkeypatch):
+    """Ray's head asks the clouds' metadata services where it runs, unless this file is in the home directory."""
+    (tmp_path / "ray_bootstrap_config.yaml").write_text("provider: {type: local}\n")
+    monkeypatch.setenv("HF_HOME", os.environ.get("HF_HOME", str(Path.home() / ".cache" / "huggingface")))
+    monkeypatch.setenv("HOME", str(tmp_path))
+
+
 @contextmanager
 def example(kafka, name, *arguments, **options):
     environment = {**os.environ, "RAYLOG_BOOTSTRAP_SERVER": kafka.bootstrap, "RAY_ADDRESS": "local"}
