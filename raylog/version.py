@@ -8,13 +8,13 @@ import subprocess
 from pathlib import Path
 from typing import Final
 
-RELEASE: Final = "0.3.0"
+RELEASE: Final = "0.4.0"
 _ROOT: Final = Path(__file__).resolve().parents[1]
 _PACKAGES: Final = ("raylog", "actors", "gateway", "controller")
 
 
 def installed_version() -> str:
-    """Return the version of the running code, such as ``0.3.0+1798591592.gb1ef75c4``."""
+    """Return the version of the running code, such as ``0.4.0+1798591592.gb1ef75c4``."""
     from importlib.metadata import version
 
     is_checkout = (_ROOT / "hatch_build.py").exists()  # its metadata is as old as its virtual environment

@@ -15,7 +15,7 @@ from random import Random
 
 from tests.ci.tree import ROOT, first_seed
 
-RELEASES = ("e163bbd", "3734e0ec", "a3b1765c", "64f3411d")
+RELEASES = ("e163bbd", "3734e0ec", "a3b1765c", "64f3411d", "ecb4b499")
 """The released commits, from which a cluster can be upgraded, oldest first. ``.ci/run`` reads this line."""
 
 _SEED = "{seed}"
