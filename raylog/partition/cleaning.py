@@ -8,12 +8,13 @@ dirty part begins. Records keep their offsets, which leaves gaps.
 
 As in Kafka:
 
-- A log is **due** if its dirty ratio exceeds ``min.cleanable.dirty.ratio``, or its dirty part is older than
+- A log is **due** if its dirty ratio exceeds ``min.cleanable.dirty.ratio``, or any dirty run is older than
   ``max.compaction.lag.ms``. Like Kafka's active segment, the dirty part is left alone until it reaches
-  ``segment.bytes`` (or ``cleaning_bytes``, if smaller) or is older than ``segment.ms``. Records newer than
-  ``min.compaction.lag.ms`` are not cleaned.
+  ``segment.bytes`` (or ``cleaning_bytes``, if smaller) or is older than ``segment.ms``. Cleaning stops at the first
+  dirty run with a record newer than ``min.compaction.lag.ms``. Timestamps can be in any order.
 - **Tombstones** (records without a value) are kept for ``delete.retention.ms`` after the first cleaning that sees them,
-  so that consumers that started earlier still read them. The batch stores this delete horizon (KIP-534).
+  so that consumers that started earlier still read them. The batch stores this delete horizon (KIP-534). A horizon
+  that exceeds 64 bits is not stored, so the tombstones stay until the setting is lowered.
 - **Records without a key**, written before the topic was compacted, are dropped.
 - **Records at or above the last stable offset** are not cleaned. **Records of aborted transactions** are dropped.
 - **A transaction marker** is kept as long as any batch of its transaction is. The first cleaning that finds the marker
@@ -31,7 +32,7 @@ recognises their output by its content, so segments need no version.
 """
 
 from bisect import bisect_left
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 from hashlib import blake2b
 from typing import ClassVar
@@ -47,7 +48,7 @@ from raylog.partition.offset_index import SEGMENT, IndexEntry, IndexSnapshot
 from raylog.partition.outcomes import NO_OFFSET, AbortedTransaction
 from raylog.partition.producer_state import ProducerSnapshot
 from raylog.protocol.batch import DELETE_HORIZON, BatchHeader, emptied, with_transactional
-from raylog.protocol.record_spans import RecordSpan, batch_of, find_records
+from raylog.protocol.record_spans import RecordSpan, batch_of, can_store_horizon, find_records
 from raylog.storage.segment import CLEANED_LEVEL, is_cleaned
 
 _DIGEST_BYTES = 16
@@ -101,19 +102,18 @@ def plan_cleaning(
     """
     assert index.sealed is None
     _, _, _, sizes, _, last_offsets, timestamps, *_ = index.columns
-    end = len(sizes)
-    while end and stable_offset is not None and last_offsets[end - 1] >= stable_offset:
-        end -= 1
-    while end and config.min_lag_ms and timestamps[end - 1] > now_ms - config.min_lag_ms:
-        end -= 1
+    end = len(sizes) if stable_offset is None else bisect_left(last_offsets, stable_offset)
     clean = min(end, cleaned_rows(index))
+    if config.min_lag_ms:
+        end = _first_row_after(now_ms - config.min_lag_ms, timestamps, clean, end)
     if clean == end:
         return None
     clean_bytes, dirty_bytes = sum(sizes[:clean]), sum(sizes[clean:end])
     age_ms = now_ms - timestamps[clean]
     is_enough = dirty_bytes >= min(config.segment_bytes, limits.cleaning_bytes) or age_ms >= config.segment_ms
     is_dirty = dirty_bytes > config.dirty_ratio_min * (clean_bytes + dirty_bytes)
-    if not (is_enough and is_dirty) and age_ms <= config.max_lag_ms:
+    oldest_ms = min((each for each in timestamps[clean:end] if each > 0), default=timestamps[clean])
+    if not (is_enough and is_dirty) and now_ms - oldest_ms <= config.max_lag_ms:
         return None
     plan = CleaningPlan(
         partition=partition,
@@ -124,6 +124,11 @@ def plan_cleaning(
         aborted=aborted,
     )
     return None if avoid and not plan.sources.isdisjoint(avoid) else plan
+
+
+def _first_row_after(time_ms: int, timestamps: Sequence[int], start: int, end: int) -> int:
+    """Return the first row from ``start`` on that has a record newer than ``time_ms``, or ``end`` if none has."""
+    return next((row for row in range(start, end) if timestamps[row] > time_ms), end)
 
 
 def cleaned_rows(index: IndexSnapshot) -> int:
@@ -259,7 +264,8 @@ class BatchFilter:
             return None
         if has_batches or not header.record_count or header.attributes & DELETE_HORIZON:
             return memoryview(batch)[header.position : header.end]
-        return batch_of(header, *find_records(batch, header), delete_horizon_ms=self._horizon_ms)
+        plain, records = find_records(batch, header)
+        return batch_of(header, plain, records, delete_horizon_ms=self._new_horizon_ms(header, records))
 
     def _may_drop_marker(self, header: BatchHeader) -> bool:
         """Return whether log compaction can drop a transaction marker whose data batches are all gone.
@@ -280,10 +286,16 @@ class BatchFilter:
         ]
         if not kept:
             return None
-        needs_horizon = not header.attributes & DELETE_HORIZON and not all(record.has_value for record in kept)
-        if len(kept) == len(records) and not needs_horizon:
+        horizon_ms = None if all(record.has_value for record in kept) else self._new_horizon_ms(header, kept)
+        if len(kept) == len(records) and horizon_ms is None:
             return memoryview(batch)[header.position : header.end]
-        return batch_of(header, plain, kept, delete_horizon_ms=self._horizon_ms if needs_horizon else None)
+        return batch_of(header, plain, kept, delete_horizon_ms=horizon_ms)
+
+    def _new_horizon_ms(self, header: BatchHeader, kept: Sequence[RecordSpan]) -> int | None:
+        """Return the delete horizon to write into a batch, or None if the batch has one or cannot store it."""
+        if header.attributes & DELETE_HORIZON or not can_store_horizon(header, kept, self._horizon_ms):
+            return None
+        return self._horizon_ms
 
     def _is_past_horizon(self, header: BatchHeader) -> bool:
         return bool(header.attributes & DELETE_HORIZON) and header.base_timestamp_ms <= self._now_ms

@@ -19,6 +19,7 @@ from raylog.protocol.records import MAX_UNCOMPRESSED_BYTES
 from raylog.protocol.varints import append_varint, read_varint
 
 _ATTRIBUTES_BYTES: Final = 1
+_INT64_LIMIT: Final = 2**63
 
 
 class RecordSpan(NamedTuple):
@@ -66,6 +67,20 @@ def find_records(batch: Buffer, header: BatchHeader) -> tuple[bytes, list[Record
     return plain, spans
 
 
+def can_store_horizon(header: BatchHeader, spans: Sequence[RecordSpan], horizon_ms: int) -> bool:
+    """Return whether a delete horizon fits into 64 bits, as does its distance from each record's timestamp."""
+    oldest_ms = min(_timestamp_ms(header, span) for span in spans)
+    return horizon_ms < _INT64_LIMIT and horizon_ms - oldest_ms <= _INT64_LIMIT
+
+
+def _timestamp_ms(header: BatchHeader, span: RecordSpan) -> int:
+    """Return a record's CreateTime as Kafka computes it, with a sum that wraps around at 64 bits."""
+    timestamp_ms = header.base_timestamp_ms + span.timestamp_delta
+    if -_INT64_LIMIT <= timestamp_ms < _INT64_LIMIT:
+        return timestamp_ms
+    return (timestamp_ms + _INT64_LIMIT) % (2 * _INT64_LIMIT) - _INT64_LIMIT
+
+
 def batch_of(
     header: BatchHeader, plain: Buffer, spans: Sequence[RecordSpan], *, delete_horizon_ms: int | None = None
 ) -> bytes:
@@ -74,19 +89,18 @@ def batch_of(
     ``header`` and ``plain`` are the original batch's header and uncompressed records. ``spans`` locates the records to
     keep, of which there must be at least one.
 
-    ``delete_horizon_ms`` is the wall-clock time until which tombstones are kept, and is written into the batch. If it
-    is None, the batch keeps any horizon that it has.
+    ``delete_horizon_ms`` is the wall-clock time until which tombstones are kept, and is written into the batch. It
+    must pass ``can_store_horizon``. If it is None, the batch keeps any horizon that it has.
     """
     base_ms, attributes = header.base_timestamp_ms, header.attributes
-    shift_ms = 0
     if delete_horizon_ms is not None:
-        shift_ms, base_ms, attributes = base_ms - delete_horizon_ms, delete_horizon_ms, attributes | DELETE_HORIZON
+        base_ms, attributes = delete_horizon_ms, attributes | DELETE_HORIZON
     view = memoryview(plain)
     records = bytearray()
     for span in spans:
-        if shift_ms:
+        if delete_horizon_ms is not None:
             timestamp = bytearray()
-            append_varint(timestamp, span.timestamp_delta + shift_ms)
+            append_varint(timestamp, _timestamp_ms(header, span) - base_ms)
             append_varint(records, _ATTRIBUTES_BYTES + len(timestamp) + span.end - span.after_timestamp)
             records += view[span.start : span.start + _ATTRIBUTES_BYTES]
             records += timestamp
@@ -97,7 +111,7 @@ def batch_of(
     body = compress(header.codec, records)
     newest_ms = header.max_timestamp_ms
     if not header.log_append_time:
-        newest_ms = header.base_timestamp_ms + max(span.timestamp_delta for span in spans)
+        newest_ms = max(_NO_TIMESTAMP_MS, *[_timestamp_ms(header, span) for span in spans])
     made = replace(
         header, attributes=attributes, base_timestamp_ms=base_ms, max_timestamp_ms=newest_ms, record_count=len(spans)
     )

@@ -80,6 +80,34 @@ def test_when_a_log_is_due(rows, config, expected):
     assert planned(plan(index(*rows), **config)) == expected
 
 
+def aged(*ages_ms: int) -> list[tuple[int, int, int, int]]:
+    return [(LEADER, 7, 1000, NOW_MS - age_ms) for age_ms in ages_ms]
+
+
+@pytest.mark.parametrize(
+    ("rows", "lag_ms", "expected"),
+    [
+        (aged(10, 10, 99), 50, None),
+        (aged(99, 50, 49, 99, 10, 99), 50, (0, 2)),
+        (aged(99, -10, 99), 1, (0, 1)),
+        (aged(99, -10, 99), 0, (0, 3)),
+        (aged(10, NOW_MS), 50, None),
+        ([CLEAN_ROW, *aged(99, 10, 99)], 50, (1, 1)),
+        (aged(NOW_MS), 2**63 - 1, None),
+    ],
+)
+def test_cleaning_stops_at_the_first_dirty_run_within_the_minimum_lag(rows, lag_ms, expected):
+    assert planned(plan(index(*rows), min_lag_ms=lag_ms)) == expected
+
+
+@pytest.mark.parametrize(
+    ("ages_ms", "expected"),
+    [((-99, 51), (0, 2)), ((10, 51, 10), (0, 3)), ((10, 50), None), ((NOW_MS, 10), None), ((10, NOW_MS + 1), None)],
+)
+def test_the_maximum_lag_counts_from_the_oldest_dirty_run_with_a_timestamp(ages_ms, expected):
+    assert planned(plan(index(*aged(*ages_ms)), max_lag_ms=50, dirty_ratio_min=1.0)) == expected
+
+
 def test_objects_that_cannot_be_read_are_left_alone():
     assert plan(index(MERGED_ROW, SLOT_ROW), avoid={(LEADER, 7)}) is None
     assert plan(index(MERGED_ROW, SLOT_ROW), avoid={(LEADER, 8)}) is not None
@@ -277,3 +305,25 @@ def test_a_batch_whose_marker_an_earlier_version_dropped_loses_its_flag(dirty, a
     first, *_ = clean([written(0), plain(2), *dirty], 2, aborted=aborted)
     assert contents([first]) == contents([written(0)])
     assert read_header(first).transactional is is_transactional
+
+
+@pytest.mark.parametrize("retention_ms", [2**63 - 1, 2**63 - NOW_MS])
+def test_a_horizon_beyond_64_bits_keeps_tombstones_and_markers_until_the_setting_is_lowered(retention_ms):
+    log = [encode_batch([Record(key=b"k", timestamp_ms=9)]), marker(1, is_commit=True), plain(2)]
+    assert clean_batches(log, 0, now_ms=NOW_MS, delete_retention_ms=retention_ms) == log
+    assert offsets(clean(clean(log, 2), 2, NOW_MS + 100)) == [2]
+
+
+@pytest.mark.parametrize("retention_ms", [0, 2**62, 2**63 - 1 - NOW_MS])
+@pytest.mark.parametrize("timestamp_ms", [-(2**63), -2, -1, 0, 2**63 - 1])
+def test_a_horizon_changes_no_timestamp(retention_ms, timestamp_ms):
+    log = [encode_batch([Record(key=b"k", timestamp_ms=timestamp_ms)]), plain(1)]
+    assert contents(clean_batches(log, 0, now_ms=NOW_MS, delete_retention_ms=retention_ms)) == contents(log)
+
+
+def test_a_timestamp_whose_delta_overflows_wraps_around_as_in_kafka():
+    batch = encode_batch([Record(key=b"k", timestamp_ms=0), Record(key=b"k", timestamp_ms=2**63 - 1)])
+    batch, _ = with_records(replace(read_header(batch), base_timestamp_ms=2**63 - 1), batch[HEADER_BYTES:])
+    (cleaned,) = clean([batch], 0)
+    assert [record.timestamp_ms for record in contents([cleaned])] == [-2]
+    assert read_header(cleaned).max_timestamp_ms == -1
