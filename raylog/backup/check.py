@@ -31,6 +31,7 @@ from raylog.model.errors import CorruptError, InvalidError, NotFoundError, Retry
 from raylog.model.limits import Limits
 from raylog.model.runtime.clock import Clock, Random
 from raylog.protocol.batch import has_valid_crc, headers
+from raylog.protocol.gaps import is_bridge
 from raylog.storage.checkpoint import decode_checkpoint, latest_checkpoint
 from raylog.storage.data_object import SlotMeta, decode_meta
 from raylog.storage.handover import decode_handover
@@ -141,12 +142,13 @@ def _verify_body(body: memoryview, meta: SlotMeta, *, has_offsets: bool, may_hav
         if row.position != position or position + row.size_bytes > len(body):
             raise CorruptError(f"the index does not cover the body at byte {position}.")
         run = body[position : position + row.size_bytes]
-        next_offset = row.first_offset
+        next_offset, before = row.first_offset, None
         for header in headers(run):
             if not has_valid_crc(run, header):
                 raise CorruptError(f"the batch at byte {position + header.position} does not match its CRC-32C.")
             wanted = next_offset if has_offsets else 0
-            if header.base_offset < wanted or (header.base_offset > wanted and not may_have_gaps):
+            may_skip, before = may_have_gaps or is_bridge(before, header), header
+            if header.base_offset < wanted or (header.base_offset > wanted and not may_skip):
                 raise CorruptError(f"the batch at byte {position + header.position} has offset {header.base_offset}.")
             next_offset = (header.base_offset if has_offsets else next_offset) + header.last_offset_delta + 1
         if next_offset != row.last_offset + 1:

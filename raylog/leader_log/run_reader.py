@@ -14,6 +14,7 @@ from raylog.model.errors import CorruptError
 from raylog.partition.compaction import GAP_BYTES_MAX, Piece
 from raylog.partition.offset_index import SEGMENT, IndexEntry
 from raylog.protocol.batch import has_valid_crc, headers
+from raylog.protocol.gaps import is_bridge
 from raylog.storage.in_parallel import in_parallel
 from raylog.storage.segment import is_cleaned
 from raylog.storage.stores.object_store import ObjectStore, Priority
@@ -71,15 +72,15 @@ def _checked_rows(key: str, rows: Sequence[IndexEntry], data: bytes) -> dict[Ind
         start = row.position - rows[0].position
         run = placed(row, data[start : start + row.size_bytes])  # a slice of all the data is not copied
         may_have_gaps = row.source == SEGMENT and is_cleaned(row.number)
-        next_offset, records = row.first_offset, 0
+        next_offset, records, before = row.first_offset, 0, None
         for header in headers(run):
             is_next = header.base_offset == next_offset or (may_have_gaps and header.base_offset > next_offset)
-            if not is_next or not has_valid_crc(run, header):
+            if not (is_next or is_bridge(before, header)) or not has_valid_crc(run, header):
                 raise CorruptError(
                     f"In '{key}' the batch at byte {row.position + header.position} does not start at offset "
                     f"{next_offset} or does not match its CRC-32C. Run 'raylog store check --verify' for details."
                 )
-            next_offset, records = header.last_offset + 1, records + header.record_count
+            next_offset, records, before = header.last_offset + 1, records + header.record_count, header
         if next_offset != row.last_offset + 1 or records != row.record_count or len(run) != row.size_bytes:
             raise CorruptError(f"In '{key}' the batches at byte {row.position} do not end at offset {row.last_offset}.")
         found[row] = run

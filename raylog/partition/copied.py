@@ -28,8 +28,9 @@ from raylog.protocol.batch import (
 from raylog.protocol.compression import ZSTD
 from raylog.protocol.markers import EndMarker, decode_marker
 
-GAP_MAX: Final = 1 << 46
-"""The largest allowed offset gap between two batches. Filling it takes 32,768 empty batches, 2 MB in total."""
+OFFSET_MAX: Final = (1 << 63) - (1 << 50)
+"""The highest offset that is copied. The rest lasts for 35 years at a million records a second, so appends need not
+check for overflow."""
 _OUTLINE: Final = struct.Struct(">qi9xhi16xq")
 """A batch's base offset, length, attributes, last offset delta and producer id."""
 
@@ -148,11 +149,20 @@ def marker_in(records: Buffer, header: BatchHeader) -> EndMarker | None:
     return decode_marker(records, header) if header.control and header.record_count else None
 
 
+def check_offset(offset: int) -> None:
+    """Raise CorruptError if an offset of the source cluster is too high to copy."""
+    if offset > OFFSET_MAX:
+        raise CorruptError(
+            f"The source's offset {offset} exceeds the limit of {OFFSET_MAX}: produce the records to a new topic."
+        )
+
+
 def _check(records: Buffer, header: BatchHeader, end_offset: int) -> None:
     """Raise CorruptError if a batch from the source cluster is malformed, or cannot follow the local log end offset,
-    ``end_offset``. It may start after a gap of up to ``GAP_MAX`` offsets."""
+    ``end_offset``. It may start after a gap."""
     attributes, last_delta, count = header.attributes, header.last_offset_delta, header.record_count
-    if not 0 <= header.base_offset - end_offset <= GAP_MAX:
+    check_offset(header.base_offset)
+    if header.base_offset < end_offset:
         raise _fault(header, f"does not continue from offset {end_offset}, where the copy ends")
     if not has_valid_crc(records, header):
         raise _fault(header, "does not match its checksum")

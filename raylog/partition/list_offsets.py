@@ -33,9 +33,9 @@ EARLIEST_PENDING_UPLOAD: Final = -6
 SPECS_MIN: Final = -100
 """The lowest special timestamp that can come from a client. Gateways enforce this."""
 
-FIRST_FROM: Final = -(1 << 62)
-"""Used only between leader processes, in version 11: ``FIRST_FROM + offset`` requests the first record at or after that
-offset, in order to learn its timestamp."""
+_FIRST_FROM: Final = -(1 << 62)
+_INTERNAL_SPECS: Final = (1 << 63) + SPECS_MIN
+"""The number of 64-bit values below ``SPECS_MIN``."""
 
 _FIRST_VERSIONS: Final = {
     LATEST: 1,
@@ -74,6 +74,18 @@ class ChunkSearch:
     @property
     def next_offset(self) -> int:
         return self.chunks[-1].last_offset + 1
+
+
+def first_from(offset: int) -> int:
+    """Return the special timestamp that requests the first record at or after ``offset``, in order to learn its
+    timestamp. Only leader processes use it, in version 11. High offsets wrap around, to stay below ``SPECS_MIN``."""
+    spec = _FIRST_FROM + offset
+    return spec if spec < SPECS_MIN else spec - _INTERNAL_SPECS
+
+
+def offset_in(spec: int) -> int:
+    """Return the offset for which ``first_from`` returned ``spec``."""
+    return (spec - _FIRST_FROM) % _INTERNAL_SPECS
 
 
 def list_offset(

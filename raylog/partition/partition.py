@@ -44,11 +44,11 @@ from raylog.protocol.batch import (
     CONTROL,
     TRANSACTIONAL,
     BatchHeader,
-    empty_batches,
     patched,
     read_header,
     with_append_time,
 )
+from raylog.protocol.gaps import empty_batches, with_bridges
 from raylog.protocol.markers import EndMarker, encode_marker
 from raylog.storage.data_object import IndexRow, ProducerRow
 from raylog.storage.reference import MAY_BE_STAMPED, Reference
@@ -104,7 +104,7 @@ class Partition(PartitionView):
         assert self._leader_epoch == NO_EPOCH
         found = []
         view = memoryview(records)
-        for header in headers:
+        for header in with_bridges(headers):
             if header.last_offset < self._log_end_offset:
                 continue
             if header.base_offset == self.log_start_offset:
@@ -334,8 +334,8 @@ class Partition(PartitionView):
         """Append empty batches up to ``end_offset``, if the log ends below it."""
         epoch = self._leader_epoch
         return [
-            self._placed(header, patched(batch, header, header.base_offset, epoch), header.base_offset, epoch, now_ms)
-            for batch, header in empty_batches(self._log_end_offset, end_offset)
+            self._placed(header, (batch,), header.base_offset, epoch, now_ms)
+            for batch, header in empty_batches(self._log_end_offset, end_offset, epoch)
         ]
 
     def _placed(

@@ -226,8 +226,6 @@ def headers(records: Buffer) -> Iterator[BatchHeader]:
         position += header.size_bytes
 
 
-_OFFSETS_MAX: Final = 1 << 31
-"""The maximum number of offsets that one batch can cover."""
 _JOIN_BYTES: Final = 4096
 """A batch up to this size is copied after its new prefix, which is cheaper than passing a second buffer around."""
 
@@ -301,16 +299,3 @@ def emptied(header: BatchHeader) -> bytes:
     """Return the batch without its records, keeping its offsets, producer fields and transactional flag."""
     attributes = header.attributes & ~(CODEC_MASK | DELETE_HORIZON)
     return with_records(replace(header, attributes=attributes, base_timestamp_ms=-1, record_count=0), b"")[0]
-
-
-def empty_batches(first_offset: int, end_offset: int) -> Iterator[tuple[bytes, BatchHeader]]:
-    """Yield empty batches that cover ``first_offset`` to ``end_offset`` (exclusive), like those that Kafka's log
-    cleaner leaves. Their timestamp is 0, so they never delay retention."""
-    while first_offset < end_offset:
-        last_delta = min(end_offset - first_offset, _OFFSETS_MAX) - 1
-        batch = bytearray(HEADER_BYTES)
-        header = write_header(
-            batch, BatchHeader(0, HEADER_BYTES, first_offset, -1, MAGIC, 0, 0, last_delta, 0, 0, -1, -1, -1, 0)
-        )
-        yield bytes(batch), header
-        first_offset += last_delta + 1

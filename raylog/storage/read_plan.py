@@ -18,6 +18,9 @@ offsets to their batches. The gateway that reads an upload must complete the bat
 - Version 3 is used if a range in an upload belongs to a topic with LogAppendTime. It also appends ``[append time i64]``
   to every range. The gateway writes this timestamp into the batches. A time of -1 means that the batches keep their
   stored timestamps.
+
+Version 4 is version 3 with a last offset delta of 64 bits. It is used only if a range needs that, because it spans a
+long gap in the offsets.
 """
 
 import struct
@@ -26,17 +29,21 @@ from typing import Final, NamedTuple
 
 from raylog.model.errors import CorruptError, NewerFormatError
 from raylog.model.runtime.buffers import Buffer
-from raylog.protocol.batch import assigned
+from raylog.protocol.batch import MAGIC, MAGIC_POSITION, assigned
 
-VERSION: Final = 3
+VERSION: Final = 4
+_VERSION_WITH_SHORT_DELTAS: Final = 3
 _VERSION_WITHOUT_STAMPS: Final = 2
 _VERSION_WITHOUT_UPLOADS: Final = 1
 RANGES_MAX: Final = 0xFFFF
+SHORT_DELTA_MAX: Final = 0xFFFF_FFFF
+"""The highest last offset delta that releases before 0.4 can put into a plan, or read from one."""
 
 _MAGIC: Final = b"RLRP"
 _HEAD: Final = struct.Struct(">4sBH")
 _KEY_LENGTH: Final = struct.Struct(">H")
 _RANGE: Final = struct.Struct(">QIqI")
+_LONG_RANGE: Final = struct.Struct(">QIqQ")
 _EPOCH: Final = struct.Struct(">i")
 _APPEND_TIME: Final = struct.Struct(">q")
 
@@ -111,9 +118,8 @@ class ReadPlan:
 
 def encode_read_plan(ranges: Sequence[ObjectRange]) -> bytes:
     assert len(ranges) <= RANGES_MAX, f"{len(ranges)} ranges in one read plan"
-    has_uploads = any(found.missing_epoch >= 0 for found in ranges)
-    has_stamps = has_uploads and any(found.append_time_ms >= 0 for found in ranges)
-    version = VERSION if has_stamps else _VERSION_WITHOUT_STAMPS if has_uploads else _VERSION_WITHOUT_UPLOADS
+    version = _oldest_version_for(ranges)
+    layout = _LONG_RANGE if version == VERSION else _RANGE
     parts = [_HEAD.pack(_MAGIC, version, len(ranges))]
     key = ""
     for found in ranges:
@@ -122,20 +128,30 @@ def encode_read_plan(ranges: Sequence[ObjectRange]) -> bytes:
         parts += (
             _KEY_LENGTH.pack(len(name)),
             name,
-            _RANGE.pack(found.position, found.size_bytes, found.first_offset, found.last_offset - found.first_offset),
-            _EPOCH.pack(found.missing_epoch) if has_uploads else b"",
-            _APPEND_TIME.pack(found.append_time_ms) if has_stamps else b"",
+            layout.pack(found.position, found.size_bytes, found.first_offset, found.last_offset - found.first_offset),
+            _EPOCH.pack(found.missing_epoch) if version >= _VERSION_WITHOUT_STAMPS else b"",
+            _APPEND_TIME.pack(found.append_time_ms) if version >= _VERSION_WITH_SHORT_DELTAS else b"",
         )
     return b"".join(parts)
+
+
+def _oldest_version_for(ranges: Sequence[ObjectRange]) -> int:
+    if any(found.last_offset - found.first_offset > SHORT_DELTA_MAX for found in ranges):
+        return VERSION
+    if all(found.missing_epoch < 0 for found in ranges):
+        return _VERSION_WITHOUT_UPLOADS
+    return _VERSION_WITH_SHORT_DELTAS if any(found.append_time_ms >= 0 for found in ranges) else _VERSION_WITHOUT_STAMPS
 
 
 def is_read_plan(data: Buffer | None) -> bool:
     """Return whether the ``records`` field of a leader's Fetch response holds a read plan instead of batches.
 
-    This checks for the plan's magic number. A batch could start with those bytes only if its base offset exceeded
-    5.9e18.
+    A batch whose base offset is near 5.9e18 also starts with the plan's magic number. Where it has its own magic byte,
+    a plan has a character of its first key.
     """
-    return data is not None and len(data) > 0 and data[: len(_MAGIC)] == _MAGIC
+    if data is None or len(data) == 0 or data[: len(_MAGIC)] != _MAGIC:
+        return False
+    return len(data) <= MAGIC_POSITION or data[MAGIC_POSITION] != MAGIC
 
 
 def decode_read_plan(data: Buffer) -> tuple[ObjectRange, ...]:
@@ -154,7 +170,7 @@ def _decoded(view: memoryview) -> tuple[ObjectRange, ...]:
         raise NewerFormatError(
             f"A leader sent a read plan of version {version}, but this Raylog reads 1 to {VERSION}: use a newer Raylog."
         )
-    at = _HEAD.size
+    at, layout = _HEAD.size, _LONG_RANGE if version == VERSION else _RANGE
     ranges: list[ObjectRange] = []
     key = ""
     end_offset = 0
@@ -164,13 +180,13 @@ def _decoded(view: memoryview) -> tuple[ObjectRange, ...]:
         if key_length:
             key = str(view[at : at + key_length], "utf-8")
             at += key_length
-        position, size_bytes, first_offset, delta = _RANGE.unpack_from(view, at)
-        at += _RANGE.size
+        position, size_bytes, first_offset, delta = layout.unpack_from(view, at)
+        at += layout.size
         missing_epoch = append_time_ms = -1
         if version >= _VERSION_WITHOUT_STAMPS:
             (missing_epoch,) = _EPOCH.unpack_from(view, at)
             at += _EPOCH.size
-        if version == VERSION:
+        if version >= _VERSION_WITH_SHORT_DELTAS:
             (append_time_ms,) = _APPEND_TIME.unpack_from(view, at)
             at += _APPEND_TIME.size
         if not key or size_bytes == 0 or first_offset < end_offset:

@@ -24,6 +24,10 @@ PLAN_WITH_STAMPS = (
     *PLAN_WITH_UPLOADS,
     ObjectRange("uploads/03565158400000012345", 134, 70, 2**62 + 2**33, 2**62 + 2**33, 1, 1_700_000_000_250),
 )
+PLAN_WITH_A_LONG_GAP = (
+    *PLAN_WITH_STAMPS,
+    ObjectRange("segments/02387225703656530000", 65, 140, 2**62 + 2**34, 2**62 + 2**61),
+)
 FLAGS = MAY_BE_STAMPED | KEYS_CHECKED | OLDEST_CHECKED
 
 BATCH = encode_batch(
@@ -37,7 +41,7 @@ BETWEEN_ROLES = [
         read=decode_read_plan,
         value=PLAN,
         write=lambda: encode_read_plan(PLAN),
-        newer={"plan": lambda data: with_bytes(data, 4, b"\4")},
+        newer={"plan": lambda data: with_bytes(data, 4, b"\5")},
     ),
     Golden(
         file="read-plan-v2.bin",
@@ -45,7 +49,7 @@ BETWEEN_ROLES = [
         read=decode_read_plan,
         value=PLAN_WITH_UPLOADS,
         write=lambda: encode_read_plan(PLAN_WITH_UPLOADS),
-        newer={"plan": lambda data: with_bytes(data, 4, b"\4")},
+        newer={"plan": lambda data: with_bytes(data, 4, b"\5")},
     ),
     Golden(
         file="read-plan-v3.bin",
@@ -53,7 +57,15 @@ BETWEEN_ROLES = [
         read=decode_read_plan,
         value=PLAN_WITH_STAMPS,
         write=lambda: encode_read_plan(PLAN_WITH_STAMPS),
-        newer={"plan": lambda data: with_bytes(data, 4, b"\4")},
+        newer={"plan": lambda data: with_bytes(data, 4, b"\5")},
+    ),
+    Golden(
+        file="read-plan-v4.bin",
+        section="Read plan",
+        read=decode_read_plan,
+        value=PLAN_WITH_A_LONG_GAP,
+        write=lambda: encode_read_plan(PLAN_WITH_A_LONG_GAP),
+        newer={"plan": lambda data: with_bytes(data, 4, b"\5")},
     ),
     Golden(
         file="reference-v1.bin",

@@ -23,6 +23,7 @@ from raylog.partition.producer_state import WINDOW_BATCHES
 from raylog.partition.transactions import SlotTransactions
 from raylog.protocol.batch import CONTROL
 from raylog.storage.append_times import mark
+from raylog.storage.read_plan import SHORT_DELTA_MAX
 from raylog.storage.slot_events import SlotEvent
 
 _SMALL_BYTES: Final = 4096
@@ -142,6 +143,8 @@ class PartitionRuns:
             or run.leader_epoch != batch.leader_epoch
             or run.upload != upload
             or (upload and not run.continues_with(batch))
+            # Records start a new run after a long gap, so that earlier releases can serve them.
+            or (batch.last_offset - run.first_offset > SHORT_DELTA_MAX and batch.record_count)
         ):
             position = batch.position if upload else self.size_bytes
             run = Run(batch.base_offset, batch.leader_epoch, position, upload, needs_stamp=batch.needs_stamp)

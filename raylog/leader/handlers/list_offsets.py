@@ -1,7 +1,7 @@
 """ListOffsets (key 2), versions 1-11: by timestamp, earliest, latest, max timestamp (KIP-734), tiers (KIP-405,
 KIP-1005, KIP-1023).
 
-As an internal extension, leaders can ask each other for the first record at or after an offset (``FIRST_FROM``).
+As an internal extension, leaders can ask each other for the first record at or after an offset (``first_from``).
 """
 
 from kio.schema.errors import ErrorCode
@@ -12,7 +12,7 @@ from raylog.leader.read.batch_reader import first_record
 from raylog.leader.requests.call import Call
 from raylog.leader.requests.registry import handles
 from raylog.model.errors import CorruptError, RetryError
-from raylog.partition.list_offsets import FIRST_FROM, NO_SUCH_RECORD, SPECS_MIN, ChunkSearch, find_record, list_offset
+from raylog.partition.list_offsets import NO_SUCH_RECORD, SPECS_MIN, ChunkSearch, find_record, list_offset, offset_in
 from raylog.partition.outcomes import ListedOffset, OffsetRejected
 from raylog.protocol.kafka.records import (
     ListOffsetsPartition,
@@ -46,7 +46,7 @@ async def _list(
         return OffsetRejected(ErrorCode.not_leader_or_follower, "This leader does not lead the partition.")
     try:
         if part.timestamp < SPECS_MIN and call.head.api_version == _BETWEEN_LEADERS:
-            return await _first_from(leader, hosted, part.timestamp - FIRST_FROM)
+            return await _first_from(leader, hosted, offset_in(part.timestamp))
         return await _list_led(leader, call, hosted, part)
     except RetryError as error:
         return OffsetRejected(ErrorCode.request_timed_out, str(error))

@@ -24,7 +24,15 @@ from raylog.model.errors import CorruptError
 from raylog.model.links import FROM_START, ONLY_NEW
 from raylog.model.runtime.buffers import Buffer
 from raylog.model.runtime.clock import Clock
-from raylog.partition.copied import CopiedBatch, batch_before, has_gap, is_end_of, last_batch, next_batches
+from raylog.partition.copied import (
+    CopiedBatch,
+    batch_before,
+    check_offset,
+    has_gap,
+    is_end_of,
+    last_batch,
+    next_batches,
+)
 from raylog.partition.missing_markers import MarkerPlan, MissingMarkers, OutcomeSearch
 from raylog.protocol.batch import BatchHeader
 from raylog.protocol.message_sets import as_batches
@@ -199,6 +207,7 @@ class PartitionCopy:
                 return size_bytes
         if not size_bytes and core.log_end_offset < from_offset == fetched.high_watermark:
             # A new copy begins at the source's end.
+            check_offset(from_offset)
             await self._write.admission.run_internal(0, partial(self._fill, from_offset))
         linked.compare(fetched.high_watermark)
         if core.log_end_offset == fetched.high_watermark:

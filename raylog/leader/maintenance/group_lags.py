@@ -27,7 +27,7 @@ from raylog.model.errors import RetryError, StaleRouteError
 from raylog.model.ids import LeaderId
 from raylog.model.runtime.clock import yielding
 from raylog.model.runtime.tasks import gather
-from raylog.partition.list_offsets import EARLIEST, FIRST_FROM, LATEST
+from raylog.partition.list_offsets import EARLIEST, LATEST, first_from
 from raylog.partition.outcomes import NO_TIMESTAMP_MS
 from raylog.protocol.values import ms
 
@@ -41,7 +41,7 @@ _KNOWN_ROUNDS: Final = 20
 """The cached timestamps are discarded after this many rounds."""
 
 Query = tuple[Place, int]
-"""A partition and a ListOffsets query: EARLIEST, LATEST, or FIRST_FROM plus an offset."""
+"""A partition and a ListOffsets query: EARLIEST, LATEST, or a result of ``first_from``."""
 
 
 class GroupLagMeter:
@@ -99,7 +99,7 @@ class GroupLagMeter:
         self._rounds += 1
         if self._rounds % _KNOWN_ROUNDS == 0:
             self._times_ms.clear()
-        wanted = [(place, FIRST_FROM + offset) for lag in lags for place, offset in lag.behind][:_TIMES_MAX]
+        wanted = [(place, first_from(offset)) for lag in lags for place, offset in lag.behind][:_TIMES_MAX]
         new = [query for query in dict.fromkeys(wanted) if self._times_ms.get(query, NO_TIMESTAMP_MS) < 0]
         responses = await self._ask(new)
         known = self._times_ms | {query: response.timestamp for query, response in responses.items()}
@@ -108,7 +108,7 @@ class GroupLagMeter:
     def _seconds(self, lag: TopicLag, now_ms: int) -> float:
         """Return a group's lag on one topic in seconds: the age of the oldest record that it has not committed, or 0 if
         it has caught up. Return NaN if it lags but no record's timestamp could be looked up."""
-        times = [self._times_ms.get((place, FIRST_FROM + offset)) for place, offset in lag.behind]
+        times = [self._times_ms.get((place, first_from(offset))) for place, offset in lag.behind]
         known = [time_ms for time_ms in times if time_ms is not None]
         if times and not known:
             return float("nan")

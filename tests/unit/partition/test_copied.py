@@ -6,8 +6,10 @@ import pytest
 
 from raylog.model.errors import CorruptError
 from raylog.partition.config import PartitionConfig
-from raylog.partition.copied import GAP_MAX, batch_before, is_end_of, last_batch, next_batches
-from raylog.protocol.batch import CONTROL, patched, read_header, with_records
+from raylog.partition.copied import OFFSET_MAX, batch_before, is_end_of, last_batch, next_batches
+from raylog.partition.partition import Partition
+from raylog.protocol.batch import CONTROL, headers, patched, read_header, with_records
+from raylog.protocol.gaps import FILLED_OFFSETS_MAX
 from raylog.protocol.markers import EndMarker, encode_marker
 
 
@@ -78,8 +80,8 @@ def test_checksums_formats_and_gaps_are_checked(lab):
     broken[-1] ^= 1
     with pytest.raises(CorruptError, match="checksum"):
         offsets(bytes(broken))
-    with pytest.raises(CorruptError, match="does not continue"):
-        offsets(at(GAP_MAX + 1, lab.batch(1)))
+    with pytest.raises(CorruptError, match="exceeds the limit"):
+        offsets(at(OFFSET_MAX + 1, lab.batch(1)))
     no_marker = changed(encode_marker(EndMarker(5, 0, 0, is_commit=True), 0), record_count=0)
     assert offsets(with_records(read_header(no_marker), b"")[0]) == [0]
     with pytest.raises(CorruptError, match="not a transaction marker"):
@@ -94,6 +96,25 @@ def test_a_gap_of_any_length_is_filled(lab):
     partition.validate()
     assert [batch.base_offset for batch in outcome.batches] == [0, 1 << 31, 1 << 32, 5_000_000_000]
     assert {batch.max_timestamp_ms for batch in outcome.batches[:-1]} == {0}, "they keep nothing from being deleted"
+
+
+@pytest.mark.parametrize("offset", [FILLED_OFFSETS_MAX + 1, 2**62, OFFSET_MAX])
+def test_a_very_long_gap_takes_two_batches_and_is_replayed_only_with_both(lab, offset):
+    partition, records = lab.partition(), at(offset, lab.batch(1))
+    outcome = partition.append_copied(records, list(next_batches(records, from_offset=0, end_offset=0)), now_ms=0)
+    partition.validate()
+    logged = b"".join(part for batch in outcome.batches for part in batch.parts)
+    first, last, record = headers(logged)
+    assert (first.base_offset, last.last_offset, record.base_offset) == (0, offset - 1, offset)
+
+    def replayed(*found):
+        recovering = Partition(partition=partition.partition, topic_name="copy", config=partition.config)
+        return [(each.base_offset, each.last_offset) for each in recovering.replay_batches(logged, found, now_ms=0)]
+
+    assert replayed(first, last, record) == [(0, offset - 1), (offset, offset)]
+    for one_end in first, last:
+        with pytest.raises(CorruptError, match="was expected"):
+            replayed(one_end, record)
 
 
 @pytest.mark.parametrize("compacted", [False, True])

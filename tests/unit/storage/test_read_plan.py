@@ -7,7 +7,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from raylog.model.errors import CorruptError
-from raylog.storage.read_plan import ObjectRange, ReadPlan, decode_read_plan, encode_read_plan
+from raylog.protocol.gaps import empty_batches
+from raylog.storage.read_plan import ObjectRange, ReadPlan, decode_read_plan, encode_read_plan, is_read_plan
 
 KEYS = st.sampled_from(["log/000000/data/00000000000000000001", "segments/ä", "k"])
 
@@ -18,7 +19,7 @@ def plans(draw: st.DrawFn) -> list[ObjectRange]:
     ranges = []
     for _ in range(draw(st.integers(0, 8))):
         first = offset + draw(st.integers(0, 1 << 40))
-        last = first + draw(st.integers(0, (1 << 32) - 1))
+        last = first + draw(st.integers(0, (1 << 32) - 1) | st.integers(1 << 32, 1 << 59))
         position, size_bytes = draw(st.integers(0, 1 << 45)), draw(st.integers(1, (1 << 32) - 1))
         epoch = draw(st.sampled_from([-1, -1, 0, 2**31 - 1]))
         ranges.append(ObjectRange(draw(KEYS), position, size_bytes, first, last, epoch))
@@ -71,8 +72,8 @@ def test_impossible_ranges_are_refused(ranges: list[ObjectRange]) -> None:
 
 
 def test_a_newer_version_is_refused() -> None:
-    with pytest.raises(CorruptError, match="reads 1 to 3"):
-        decode_read_plan(b"RLRP\x04\x00\x00")
+    with pytest.raises(CorruptError, match="reads 1 to 4"):
+        decode_read_plan(b"RLRP\x05\x00\x00")
 
 
 def test_a_plan_leads_on_from_where_its_reader_is() -> None:
@@ -94,3 +95,16 @@ def test_ranges_that_follow_each_other_in_an_object_are_one() -> None:
     assert one.joined(ObjectRange("p", 150, 70, 7, 9)) is None
     assert one.joined(ObjectRange("o", 150, 70, 7, 9, 3)) is None
     assert ObjectRange("o", 100, 50, 0, 4, 3).joined(ObjectRange("o", 150, 70, 7, 9)) is None
+
+
+@pytest.mark.parametrize(("delta", "version"), [(2**32 - 1, 1), (2**32, 4), (2**62, 4)])
+def test_only_a_range_over_a_long_gap_needs_an_upgraded_gateway(delta: int, version: int) -> None:
+    ranges = (ObjectRange("segments/1", 64, 200, 7, 7 + delta),)
+    encoded = encode_read_plan(ranges)
+    assert is_read_plan(encoded) and (encoded[4], decode_read_plan(encoded)) == (version, ranges)
+
+
+def test_a_batch_whose_offset_spells_the_magic_number_is_no_plan() -> None:
+    offset = int.from_bytes(b"RLRP\1\0\1\0")
+    ((batch, _),) = empty_batches(offset, offset + 1)
+    assert batch.startswith(b"RLRP") and not is_read_plan(batch)

@@ -12,7 +12,8 @@ from raylog.gateway.fetch import shared_records
 from raylog.gateway.fetch.share_sessions import ShareCursor
 from raylog.gateway.fetch.shared_records import Wanted, scan
 from raylog.model.ids import TopicId, TopicPartition
-from raylog.protocol.batch import CONTROL, empty_batches, headers
+from raylog.protocol.batch import CONTROL, headers
+from raylog.protocol.gaps import empty_batches
 from raylog.protocol.records import Record, encode_batch
 from raylog.protocol.wire import RequestHead
 

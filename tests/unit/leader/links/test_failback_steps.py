@@ -7,7 +7,8 @@ import pytest
 
 from raylog.leader.links.failback.steps import Hidden, is_same_end, joined, steps, with_synthetic_producer
 from raylog.partition.outcomes import AbortedTransaction
-from raylog.protocol.batch import TRANSACTIONAL, empty_batches, has_valid_crc, patched, read_header
+from raylog.protocol.batch import TRANSACTIONAL, has_valid_crc, patched, read_header
+from raylog.protocol.gaps import empty_batches
 from raylog.protocol.markers import EndMarker, encode_marker
 from raylog.protocol.records import Record, decode_records, encode_batch
 

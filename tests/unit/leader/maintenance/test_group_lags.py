@@ -18,7 +18,7 @@ from raylog.leader.metrics import LeaderMetrics
 from raylog.model.errors import StaleRouteError
 from raylog.model.ids import TopicId, TopicPartition
 from raylog.model.limits import LeaderLimits
-from raylog.partition.list_offsets import EARLIEST, FIRST_FROM, LATEST
+from raylog.partition.list_offsets import EARLIEST, LATEST, first_from
 from tests.harness.clocks import ManualClock
 
 END, AGE_S = 100, 60
@@ -89,10 +89,10 @@ async def test_lag_uses_the_oldest_record_of_all_partitions_and_looks_up_its_tim
     setting.commit("etl", "orders", 90, 95)
     assert await setting.measured() == {"etl": (15, 2 * AGE_S)}
     assert sorted(setting.leaders.questions) == [
-        ("orders", 0, FIRST_FROM + 90),
+        ("orders", 0, first_from(90)),
         ("orders", 0, EARLIEST),
         ("orders", 0, LATEST),
-        ("orders", 1, FIRST_FROM + 95),
+        ("orders", 1, first_from(95)),
         ("orders", 1, EARLIEST),
         ("orders", 1, LATEST),
     ]
@@ -132,7 +132,7 @@ async def test_deleted_records_do_not_count_as_lag():
     setting.commit("etl", "orders", 10)
     setting.leaders.start = END - 5
     assert await setting.measured() == {"etl": (5, AGE_S)}
-    assert ("orders", 0, FIRST_FROM + END - 5) in setting.leaders.questions
+    assert ("orders", 0, first_from(END - 5)) in setting.leaders.questions
     setting.leaders.start = END
     assert await setting.measured() == {"etl": (0, 0)}
 
@@ -146,7 +146,7 @@ async def test_a_share_groups_lag_counts_its_unfinished_records():
     partition.acknowledge("a", [Acknowledgement(81, 84, (1,)), Acknowledgement(85, 86, (3,))], rules)
     group.put(TopicPartition(TopicId(UUID(int=1)), 0), partition)
     assert await setting.measured() == {"workers": (16, AGE_S)}
-    assert ("orders", 0, FIRST_FROM + 80) in setting.leaders.questions
+    assert ("orders", 0, first_from(80)) in setting.leaders.questions
     held = [family.samples[0].value for family in setting.metrics.group_lags.collect()][2:]
     assert held == [4, 2], "four records are locked, and two are dead"
 
