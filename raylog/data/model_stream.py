@@ -28,7 +28,7 @@ from raylog.data.completion import complete
 from raylog.data.login import cluster_of
 from raylog.data.streams import Offsets, Progress
 from raylog.data.write import check_topics
-from raylog.data.write_rows import records_of
+from raylog.data.write_rows import ValueFormat, check_value_format, records_of
 from raylog.model.errors import InvalidError
 
 _WINDOWS_IN_FLIGHT: Final = 2
@@ -49,6 +49,7 @@ def map_stream(
     group: str,
     output_topic: str,
     key: str | None = None,
+    value_format: ValueFormat = None,
     actors: int = 1,
     actor_options: Mapping[str, Any] | None = None,
     model_kwargs: Mapping[str, Any] | None = None,
@@ -78,6 +79,7 @@ def map_stream(
         raise InvalidError(f"actors is {actors} and batch_size is {batch_size}: set both to 1 or more.")
     if batch_format not in _BATCH_FORMATS:
         raise InvalidError(f"There is no batch_format {batch_format!r}: choose from {', '.join(_BATCH_FORMATS)}.")
+    check_value_format(value_format)
     cluster = cluster_of(bootstrap_servers, client_config)
     check_topics(cluster, [output_topic])
     # Reads reserve no CPU, because the actors may hold all of them. A window is small enough for few read tasks.
@@ -85,7 +87,9 @@ def map_stream(
     progress = Progress(cluster, topic, group, window_records, 0 if until_caught_up else window_s, read_args)
     options = {"num_cpus": 1, "max_restarts": -1, "max_task_retries": -1, **(actor_options or {})}
     actor_class: Any = ray.remote(**options)(ModelActor)
-    pool = _ActorPool([actor_class.remote(model, model_kwargs or {}, batch_format, key) for _ in range(actors)])
+    pool = _ActorPool(
+        [actor_class.remote(model, model_kwargs or {}, batch_format, key, value_format) for _ in range(actors)]
+    )
     with closing(pool), closing(_WindowReader(progress, pool, batch_size, until_caught_up=until_caught_up)) as windows:
         for ends, batches in windows:
             records = [(output_topic, table) for batch in batches for table in batch.result()]
@@ -93,10 +97,18 @@ def map_stream(
 
 
 class ModelActor:
-    def __init__(self, model: type, model_kwargs: Mapping[str, Any], batch_format: str, key: str | None) -> None:
+    def __init__(
+        self,
+        model: type,
+        model_kwargs: Mapping[str, Any],
+        batch_format: str,
+        key: str | None,
+        value_format: ValueFormat = None,
+    ) -> None:
         self._model = model(**model_kwargs)
         self._batch_format = batch_format
         self._key = key
+        self._value_format = value_format
         self._runner = asyncio.Runner()
 
     def apply(self, rows: pa.Table) -> list[pa.Table]:
@@ -104,7 +116,7 @@ class ModelActor:
         batch = BlockAccessor.for_block(rows).to_batch_format(self._batch_format)
         outputs = self._runner.run(complete(self._model(batch)))
         tables = [BlockAccessor.for_block(BlockAccessor.batch_to_block(output)).to_arrow() for output in outputs]
-        return [records_of(table, self._key) for table in tables if len(table)]
+        return [records_of(table, self._key, self._value_format) for table in tables if len(table)]
 
 
 class _ActorPool:

@@ -4,12 +4,13 @@ Planning resolves the bounds to fixed offsets, and then splits each partition's 
 bucket and unflushed records, which only the leader processes can serve.
 """
 
+import warnings
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, date, datetime, time
 from functools import partial
 
-from confluent_kafka import TopicCollection
+from confluent_kafka import OFFSET_BEGINNING, OFFSET_INVALID, TopicCollection
 from confluent_kafka.admin import AclOperation, TopicDescription
 
 from raylog.actors.deployment import bucket_of
@@ -32,6 +33,8 @@ Bound = str | int | date | Offsets
 """The start or end of a read: ``earliest``, ``latest``, a time, one offset for all partitions, or an offset for each. A
 negative offset for all partitions counts back from their ends. A time is a date, a datetime or a string that
 ``parse_time_ms`` accepts, and is in UTC unless it has a time zone."""
+_FROM_BEGINNING = (OFFSET_BEGINNING, OFFSET_INVALID)
+"""librdkafka's special offsets for a partition's beginning, and for a partition without a committed offset."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -90,6 +93,12 @@ def _offsets(
     if bound == "latest":
         return newest
     if isinstance(bound, int):
+        if name == "start" and bound in _FROM_BEGINNING:
+            warnings.warn(
+                f"start={bound} counts {-bound} offsets back from the end of each partition, unlike Kafka's special "
+                "offset of that value: for the beginning, pass start='earliest'.",
+                stacklevel=4,
+            )
         return {place: bound if bound >= 0 else end + bound for place, end in newest.items()}
     if isinstance(bound, Mapping):
         return _explicit_offsets(bound, name, newest)
@@ -106,13 +115,13 @@ def _explicit_offsets(bound: Offsets, name: str, partitions: Mapping[Partition, 
     found = {(topic, number): int(offset) for topic, offsets in bound.items() for number, offset in offsets.items()}
     for topic, number in found.keys() - partitions:
         raise InvalidError(f"{name} names partition {number!r} of topic {topic!r}, which is not part of this read.")
-    for (topic, number), offset in found.items():
-        # Kafka clients report "no offset" as -1 or -1001. Counting back from the end would silently skip records.
-        if offset < 0:
-            raise InvalidError(
-                f"{name} has the negative offset {offset} for partition {number} of topic {topic!r}: omit the "
-                f"partition, or count back from the end of all partitions, as in {name}=-10."
-            )
+    # Kafka clients report "no offset" as -1 or -1001. Counting back from the end would silently skip records.
+    if unclear := [offset for offset in found.values() if offset < 0 and offset not in _FROM_BEGINNING]:
+        warnings.warn(
+            f"The offset {unclear[0]} in {name} stands for the beginning of its partition: to count back from the end, "
+            f"pass one number for all partitions, as in {name}=-10.",
+            stacklevel=5,
+        )
     return found
 
 

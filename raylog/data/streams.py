@@ -24,7 +24,7 @@ from raylog.client.topic_identity import TopicIdentity
 from raylog.data.login import cluster_of
 from raylog.data.read import offsets_of, read_topic
 from raylog.data.write import check_topics, staged, tables
-from raylog.data.write_rows import Records, TransactionWriter
+from raylog.data.write_rows import Records, TransactionWriter, ValueFormat, check_value_format
 from raylog.model.errors import InvalidError, RetryError
 from raylog.model.runtime.clock import SystemClock, block
 
@@ -198,6 +198,7 @@ def stream(
     group: str,
     window_records: int = 1_000_000,
     window_s: float = 10.0,
+    value_format: ValueFormat = None,
     bootstrap_servers: str | Sequence[str] | None = None,
     client_config: Mapping[str, str] | None = None,
     **read_args: Any,
@@ -207,13 +208,15 @@ def stream(
     Each window holds a Ray dataset. Commit each window before requesting the next.
 
     A window holds about ``window_records`` records, or fewer once ``window_s`` seconds have passed since the previous
-    window. ``read_args``, such as ``values`` and ``columns``, are passed to ``read_topic``.
+    window. ``read_args``, such as ``values`` and ``columns``, are passed to ``read_topic``. ``value_format`` applies to
+    every output, as in ``write_topic``.
 
     If two programs stream the same topic with the same group, the older one gets FencedError when it commits.
 
     Raises InvalidError for invalid arguments, an uncommitted previous window, or a topic that is deleted or recreated
     while the stream runs. Raises RetryError if the cluster is unavailable.
     """
+    check_value_format(value_format)
     cluster = cluster_of(bootstrap_servers, client_config)
     progress = Progress(cluster, topic, group, window_records, window_s, read_args)
 
@@ -224,7 +227,7 @@ def stream(
                 progress.commit({})
                 continue
             ends, dataset = found
-            window = Window(dataset, cluster, partial(progress.commit, ends))
+            window = Window(dataset, cluster, partial(progress.commit, ends), value_format)
             yield window
             if not window.is_committed:
                 raise InvalidError(
@@ -238,11 +241,18 @@ class Window:
     """One micro-batch of a topic's records, as yielded by ``stream``. ``dataset`` holds the records as a Ray dataset,
     in the format of ``read_topic``."""
 
-    def __init__(self, dataset: Dataset, cluster: Cluster, commit: Callable[[Callable[[], Records]], None]) -> None:
+    def __init__(
+        self,
+        dataset: Dataset,
+        cluster: Cluster,
+        commit: Callable[[Callable[[], Records]], None],
+        value_format: ValueFormat = None,
+    ) -> None:
         self.dataset = dataset
         self.is_committed = False
         self._cluster = cluster
         self._commit = commit
+        self._value_format = value_format
 
     def commit(self, *, key: str | None = None, **outputs: Dataset) -> None:
         """Write the outputs and advance the group's offsets past this window, in one transaction.
@@ -255,6 +265,6 @@ class Window:
         if self.is_committed:
             raise InvalidError("This window is committed already: write all its outputs in one commit.")
         check_topics(self._cluster, outputs)
-        records = {topic: staged(ds, key) for topic, ds in outputs.items()}
+        records = {topic: staged(ds, key, self._value_format) for topic, ds in outputs.items()}
         self._commit(lambda: tables(records))
         self.is_committed = True

@@ -17,7 +17,7 @@ from ray.exceptions import RayTaskError
 from raylog.client.cluster import Cluster
 from raylog.client.transactional_producer import TIMEOUT_MS_MAX
 from raylog.data.login import cluster_of
-from raylog.data.write_rows import TransactionWriter, records_of
+from raylog.data.write_rows import TransactionWriter, ValueFormat, check_value_format, records_of
 from raylog.model.errors import InvalidError
 
 _TIMEOUT_MS_MIN: Final = 60_000
@@ -34,21 +34,24 @@ def write_topic(
     topic: str,
     *,
     key: str | None = None,
+    value_format: ValueFormat = None,
     bootstrap_servers: str | Sequence[str] | None = None,
     client_config: Mapping[str, str] | None = None,
 ) -> None:
     """Write a dataset to a topic in one transaction, preserving the order of rows with the same key.
 
     A binary ``value`` column is written unchanged, with the ``headers`` and ``timestamp`` columns. So is a text
-    ``value`` column beside only the columns that ``read_topic`` returns. Any other row becomes a JSON object. ``key``
-    names the column that supplies the record key. ``client_config`` holds librdkafka settings, including credentials.
+    ``value`` column beside only the columns that ``read_topic`` returns. Any other row becomes a JSON object. To choose
+    explicitly, set ``value_format`` to ``"text"`` or ``"json"``. ``key`` names the column that supplies the record key.
+    ``client_config`` holds librdkafka settings, including credentials.
 
     Raises RetryError, InvalidError or any error from computing the dataset. After an error nothing has been committed,
     unless the message says that the outcome is unknown.
     """
+    check_value_format(value_format)
     cluster = cluster_of(bootstrap_servers, client_config)
     check_topics(cluster, [topic])
-    records = staged(ds, key)
+    records = staged(ds, key, value_format)
     timeout_ms = min(_TIMEOUT_MS_MIN + records.size_bytes() // _BYTES_PER_MS, TIMEOUT_MS_MAX)
     writer = TransactionWriter(cluster, f"{topic}:{uuid.uuid4()}", timeout_ms=timeout_ms)
     writer.write(lambda: tables({topic: records}))
@@ -60,7 +63,7 @@ def check_topics(cluster: Cluster, topics: Iterable[str]) -> None:
         cluster.metadata(topic)
 
 
-def staged(ds: Dataset, key: str | None) -> Dataset:
+def staged(ds: Dataset, key: str | None, value_format: ValueFormat = None) -> Dataset:
     """Compute the dataset and serialise its rows into Kafka records, in order, ready to be produced.
 
     Returns a materialised dataset of those records, held in Ray's object store. Errors from computing ``ds`` propagate.
@@ -77,7 +80,11 @@ def staged(ds: Dataset, key: str | None) -> Dataset:
     options = ds.context.execution_options
     was_ordered, options.preserve_order = options.preserve_order, True
     records = ds.map_batches(
-        records_of, fn_kwargs={"key": key}, batch_size=None, batch_format="pyarrow", zero_copy_batch=True
+        records_of,
+        fn_kwargs={"key": key, "value_format": value_format},
+        batch_size=None,
+        batch_format="pyarrow",
+        zero_copy_batch=True,
     )
     try:
         kept: Dataset = records.materialize()

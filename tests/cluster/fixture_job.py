@@ -17,6 +17,7 @@ import raylog.data as rd
 from raylog.actors.ray_start import start_ray
 from raylog.model.errors import InvalidError
 from raylog.testing import kafka_cluster
+from tests.harness.load import assert_eventually
 
 ORDER = '{"type": "record", "name": "Order", "fields": [{"name": "amount", "type": "long"}]}'
 PHASE = "--- next phase ---"
@@ -40,10 +41,19 @@ def check_copies(producer):
         rd.offsets_of(orders.limit(1))
     rd.write_topic(orders, "written")
     window = next(rd.stream("orders", group="stream", values="text"))
-    window.commit(streamed=window.dataset)
+    with pytest.warns(UserWarning, match="value_format"):
+        window.commit(streamed=window.dataset)
 
     print(PHASE, file=sys.stderr, flush=True)
-    rd.map_stream("orders", Identity, group="model", output_topic="mapped", values="text", until_caught_up=True)
+    rd.map_stream(
+        "orders",
+        Identity,
+        group="model",
+        output_topic="mapped",
+        values="text",
+        value_format="text",
+        until_caught_up=True,
+    )
     print(PHASE, file=sys.stderr, flush=True)
 
     assert ray.data.DataContext.get_current().enable_progress_bars
@@ -51,6 +61,15 @@ def check_copies(producer):
     assert len(expected) == 2
     for topic in "written", "streamed", "mapped":
         assert records(topic) == expected, topic
+
+
+def check_json():
+    options = {"values": "text", "columns": ["value"], "value_format": "json"}
+    window = next(rd.stream("orders", group="json", window_s=0, **options))
+    window.commit(objects=window.dataset)
+    rd.write_topic(window.dataset, "objects", value_format="json")
+    expected = [b'{"value":"tea"}', b'{"value":null}'] * 2
+    assert_eventually(lambda: [row["value"] for row in records("objects")] == expected, "the rows are JSON objects")
 
 
 def check_registry(producer, url):
@@ -64,9 +83,10 @@ def check_registry(producer, url):
 
 if __name__ == "__main__":
     start_ray(cpus=2)
-    topics = "orders", "written", "streamed", "mapped", "payments"
+    topics = "orders", "written", "streamed", "mapped", "objects", "payments"
     with kafka_cluster(topics=topics, settings={"log.retention.ms": -1}, registry=True) as kafka:
         os.environ["RAYLOG_BOOTSTRAP_SERVER"] = kafka.bootstrap_servers
         producer = Producer({"bootstrap.servers": kafka.bootstrap_servers})
         check_copies(producer)
+        check_json()
         check_registry(producer, kafka.schema_registry_url)

@@ -9,7 +9,7 @@ from uuid import UUID
 
 import numpy as np
 import pytest
-from confluent_kafka import OFFSET_INVALID, Consumer, Producer, TopicPartition
+from confluent_kafka import OFFSET_BEGINNING, OFFSET_INVALID, Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from raylog.bucket.record_table import SCHEMA
@@ -176,8 +176,20 @@ def test_an_invalid_bound_is_rejected_with_a_clear_error(shared_cluster, new_top
 
 def test_a_clients_marker_for_no_offset_skips_no_records(shared_cluster, new_topic) -> None:
     topic = new_topic()
-    with pytest.raises(InvalidError, match="negative offset -1001 for partition 0"):
-        Reads(shared_cluster, topic).source({topic: {0: OFFSET_INVALID}})
+    reads = Reads(shared_cluster, topic)
+    producer = reads.cluster.producer({})
+    for _ in range(5):
+        producer.produce(topic, b"", partition=0)
+    assert producer.flush(30) == 0
+
+    def first(start: Bound) -> int:
+        return reads.offsets(start, "latest").start[topic][0]
+
+    assert first({topic: {0: OFFSET_INVALID}}) == first({topic: {0: OFFSET_BEGINNING}}) == 0
+    with pytest.warns(UserWarning, match="-1 in start stands for the beginning"):
+        assert first({topic: {0: -1}}) == 0
+    with pytest.warns(UserWarning, match="for the beginning, pass start='earliest'"):
+        assert first(OFFSET_BEGINNING) == 3
 
 
 def test_a_stream_rejects_a_start_immediately(shared_cluster, new_topic) -> None:

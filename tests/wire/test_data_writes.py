@@ -1,7 +1,9 @@
 """What ``raylog.data`` writes is there whole and once, whichever driver, leader or gateway dies. No Ray runs here."""
 
+import time
 import weakref
 from collections.abc import Callable, Iterator
+from contextlib import nullcontext
 from random import Random
 from types import SimpleNamespace
 
@@ -18,6 +20,7 @@ from raylog.data.write_rows import TransactionWriter, records_of
 from raylog.model.errors import FencedError, InvalidError
 from tests.harness.cluster import InProcessCluster
 from tests.harness.load import assert_eventually
+from tests.harness.log_reader import whole_log
 from tests.harness.python_gc import gc_paused
 from tests.harness.transactions import PARTITIONS, committed, expect
 
@@ -174,3 +177,26 @@ def test_nothing_is_there_of_a_write_that_fails(
     assert_eventually(
         lambda: committed(shared_cluster.bootstrap, topic) == [b"there"], "the good write is there, and nothing else"
     )
+
+
+@pytest.mark.parametrize(
+    ("age_days", "unit_ms", "settings", "warning", "is_kept"),
+    [
+        (1, 1, {}, None, True),
+        (1, 1000, {}, "plausible Unix milliseconds", False),
+        (8, 1, {}, "older than the retention", True),
+        (8, 1, {"retention.ms": "-1"}, None, True),
+        (-1, 1, {"message.timestamp.after.max.ms": "3600000"}, "does not accept some times", False),
+    ],
+)
+def test_a_timestamp_that_endangers_its_record_warns(
+    shared_cluster, new_topic, age_days, unit_ms, settings, warning, is_kept
+) -> None:
+    kafka, topic, began_ms = cluster_of(shared_cluster.bootstrap, {}), new_topic(1, **settings), int(time.time() * 1000)
+    stamp = (began_ms - age_days * 86_400_000) // unit_ms
+    records = records_of(pa.table({"value": [b"x"], "timestamp": [stamp]}))
+    with pytest.warns(UserWarning, match=warning) if warning else nullcontext():
+        TransactionWriter(kafka, topic).write(lambda: [(topic, records)])
+    assert_eventually(lambda: whole_log(kafka.bootstrap, topic, [0]), "the record is committed")
+    [(_, written_ms)] = [record.timestamp() for record in whole_log(kafka.bootstrap, topic, [0])]
+    assert written_ms == stamp if is_kept else began_ms <= written_ms <= time.time() * 1000

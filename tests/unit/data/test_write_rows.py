@@ -45,9 +45,9 @@ def test_tensors_become_lists() -> None:
 
 def test_records_are_copied_as_they_are() -> None:
     header = [{"key": "trace", "value": b"1"}]
-    read = {"topic": "a", "partition": 1, "offset": 5, "timestamp": 7, "key": None, "value": b"\xff", "headers": header}
-    (record,) = records_of(pa.Table.from_pylist([read], schema=None)).to_pylist()
-    assert record == {"key": None, "value": b"\xff", "headers": header, "timestamp": 7}
+    record = {"key": None, "value": b"\xff", "headers": header, "timestamp": 1_700_000_000_007}
+    read = {"topic": "a", "partition": 1, "offset": 5, **record}
+    assert records_of(pa.Table.from_pylist([read])).to_pylist() == [record]
     assert written(
         [{"value": None, "user": "a"}], "user", pa.schema([("value", pa.binary()), ("user", pa.string())])
     ) == [(b"a", None)]
@@ -65,6 +65,38 @@ def test_records_are_copied_as_they_are() -> None:
 )
 def test_a_timestamp_column_supplies_the_records_timestamp(timestamp: Any, expected_ms: int | None) -> None:
     assert records_of(pa.table({"value": [b""], "timestamp": [timestamp]}))["timestamp"].to_pylist() == [expected_ms]
+
+
+@pytest.mark.parametrize(
+    "timestamp",
+    [1_700_000_000, 1_700_000_000.5, 17 * 10**14, 17 * 10**17, 202612010800, -1, "2026-12-01", True, date(1969, 1, 1)],
+)
+def test_a_value_that_is_not_clearly_a_time_gives_the_time_of_the_write(timestamp: Any) -> None:
+    records = records_of(pa.table({"value": [b""], "timestamp": [timestamp]}))
+    assert (records["timestamp"].to_pylist(), list(records.schema.metadata)) == ([None], [b"time"])
+
+
+@pytest.mark.parametrize(
+    ("row", "value_format", "value", "warnings"),
+    [
+        ({"value": "on"}, None, b"on", [b"text"]),
+        ({"value": "on"}, "text", b"on", []),
+        ({"value": "on"}, "json", b'{"value":"on"}', []),
+        ({"value": b"on", "timestamp": 0}, None, b"on", []),
+        ({"value": None}, "json", b'{"value":null}', []),
+        ({"value": None, "timestamp": 0.5}, None, b'{"value":null,"timestamp":0.5}', [b"null"]),
+        ({"value": None, "timestamp": 0.5}, "text", None, [b"time"]),
+    ],
+)
+def test_an_ambiguous_value_warns_unless_its_format_is_given(row, value_format, value, warnings) -> None:
+    records = records_of(pa.Table.from_pylist([{"key": "k", **row}]), None, value_format)
+    assert (records["value"].to_pylist(), list(records.schema.metadata or ())) == ([value], warnings)
+
+
+@pytest.mark.parametrize("row", [{"state": "on"}, {"value": 1}, {"value": "on", "sensor": "a"}])
+def test_the_text_format_drops_no_column(row) -> None:
+    with pytest.raises(InvalidError, match="text"):
+        records_of(pa.Table.from_pylist([row]), None, "text")
 
 
 def test_text_beside_record_columns_is_written_as_text() -> None:
@@ -120,8 +152,6 @@ def test_a_block_without_any_value_has_deleted_keys_only_if_it_looks_like_record
     [
         ({"user": 1}, "usr", "There is no column 'usr' to use as the key: choose from user."),
         ({"value": b"", "score": 1}, None, "'score' cannot be written together with a binary 'value'"),
-        ({"value": b"", "timestamp": "noon"}, None, "'timestamp' has the type string"),
-        ({"value": b"", "timestamp": -1}, None, "before 1970"),
         ({"image": b"\xff"}, None, "cannot be written as JSON: .*bytes"),
     ],
 )
