@@ -24,6 +24,7 @@ from raylog.coordination.effects import (
     DeadRecordsCopied,
     Effect,
     EffectCollector,
+    KeyValue,
     Reply,
     TimerFired,
     TopicsCreated,
@@ -214,7 +215,8 @@ class GroupCoordinator:
             case TimerFired() if group := self.groups.get(event.key.group_id):
                 return self._change([group], now_ms, _SESSIONS[type(group)].on_timer, event.key)
             case ExpireOffsets():
-                return self._change(self._local_groups(), now_ms, self._expire)
+                effects = self._append(self._live.fence.expire(now_ms))
+                return effects + self._change(self._local_groups(), now_ms, self._expire)
             case DropTopics():
                 with_offsets = [self.groups[group_id] for group_id in self.offsets]
                 effects = self._change(with_offsets, now_ms, self._drop_offsets, event.deleted)
@@ -240,6 +242,13 @@ class GroupCoordinator:
             collector = EffectCollector(group.group_id, now_ms, self.settings, self._cluster)
             change(collector, group, *values)
             effects += self._finish(collector, group)
+        return effects
+
+    def _append(self, records: list[KeyValue]) -> list[Effect]:
+        """Append records that belong to no group."""
+        effects: list[Effect] = []
+        if records:
+            self._log.append(effects, records)
         return effects
 
     def _local_groups(self) -> list[Group]:
@@ -328,6 +337,9 @@ class GroupCoordinator:
                 raise wrong_kind(group, request, _KIND_OF[request.__class__])
 
     def _end_transaction(self, event: EndTransaction, now_ms: int) -> list[Effect]:
+        if self._live.fence.is_stale(event.marker):
+            return self._reply(event.token, ErrorCode.transaction_coordinator_fenced)
+        effects = self._append(self._live.fence.advance(event.marker, now_ms))
         producer_id, groups_of = event.marker.producer_id, self._live.groups_of
 
         def has_staged(group_id: str) -> bool:
@@ -340,7 +352,7 @@ class GroupCoordinator:
 
         groups = [self.groups[group_id] for group_id in groups_of.pop(producer_id, ()) if has_staged(group_id)]
         # Changes by an earlier marker of the same transaction may not be durable yet.
-        return self._change(groups, now_ms, end) + self._reply(event.token, ErrorCode.none)
+        return effects + self._change(groups, now_ms, end) + self._reply(event.token, ErrorCode.none)
 
     def _drop_offsets(self, collector: EffectCollector, group: Group, deleted: frozenset[KnownTopic]) -> None:
         commits.drop_topics(collector, self.offsets[group.group_id], deleted)

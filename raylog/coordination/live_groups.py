@@ -12,10 +12,12 @@ from raylog.coordination.classic.group import ClassicGroup
 from raylog.coordination.consumer.group import ConsumerGroup
 from raylog.coordination.effects import KeyValue
 from raylog.coordination.group import EpochGroup, Group
+from raylog.coordination.marker_fence import MarkerFence
 from raylog.coordination.offsets import GroupOffsets, KnownTopic
 from raylog.coordination.records import (
     GENERATION,
     HOME,
+    FenceKey,
     GroupKey,
     Home,
     HomeKey,
@@ -47,6 +49,7 @@ class LiveGroups:
         """Which cluster coordinates each group that is in a link's source cluster or has moved here from one."""
         self.groups_of: dict[int, dict[str, None]] = {}
         """For each producer id, the groups that may have offsets staged in its transaction, as an ordered set."""
+        self.fence = MarkerFence()
 
     def offsets_of(self, group_id: str) -> GroupOffsets:
         found = self.offsets.get(group_id)
@@ -81,6 +84,8 @@ class LiveGroups:
                 self.offsets_of(found.group_id).put(found.topic, found.partition, decode_offset(value))
             case OffsetKey():
                 self.offsets_of(found.group_id).forget(found.topic, found.partition)
+            case FenceKey():
+                self.fence.replay(found, value)
 
     def _replay_classic(self, group_id: str, value: bytes | None) -> None:
         if value is not None:
@@ -126,6 +131,7 @@ class LiveGroups:
             for key in self._keys(name):
                 if (value := self._value(key)) is not None:
                     yield KeyValue(encode_key(key), value)
+        yield from self.fence.records()
 
     def _keys(self, name: str) -> list[RecordKey]:
         """Return the keys of all records of a group, including its offsets."""

@@ -4,12 +4,13 @@ A key starts with its record type (i16), and a value with its version (i16). A n
 types are skipped. ``consumer.records``, ``share.records`` and ``streams.records`` define the values for their group
 types.
 
-Record types from 1000 up are specific to Raylog. This module defines two:
+Record types from 1000 up are specific to Raylog. This module defines three:
 
 - 1000: an offset staged by an open transaction. Kafka writes these as transactional batches. Raylog stores them as
   ordinary state, so that readers of the topic never wait for a transaction and the log can be rewritten at any time.
   The value is the producer epoch (i16) followed by an OffsetCommitValue.
 - 1001: a group's home, which says that the group is in a link's source cluster or has moved here from it.
+- 1004: the newest coordinator epoch in a producer's transaction markers (``marker_fence``).
 
 Offsets are written in version 4, with the topic id as tagged field 0. An offset with an explicit expiry time uses
 version 1. That version has no topic id, so an offset with both uses version 4, with the expiry time in Raylog's tagged
@@ -119,6 +120,12 @@ class HomeKey(NamedTuple):
     group_id: str
 
 
+class FenceKey(NamedTuple):
+    """The key of the record that fences a producer's earlier transaction coordinators. It belongs to no group."""
+
+    producer_id: int
+
+
 RecordKey = GroupKey | OffsetKey | PendingKey | HomeKey
 
 _OFFSET_KINDS: Final = (0, 1)
@@ -130,6 +137,7 @@ _KEYS: Final[dict[int, Layout[Any]]] = {
     1: structure(OffsetKey, group_id=TEXT, topic=TEXT, partition=INT32),
     1000: structure(PendingKey, group_id=TEXT, producer_id=INT64, topic=TEXT, partition=INT32),
     1001: structure(HomeKey, group_id=TEXT),
+    1004: structure(FenceKey, producer_id=INT64),
     **{
         kind: structure(partial(GroupKey, *what), group_id=TEXT, **({"of": _OF[what[1]]} if what[1] in _OF else {}))
         for kind, what in _KINDS.items()
@@ -140,10 +148,11 @@ _KIND_OF: Final[dict[object, int]] = {
     OffsetKey: 1,
     PendingKey: 1000,
     HomeKey: 1001,
+    FenceKey: 1004,
 }
 
 
-def encode_key(key: RecordKey) -> bytes:
+def encode_key(key: RecordKey | FenceKey) -> bytes:
     kind = _KIND_OF[key[:2] if isinstance(key, GroupKey) else type(key)]
     out = Output()
     INT16.write(out, kind)
@@ -151,7 +160,7 @@ def encode_key(key: RecordKey) -> bytes:
     return bytes(out.data)
 
 
-def decode_key(key: bytes) -> RecordKey | None:
+def decode_key(key: bytes) -> RecordKey | FenceKey | None:
     """Decode a record key, or return None if its record type is unknown. Raises CorruptError if the key is
     malformed."""
     source = Input(key)
@@ -160,6 +169,13 @@ def decode_key(key: bytes) -> RecordKey | None:
         return OffsetKey(TEXT.read(source), TEXT.read(source), INT32.read(source))
     layout = _KEYS.get(kind)
     return None if layout is None else layout.read(source)
+
+
+class Fence(NamedTuple):
+    """The newest coordinator epoch in a producer's markers, and when it first appeared."""
+
+    coordinator_epoch: int
+    since_ms: int
 
 
 class Home(NamedTuple):
@@ -270,6 +286,7 @@ GENERATION: Final = Record(
 HOME: Final = Record(
     "a group's home", structure(Home, link=TEXT, has_moved=converted(INT8, int, bool)), flexible_from=1
 )
+FENCE: Final = Record("a marker fence", structure(Fence, coordinator_epoch=INT32, since_ms=INT64), flexible_from=1)
 
 
 def encode_offset(value: CommittedOffset) -> bytes:

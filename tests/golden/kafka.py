@@ -11,9 +11,12 @@ from typing import Any
 
 from raylog.coordination.effects import Place
 from raylog.coordination.records import (
+    FENCE,
     GENERATION,
     HOME,
     CommittedOffset,
+    Fence,
+    FenceKey,
     GroupKey,
     Home,
     HomeKey,
@@ -210,6 +213,22 @@ KAFKA = [
         read=HOME.decode,
         value=Home("legacy", has_moved=True),
         write=lambda: HOME.encode(Home("legacy", has_moved=True)),
+        newer={"value": lambda data: with_bytes(data, 0, b"\0\1")},
+    ),
+    Golden(
+        file="marker-fence-key.bin",
+        section=SECTION,
+        read=decode_key,
+        value=FenceKey(1 << 40),
+        write=lambda: encode_key(FenceKey(1 << 40)),
+        has_version=False,
+    ),
+    Golden(
+        file="marker-fence-value-v0.bin",
+        section=SECTION,
+        read=FENCE.decode,
+        value=Fence(7, 1_700_000_000_000),
+        write=lambda: FENCE.encode(Fence(7, 1_700_000_000_000)),
         newer={"value": lambda data: with_bytes(data, 0, b"\0\1")},
     ),
     Golden(
