@@ -99,8 +99,8 @@ async def _write_markers(
             left.difference_update(*await gather(*asked))
         if left and tries:
             with suppress(RetryError):
-                topics = (await context.controller.watch_routes(0)).topics
-                left = {place for place in left if place.topic in topics}
+                table = await context.controller.watch_routes(0)
+                left = {place for place in left if table.has_partition(*place)}
         if not left:
             return
         if tries == _TRIES_BEFORE_WARNING:
