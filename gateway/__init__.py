@@ -2,7 +2,8 @@
 
 A request passes through these packages:
 
-1. ``clients`` reads it from the connection. ``authentication`` has established the client's identity.
+1. ``clients`` reads it from the connection. ``authentication`` has established the client's identity, and
+   ``presence`` decides whether the client still waits for the request.
 2. ``access`` checks it against the ACLs, and ``audit`` records changes and denials.
 3. ``handlers`` has one handler for each Kafka API. Handlers receive a ``context`` and register in ``registry``.
 4. ``fetch`` reads records from the bucket, and ``broker`` serves requests that need no leader process.

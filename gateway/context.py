@@ -24,6 +24,7 @@ from raylog.gateway.leaders.leaders import Leaders
 from raylog.gateway.leaders.router import Router
 from raylog.gateway.leaders.routing import BALANCER_BROKER, RouteFollower, RouteIndex
 from raylog.gateway.leaders.uploader import Uploader
+from raylog.gateway.presence import LateCheck, Presence
 from raylog.gateway.producers.produce_path import ProducePaths
 from raylog.gateway.producers.sender import ProduceSender
 from raylog.gateway.producers.watch import ProducerWatch
@@ -124,6 +125,7 @@ class Client(FetchClient, MetadataClient, Protocol):
     port: int
     user: str
     """The client's user, as Kafka names it: ``alice``."""
+    presence: Presence
     fetch_lock: asyncio.Lock
     """The connection runs one fetch at a time, and that fetch holds this lock."""
     next_fetch: NextFetch
@@ -148,11 +150,6 @@ class Client(FetchClient, MetadataClient, Protocol):
     @property
     def is_writable(self) -> bool:
         """Whether the client has read enough of its responses for the gateway to write more."""
-        ...
-
-    @property
-    def has_disconnected(self) -> bool:
-        """Whether the client has closed the connection, and so no longer waits for any response."""
         ...
 
     async def ready_for_records(self) -> None:
@@ -207,6 +204,11 @@ class RequestContext:
     @property
     def router(self) -> Router:
         return self.services.leaders.router
+
+    @property
+    def late_check(self) -> LateCheck | None:
+        """The check to pass to the router, which may have to queue or resend the request."""
+        return self.client.presence.check_for(self.head.api_key)
 
     @property
     def client_id(self) -> str:

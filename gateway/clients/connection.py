@@ -15,7 +15,6 @@ from typing import Any, Final, Protocol
 from kio.schema.errors import ErrorCode
 
 from raylog.coordination.internal import NEWER_GROUPS
-from raylog.gateway.access.authorization import authorize
 from raylog.gateway.authentication.mechanisms import (
     RAW_TOKEN,
     SASL_AUTHENTICATE,
@@ -28,6 +27,7 @@ from raylog.gateway.broker.connection_zone import ConnectionZone
 from raylog.gateway.clients.answers import BUFFERS, encode_for_client, encode_throttled
 from raylog.gateway.clients.client_log import ClientLog
 from raylog.gateway.clients.gates import LoginGate, ReadingRule
+from raylog.gateway.clients.late_requests import serve_unless_late
 from raylog.gateway.clients.quotas import QuotaUsage
 from raylog.gateway.clients.response_queue import PendingResponse, ResponseQueue
 from raylog.gateway.clients.shedding import SheddingRule
@@ -39,6 +39,7 @@ from raylog.gateway.handlers.common.fetch_redirect import with_redirect
 from raylog.gateway.leaders.budget import Budget, BudgetShare
 from raylog.gateway.leaders.zone_traffic import Link, ZoneTraffic
 from raylog.gateway.metrics import GatewayMetrics
+from raylog.gateway.presence import Presence
 from raylog.gateway.producers.pipeline import Pipeline
 from raylog.gateway.producers.sender import ProduceSender
 from raylog.gateway.registry import Api, ApiTable, CloseConnection, Response
@@ -131,6 +132,7 @@ class ClientConnection(FrameProtocol):
         self.next_fetch = NextFetch()
         self.last_fetch = LastFetch()
         self.shares = ShareSessions(services.fetches.shared)
+        self.presence = Presence(self, services.clock)
         self.listener = listener
         self.host, self.port = ("", -1) if client is None else (java_host(client.host), client.port)
         self.software = ("unknown", "unknown")
@@ -234,7 +236,7 @@ class ClientConnection(FrameProtocol):
     def begin_produce(self) -> ProduceSender:
         if self._sender is None:
             services, metrics = self._services, self._shared.metrics.apis[PRODUCE]
-            self._sender = ProduceSender(services.leaders, services.uploader, metrics, self._clock)
+            self._sender = ProduceSender(services.leaders, services.uploader, metrics, self._clock, self.presence)
         self._sender.begin(self._queue.taken + len(self._queue))
         return self._sender
 
@@ -420,7 +422,7 @@ class ClientConnection(FrameProtocol):
             is_usual = self._pipeline is not None and type(request) is TopicProduce
             pending.batches = len(request.parts) if is_usual else self._ensure_pipeline(head).record_request(request)
         try:
-            response = authorize(api, context, request)
+            response = serve_unless_late(api, context, request)
         except Exception as error:  # noqa: BLE001  (a handler's bug must close only its own connection)
             self._failed(pending, context, error)
             return
@@ -599,4 +601,5 @@ class ClientConnection(FrameProtocol):
     def _released(self) -> None:
         self._reading.release()
         if not self._is_gone:
+            self.presence.hold_ended()
             self._regulate_reading()

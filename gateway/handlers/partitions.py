@@ -66,6 +66,7 @@ async def _scatter(
             replace(request, topics=regrouped(pairs)),
             client_id=context.client_id,
             timeout_s=timeout_s,
+            late_check=context.late_check,
             version=context.head.api_version if version is None else version,
         )
         for leader_id, pairs in by_leader.items()

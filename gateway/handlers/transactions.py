@@ -261,7 +261,7 @@ async def _ask(context: RequestContext, leader_id: LeaderId | ErrorCode, request
     if isinstance(leader_id, ErrorCode):
         return refused(request, leader_id)
     try:
-        return await context.router.send(leader_id, request, timeout_s=_RESPONSE_S_MAX)
+        return await context.router.send(leader_id, request, timeout_s=_RESPONSE_S_MAX, late_check=context.late_check)
     except (StaleRouteError, RetryError) as error:
         return refused(request, unanswered_code(error))
 

@@ -2,6 +2,7 @@
 
 - While the channel connects, requests are queued in order. If the connection fails or drops, requests in flight fail
   with StaleRouteError, or with UnansweredError if the leader may have received them.
+- A request that becomes late (``gateway.presence``) before it reaches the socket is not sent.
 - ``budget`` counts the bytes in flight. A sender that finds it over its limit stops reading from its client.
 - After ``offer_compression``, frames without records are compressed in both directions, if the leader's version
   supports it.
@@ -17,6 +18,7 @@ from typing import Final
 from kio.schema.offset_for_leader_epoch.v4.request import OffsetForLeaderEpochRequest
 
 from raylog.gateway.leaders.budget import Budget
+from raylog.gateway.presence import LateCheck
 from raylog.model.errors import RetryError, StaleRouteError, UnansweredError
 from raylog.model.limits import GatewayLimits
 from raylog.model.routing import LeaderEndpoint
@@ -38,6 +40,9 @@ from raylog.protocol.internal import (
 from raylog.protocol.wire import encode_request, response_correlation_id
 
 _NEVER: Final = float("inf")
+_LATE: Final = "The client no longer waits for the request."
+_SUSPENDED_S: Final = 1.0
+"""An event loop iteration that takes this long suggests that the process was suspended."""
 _REPEATS_MAX: Final = 4
 """The maximum number of times that a request is resent. An exiting process may still accept a connection or two. If the
 request crashes the leader each time, more attempts do not help."""
@@ -65,7 +70,16 @@ class _InFlight:
     """A request awaiting the leader's response. It is tracked beyond its timeout, as its bytes may still be in
     memory."""
 
-    __slots__ = ("deadline", "encode", "has_records", "is_idempotent", "response", "sends_before", "size_bytes")
+    __slots__ = (
+        "deadline",
+        "encode",
+        "has_records",
+        "is_idempotent",
+        "late_check",
+        "response",
+        "sends_before",
+        "size_bytes",
+    )
 
     def __init__(
         self,
@@ -75,6 +89,7 @@ class _InFlight:
         encode: Encode,
         is_idempotent: bool,
         has_records: bool,
+        late_check: LateCheck | None,
     ) -> None:
         self.response = response
         self.size_bytes = size_bytes
@@ -83,8 +98,13 @@ class _InFlight:
         """Re-encodes the request. This also keeps the request's memory alive, which the leader may still read."""
         self.is_idempotent = is_idempotent
         self.has_records = has_records
+        self.late_check = late_check
         self.sends_before = 0
         """The number of times that earlier channels have sent the request."""
+
+    @property
+    def is_late(self) -> bool:
+        return self.late_check is not None and self.late_check(self.response.done())
 
     @property
     def may_repeat(self) -> bool:
@@ -138,6 +158,9 @@ class LeaderChannel(CompressingProtocol):
         self._oldest_seen: int | None = None
         self._not_yet_sent: list[Buffer] | None = []
         """Frames that wait for the connection; None once it is open."""
+        self._buffered: list[_InFlight] = []
+        """The requests in the write buffer that can become late, other than Produce requests."""
+        self._buffered_since_s = 0.0
 
     @property
     def is_open(self) -> bool:
@@ -175,6 +198,7 @@ class LeaderChannel(CompressingProtocol):
         may_repeat: bool = False,
         has_records: bool = True,
         chain: int = NO_CHAIN,
+        late_check: LateCheck | None = None,
     ) -> asyncio.Future[Buffer]:
         """Send a request to the leader, and return a future of the response frame.
 
@@ -188,10 +212,18 @@ class LeaderChannel(CompressingProtocol):
             self._origin_frame = b""
         deadline = _NEVER if timeout_s is None else self._clock.monotonic() + timeout_s
         response: asyncio.Future[Buffer] = self._loop.create_future()
+        if not self._chains and late_check is not None and late_check(False):
+            response.set_exception(RetryError(_LATE))
+            return response
         correlation_id = self._next_correlation_id()
         buffers = encode(correlation_id)
         size_bytes = len(buffers[0]) if len(buffers) == 1 else sum(map(len, buffers))
-        self._in_flight[correlation_id] = _InFlight(response, size_bytes, deadline, encode, may_repeat, has_records)
+        request = _InFlight(response, size_bytes, deadline, encode, may_repeat, has_records, late_check)
+        self._in_flight[correlation_id] = request
+        if late_check is not None and not self._chains and self.is_open:
+            if not self._buffered:
+                self._buffered_since_s = self._clock.monotonic()
+            self._buffered.append(request)
         self.budget.take(size_bytes)
         self._send_buffers(buffers, has_records)
         return response
@@ -257,14 +289,35 @@ class LeaderChannel(CompressingProtocol):
         if self.is_closed:
             self.abort()  # the channel was closed while it was connecting
             return
-        if self._chains and any(request.response.done() for request in self._in_flight.values()):
-            # A Produce request that has already failed must not be written, and those behind it must not overtake it.
-            # Their senders resend or fail them.
+        if self._chains and any(request.response.done() or request.is_late for request in self._in_flight.values()):
+            # A Produce request that has failed or is late must not be written, and those behind it must not overtake
+            # it. Their senders resend or fail them.
             self.fail(f"A request for leader {self.endpoint.leader_id} timed out before the connection was open.")
             return
+        if not self._chains:
+            self._drop_late()
         waiting, self._not_yet_sent = self._not_yet_sent, None
         if waiting:
             self.write(waiting)
+
+    def _drop_late(self) -> None:
+        """Remove the requests that have become late while they waited for the connection."""
+        late = [self._in_flight.pop(number) for number, request in list(self._in_flight.items()) if request.is_late]
+        if late:
+            self._not_yet_sent = [part for number, kept in self._in_flight.items() for part in kept.encode(number)]
+        for request in late:
+            self.budget.give_back(request.size_bytes)
+            if not request.response.done():
+                request.response.set_exception(RetryError(_LATE))
+
+    def _send(self) -> None:
+        """Flush the write buffer, unless the process was suspended while it held a request that is now late."""
+        if self._buffered:
+            buffered, self._buffered = self._buffered, []
+            was_suspended = self._clock.monotonic() - self._buffered_since_s > _SUSPENDED_S
+            if was_suspended and any(request.is_late for request in buffered):
+                self.abort()  # the other requests are resent or fail, as after any lost connection
+        super()._send()
 
     def frame_received(self, frame: bytes | memoryview) -> None:
         if self.accepts_compressed and is_compressed(frame):

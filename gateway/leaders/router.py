@@ -8,6 +8,7 @@ These rules apply to every send:
   responding, and may or may not have executed the request.
 - RetryError means that ``timeout_s`` has expired. The leader may still execute the request.
 - ``may_repeat`` marks a request as idempotent. The request is resent if its leader restarts quickly or has moved.
+- A request with a ``late_check`` is neither sent nor resent once it is late (``gateway.presence``).
 
 ``ask_together`` queries several leaders for one client, without letting a stuck leader block the other responses. A
 leader may be waiting for records, a disk or the bucket, so it normally gets the client's full timeout. Once another
@@ -30,6 +31,7 @@ from raylog.gateway.leaders.leader_channel import Encode, Lane
 from raylog.gateway.leaders.leader_channels import LeaderChannels
 from raylog.gateway.leaders.routing import RouteFollower
 from raylog.gateway.leaders.zone_traffic import node_zone
+from raylog.gateway.presence import LateCheck
 from raylog.model.errors import RetryError, StaleRouteError
 from raylog.model.features import UPLOADS_SPREAD_SINCE
 from raylog.model.ids import LeaderId
@@ -164,6 +166,7 @@ class Router:
         client_id: str = "",
         timeout_s: float | None = None,
         version: int | None = None,
+        late_check: LateCheck | None = None,
     ) -> Any:
         """Send a request to one leader and return the decoded response.
 
@@ -171,7 +174,9 @@ class Router:
         RetryError on timeout.
         """
         version = request.__version__ if version is None else version
-        frame = await self.send_entity(leader_id, request, client_id=client_id, timeout_s=timeout_s, version=version)
+        frame = await self.send_entity(
+            leader_id, request, client_id=client_id, timeout_s=timeout_s, version=version, late_check=late_check
+        )
         return read_response(request.__api_key__, version, frame)
 
     def send_entity(
@@ -183,6 +188,7 @@ class Router:
         timeout_s: float | None = None,
         lane: Lane | None = None,
         may_repeat: bool = False,
+        late_check: LateCheck | None = None,
         version: int | None = None,
     ) -> asyncio.Future[Buffer]:
         """Encode and send a request to a leader immediately, and return a future of the undecoded response frame.
@@ -198,11 +204,19 @@ class Router:
             ),
             timeout_s=timeout_s,
             may_repeat=may_repeat,
+            late_check=late_check,
             has_records=request.__api_key__ == PRODUCE,
         )
 
     def send_body(
-        self, leader_id: LeaderId, frame: Buffer, head: RequestHead, *, client_id: str, timeout_s: float | None = None
+        self,
+        leader_id: LeaderId,
+        frame: Buffer,
+        head: RequestHead,
+        *,
+        client_id: str,
+        timeout_s: float | None = None,
+        late_check: LateCheck | None = None,
     ) -> asyncio.Future[Buffer]:
         """Forward a client's raw request to a leader, and return a future of the response frame.
 
@@ -212,6 +226,7 @@ class Router:
             lambda correlation_id: with_client_id(frame, head, client_id, correlation_id),
             timeout_s=timeout_s,
             has_records=False,
+            late_check=late_check,
         )
 
     def send_fetch(self, leader_id: LeaderId, encode: Encode, *, timeout_s: float) -> asyncio.Future[Buffer]:

@@ -26,6 +26,7 @@ from raylog.gateway.leaders.leader_channel import Lane, LeaderChannel
 from raylog.gateway.leaders.leaders import Leaders
 from raylog.gateway.leaders.uploader import Uploader
 from raylog.gateway.metrics import ApiMetrics
+from raylog.gateway.presence import Presence
 from raylog.gateway.producers.delivery import Batch, Delivery
 from raylog.model.errors import RetryError, StaleRouteError, UnansweredError
 from raylog.model.ids import LeaderId
@@ -36,6 +37,7 @@ from raylog.partition.produce_order import EARLIER_BATCH_FAILED, Chain, SendOrde
 from raylog.protocol.batch import BatchHeader
 from raylog.protocol.internal import ERROR_BIT
 from raylog.protocol.kafka.records import PartitionProduceResponse
+from raylog.protocol.topic_produce import PRODUCE
 
 _SENDS_MAX: Final = 5
 """How often a batch is sent at most. An exiting process may still accept a connection or two."""
@@ -64,12 +66,16 @@ class _LeaderRequest:
 class ProduceSender:
     """Takes a connection's Produce requests in arrival order: ``begin``, ``admit`` for each batch, and ``submit``."""
 
-    def __init__(self, leaders: Leaders, uploader: Uploader, metrics: ApiMetrics, clock: Clock) -> None:
+    def __init__(
+        self, leaders: Leaders, uploader: Uploader, metrics: ApiMetrics, clock: Clock, presence: Presence
+    ) -> None:
         self._router = leaders.router
         self._channels = leaders.channels
         self._uploader = uploader
         self._metrics = metrics
         self._clock = clock
+        self._presence = presence
+        self._late_check = presence.check_for(PRODUCE)
         self._order: SendOrder[Batch] = SendOrder()
         self._chains: dict[LeaderId, tuple[LeaderChannel, Chain]] = {}
         self._in_flight: dict[asyncio.Future[Buffer], _LeaderRequest] = {}
@@ -187,6 +193,9 @@ class ProduceSender:
             self._is_sending = False
 
     def _send(self, delivery: Delivery, *, is_routed: bool) -> None:
+        if not is_routed and delivery.acks and self._presence.is_late(PRODUCE):
+            self._expire(delivery)
+            return
         requests: dict[LeaderId, _LeaderRequest] = {}
         for batch in delivery.batches:
             turn = batch.turn
@@ -253,6 +262,7 @@ class ProduceSender:
             timeout_s=max(_RESPONSE_S_MIN, request.delivery.deadline_s - request.sent_s),
             has_records=any(batch.reference is None for batch in request.batches),
             chain=request.chain.number,
+            late_check=self._late_check if request.delivery.acks else None,
         )
         self._in_flight[response] = request
         response.add_done_callback(self._settle)

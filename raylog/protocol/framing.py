@@ -151,10 +151,16 @@ class FrameProtocol(asyncio.BufferedProtocol):
     @property
     def has_disconnected(self) -> bool:
         """Whether the connection has ended, even if the event loop has not noticed it yet."""
-        if self._transport is None or self._transport.is_closing():
+        if self._transport is None or self.is_closed or self._transport.is_closing():
             return True
         connection = self._transport.get_extra_info("socket")
         return connection is not None and system.has_peer_closed(connection)
+
+    @property
+    def silent_s(self) -> float:
+        """The time since the peer's last bytes reached this machine. Infinite once this side has closed."""
+        connection = None if self._transport is None or self.is_closed else self._transport.get_extra_info("socket")
+        return float("inf") if connection is None else system.silent_s(connection)
 
     @property
     def is_sending_files(self) -> bool:

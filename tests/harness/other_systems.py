@@ -40,7 +40,7 @@ MISSING = {
             *("O_DIRECT", "O_TMPFILE", "fdatasync", "posix_fadvise", "posix_fallocate", "sched_getaffinity"),
         ],
         select: ["epoll", "POLLRDHUP"],
-        socket: ["TCP_KEEPIDLE"],
+        socket: ["TCP_KEEPIDLE", "TCP_INFO"],
         time: ["CLOCK_BOOTTIME"],
     },
 }

@@ -66,6 +66,7 @@ class SimConnection:
     def __init__(self, loop: SimLoop) -> None:
         self._loop = loop
         self.close_arrives_at = math.inf
+        self.data_arrives_at = 0.0
 
     def fileno(self) -> int:
         return -1
@@ -73,10 +74,18 @@ class SimConnection:
     def has_peer_closed(self) -> bool:
         return self.close_arrives_at <= self._loop.time()
 
+    def silent_s(self) -> float:
+        return max(0.0, self._loop.time() - self.data_arrives_at)
+
 
 def simulated_sockets() -> AbstractContextManager[object]:
     """Replace the system calls that roles make on a connection's socket."""
-    return patch.multiple(system, keep_alive=lambda *_: None, has_peer_closed=SimConnection.has_peer_closed)
+    return patch.multiple(
+        system,
+        keep_alive=lambda *_: None,
+        has_peer_closed=SimConnection.has_peer_closed,
+        silent_s=SimConnection.silent_s,
+    )
 
 
 class SimServer:
@@ -155,6 +164,7 @@ class SimTransport(asyncio.Transport):
         if fault is not None:
             self._suffer(fault)
         self._push(self.peer._arrived, content)
+        self.peer._socket.data_arrives_at = self._last_arrival
         if self._untaken_bytes > self._high and not self._is_write_paused:
             self._is_write_paused = True
             self.protocol.pause_writing()

@@ -9,9 +9,6 @@ Rules:
   the connection's next request.
 - The client gets NOT_COORDINATOR if the leader process is gone, and COORDINATOR_NOT_AVAILABLE if it times out. Clients
   then rediscover the coordinator and retry. OffsetFetch is an exception (``gateway.handlers.offsets``).
-- A request for a transaction coordinator is dropped if its client has disconnected. A gateway that was suspended finds
-  such requests in its sockets, long after their retries have succeeded elsewhere. Without KIP-890, an EndTxn does not
-  name its transaction, so it would commit a part of a later one.
 """
 
 import asyncio
@@ -27,7 +24,7 @@ from raylog.gateway.context import RequestContext
 from raylog.gateway.registry import Response
 from raylog.model.errors import RetryError, StaleRouteError
 from raylog.model.ids import LeaderId
-from raylog.model.routing import GroupsTopic, TransactionsTopic
+from raylog.model.routing import GroupsTopic
 from raylog.model.runtime.buffers import Buffer
 from raylog.model.runtime.tasks import discard_result, gather
 from raylog.protocol.refusals import refused
@@ -74,14 +71,13 @@ def ask(
     so that it is resent if the coordinator restarts quickly.
     """
     try:
-        if coordinators == TransactionsTopic and context.client.has_disconnected:
-            raise RetryError("The client has disconnected.")
         frame = context.router.send_entity(
             _coordinator_leader(context, name, coordinators),
             request,
             client_id=_packed_client_id(context, coordinators, retention_ms, fresh_producer_id, user),
             timeout_s=timeout_s,
             may_repeat=may_repeat,
+            late_check=context.late_check,
             version=INTERNAL_VERSIONS[request.__api_key__],
         )
     except UNANSWERED as error:
@@ -130,7 +126,12 @@ async def forward_to_coordinator(
         leader_id = _coordinator_leader(context, request.group_id, GroupsTopic)
         client_id = _packed_client_id(context, GroupsTopic, user=user)
         frame = await context.router.send_body(
-            leader_id, context.frame, context.head, client_id=client_id, timeout_s=timeout_s
+            leader_id,
+            context.frame,
+            context.head,
+            client_id=client_id,
+            timeout_s=timeout_s,
+            late_check=context.late_check,
         )
     except UNANSWERED as error:
         response = refused(request, coordinator_code(error), None, **otherwise)

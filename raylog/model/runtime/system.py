@@ -210,6 +210,8 @@ SPREADS_CONNECTIONS: Final = _IS_LINUX
 all."""
 PEER_SHUT_DOWN: Final[int] = getattr(select, "POLLRDHUP", select.POLLHUP)
 """The ``poll`` event of a socket whose peer has shut it down."""
+_LAST_DATA_RECEIVED: Final = slice(52, 56)
+"""The position of ``tcpi_last_data_recv`` in Linux's ``struct tcp_info``."""
 
 
 def keep_alive(connection: socket.socket, idle_s: int) -> None:
@@ -223,9 +225,21 @@ def keep_alive(connection: socket.socket, idle_s: int) -> None:
 def has_peer_closed(connection: socket.socket) -> bool:
     """Return whether the peer has closed or reset the connection, even if data is still unread. Only Linux detects
     a close reliably."""
+    if connection.fileno() < 0:  # a TLS transport learns later that its socket is closed
+        return True
     watch = select.poll()
     watch.register(connection.fileno(), getattr(select, "POLLRDHUP", select.POLLHUP))
     return bool(watch.poll(0))
+
+
+def silent_s(connection: socket.socket) -> float:
+    """Return the time since the socket last received data, even if that data is still unread. The result is 0 unless
+    it is a TCP socket on Linux."""
+    if _IS_LINUX:
+        with suppress(OSError):
+            info = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _LAST_DATA_RECEIVED.stop)
+            return int.from_bytes(info[_LAST_DATA_RECEIVED], sys.byteorder) / 1000
+    return 0.0
 
 
 class WritableWatch:

@@ -27,6 +27,7 @@ from raylog.gateway.leaders.budget import Budget
 from raylog.gateway.leaders.leaders import Leaders
 from raylog.gateway.leaders.routing import RouteFollower
 from raylog.gateway.metrics import GatewayMetrics
+from raylog.gateway.presence import Presence
 from raylog.gateway.producers.watch import ProducerWatch
 from raylog.gateway.readiness import Readiness
 from raylog.model.admin import (
@@ -319,7 +320,7 @@ class Desk:
             user="ANONYMOUS",
             software=("unknown", "unknown"),
             has_producer_id=False,
-            has_disconnected=False,
+            presence=Presence(SimpleNamespace(has_disconnected=False, is_closed=False), SystemClock()),
             is_consumer=False,
             zone=None,
         )

@@ -269,6 +269,30 @@ async def test_repeatable_requests_are_resent_before_any_later_request(world, ro
     assert router.budget(LeaderId(1)).taken_bytes == 0
 
 
+@pytest.mark.parametrize("waits_for", ["connection", "flush", "resend"])
+async def test_a_request_that_becomes_late_in_the_channel_is_not_sent(world, router, waits_for):
+    leader = await world.leader(1, lambda head, request: None)
+    await world.settled()
+    if waits_for == "flush":
+        assert await router.is_reachable(LeaderId(1))
+    is_late = False
+    late = router.send_entity(LeaderId(1), epoch_request(1), may_repeat=True, late_check=lambda _: is_late)
+    other = router.send_entity(LeaderId(1), epoch_request(2), may_repeat=True)
+    if waits_for == "resend":
+        await leader.received(2)
+        leader.requests.clear()
+        for connection in tuple(leader.connections):
+            connection.abort()
+    leader.script = lambda head, request: epoch_answer(request)
+    is_late = True
+    world.clock.added_s += 5
+    await other
+    with pytest.raises(RetryError):
+        await late
+    assert [request.topics[0].partitions[0].leader_epoch for request in leader.requests] == [2]
+    assert router.budget(LeaderId(1)).taken_bytes == 0
+
+
 async def test_a_request_that_always_breaks_the_connection_is_not_resent_for_ever(world, router):
     async def script(head, request):
         for connection in tuple(leader.connections):

@@ -1,0 +1,84 @@
+"""Decides whether a request is *late*: it changes state, and its client no longer waits for it (invariant 10).
+
+A client that times out closes its connection, repeats the request through another gateway, and continues. If the first
+gateway then forwarded the original, it would undo the client's later requests (docs/design/late-requests.md).
+
+The decision comes from the socket, because an event loop that resumes after a suspension reads requests and continues
+their handlers before it sees the close.
+"""
+
+from collections.abc import Callable
+from typing import Final
+
+from raylog.model.runtime.clock import Clock
+from raylog.protocol.framing import FrameProtocol
+
+GRACE_S: Final = 0.25
+"""Longer than a working gateway takes to forward a request, and much shorter than clients' request timeouts."""
+_RECHECK_S: Final = GRACE_S / 5
+"""The minimum time between two checks of a socket, which spares most Produce requests a system call."""
+
+NEVER_LATE: Final = frozenset(
+    {1, 2, 9, 23, 61, 90}  # reading records, offsets and producers
+    | {15, 16, 65, 66, 69, 77, 89}  # describing groups and transactions
+    | {29, 32, 35, 46, 48, 50, 55, 60, 74, 75}  # describing the cluster
+    | {10}  # FindCoordinator creates only internal topics, which cannot be deleted
+    | {17, 18, 36, 71, 72}  # the client's own session and telemetry
+)
+"""The keys of the APIs that cannot undo another request."""
+LATE_AFTER_GRACE: Final = frozenset(
+    {0, 3}  # Produce, and Metadata, which may create the producer's topic
+    | {8, 78, 79}  # offset commits and share acknowledgements
+    | {12, 13, 68, 76, 88}  # heartbeats, and leaving a group
+)
+"""The APIs that a client may send just before it closes, without waiting for the response."""
+LATE_ON_DISCONNECT: Final = frozenset(
+    {22, 24, 25, 26, 27, 28}  # transactions
+    | {11, 14, 93}  # joining a group
+    | {42, 47, 91, 92}  # group administration
+    | {19, 20, 21, 34, 37, 43, 45}  # topics, their records and their placement
+    | {30, 31, 33, 44, 49, 51}  # ACLs, settings, quotas and credentials
+)
+"""The APIs whose clients need the response, so that a close means that they have given up."""
+
+LateCheck = Callable[[bool], bool]
+"""Returns whether a request has become late. The argument says whether its handler has stopped waiting for it."""
+
+
+class Presence:
+    """Tracks whether one connection's client still waits for its requests."""
+
+    def __init__(self, connection: FrameProtocol, clock: Clock) -> None:
+        self._connection = connection
+        self._clock = clock
+        self._seen_s = float("-inf")
+        """The latest time at which the client is known to have been connected."""
+        self._has_left_while_held = False
+
+    def is_late(self, api_key: int, is_abandoned: bool = False) -> bool:
+        """Return whether a request of this API must no longer be forwarded.
+
+        ``is_abandoned`` means that its handler has stopped waiting for it. A client that is still connected then gets
+        an error, and retries.
+        """
+        if api_key in LATE_AFTER_GRACE:
+            return (is_abandoned and not self._connection.is_closed) or self._is_grace_over()
+        return api_key in LATE_ON_DISCONNECT and (is_abandoned or self._connection.has_disconnected)
+
+    def check_for(self, api_key: int) -> LateCheck | None:
+        """Return the check that accompanies a request to a leader's channel, or None if the API needs none."""
+        if api_key in NEVER_LATE:
+            return None
+        return lambda is_abandoned: self.is_late(api_key, is_abandoned)
+
+    def hold_ended(self) -> None:
+        """Note that backpressure on the connection has ended. A client that has left meanwhile gets no grace period,
+        because the delay may be why it left."""
+        self._has_left_while_held = self._connection.has_disconnected
+
+    def _is_grace_over(self) -> bool:
+        now_s = self._clock.monotonic()
+        if now_s - self._seen_s > _RECHECK_S:
+            absent_s = self._connection.silent_s if self._connection.has_disconnected else 0.0
+            self._seen_s = max(self._seen_s, now_s - absent_s)
+        return self._has_left_while_held or now_s - self._seen_s > GRACE_S

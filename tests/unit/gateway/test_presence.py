@@ -1,0 +1,86 @@
+"""Which requests are late, and that their handlers neither start nor continue."""
+
+import asyncio
+from contextlib import suppress
+from types import SimpleNamespace
+
+import pytest
+
+from raylog.gateway.clients.late_requests import serve_unless_late
+from raylog.gateway.handlers import served_apis
+from raylog.gateway.presence import GRACE_S, LATE_AFTER_GRACE, LATE_ON_DISCONNECT, NEVER_LATE, Presence
+from raylog.model.errors import RetryError
+
+CHANGES = sorted(LATE_AFTER_GRACE | LATE_ON_DISCONNECT)
+
+
+class Client:
+    """A connection and its clock. The event loop never learns of the close."""
+
+    def __init__(self):
+        self.has_disconnected = self.is_closed = False
+        self.silent_s = 0.0
+        self.presence = Presence(self, SimpleNamespace(monotonic=lambda: self.silent_s))
+
+    def leave(self, since_s):
+        self.has_disconnected, self.silent_s = True, since_s
+
+    def serve(self, key, handler, acks=1):
+        context = SimpleNamespace(client=self, services=SimpleNamespace(has_acls=False, has_registry=False))
+        return serve_unless_late(SimpleNamespace(key=key, handler=handler), context, SimpleNamespace(acks=acks))
+
+
+def test_every_api_is_classified_once():
+    assert sorted([*NEVER_LATE, *LATE_AFTER_GRACE, *LATE_ON_DISCONNECT]) == sorted(served_apis())
+
+
+def test_only_reads_and_session_requests_are_never_late():
+    reads = {key for key, api in served_apis().items() if "Describe" in api.name or api.name.startswith("List")}
+    assert {served_apis()[key].name for key in NEVER_LATE ^ reads} == {
+        *("Fetch", "OffsetFetch", "OffsetForLeaderEpoch", "FindCoordinator", "ApiVersions"),
+        *("SaslHandshake", "SaslAuthenticate", "GetTelemetrySubscriptions", "PushTelemetry"),
+    }
+
+
+def test_the_requests_that_are_served_depend_on_when_the_client_left():
+    def served():
+        return {key for key in served_apis() if client.serve(key, lambda *_: b"response")}
+
+    client = Client()
+    assert served() == set(served_apis())
+    client.leave(GRACE_S / 2)
+    assert served() == NEVER_LATE | LATE_AFTER_GRACE
+    client.leave(GRACE_S * 2)
+    assert served() == NEVER_LATE
+    assert client.serve(0, lambda *_: b"written", acks=0)
+
+
+def test_a_request_whose_connected_client_got_an_error_is_late():
+    client = Client()
+    client.silent_s = 3600.0
+    assert not any(client.presence.is_late(key) for key in CHANGES)
+    assert all(client.presence.is_late(key, is_abandoned=True) for key in CHANGES)
+
+
+def test_a_client_that_leaves_under_backpressure_gets_no_grace_period():
+    client = Client()
+    client.leave(0.0)
+    client.presence.hold_ended()
+    assert all(client.presence.is_late(key) for key in CHANGES)
+
+
+@pytest.mark.parametrize("fails", [True, False])
+@pytest.mark.parametrize("leaves", [True, False])
+async def test_a_waiting_handler_continues_only_for_a_client_that_is_still_there(leaves, fails):
+    async def handler(*_):
+        with suppress(RetryError):
+            await attempt
+        return b"retried"
+
+    client, attempt = Client(), asyncio.get_running_loop().create_future()
+    tasks = [asyncio.create_task(client.serve(key, handler)) for key in CHANGES]
+    await asyncio.sleep(0)
+    if leaves:
+        client.leave(60.0)
+    attempt.set_exception(RetryError("Unavailable.")) if fails else attempt.set_result(None)
+    assert set(await asyncio.gather(*tasks)) == {None if leaves else b"retried"}
