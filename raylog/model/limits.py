@@ -209,10 +209,10 @@ class LeaderLimits:
     first such request. The default is short because the responses queued behind them are delayed too."""
     sequence_grace_s: float = 30.0
     """For this long after taking over a partition, a leader process responds to a gap in a producer's sequence numbers
-    with a retriable error."""
+    with a retriable error, once for each batch, unless the producer has already written to this leader."""
     producers_max: int = 500_000
     """Maximum number of idempotent producers that a leader process tracks, summed over its partitions, at about 3 KB
-    each. Beyond it, the partitions with the most forget their longest-idle producers that have no open transaction."""
+    each. Beyond it, the longest-idle ones are evicted, unless they have an open transaction or unflushed records."""
     checkpoint_slots: int = 100
     """A leader process writes a checkpoint after this many slots."""
     checkpoint_rows: int = 150_000

@@ -297,10 +297,14 @@ class Partition(PartitionView):
         self._flushed.producers.expire(now_ms, self.config.producer_id_expiration_ms)
         return self._producers.expire(now_ms, self.config.producer_id_expiration_ms)
 
-    def limit_producers(self, count_max: int) -> None:
-        """Drop the longest-idle producers without an open transaction, until at most ``count_max`` remain."""
-        self._flushed.producers.limit(count_max)
-        self._producers.limit(count_max)
+    def rank_producers(self, now_ms: int) -> None:
+        """After a recovery or a move, restore the order in which producers are evicted."""
+        self._producers.rank(now_ms)
+
+    def evict_producer(self, producer_id: int) -> None:
+        """Drop the state of one of the ``idle_producers``."""
+        self._flushed.producers.evict(producer_id)
+        self._producers.evict(producer_id)
 
     def set_newest(self, offset: int, timestamp_ms: int) -> None:
         """Set the maximum timestamp of the index row that contains ``offset`` to ``timestamp_ms``, if that is

@@ -1,6 +1,7 @@
 """The read-only side of a partition: its offsets, and the bounds for fetches, offset listings and deletions. It is
 synchronous and does no I/O."""
 
+from collections.abc import Iterator
 from typing import Final
 
 from kio.schema.errors import ErrorCode
@@ -155,6 +156,20 @@ class PartitionView:
     def knows(self, producer_id: int) -> bool:
         """Return whether the partition has state for the producer. The state of idle producers expires."""
         return self._producers.get(producer_id) is not None
+
+    def has_appended_since(self, producer_id: int, offset: int) -> bool:
+        """Return whether the producer has a batch or a transaction marker at or after ``offset``."""
+        known = self._producers.get(producer_id)
+        return known is not None and known.last_offset >= offset
+
+    @property
+    def idle_producer_ms(self) -> int:
+        """A lower bound of the times in ``idle_producers``, which is cheaper to find."""
+        return self._producers.oldest_ms()
+
+    def idle_producers(self) -> Iterator[tuple[int, int]]:
+        """Yield the last append time and the id of each producer that may be evicted, longest-idle first."""
+        return self._producers.idle(min(self._flushed.end_offset, self._high_watermark))
 
     def offset_of(self, header: BatchHeader) -> int:
         """If this batch is a retry of one of its idempotent producer's last five batches, return the original's base

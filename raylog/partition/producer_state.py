@@ -16,13 +16,13 @@ The rules are those of Kafka 4:
 """
 
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
-from itertools import islice
 from typing import Final, NamedTuple
 
 from kio.schema.errors import ErrorCode
 
+from raylog.model.settings.config_key import UNLIMITED
 from raylog.partition.outcomes import Rejected
 from raylog.protocol.batch import BatchHeader
 from raylog.storage.slot_events import Marker, TransactionsChanged
@@ -86,12 +86,13 @@ class ProducerEntry:
 class ProducerStates:
     """All producers of a partition, ordered from least to most recently active."""
 
-    __slots__ = ("_entries", "_entries_max")
+    __slots__ = ("_entries", "_entries_max", "_first_expiry_ms")
 
     def __init__(self, entries_max: int, producers: Iterable[ProducerSnapshot] = ()) -> None:
         """Load a snapshot's ``producers``, evicting the longest-idle ones if there are more than ``entries_max``."""
         self._entries: dict[int, ProducerEntry] = {}
         self._entries_max = entries_max
+        self._first_expiry_ms = -1
         for producer in producers:
             if len(self._entries) >= self._entries_max:
                 self._forget_idle()
@@ -165,23 +166,41 @@ class ProducerStates:
         A producer that is loaded from a snapshot takes its time of last activity from its batches. It has no batches if
         a transaction marker has just bumped its epoch. Its idle time then starts at the first call of this method.
         """
-        for entry in self._entries.values():
-            if entry.last_timestamp_ms < 0:
-                entry.last_timestamp_ms = now_ms
+        if self._first_expiry_ms < 0:
+            self._first_expiry_ms = now_ms
         idle = [
             producer_id
             for producer_id, entry in self._entries.items()
-            if entry.transaction_first_offset < 0 and now_ms - entry.last_timestamp_ms >= expiration_ms
+            if entry.transaction_first_offset < 0 and now_ms - self._idle_since_ms(entry) >= expiration_ms
         ]
         for producer_id in idle:
             del self._entries[producer_id]
         return len(idle)
 
-    def limit(self, count_max: int) -> None:
-        """Drop the longest-idle producers without an open transaction, until at most ``count_max`` remain."""
-        idle = (producer_id for producer_id, entry in self._entries.items() if entry.transaction_first_offset < 0)
-        for producer_id in list(islice(idle, max(0, len(self._entries) - count_max))):
-            del self._entries[producer_id]
+    def rank(self, now_ms: int) -> None:
+        """Order recovered producers by their last append, which a slot's rows do not. None counts as active later than
+        ``now_ms``, even if the previous leader's clock was ahead."""
+        if len(self._entries) > 1:
+            self._entries = dict(sorted(self._entries.items(), key=lambda item: item[1].last_timestamp_ms))
+        for entry in self._entries.values():
+            entry.last_timestamp_ms = min(entry.last_timestamp_ms, now_ms)
+
+    def idle(self, end_offset: int) -> Iterator[tuple[int, int]]:
+        """Yield the last append time and the id of the producers that have no open transaction and no batch at or after
+        ``end_offset``, longest-idle first. A producer whose time is unknown has no batch that it could retry."""
+        for producer_id, entry in self._entries.items():
+            if entry.transaction_first_offset < 0 and entry.last_offset < end_offset:
+                yield entry.last_timestamp_ms, producer_id
+
+    def oldest_ms(self) -> int:
+        """Return the last append time of the longest-idle producer without an open transaction, or ``UNLIMITED``."""
+        for entry in self._entries.values():
+            if entry.transaction_first_offset < 0:
+                return entry.last_timestamp_ms
+        return UNLIMITED
+
+    def evict(self, producer_id: int) -> None:
+        self._entries.pop(producer_id, None)
 
     def snapshot(self) -> tuple[ProducerSnapshot, ...]:
         return tuple(_snapshot(producer_id, entry) for producer_id, entry in self._entries.items())
@@ -240,6 +259,9 @@ class ProducerStates:
             entry.epoch = producer_epoch
         self._entries[producer_id] = entry
         return entry
+
+    def _idle_since_ms(self, entry: ProducerEntry) -> int:
+        return entry.last_timestamp_ms if entry.last_timestamp_ms >= 0 else self._first_expiry_ms
 
     def _forget_idle(self) -> None:
         for producer_id, entry in self._entries.items():

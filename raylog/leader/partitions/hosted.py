@@ -223,6 +223,7 @@ class HostedPartitions:
     def open(self, core: Partition, *, epoch_base: int, configs: Mapping[str, str]) -> HostedPartition:
         """Start serving a partition, and notify the observers. The caller must still add any unflushed batches from the
         WAL to its tail cache."""
+        core.rank_producers(self._clock.wall_ms())
         hosted = HostedPartition(
             core=core,
             tail=self.cache.open(core.flushed_end_offset),
