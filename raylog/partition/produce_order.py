@@ -13,6 +13,7 @@ partition in order. The gateway applies the first three (``SendOrder``), and the
 5. An unknown producer that does not start at sequence number 0 must send its batch twice. Either its state has
    expired, or an earlier batch is delayed on another connection. Clients retry their oldest unacknowledged batch
    first, so a retry proves that there is no earlier one. The gateway itself never repeats a batch on one connection.
+6. Shortly after a leader change, a gap in a producer's sequence numbers needs the same proof before it is reported.
 
 ``tests/models/produce_order.py`` runs both classes in every interleaving. docs/design/produce-order.md has the reasons.
 """
@@ -239,7 +240,7 @@ class AppendOrder:
         self._first_rejected: OrderedDict[Hashable, int] = OrderedDict()
         """By chain and partition, the number of the first request whose batch got a retriable error."""
         self._unproven: OrderedDict[Hashable, None] = OrderedDict()
-        """The rejected batches of unknown producers, each with its partition."""
+        """The batches whose retry will prove that no earlier one is on its way, each with its partition."""
 
     def follows_rejection(self, chain: int, request: int, partition: Hashable) -> bool:
         """Return whether a batch must be rejected because an earlier one in its chain was.
@@ -257,7 +258,14 @@ class AppendOrder:
 
         If it may not, remember the batch, so that its retry is admitted.
         """
-        if sequenced[2] <= 0 or api_version < PROVES_BY_RETRY_SINCE or (partition, sequenced) in self._unproven:
+        return sequenced[2] <= 0 or api_version < PROVES_BY_RETRY_SINCE or self.is_oldest(partition, sequenced)
+
+    def is_oldest(self, partition: Hashable, sequenced: Sequenced) -> bool:
+        """Return whether a retry has proved that this is its producer's oldest unacknowledged batch.
+
+        If not, remember the batch. The caller must reject it with ``RETRY_EARLIER_BATCH``.
+        """
+        if (partition, sequenced) in self._unproven:
             return True
         _remember(self._unproven, (partition, sequenced), None)
         return False

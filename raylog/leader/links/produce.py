@@ -55,6 +55,7 @@ from raylog.model.ids import TopicPartition
 from raylog.model.runtime.buffers import Buffer
 from raylog.model.standby import PRIMARY_LINK, READ_ONLY, Stage
 from raylog.partition.outcomes import NO_TIMESTAMP_MS, AppendOutcome, Duplicate, Rejected
+from raylog.partition.produce_order import RETRY_EARLIER_BATCH
 from raylog.protocol.batch import BatchHeader, read_header, with_producer
 from raylog.protocol.kafka.records import PartitionProduceResponse, ProduceRequest, TopicKey, topic_key
 from raylog.protocol.markers import EndMarker
@@ -295,9 +296,7 @@ class LinkedProduce:
                 continue
             header = call.refusal(place) or self._validate(records, transactional_id)
             if isinstance(header, Rejected):
-                response.add(
-                    place, found.hosted, self._write.produce.finalise_rejection(call, place, found.hosted, header)
-                )
+                response.add(place, found.hosted, self._write.produce.finalise_rejection(call, place, header))
                 continue
             respond = partial(self._record_outcome, response)
             name = transactional_id if header.transactional else None
@@ -442,7 +441,10 @@ class LinkedProduce:
         del self._batches[batch]
         self._bytes -= batch.header.size_bytes
         if isinstance(outcome, Rejected):
-            outcome = self._write.produce.finalise_rejection(batch.call, batch.place, batch.hosted, outcome)
+            is_gap = outcome.error_code is ErrorCode.out_of_order_sequence_number
+            if is_gap and self._write.produce.doubts_gap(batch.call, batch.hosted, batch.header):
+                outcome = RETRY_EARLIER_BATCH
+            self._write.produce.finalise_rejection(batch.call, batch.place, outcome)
         response.add(batch.place, batch.hosted, outcome)
 
     def _expire(self) -> None:

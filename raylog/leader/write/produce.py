@@ -35,7 +35,7 @@ from raylog.model.errors import CorruptError
 from raylog.model.runtime.buffers import Buffer
 from raylog.partition.outcomes import AppendOutcome, Rejected
 from raylog.partition.produce_order import RETRY_EARLIER_BATCH
-from raylog.protocol.batch import list_headers
+from raylog.protocol.batch import BatchHeader, list_headers
 from raylog.protocol.kafka.records import PartitionProduceData, ProduceRequest, ProduceResponse, TopicKey, topic_key
 from raylog.protocol.topic_produce import PRODUCE, ProducePart, TopicProduce
 from raylog.protocol.values import to_ms
@@ -153,7 +153,7 @@ class ProduceRequests:
         hosted = self._partitions.of_topic(name).get(index)
         place = name, index
         outcome = _NOT_LED if hosted is None else call.refusal(place) or self.append(call, hosted, records)
-        return hosted, self.finalise_rejection(call, place, hosted, outcome) if type(outcome) is Rejected else outcome
+        return hosted, self.finalise_rejection(call, place, outcome) if type(outcome) is Rejected else outcome
 
     def append(self, call: Call, hosted: HostedPartition, records: Buffer | None) -> AppendOutcome:
         """Append a batch, or a reference to an uploaded batch, to a partition that is being served."""
@@ -172,28 +172,26 @@ class ProduceRequests:
             outcome = self._appender.append(hosted, records, found)
         else:
             outcome = self._appender.append_uploaded(hosted, reference)
-        is_gap = type(outcome) is Rejected and outcome.error_code is ErrorCode.out_of_order_sequence_number
-        return SEQUENCE_CHANGED_BY_FAILBACK if is_gap and hosted.was_returned and header.transactional else outcome
+        if not isinstance(outcome, Rejected) or outcome.error_code is not ErrorCode.out_of_order_sequence_number:
+            return outcome
+        if hosted.was_returned and header.transactional:
+            return SEQUENCE_CHANGED_BY_FAILBACK
+        has_arrived = hosted.core.has_appended_since(header.producer_id, hosted.found_end_offset)
+        return RETRY_EARLIER_BATCH if not has_arrived and self.doubts_gap(call, hosted, header) else outcome
 
-    def finalise_rejection(
-        self, call: Call, place: tuple[TopicKey, int], hosted: HostedPartition | None, rejected: Rejected
-    ) -> Rejected:
-        """Record a rejected batch in its chain and in the metrics, and return the producer's error.
+    def doubts_gap(self, call: Call, hosted: HostedPartition, header: BatchHeader) -> bool:
+        """Return whether a batch that is out of sequence gets a retriable error, because its predecessor may have been
+        lost with the partition's previous leader.
 
-        Shortly after a leader change, OUT_OF_ORDER_SEQUENCE_NUMBER is replaced with a retriable error. One request can
-        be lost with the old leader while the next reaches the new one, through another gateway.
-
-        The retriable error makes librdkafka resend both requests in order. The original error would make it bump its
-        epoch and rewrite every batch with an unknown outcome, on all partitions.
+        The retriable error makes librdkafka resend both batches in order. OUT_OF_ORDER_SEQUENCE_NUMBER would make it
+        bump its epoch and rewrite every batch with an unknown outcome, on all partitions. If the batch comes again
+        without its predecessor, the producer has given that one up, and the gap is real.
         """
-        is_gap = rejected.error_code is ErrorCode.out_of_order_sequence_number
-        if is_gap and hosted is not None and self._is_new(hosted):
-            rejected = RETRY_EARLIER_BATCH
+        is_new = self._clock.monotonic() - hosted.since_s < self._sequence_grace_s
+        return is_new and not call.connection.order.is_oldest(hosted.partition, header.sequenced)
+
+    def finalise_rejection(self, call: Call, place: tuple[TopicKey, int], rejected: Rejected) -> Rejected:
+        """Record a rejected batch in its chain and in the metrics, and return the producer's error."""
         call.record_rejection(place, rejected)
         self._metrics.error(PRODUCE, rejected.error_code.name)
         return rejected
-
-    def _is_new(self, hosted: HostedPartition) -> bool:
-        """Return whether the partition arrived so recently that producers may still be retrying requests sent to its
-        previous leader."""
-        return self._clock.monotonic() - hosted.since_s < self._sequence_grace_s

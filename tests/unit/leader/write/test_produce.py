@@ -109,7 +109,9 @@ async def test_a_gap_is_a_reason_to_try_again_while_what_is_missing_may_have_gon
     await cluster.start(leader_limits={"sequence_grace_s": 3600.0})
     client = await cluster.client()
     assert await send(2) is ErrorCode.not_leader_or_follower
+    assert [await send(7), await send(7)] == [ErrorCode.not_leader_or_follower, ErrorCode.out_of_order_sequence_number]
     assert [await send(1), await send(2)] == [ErrorCode.none, ErrorCode.none]
+    assert await send(4) is ErrorCode.out_of_order_sequence_number, "the producer has reached this leader"
 
 
 async def test_an_unknown_producer_continues_at_any_sequence_once_it_has_retried(cluster: Any, kit: Any) -> None:
