@@ -53,6 +53,7 @@ nav:
       - guides/security.md
       - guides/audit-log.md
       - guides/schema-registry.md
+      - guides/compression.md
       - guides/listeners.md
       - guides/load-balancer.md
       - guides/proxy-protocol.md

@@ -26,6 +26,7 @@ from raylog.gateway.leaders.routing import BALANCER_BROKER, RouteFollower, Route
 from raylog.gateway.leaders.uploader import Uploader
 from raylog.gateway.presence import LateCheck, Presence
 from raylog.gateway.producers.produce_path import ProducePaths
+from raylog.gateway.producers.recompressor import Recompressor
 from raylog.gateway.producers.sender import ProduceSender
 from raylog.gateway.producers.watch import ProducerWatch
 from raylog.gateway.readiness import Readiness
@@ -89,6 +90,7 @@ class GatewayServices:
     """Uploads batches whose leader is in another zone."""
     produce_paths: ProducePaths
     """Decides which batches for leaders in other zones are uploaded."""
+    recompressor: Recompressor
     linked: Budget
     """The memory budget for in-flight Produce requests to linked topics, which wait for the source cluster."""
     fetches: FetchServices

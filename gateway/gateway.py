@@ -36,6 +36,7 @@ from raylog.gateway.leaders.uploader import Uploader
 from raylog.gateway.leaders.zone_traffic import ZoneBytes, ZoneTraffic
 from raylog.gateway.metrics import GatewayMetrics
 from raylog.gateway.producers.produce_path import ProducePaths
+from raylog.gateway.producers.recompressor import Recompressor
 from raylog.gateway.producers.watch import ProducerWatch, report_producers
 from raylog.gateway.readiness import Readiness
 from raylog.gateway.zone_cache.peers import ZonePeers
@@ -186,6 +187,10 @@ class Gateway:
             on_fatal=self._part_failed,
         )
         self._uploader.prefers_key = self._peers.owns  # so that peers request uploads from this gateway's cache
+        self._produce_paths = ProducePaths(self._leaders, self._uploader)
+        self._recompressor = Recompressor(
+            self._leaders.router, self._produce_paths, limits.gateway, self._metrics, clock
+        )
         self._producers = ProducerWatch(
             self._leaders.router, self._metrics, clock, clients_max=limits.gateway.telemetry_clients_max
         )
@@ -290,7 +295,8 @@ class Gateway:
         services = GatewayServices(
             leaders=self._leaders,
             uploader=self._uploader,
-            produce_paths=ProducePaths(self._leaders, self._uploader),
+            produce_paths=self._produce_paths,
+            recompressor=self._recompressor,
             linked=Budget(limits.linked_bytes_max),
             fetches=FetchServices(
                 self._leaders,
@@ -447,6 +453,7 @@ class Gateway:
             self.closed.set_exception(error)
 
     async def _end_tasks(self) -> None:
+        await self._recompressor.close()
         await self._uploader.close()
         tasks, self._tasks = self._tasks, []
         for task in tasks:

@@ -91,6 +91,11 @@ class GatewayMetrics:
             "raylog_gateway_producer_wait_seconds",
             "Time that producers limited by their own settings spent at their maximum number of requests in flight.",
         )
+        self.recompression_bytes = counter(
+            "raylog_gateway_recompression_bytes",
+            "Size of the batches that were converted to their topic's compression.type. The stage is before or after.",
+            ["stage"],
+        )
         self.in_flight_bytes = gauge(
             "raylog_gateway_in_flight_bytes", "Bytes of client requests that are waiting for a response."
         )

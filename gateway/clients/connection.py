@@ -236,7 +236,9 @@ class ClientConnection(FrameProtocol):
     def begin_produce(self) -> ProduceSender:
         if self._sender is None:
             services, metrics = self._services, self._shared.metrics.apis[PRODUCE]
-            self._sender = ProduceSender(services.leaders, services.uploader, metrics, self._clock, self.presence)
+            self._sender = ProduceSender(
+                services.leaders, services.uploader, services.recompressor, metrics, self._clock, self.presence
+            )
         self._sender.begin(self._queue.taken + len(self._queue))
         return self._sender
 
@@ -437,8 +439,8 @@ class ClientConnection(FrameProtocol):
             self._response_ready(pending, context, response)
 
     def _urge_if_blocked(self, head: RequestHead) -> None:
-        if self._services.producers.is_blocked(self._ensure_pipeline(head), len(self._queue)):
-            self._services.uploader.urge(self._queue.size_bytes)
+        if self._services.producers.is_blocked(self._ensure_pipeline(head), len(self._queue)) and self._sender:
+            self._sender.urge(self._queue.size_bytes)
 
     def _ensure_pipeline(self, head: RequestHead) -> Pipeline:
         if self._pipeline is None:

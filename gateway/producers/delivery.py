@@ -1,7 +1,7 @@
 """A Produce request on its way through the gateway: its batches, the requests to leaders, and the client's response."""
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Final
 
@@ -28,6 +28,7 @@ from raylog.protocol.values import NO_THROTTLE, i16, i32, ms, records, topic_nam
 from raylog.protocol.wire import RequestHead, encode_request, read_response, with_correlation_id
 from raylog.storage.upload import UploadBatch
 
+_PORTION_BYTES: Final = 1 << 20
 _RETAINED_RATIO_MAX: Final = 16
 """A view of a batch keeps its whole frame in memory, while only the batch counts against its leader's limit. So a
 leader's part of a frame is copied if the frame is this many times larger."""
@@ -37,11 +38,13 @@ class Batch:
     """One partition's records in a Produce request."""
 
     __slots__ = (
+        "awaits_codec",
         "delivery",
         "index",
         "leader_id",
         "may_be_written",
         "moved_from",
+        "on_outcome",
         "records",
         "reference",
         "result",
@@ -63,6 +66,10 @@ class Batch:
         """``route`` and ``leader_id`` are as of the batch's arrival."""
         self.turn: Turn[Batch] | None = None
         """The batch's position in its partition's order, until its outcome is known."""
+        self.awaits_codec = False
+        """Whether the batch waits to be recompressed."""
+        self.on_outcome: Callable[[Batch], None] | None = None
+        """Releases the memory that recompression holds for the batch."""
         self.upload: UploadBatch | None = None
         """Set while the batch waits to be uploaded to the bucket."""
         self.reference: bytes | None = None
@@ -73,6 +80,12 @@ class Batch:
         self.may_be_written = False
         """Whether a leader may have received the batch, but has not responded."""
         self.result: PartitionProduceResponse | None = None
+
+    def leave_order(self) -> None:
+        """Note that the batch's outcome is known, so that it will not be sent again."""
+        self.turn = None
+        if self.on_outcome is not None:
+            self.on_outcome(self)
 
     def refusal(self, code: ErrorCode, message: str | None = None) -> PartitionProduceResponse:
         return refusal(PartitionProduceResponse, self, code, message)
@@ -87,6 +100,7 @@ class Delivery:
         "deadline_s",
         "frame",
         "head",
+        "is_recompressed",
         "is_unchanged",
         "may_leave_early",
         "number",
@@ -95,7 +109,8 @@ class Delivery:
         "timeout_ms",
         "timer",
         "transactional_id",
-        "uploaded",
+        "uploads",
+        "urged_bytes",
     )
 
     def __init__(self, head: RequestHead, frame: Buffer, acks: int, timeout_ms: int, transactional_id: Any) -> None:
@@ -106,13 +121,17 @@ class Delivery:
         self.transactional_id = transactional_id
         self.is_unchanged = acks != 0
         """Whether a leader could get ``frame`` as it is, because nothing in it needs correcting."""
+        self.is_recompressed = False
+        """Whether any batch changes its codec, so that the batches may become larger than ``frame``."""
+        self.urged_bytes = 0
+        """The size of the client's requests in flight, if this one blocked the client before it was recompressed."""
         self.may_leave_early = False
         """Whether any uploaded batch has ``raylog.produce.path=bucket``, which allows an early upload at any cost."""
         self.number = 0
         """The number of the request on its connection."""
         self.deadline_s = 0.0
         self.timer: asyncio.TimerHandle | None = None
-        self.uploaded: asyncio.Future[list[bytes]] | None = None
+        self.uploads: tuple[asyncio.Future[list[bytes]], ...] = ()
         self.batches: list[Batch] = []
         self.open_batches = 0
         self.response: asyncio.Future[Buffer | ProduceResponse] = asyncio.get_running_loop().create_future()
@@ -121,6 +140,19 @@ class Delivery:
         batch = Batch(self, topic, index, content)
         self.batches.append(batch)
         return batch
+
+    def portions(self, batches: list[Batch]) -> list[list[Batch]]:
+        """Divide a leader's batches, which recompression may have enlarged, into requests that the leader accepts."""
+        portions: list[list[Batch]] = []
+        left_bytes = 0
+        for batch in batches:
+            size_bytes = len(batch.reference or batch.records)
+            if not portions or size_bytes > left_bytes:
+                portions.append([])
+                left_bytes = _PORTION_BYTES
+            portions[-1].append(batch)
+            left_bytes -= size_bytes
+        return portions
 
     def encoder(self, batches: Sequence[Batch]) -> Encode:
         """Return the encoder of a request with these batches. If possible, it forwards the client's frame uncopied."""
@@ -168,8 +200,8 @@ class Delivery:
         """Resolve ``response`` with a leader's ``frame`` that covers all batches, or else with their results."""
         if self.timer is not None:
             self.timer.cancel()
-        if self.uploaded is not None:
-            self.uploaded.cancel()
+        for uploaded in self.uploads:
+            uploaded.cancel()
         if not self.response.done():
             self.response.set_result(self._merged() if frame is None else frame)
         self.batches = []  # a reference cycle would delay freeing the request's memory

@@ -11,6 +11,7 @@ from functools import lru_cache
 
 from raylog.gateway.leaders.leaders import Leaders
 from raylog.gateway.leaders.uploader import Uploader
+from raylog.gateway.producers.delivery import Batch
 from raylog.model.crossings import Cause
 from raylog.model.features import ZONE_PATHS_SINCE
 from raylog.model.ids import TopicPartition
@@ -32,6 +33,19 @@ class ProducePaths:
         self._leaders = leaders
         self._router = leaders.router
         self._uploader = uploader
+
+    def assign(self, topic: TopicRoute, remote: list[tuple[Batch, BatchHeader]], now_ms: int) -> None:
+        """Decide which of one request's batches for a topic's leaders in other zones are uploaded to the bucket."""
+        delivery = remote[0][0].delivery
+        client_id = delivery.head.client_id or ""
+        size_bytes = sum([header.size_bytes for _, header in remote])
+        if not self.would_upload(topic, size_bytes):
+            self.count_direct(topic, size_bytes, client_id)
+            return
+        is_forced = self._router.settings(topic).produce_path == "bucket"
+        for batch, header in remote:
+            batch.upload = self.choose(topic, batch.index, batch.records, header, client_id=client_id, now_ms=now_ms)
+            delivery.may_leave_early |= is_forced and batch.upload is not None
 
     def would_upload(self, topic: TopicRoute, size_bytes: int) -> bool:
         """Predict whether batches of this size would be uploaded to the bucket rather than sent directly across zones.

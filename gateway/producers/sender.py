@@ -28,6 +28,7 @@ from raylog.gateway.leaders.uploader import Uploader
 from raylog.gateway.metrics import ApiMetrics
 from raylog.gateway.presence import Presence
 from raylog.gateway.producers.delivery import Batch, Delivery
+from raylog.gateway.producers.recompressor import RecompressionQueue, Recompressor
 from raylog.model.errors import RetryError, StaleRouteError, UnansweredError
 from raylog.model.ids import LeaderId
 from raylog.model.routing import TopicRoute
@@ -67,11 +68,19 @@ class ProduceSender:
     """Takes a connection's Produce requests in arrival order: ``begin``, ``admit`` for each batch, and ``submit``."""
 
     def __init__(
-        self, leaders: Leaders, uploader: Uploader, metrics: ApiMetrics, clock: Clock, presence: Presence
+        self,
+        leaders: Leaders,
+        uploader: Uploader,
+        recompressor: Recompressor,
+        metrics: ApiMetrics,
+        clock: Clock,
+        presence: Presence,
     ) -> None:
         self._router = leaders.router
         self._channels = leaders.channels
         self._uploader = uploader
+        self._recompressor = recompressor
+        self._recompressions: RecompressionQueue | None = None
         self._metrics = metrics
         self._clock = clock
         self._presence = presence
@@ -88,6 +97,13 @@ class ProduceSender:
         self._is_closed = False
         self._request = self._last_completed = 0
         self._now_s = 0.0
+
+    @property
+    def recompressions(self) -> RecompressionQueue:
+        """The queue for admitted batches that must change their codec before they are sent."""
+        if self._recompressions is None:
+            self._recompressions = RecompressionQueue(self._recompressor, self._recompressed)
+        return self._recompressions
 
     def begin(self, request: int) -> None:
         """Note that the connection's request number ``request`` has arrived."""
@@ -125,15 +141,19 @@ class ProduceSender:
             return
         delivery.number = self._request
         delivery.deadline_s = self._now_s + delivery.timeout_ms / 1000
-        uploads = [(batch.leader_id, batch.upload) for batch in delivery.batches if batch.upload is not None]
-        if uploads:
-            delivery.is_unchanged = False
-            delivery.uploaded = self._uploader.submit(uploads, may_leave_early=delivery.may_leave_early)
-            delivery.uploaded.add_done_callback(partial(self._uploaded, delivery))
+        self._upload(delivery, delivery.batches)
         if self._is_sending:
             self._mark_ready(delivery)
         else:
             self._send_ready(delivery)
+
+    def urge(self, in_flight_bytes: int) -> None:
+        """Hasten the upload of the last request, because the client cannot send another until it gets a response."""
+        waiting = None if self._recompressions is None else self._recompressions.last()
+        if waiting is None:
+            self._uploader.urge(in_flight_bytes)
+        else:
+            waiting.delivery.urged_bytes = in_flight_bytes
 
     def fail_blocking_requests(self, now_s: float) -> None:
         """Ping the leaders whose overdue responses hold up completed ones. Give up on those that have missed a ping.
@@ -201,7 +221,7 @@ class ProduceSender:
             turn = batch.turn
             if turn is None or turn.chain is not None:
                 continue
-            if batch.upload is not None or self._order.next(turn.partition) is not turn:
+            if batch.awaits_codec or batch.upload is not None or self._order.next(turn.partition) is not turn:
                 self._limit_wait(delivery)
                 continue
             try:
@@ -223,7 +243,12 @@ class ProduceSender:
             else:
                 self._limit_wait(delivery)
         for request in requests.values():
-            if request.batches:
+            if delivery.is_recompressed:
+                for batches in delivery.portions(request.batches):
+                    portion = _LeaderRequest(delivery, request.leader_id, request.channel, request.chain)
+                    portion.batches = batches
+                    self._transmit(portion)
+            elif request.batches:
                 self._transmit(request)
 
     def _route(self, batch: Batch) -> LeaderId:
@@ -295,14 +320,42 @@ class ProduceSender:
             if batch.turn is not None and batch.turn.chain is None:
                 self._fail(batch, batch.refusal(ErrorCode.request_timed_out))
 
-    def _uploaded(self, delivery: Delivery, uploaded: asyncio.Future[list[bytes]]) -> None:
+    def _recompressed(self, batches: list[Batch]) -> None:
+        converted: dict[Delivery, list[Batch]] = {}
+        for batch in batches:
+            turn = batch.turn
+            assert turn is not None
+            if batch.result is None:
+                converted.setdefault(batch.delivery, []).append(batch)
+            else:
+                batch.leave_order()
+                self._order.withdraw(turn)
+                self._mark_next(turn)
+                _set_result(batch, batch.result)
+        for delivery, own in converted.items():
+            self._upload(delivery, own)
+            if delivery.urged_bytes and not any(batch.awaits_codec for batch in delivery.batches):
+                self._uploader.urge(delivery.urged_bytes)
+            self._mark_ready(delivery)
+        self._send_ready()
+
+    def _upload(self, delivery: Delivery, batches: list[Batch]) -> None:
+        """Start uploading those of the batches that go through the bucket."""
+        uploads = [(batch.leader_id, batch.upload) for batch in batches if batch.upload is not None]
+        if uploads:
+            uploaded = self._uploader.submit(uploads, may_leave_early=delivery.may_leave_early)
+            delivery.is_unchanged = False
+            delivery.uploads += (uploaded,)
+            waiting = [batch for batch in batches if batch.upload is not None]
+            uploaded.add_done_callback(partial(self._uploaded, delivery, waiting))
+
+    def _uploaded(self, delivery: Delivery, batches: list[Batch], uploaded: asyncio.Future[list[bytes]]) -> None:
         if uploaded.cancelled():
             self._expire(delivery)
             return
         references = iter(uploaded.result())
-        for batch in delivery.batches:
-            if batch.upload is not None:
-                batch.upload, batch.reference = None, next(references, None)
+        for batch in batches:
+            batch.upload, batch.reference = None, next(references, None)
         self._mark_ready(delivery)
         self._send_ready()
 
@@ -357,7 +410,8 @@ class ProduceSender:
         return True
 
     def _complete(self, batch: Batch) -> None:
-        turn, batch.turn = batch.turn, None
+        turn = batch.turn
+        batch.leave_order()
         assert turn is not None
         self._order.complete(turn)
         self._mark_next(turn)
@@ -381,7 +435,7 @@ def _is_idempotent(batch: Batch) -> bool:
 
 
 def _set_failure(batch: Batch, result: PartitionProduceResponse) -> None:
-    batch.turn = None
+    batch.leave_order()
     _set_result(batch, batch.refusal(ErrorCode.request_timed_out) if batch.may_be_written else result)
 
 

@@ -70,6 +70,12 @@ class GatewayLimits:
     leader_bytes_max: int = 128 * MIB
     """Maximum total size of in-flight requests from a gateway to one leader process. Above this, further batches for
     that leader wait in the gateway, which pauses reading from their connections."""
+    recompression_threads: int = 2
+    """Number of threads in which a gateway converts batches to their topic's ``compression.type``. When all are busy,
+    connections take turns, and the gateway pauses reading from those that have a backlog."""
+    recompression_bytes_max: int = 64 * MIB
+    """Maximum size to which a batch may expand when a gateway converts it to its topic's ``compression.type``. A larger
+    one gets MESSAGE_TOO_LARGE."""
     shared_bytes_max: int = 80 * MIB
     """Size of the shared memory through which a gateway passes large requests to leader processes on the same machine.
     When it is full, requests go through a socket."""

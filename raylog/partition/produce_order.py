@@ -115,7 +115,7 @@ class _Failure:
 class SendOrder(Generic[T]):
     """Decides when a gateway may send each batch of one client connection.
 
-    A batch enters with ``admit``, and leaves with ``complete`` or ``fail``.
+    A batch enters with ``admit``, and leaves with ``complete``, ``withdraw`` or ``fail``.
     """
 
     __slots__ = ("_admitted", "_failures", "_queues", "_unreported")
@@ -177,6 +177,14 @@ class SendOrder(Generic[T]):
         """Remove a batch in flight that was written, or was rejected with an error that is not retried."""
         queue = self._queues[turn.partition]
         queue.sent.remove(turn)
+        if not queue.sent and not queue.unsent:
+            del self._queues[turn.partition]
+
+    def withdraw(self, turn: Turn[T]) -> None:
+        """Remove an unsent batch that the gateway rejects with an error that is not retried."""
+        queue = self._queues[turn.partition]
+        queue.unsent.remove((turn.number, turn))
+        heapify(queue.unsent)
         if not queue.sent and not queue.unsent:
             del self._queues[turn.partition]
 

@@ -9,7 +9,7 @@ new CRC, so that all later readers, including consumers, can rely on it.
 
 With correct clients, batches are therefore copied and scanned only when old records are loaded, as by MirrorMaker.
 Faults after the first records of an unsuspicious batch go undetected, but they affect only that topic's consumers. A
-batch with more than ``_READ_RECORDS_MAX`` records is not scanned even if it is suspect.
+batch with more than ``READ_RECORDS_MAX`` records is not scanned even if it is suspect.
 """
 
 from typing import Final
@@ -34,7 +34,7 @@ from raylog.protocol.record_spans import corrected, is_suspect
 
 _FIRST_VERSION_WITH_ZSTD: Final = 7
 """The first version of Produce that allows zstd (KIP-110)."""
-_READ_RECORDS_MAX: Final = 1_000_000
+READ_RECORDS_MAX: Final = 1_000_000
 """The header of a batch with more records than this is trusted, because a scan would stall other clients."""
 
 
@@ -47,18 +47,28 @@ class RecordsError(InvalidError):
 
 
 def accept(
-    records: Buffer | None, *, max_batch_bytes: int, api_version: int, now_ms: int, keeps_times: bool
+    records: Buffer | None,
+    *,
+    max_batch_bytes: int,
+    api_version: int,
+    now_ms: int,
+    keeps_times: bool,
+    codec: int | None = None,
 ) -> tuple[Buffer, BatchHeader]:
     """Validate one partition's batch of a Produce request, and return the batch and header to append.
 
     If the max timestamp or the records' offset deltas are found to be wrong, the result is a repaired copy. Otherwise
     the batch is not copied. ``keeps_times`` is false if the leader process will override the timestamps with
     LogAppendTime. Raises ``RecordsError``, with Kafka's error code, if the batch is invalid.
+
+    ``codec`` is the topic's, if it has one. The records of a batch in another codec are left to ``recompression``.
     """
     header = validate(records, max_batch_bytes=max_batch_bytes, api_version=api_version)
     assert records is not None
+    if codec is not None and codec != header.codec:
+        return records, header
     try:
-        if not is_suspect(records, header, now_ms, keeps_times=keeps_times) or header.record_count > _READ_RECORDS_MAX:
+        if not is_suspect(records, header, now_ms, keeps_times=keeps_times) or header.record_count > READ_RECORDS_MAX:
             return records, header
         return corrected(records, header) or (records, header)
     except CorruptError as error:

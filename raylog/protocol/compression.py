@@ -27,6 +27,12 @@ _XERIAL_MAGIC = b"\x82SNAPPY\x00"
 _XERIAL_HEADER_BYTES = 16
 _MAGIC: Final = {GZIP: b"\x1f\x8b", LZ4: b"\x04\x22\x4d\x18", ZSTD: b"\x28\xb5\x2f\xfd"}
 _I32 = struct.Struct(">i")
+_DEFAULT_LEVELS: Final = {GZIP: -1, LZ4: 9, ZSTD: 3}
+_GZIP_WINDOW_BITS: Final = 16 + zlib.MAX_WBITS
+
+
+class ExpansionError(CorruptError):
+    """Compressed records expand to more than the caller allows."""
 
 
 def decompress(codec: int, data: Buffer, *, max_bytes: int) -> Buffer:
@@ -57,29 +63,33 @@ def may_be_compressed(codec: int, data: Buffer) -> bool:
     return len(data) <= 32 + size + size // 6  # snappy's own bound
 
 
-def compress(codec: int, data: Buffer) -> Buffer:
-    """Compress ``data`` in a form that clients in every language can read."""
+def compress(codec: int, data: Buffer, level: int | None = None) -> Buffer:
+    """Compress ``data`` in a form that clients in every language can read. ``level`` has the meaning and default of
+    Kafka's ``compression.<codec>.level``."""
     if codec == NONE:
         return data
-    if codec == LZ4:
-        import lz4.frame  # only needed to clean compacted topics
-
-        # Java clients reject frames with linked blocks, which are the only kind that pyarrow writes.
-        return bytes(lz4.frame.compress(data, block_linked=False))
     if codec == SNAPPY:
         return bytes(pa.Codec("snappy").compress(pa.py_buffer(data)))
-    made = pa.BufferOutputStream()
-    with pa.CompressedOutputStream(made, CODEC_NAMES[codec]) as stream:
-        stream.write(pa.py_buffer(data))
-    return bytes(made.getvalue())
+    level = _DEFAULT_LEVELS[codec] if level is None else level
+    if codec == GZIP:
+        return zlib.compress(data, level, _GZIP_WINDOW_BITS)
+    if codec == LZ4:
+        import lz4.frame  # most processes never compress
+
+        # In Kafka, the default level selects the fast compressor, and every other level the thorough one.
+        effort = 0 if level == _DEFAULT_LEVELS[LZ4] else max(level, lz4.frame.COMPRESSIONLEVEL_MINHC)
+        # Java clients reject frames with linked blocks, which are the only kind that pyarrow writes.
+        return bytes(lz4.frame.compress(data, compression_level=effort, block_linked=False))
+    # Unlike a stream, this records the uncompressed size, without which kafka-python reads at most 1 MiB.
+    return bytes(pa.Codec("zstd", compression_level=level).compress(pa.py_buffer(data)))
 
 
 def _stream(name: str, data: Buffer, max_bytes: int) -> bytes:
     with pa.CompressedInputStream(pa.BufferReader(pa.py_buffer(data)), name) as stream:
         # ``read`` would first allocate the whole limit, which takes six times as long for a 500 kB batch.
-        plain = bytes(stream.read_buffer(max_bytes + 1))
+        plain = stream.read_buffer(max_bytes + 1)
     _check_size(len(plain), max_bytes)
-    return plain
+    return bytes(plain)
 
 
 def _snappy(data: Buffer, max_bytes: int) -> bytes:
@@ -118,4 +128,4 @@ def _snappy_size(data: Buffer) -> int:
 
 def _check_size(size: int, max_bytes: int) -> None:
     if size > max_bytes:
-        raise CorruptError(f"A record batch has more than {max_bytes} bytes uncompressed.")
+        raise ExpansionError(f"A record batch has more than {max_bytes} bytes uncompressed.")

@@ -175,15 +175,26 @@ def corrected(batch: Buffer, header: BatchHeader) -> tuple[bytes, BatchHeader] |
     """
     body: Buffer = memoryview(batch)[header.position + HEADER_BYTES : header.end]
     plain = bytes(decompress(header.codec, body, max_bytes=MAX_UNCOMPRESSED_BYTES))
-    scan = _scan(plain, header.record_count)
-    newest_ms = max(header.base_timestamp_ms + scan.newest_delta, _NO_TIMESTAMP_MS)
-    if scan.is_numbered and newest_ms == header.max_timestamp_ms and not header.log_append_time:
+    numbered, newest_ms = checked_records(plain, header)
+    if numbered is not plain:
+        body = compress(header.codec, numbered)
+    elif newest_ms == header.max_timestamp_ms and not header.log_append_time:
         return None
-    if not scan.is_numbered:
-        body = compress(header.codec, _numbered(plain, header.record_count))
     return with_records(
         replace(header, attributes=header.attributes & ~LOG_APPEND_TIME, max_timestamp_ms=newest_ms), body
     )
+
+
+def checked_records(plain: bytes, header: BatchHeader) -> tuple[bytes, int]:
+    """Check a produced batch's uncompressed records. Return them, renumbered if necessary, and their max timestamp.
+
+    Raises CorruptError if they cannot be read or their number differs from the header's.
+    """
+    scan = _scan(plain, header.record_count)
+    newest_ms = max(header.base_timestamp_ms + scan.newest_delta, _NO_TIMESTAMP_MS)
+    if newest_ms >> 63 > 0:
+        raise CorruptError("A record's timestamp does not fit into 64 bits.")
+    return plain if scan.is_numbered else _numbered(plain, header.record_count), newest_ms
 
 
 def newest_timestamp_ms(batch: Buffer, header: BatchHeader) -> int:

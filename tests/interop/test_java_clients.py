@@ -7,6 +7,7 @@ import pytest
     "scenario",
     [
         "compressions",
+        "recompressions",
         "positions",
         "cleaned-logs",
         "cooperative-group",

@@ -1,6 +1,8 @@
 """kafkajs, a client in pure JavaScript; the scenarios are in ``node/``."""
 
 import pytest
+from confluent_kafka import Producer
+from confluent_kafka.admin import AdminClient, NewTopic
 
 
 @pytest.mark.parametrize(
@@ -18,3 +20,18 @@ import pytest
 )
 def test_round_trip(node_clients, scenario: str) -> None:
     node_clients(scenario)
+
+
+def test_a_gzip_topic_is_readable_although_it_was_written_with_other_codecs(
+    node_clients, bootstrap_on_each_wal
+) -> None:
+    servers = {"bootstrap.servers": bootstrap_on_each_wal}
+    admin = AdminClient(servers)
+    for setting in ("gzip", "producer"):
+        topic = f"node-stored-as-{setting}"
+        admin.create_topics([NewTopic(topic, 1, config={"compression.type": setting})])[topic].result(60)
+        for codec in ("lz4", "snappy", "zstd"):
+            producer = Producer(servers | {"compression.type": codec})
+            producer.produce(topic, codec * 100)
+            assert producer.flush(60) == 0
+    node_clients("a gzip topic is readable whatever its producers use")

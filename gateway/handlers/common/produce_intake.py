@@ -22,6 +22,7 @@ from raylog.model.settings.topic_config import TopicConfig
 from raylog.protocol.batch import BatchHeader, read_header
 from raylog.protocol.batch_checks import RecordsError, accept
 from raylog.protocol.kafka.records import PartitionProduceData, ProduceRequest, ProduceResponse, TopicKey, topic_key
+from raylog.protocol.recompression import CODECS
 from raylog.protocol.topic_produce import ProducePart, TopicProduce
 from raylog.protocol.values import to_ms
 
@@ -78,6 +79,8 @@ class _Intake:
         self._sender.submit(self._delivery)
         for leader_id in self._is_remote:
             self._hold_if_over(self._router.budget(leader_id))
+        if self._delivery.is_recompressed:
+            self._hold_if_over(self._sender.recompressions.backlog)
         if self._linked_bytes:
             self._services.linked.take_until(response, self._linked_bytes)
             self._hold_if_over(self._services.linked)
@@ -86,13 +89,14 @@ class _Intake:
     def _add_batches(self, route: TopicRoute, batches: list[Batch]) -> None:
         routes = self._services.leaders.routes.index
         settings, is_linked = routes.settings(route), LINK in route.configs
+        codec = CODECS.get(settings.compression_type)
         remote: list[tuple[Batch, BatchHeader]] = []
         for batch in batches:
             error, leader_id = routes.leader_of(route, batch.index)
             if error:
                 self._add_unroutable(batch, error)
                 continue
-            header = self._validate(batch, settings)
+            header = self._validate(batch, settings, codec)
             if header is None or not self._sender.admit(batch, header):
                 continue
             batch.route, batch.leader_id = route, leader_id
@@ -102,10 +106,13 @@ class _Intake:
                 self._linked_bytes += header.size_bytes
             if leader_id not in self._is_remote:
                 self._is_remote[leader_id] = self._router.is_in_other_zone(leader_id)
-            if self._is_remote[leader_id]:
+            if codec is not None and codec != header.codec:
+                self._sender.recompressions.add(batch, header, settings)
+                self._delivery.is_recompressed, self._delivery.is_unchanged = True, False
+            elif self._is_remote[leader_id]:
                 remote.append((batch, header))
         if remote:
-            self._choose_paths(route, settings, remote)
+            self._services.produce_paths.assign(route, remote, self._now_ms)
 
     def _add_unroutable(self, batch: Batch, error: ErrorCode) -> None:
         try:
@@ -115,7 +122,7 @@ class _Intake:
         else:
             self._sender.admit(batch, header, error)
 
-    def _validate(self, batch: Batch, settings: TopicConfig) -> BatchHeader | None:
+    def _validate(self, batch: Batch, settings: TopicConfig, codec: int | None) -> BatchHeader | None:
         """Return the batch's header, or reject the batch. A wrong max timestamp or offset delta is corrected."""
         try:
             accepted, header = accept(
@@ -124,6 +131,7 @@ class _Intake:
                 api_version=self._context.head.api_version,
                 now_ms=self._now_ms,
                 keeps_times=not settings.log_append_time,
+                codec=codec,
             )
         except RecordsError as error:
             batch.result = batch.refusal(error.error_code, str(error))
@@ -131,19 +139,6 @@ class _Intake:
         if accepted is not batch.records:
             batch.records, self._delivery.is_unchanged = accepted, False
         return header
-
-    def _choose_paths(self, route: TopicRoute, settings: TopicConfig, remote: list[tuple[Batch, BatchHeader]]) -> None:
-        """Decide which of a topic's batches for other zones are uploaded to the bucket."""
-        paths, client_id = self._services.produce_paths, self._context.client_id
-        size_bytes = sum([header.size_bytes for _, header in remote])
-        if not paths.would_upload(route, size_bytes):
-            paths.count_direct(route, size_bytes, client_id)
-            return
-        for batch, header in remote:
-            batch.upload = paths.choose(
-                route, batch.index, batch.records, header, client_id=client_id, now_ms=self._now_ms
-            )
-            self._delivery.may_leave_early |= batch.upload is not None and settings.produce_path == "bucket"
 
     def _hold_if_over(self, budget: Budget) -> None:
         if budget.is_over:

@@ -95,7 +95,6 @@ def _gzip_level(value: Value) -> str | None:
 
 _NONE = Effect.MEANINGLESS
 _NO_SEGMENT_FILES = "data is stored as objects in the bucket, so there are no segment or index files."
-_NO_RECOMPRESSION = "batches are stored as the producer compressed them."
 _NO_REPLICAS = "the bucket provides durability, so a partition has one leader and no follower replicas."
 NO_TIERS = "all data is in the bucket from the start, so there is no second tier."
 
@@ -104,11 +103,17 @@ TOPIC_CONFIGS: Final = table(
          "'delete' removes old records by age and size, and 'compact' keeps the last record of each key. A compacted "
          "topic rejects records without a key. DeleteRecords requires 'delete'.",
          check=one_of("compact", "delete"), synonyms=("log.cleanup.policy",)),
-    _key("compression.gzip.level", _I, -1, _NO_RECOMPRESSION, _NONE, _gzip_level, ("compression.gzip.level",)),
-    _key("compression.lz4.level", _I, 9, _NO_RECOMPRESSION, _NONE, between(1, 17), ("compression.lz4.level",)),
-    _key("compression.type", _S, "producer", _NO_RECOMPRESSION, _NONE,
-         one_of("uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"), ("compression.type",)),
-    _key("compression.zstd.level", _I, 3, _NO_RECOMPRESSION, _NONE, between(-131072, 22), ("compression.zstd.level",)),
+    _key("compression.gzip.level", _I, -1, "The level at which batches are recompressed with gzip. -1 means 6.",
+         check=_gzip_level, synonyms=("compression.gzip.level",)),
+    _key("compression.lz4.level", _I, 9,
+         "The level at which batches are recompressed with lz4. As in Kafka, 9 selects the fast compressor.",
+         check=between(1, 17), synonyms=("compression.lz4.level",)),
+    _key("compression.type", _S, "producer",
+         "The codec in which new batches are stored. Gateways recompress those that arrive in another one. 'producer' "
+         "keeps each batch as it was sent.",
+         check=one_of("uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"), synonyms=("compression.type",)),
+    _key("compression.zstd.level", _I, 3, "The level at which batches are recompressed with zstd.",
+         check=between(-131072, 22), synonyms=("compression.zstd.level",)),
     _key("delete.retention.ms", _L, _DAY_MS, "How long a compacted topic retains tombstones, which mark deleted keys.",
          check=at_least(0), synonyms=("log.cleaner.delete.retention.ms",)),
     _key(TAKES_DEAD_LETTERS, _B, "false",
@@ -128,11 +133,10 @@ TOPIC_CONFIGS: Final = table(
          "Records of a compacted topic that are older than this are cleaned at the next check.",
          check=at_least(1), synonyms=("log.cleaner.max.compaction.lag.ms",)),
     _key("max.decompressed.message.bytes", _I, 2**31 - 9,
-         "incoming batches are not decompressed, and log cleaning and offset lookups have their own decompression "
-         "limit.",
+         "recompression, log cleaning and offset lookups have their own decompression limits.",
          _NONE, between(1, 2**31 - 9), ("max.decompressed.message.bytes",)),
     _key("max.message.bytes", _I, 1_048_588,
-         "The largest record batch that the topic accepts, as the producer sent it.",
+         "The largest record batch that the topic accepts, both as the producer sent it and after recompression.",
          check=at_least(0), synonyms=("message.max.bytes",)),
     _key("message.timestamp.after.max.ms", _L, 3_600_000,
          "How far a record's CreateTime may be ahead of the broker's time.",
@@ -235,6 +239,10 @@ class TopicConfig:
     message_timestamp_type: Literal["CreateTime", "LogAppendTime"]
     message_timestamp_before_max_ms: int
     message_timestamp_after_max_ms: int
+    compression_type: str
+    compression_gzip_level: int
+    compression_lz4_level: int
+    compression_zstd_level: int
     cleanup_policy: tuple[str, ...]
     retention_ms: int
     """Negative means unlimited."""
@@ -260,6 +268,16 @@ class TopicConfig:
     @property
     def compacted(self) -> bool:
         return "compact" in self.cleanup_policy
+
+    @property
+    def compression_level(self) -> int | None:
+        """The level of the topic's codec, if that has levels."""
+        levels = {
+            "gzip": self.compression_gzip_level,
+            "lz4": self.compression_lz4_level,
+            "zstd": self.compression_zstd_level,
+        }
+        return levels.get(self.compression_type)
 
     @property
     def deletable(self) -> bool:

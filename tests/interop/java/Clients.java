@@ -29,6 +29,7 @@ public class Clients {
         bootstrap = args[0];
         switch (args[1]) {
             case "compressions" -> compressions();
+            case "recompressions" -> recompressions();
             case "positions" -> positions();
             case "cleaned-logs" -> cleanedLogs();
             case "cooperative-group" -> cooperativeGroup();
@@ -59,6 +60,23 @@ public class Clients {
                 assign(consumer, topic, 3);
                 consumer.seekToBeginning(consumer.assignment());
                 expectAll(topic, poll(consumer, 5000));
+            }
+        }
+    }
+
+    /** The gateway's own output is readable in every codec, from a tiny batch to one of several blocks. */
+    static void recompressions() throws Exception {
+        for (String codec : List.of("uncompressed", "gzip", "snappy", "lz4", "zstd")) {
+            for (int count : List.of(1, 10_000)) {
+                String topic = "java-recompressed-" + codec + "-" + count;
+                var settings = Map.of("compression.type", codec, "compression.lz4.level", count == 1 ? "9" : "17");
+                try (var admin = admin()) {
+                    admin.createTopics(List.of(new NewTopic(topic, Optional.of(1), Optional.empty()).configs(settings))).all().get();
+                }
+                produce(topic, count, Map.of("compression.type", codec.equals("snappy") ? "lz4" : "snappy", "batch.size", "500000", "linger.ms", "100"));
+                var records = readAll(topic);
+                check(records.size() == count, topic + " has " + records.size() + " records");
+                expectAll(topic, records);
             }
         }
     }

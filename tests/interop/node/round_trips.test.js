@@ -59,6 +59,13 @@ test("plain and gzip messages round trip through a group", async () => {
   }
 });
 
+// test_node_clients.py writes these topics, because kafkajs has only gzip.
+test("a gzip topic is readable whatever its producers use", async () => {
+  const seen = await consume("node-stored-as-gzip", "node-stored-as-gzip", 3);
+  assert.deepEqual(values(seen), ["lz4", "snappy", "zstd"].map((codec) => codec.repeat(100)));
+  await assert.rejects(consume("node-stored-as-producer", "node-stored-as-producer", 3), /not implemented/);
+});
+
 test("a producer that asks for virtual broker ids does not stall", async () => {
   const topic = "node-virtual-ids";
   await createTopic(topic, 12);

@@ -350,6 +350,7 @@ class Desk:
             leaders=leaders,
             uploader=None,  # type: ignore[arg-type]
             produce_paths=None,  # type: ignore[arg-type]
+            recompressor=None,  # type: ignore[arg-type]
             linked=Budget(limits.linked_bytes_max),
             fetches=None,  # type: ignore[arg-type]
             store=None,  # type: ignore[arg-type]

@@ -1,0 +1,190 @@
+"""Recompresses batches in threads, for topics whose ``compression.type`` differs from the producer's codec.
+
+- A batch keeps its position in the order of its connection and partition while it waits (``sender``).
+- Each connection's batches are converted in arrival order, in *steps* of about a megabyte. Connections take turns.
+- A connection is not read while it has a backlog, so a slow codec does not use up the memory for other clients'
+  requests.
+- A copy can be thousands of times larger than the batch that the client sent. So the copies for each leader process
+  have a memory budget, and each is sent and freed without waiting for the rest of its request. A copy waits only for
+  earlier batches, which are already converted, so a full budget always drains.
+"""
+
+import asyncio
+from collections import OrderedDict, defaultdict
+from collections.abc import Callable, Sequence
+from functools import partial
+from itertools import islice, takewhile
+from typing import Final, NamedTuple
+
+from kio.schema.errors import ErrorCode
+
+from raylog.gateway.leaders.budget import Budget
+from raylog.gateway.leaders.router import Router
+from raylog.gateway.metrics import GatewayMetrics
+from raylog.gateway.producers.delivery import Batch
+from raylog.gateway.producers.produce_path import ProducePaths
+from raylog.model.ids import LeaderId
+from raylog.model.limits import GatewayLimits
+from raylog.model.links import LINK
+from raylog.model.runtime.buffers import Buffer
+from raylog.model.runtime.clock import Clock
+from raylog.model.runtime.tasks import start_background, wait_for_cancelled
+from raylog.model.runtime.unexpected import report
+from raylog.model.settings.topic_config import TopicConfig
+from raylog.protocol.batch import BatchHeader
+from raylog.protocol.batch_checks import RecordsError
+from raylog.protocol.recompression import CODECS, Recompressed, Target, recompress
+
+_STEP_BYTES: Final = 1 << 20
+"""A step ends with the batch that takes its uncompressed size above this."""
+_STEP_BATCHES_MAX: Final = 128
+_BACKLOG_BYTES_MAX: Final = 2 * _STEP_BYTES
+
+
+class _Job(NamedTuple):
+    records: Buffer
+    header: BatchHeader
+    target: Target
+    copies: Budget
+
+
+class _Refusal(NamedTuple):
+    """Stands in for an exception, whose traceback would keep the decompressed records in memory."""
+
+    code: ErrorCode
+    message: str
+
+
+class Recompressor:
+    """The threads and memory budgets that a gateway's connections share."""
+
+    def __init__(
+        self, router: Router, paths: ProducePaths, limits: GatewayLimits, metrics: GatewayMetrics, clock: Clock
+    ) -> None:
+        self.threads = asyncio.Semaphore(limits.recompression_threads)
+        self.tasks: set[asyncio.Task[None]] = set()
+        self._router = router
+        self._paths = paths
+        self._limits = limits
+        self._clock = clock
+        self._received_bytes = metrics.recompression_bytes.labels("before")
+        self._made_bytes = metrics.recompression_bytes.labels("after")
+        self._copies: dict[LeaderId | None, Budget] = defaultdict(partial(Budget, limits.leader_bytes_max))
+        self._copies[None] = Budget(limits.linked_bytes_max)  # a slow source cluster must not delay other topics
+
+    def job(self, batch: Batch, header: BatchHeader, settings: TopicConfig) -> _Job:
+        assert batch.route is not None
+        target = Target(
+            codec=CODECS[settings.compression_type],
+            level=settings.compression_level,
+            batch_bytes_max=min(settings.max_message_bytes, self._limits.request_bytes_max),
+            plain_bytes_max=self._limits.recompression_bytes_max,
+            keeps_times=not settings.log_append_time,
+        )
+        return _Job(
+            batch.records, header, target, self._copies[None if LINK in batch.route.configs else batch.leader_id]
+        )
+
+    def replace_records(self, batch: Batch, copy: Recompressed) -> None:
+        """Give a batch its converted records, and decide whether they go through the bucket."""
+        assert batch.route is not None
+        self._received_bytes.inc(len(batch.records))
+        self._made_bytes.inc(len(copy.records))
+        batch.records = copy.records
+        route = self._router.topic_by_id(batch.route.topic_id)
+        error, leader_id = self._router.leader_of(route, batch.index)
+        if route is not None and not error and self._router.is_in_other_zone(leader_id):
+            batch.leader_id = leader_id
+            self._paths.assign(route, [(batch, copy.header)], self._clock.wall_ms())
+
+    async def close(self) -> None:
+        for task in self.tasks:
+            task.cancel()
+        await wait_for_cancelled(self.tasks)
+
+
+class RecompressionQueue:
+    """One connection's batches that wait for a thread.
+
+    ``on_step`` gets the batches of each finished step. Each has either new records or, as its result, an error.
+    """
+
+    def __init__(self, shared: Recompressor, on_step: Callable[[list[Batch]], None]) -> None:
+        self.backlog = Budget(_BACKLOG_BYTES_MAX)
+        self._shared = shared
+        self._on_step = on_step
+        self._jobs: OrderedDict[Batch, _Job] = OrderedDict()
+        self._is_running = False
+
+    def add(self, batch: Batch, header: BatchHeader, settings: TopicConfig) -> None:
+        self._jobs[batch] = self._shared.job(batch, header, settings)
+        self.backlog.take(header.size_bytes)
+        batch.awaits_codec, batch.on_outcome = True, self._remove
+        if not self._is_running:
+            self._is_running = True
+            task = start_background(self._run())
+            self._shared.tasks.add(task)
+            task.add_done_callback(self._shared.tasks.discard)
+
+    def last(self) -> Batch | None:
+        return next(reversed(self._jobs), None)
+
+    def _remove(self, batch: Batch) -> None:
+        batch.awaits_codec, batch.on_outcome = False, None
+        # Returning the bytes can make the connection read a request, which must not interrupt the sender.
+        asyncio.get_running_loop().call_soon(self.backlog.give_back, self._jobs.pop(batch).header.size_bytes)
+
+    async def _run(self) -> None:
+        try:
+            while self._jobs:
+                copies = next(iter(self._jobs.values())).copies
+                if copies.is_over:
+                    has_room = asyncio.Event()
+                    copies.when_below(has_room.set)
+                    await has_room.wait()
+                async with self._shared.threads:
+                    await self._step()
+        finally:
+            self._is_running = False
+
+    async def _step(self) -> None:
+        jobs = dict(takewhile(lambda item: not item[1].copies.is_over, islice(self._jobs.items(), _STEP_BATCHES_MAX)))
+        if not jobs:
+            return
+        outcomes = await asyncio.to_thread(_convert, list(jobs.values()))
+        finished = []
+        for (batch, job), outcome in zip(jobs.items(), outcomes, strict=False):
+            if not batch.awaits_codec:
+                continue  # it has failed meanwhile
+            self._remove(batch)
+            finished.append(batch)
+            if isinstance(outcome, _Refusal):
+                batch.result = batch.refusal(outcome.code, outcome.message)
+            else:
+                job.copies.take(len(outcome.records))
+                batch.on_outcome = partial(_free_copy, job.copies, len(outcome.records))
+                self._shared.replace_records(batch, outcome)
+        self._on_step(finished)
+
+
+def _free_copy(copies: Budget, size_bytes: int, batch: Batch) -> None:
+    batch.records = b""
+    copies.give_back(size_bytes)
+
+
+def _convert(jobs: Sequence[_Job]) -> list[Recompressed | _Refusal]:
+    """Convert the first jobs, as many as make one step. A refusal ends the step, because its cost is unknown."""
+    outcomes: list[Recompressed | _Refusal] = []
+    plain_bytes = 0
+    try:
+        for job in jobs:
+            outcomes.append(copy := recompress(job.records, job.header, job.target))
+            plain_bytes += copy.plain_bytes
+            if plain_bytes > _STEP_BYTES:
+                break
+    except RecordsError as error:
+        outcomes.append(_Refusal(error.error_code, str(error)))
+    except Exception as error:  # noqa: BLE001  (a codec's failure must affect only its own batch)
+        report("a batch could not be recompressed", error)
+        outcomes.append(_Refusal(ErrorCode.unknown_server_error, "The batch could not be recompressed."))
+    return outcomes

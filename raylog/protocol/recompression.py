@@ -1,0 +1,75 @@
+"""Converts a produced batch to the codec that its topic's ``compression.type`` names.
+
+The records are decompressed anyway, so they are also checked against the header, which is corrected as in
+``batch_checks``. The producer's id, epoch and sequence number stay, so the leader process recognises a retry whichever
+codec it arrives in.
+"""
+
+from dataclasses import dataclass, replace
+from typing import Final, NamedTuple
+
+from kio.schema.errors import ErrorCode
+
+from raylog.model.errors import CorruptError
+from raylog.model.runtime.buffers import Buffer
+from raylog.protocol.batch import CODEC_MASK, DELETE_HORIZON, HEADER_BYTES, LOG_APPEND_TIME, BatchHeader, with_records
+from raylog.protocol.batch_checks import READ_RECORDS_MAX, RecordsError
+from raylog.protocol.compression import CODEC_NAMES, NONE, ExpansionError, compress, decompress
+from raylog.protocol.record_spans import checked_records
+
+CODECS: Final = {"uncompressed" if codec == NONE else name: codec for codec, name in CODEC_NAMES.items()}
+"""The codec for each value of ``compression.type`` except ``producer``."""
+_LEVEL_BYTES_MAX: Final = 8 << 20
+"""Larger batches get the codec's default level. At zstd's highest, they would take minutes and most of a gigabyte."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Target:
+    """How a topic stores its batches."""
+
+    codec: int
+    level: int | None
+    batch_bytes_max: int
+    plain_bytes_max: int
+    """The size to which a batch's records may expand."""
+    keeps_times: bool
+    """False if the leader process overrides the timestamps with LogAppendTime."""
+
+
+class Recompressed(NamedTuple):
+    records: bytes
+    header: BatchHeader
+    plain_bytes: int
+
+
+def recompress(batch: Buffer, header: BatchHeader, target: Target) -> Recompressed:
+    """Return a copy of a batch in the target's codec. The batch must have passed ``batch_checks.validate``.
+
+    Raises RecordsError with INVALID_RECORD if the records are malformed, or with MESSAGE_TOO_LARGE.
+    """
+    plain_bytes_max = target.plain_bytes_max
+    if target.codec == NONE:
+        plain_bytes_max = min(plain_bytes_max, target.batch_bytes_max)
+    body, newest_ms = memoryview(batch)[header.position + HEADER_BYTES : header.end], header.max_timestamp_ms
+    try:
+        plain = bytes(decompress(header.codec, body, max_bytes=plain_bytes_max))
+        if header.record_count <= READ_RECORDS_MAX:
+            plain, newest_ms = checked_records(plain, header)
+    except ExpansionError:
+        raise _too_large(plain_bytes_max, "once decompressed") from None
+    except CorruptError as error:
+        raise RecordsError(ErrorCode.invalid_record, str(error)) from None
+    packed = compress(target.codec, plain, target.level if len(plain) <= _LEVEL_BYTES_MAX else None)
+    if HEADER_BYTES + len(packed) > target.batch_bytes_max:
+        raise _too_large(target.batch_bytes_max, "once converted")
+    # On a LogAppendTime topic, the producer's timestamp type stays for the leader process to check.
+    dropped = CODEC_MASK | DELETE_HORIZON | (LOG_APPEND_TIME if target.keeps_times else 0)
+    made = replace(header, attributes=header.attributes & ~dropped | target.codec, max_timestamp_ms=newest_ms)
+    return Recompressed(*with_records(made, packed), len(plain))
+
+
+def _too_large(bytes_max: int, when: str) -> RecordsError:
+    return RecordsError(
+        ErrorCode.message_too_large,
+        f"A record batch exceeds {bytes_max} bytes {when} for the topic's compression.type: send smaller batches.",
+    )
