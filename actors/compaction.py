@@ -13,9 +13,10 @@ from functools import partial
 from typing import Final
 
 import ray
+from ray.exceptions import RayError, RayTaskError
 from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
-from raylog.actors.asking import submit_task, task_result
+from raylog.actors.asking import LostTaskError, submit_task, task_result
 from raylog.actors.role import set_up_role
 from raylog.actors.this_node import this_node
 from raylog.leader.maintenance.compactor import CompactionJob, StoreCompactor
@@ -64,7 +65,15 @@ class RayCompactor:
     async def _in_task(self, job: CompactionJob) -> Swap | Clean:
         here = NodeAffinitySchedulingStrategy(ray.get_runtime_context().get_node_id(), soft=True)
         submit = partial(submit_task, compact_in_task, self._config, self._leader_id, job, scheduling_strategy=here)
-        event = await task_result(submit, "The compaction task was lost")
+        try:
+            event = await task_result(submit, "The compaction task was lost")
+        except LostTaskError as lost:
+            failure = lost.__cause__
+            if isinstance(failure, RayTaskError) and not isinstance(failure.cause, RayError):
+                raise failure.cause from failure  # the job itself raised, and would do so again
+            raise
+        except RuntimeError as error:
+            raise LostTaskError(f"Ray did not accept the compaction task: {error}") from error
         assert isinstance(event, Swap | Clean)
         return event
 

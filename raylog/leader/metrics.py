@@ -104,6 +104,15 @@ class LeaderMetrics:
             registry,
         )
         """Lag gauges by group and topic, limited to the pairs that lag most."""
+        self.stopped_work = ChangingGauges(
+            {
+                "raylog_partition_work_stopped": "1 for each kind of background work that an unexpected exception has "
+                "stopped for a partition. A leader reports up to 100."
+            },
+            ("topic", "partition", "work", "exception"),
+            registry,
+            file_tag="stopped",
+        )
         self.total_requests = 0
         """Requests of all kinds since the leader started."""
         self._request_counts: defaultdict[int, int] = defaultdict(int)

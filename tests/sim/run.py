@@ -7,6 +7,7 @@ from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import partial
+from pathlib import Path
 from random import Random
 from typing import Any
 
@@ -114,7 +115,7 @@ class Run:
             finally:
                 seconds = self.loop.time() - 1_000.0
                 self.loop.end()
-        self.anomalies[:0] = [*self.loop.errors, *self.cluster.failures, *self.cluster.validate()]
+        self.anomalies[:0] = [*self.loop.errors, *self.trace.errors, *self.cluster.failures, *self.cluster.validate()]
         self.anomalies += self.producers.anomalies()
         if self.history.logs:
             self.anomalies += check(self.history)
@@ -409,6 +410,8 @@ class _LogToTrace(logging.Handler):
         error = record.exc_info[1] if record.exc_info else None
         text = " ".join(f"{key}={value}" for key, value in values.items())
         self._trace.event("log", f"{record.getMessage()} {text}{f' {error!r}' if error else ''}")
+        if error is not None and Path(record.pathname).parent.name == "maintenance":
+            self._trace.errors.append(f"{record.getMessage()}: {error!r} {text}")
 
 
 def simulate(seed: str, **options: Any) -> Report:

@@ -11,6 +11,8 @@ class Trace:
     def __init__(self) -> None:
         self.clock: Callable[[], float] = lambda: 0.0
         self.lines: list[str] = []
+        self.errors: list[str] = []
+        """The unexpected errors that a leader's background work has survived. Each fails the run."""
         self.steps = array("d")
         """Each callback's process number (0 for the world) and time."""
 

@@ -1,10 +1,11 @@
 """Checks for direct evidence of failure: failed probes, and unexpected exceptions in the cluster's processes."""
 
+from collections import defaultdict
 from collections.abc import Iterator
 from typing import Final
 
 from raylog.doctor.facts import PROBE_PREFIX, TIME, ClusterFacts, ProbeStep, Series
-from raylog.doctor.findings import Finding, Severity, age, checks, command, count, quoted
+from raylog.doctor.findings import Finding, Severity, age, checks, command, count, quoted, some
 from raylog.model.runtime.unexpected import COUNT_METRIC, TIME_METRIC
 
 _FAULT_S: Final = 15 * 60
@@ -72,4 +73,21 @@ def unexpected_exceptions(cluster: ClusterFacts) -> Iterator[Finding]:
                 advice="Read the traceback on that node. Unless it shows a problem of the machine or the bucket, "
                 "report it as a bug in Raylog:",
                 command=command("grep -F exception=", log),
+            )
+
+
+@checks(ClusterFacts)
+def stopped_work(cluster: ClusterFacts) -> Iterator[Finding]:
+    for node in cluster.nodes:
+        stopped: defaultdict[tuple[str, str], list[str]] = defaultdict(list)
+        for labels in (dict(one.labels) for one in node.last if one.name == "raylog_partition_work_stopped"):
+            stopped[labels["work"], labels["exception"]].append(f"{labels['topic']}-{labels['partition']}")
+        for (work, exception), partitions in sorted(stopped.items()):
+            yield Finding(
+                what=f"{work.capitalize()} has stopped for {some(sorted(partitions))}.",
+                evidence=f"It raised {quoted(exception)} on {node.address}. Clients can still write and read, but "
+                "storage or memory use may grow.",
+                advice="Read the traceback in the leader's log on that node, and report it as a bug in Raylog. If a "
+                "topic setting causes it, change that setting. The work resumes when the topic's settings change, the "
+                "partition moves or its leader process restarts.",
             )

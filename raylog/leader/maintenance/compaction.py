@@ -23,6 +23,7 @@ from raylog.leader.flush.flusher import Flusher
 from raylog.leader.log.checkpoints import Checkpoints
 from raylog.leader.maintenance.compactor import CompactionJob, Compactor
 from raylog.leader.maintenance.sealer import Sealer
+from raylog.leader.maintenance.stopped_work import StoppedWork, Work, culprits
 from raylog.leader.partitions.hosted import HostedPartition, HostedPartitions
 from raylog.model.errors import CorruptError, FencedError, NotFoundError, RaylogError, RetryError
 from raylog.model.ids import LogEpoch, TopicPartition
@@ -60,6 +61,7 @@ class Compaction:
         checkpoints: Checkpoints,
         compactor: Compactor,
         sealer: Sealer,
+        stopped: StoppedWork,
     ) -> None:
         self._store = environment.store
         self._leader_id = environment.leader_id
@@ -69,6 +71,7 @@ class Compaction:
         self._flusher = flusher
         self._compactor = compactor
         self._sealer = sealer
+        self._stopped = stopped
         self._index_limits = environment.limits.index
         self._clock = environment.clock
         self._rng = environment.rng
@@ -115,7 +118,10 @@ class Compaction:
             self._allowance.count(merged, self._clock.monotonic())
             done += len(merged)
         async for hosted in yielding(list(self._partitions), self._clock):
-            cleaning = self._plan_cleaning(hosted)
+            cleaning = None
+            if hosted.core.config.compacted and self._stopped.allows(Work.CLEANING, hosted.partition):
+                with self._stopped.guard(Work.CLEANING, hosted.partition):
+                    cleaning = self._plan_cleaning(hosted)
             if cleaning is not None:
                 done += len(await self._run_jobs([cleaning]))
         return done
@@ -160,7 +166,7 @@ class Compaction:
         """
         indexes, configs, has_pages, coordinated = {}, {}, {}, []
         async for hosted in yielding(list(self._partitions), self._clock):
-            if not self._may_swap(hosted.partition):
+            if not self._may_swap(hosted.partition) or not self._stopped.allows(Work.COMPACTION, hosted.partition):
                 continue
             indexes[hosted.partition] = hosted.core.index.snapshot()
             if not hosted.is_linked:  # retention does not apply to a linked partition
@@ -171,20 +177,29 @@ class Compaction:
                 has_pages[hosted.partition] = hosted.core.index.sealed is not None
         now_ms, budget = self._clock.wall_ms(), self._allowance.budget
 
-        def plan() -> tuple[list[CompactionPlan], list[Settled]]:
+        def plan(partitions: Sequence[TopicPartition]) -> tuple[list[CompactionPlan], list[Settled]]:
+            chosen = {partition: indexes[partition] for partition in partitions}
+            paged = {partition: has_pages[partition] for partition in partitions if partition in has_pages}
             found = Candidates(
-                indexes,
-                self._lifetimes(indexes, configs, now_ms),
+                chosen,
+                self._lifetimes(chosen, configs, now_ms),
                 leader_id=self._leader_id,
                 covered_slot=covered,
                 limits=self._limits,
                 avoid=self._avoid | self._too_old,
-                coordinated=coordinated,
+                coordinated=[partition for partition in coordinated if partition in chosen],
             )
             plans = plan_compaction(found, budget, self._limits)
-            return plans, plan_sealing(found, has_pages, plans, self._limits, self._index_limits) if has_pages else []
+            return plans, plan_sealing(found, paged, plans, self._limits, self._index_limits) if paged else []
 
-        return await asyncio.get_running_loop().run_in_executor(None, plan)
+        run = asyncio.get_running_loop().run_in_executor
+        try:
+            return await run(None, plan, list(indexes))
+        except Exception:  # noqa: BLE001  (logged for each partition that causes it)
+            failing = await run(None, lambda: culprits(plan, list(indexes)))
+        for partition, error in failing:
+            self._stopped.stop(Work.COMPACTION, partition, error)
+        return await self._plan(covered) if failing else ([], [])
 
     def _lifetimes(
         self,
@@ -194,8 +209,9 @@ class Compaction:
     ) -> dict[TopicPartition, Lifetime]:
         soon_ms = int(self._limits.expiring_s * 1000)
         return {
-            partition: predict_lifetime(indexes[partition], config, now_ms=now_ms, soon_ms=soon_ms)
-            for partition, config in configs.items()
+            partition: predict_lifetime(index, configs[partition], now_ms=now_ms, soon_ms=soon_ms)
+            for partition, index in indexes.items()
+            if partition in configs
         }
 
     async def _run_jobs(self, plans: Sequence[P]) -> list[P]:
@@ -232,8 +248,11 @@ class Compaction:
         except CorruptError as error:
             self._exclude_inputs(job.plan, error)
             return False
-        except RaylogError as error:
+        except (RaylogError, OSError, MemoryError) as error:
             self._logger.warning("a compaction job failed and will be retried", extra=fields(error=error))
+            return False
+        except Exception as error:  # noqa: BLE001  (logged with its traceback)
+            await self._isolate(job.plan, error)
             return False
         segments = self._segments(job)
         if not set(segments).issuperset(event.written):
@@ -242,6 +261,20 @@ class Compaction:
             )
             return False
         return await self._commit(event)
+
+    async def _isolate(self, plan: CompactionPlan | CleaningPlan, error: Exception) -> None:
+        """Stop the work of the partition whose job failed unexpectedly. A shared job is run again in two halves."""
+        if isinstance(plan, CleaningPlan):
+            self._stopped.stop(Work.CLEANING, plan.partition, error)
+            return
+        partitions = sorted({piece.partition for piece in plan.pieces})
+        if len(partitions) == 1:
+            self._stopped.stop(Work.COMPACTION, partitions[0], error)
+            return
+        self._logger.error("a compaction job failed unexpectedly, and is retried in parts", exc_info=error)
+        middle = partitions[len(partitions) // 2]
+        halves = ([one for one in plan.pieces if (one.partition < middle) is is_first] for is_first in (True, False))
+        await self._run_jobs([replace(plan, pieces=tuple(half)) for half in halves])
 
     def _has_room(self, plan: CompactionPlan | CleaningPlan) -> bool:
         room = self._store.room()

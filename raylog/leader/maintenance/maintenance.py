@@ -8,6 +8,7 @@ from raylog.leader.maintenance.compaction import Compaction
 from raylog.leader.maintenance.compactor import Compactor
 from raylog.leader.maintenance.retention import Retention
 from raylog.leader.maintenance.sealer import Sealer
+from raylog.leader.maintenance.stopped_work import StoppedWork, Work
 from raylog.leader.partitions.hosted import HostedPartitions
 from raylog.leader.partitions.load_meter import LoadMeter
 from raylog.leader.read.batch_reader import BatchReader
@@ -49,9 +50,12 @@ class Maintenance:
         self._coordinators = coordinators
         self._checkpoints = checkpoints
         self._loads = loads
-        self.retention = Retention(environment, partitions, reader, write.log_starts)
-        sealer = Sealer(environment, partitions, log_epoch, flusher, checkpoints, reader.pages)
-        self.compaction = Compaction(environment, partitions, log_epoch, flusher, checkpoints, compactor, sealer)
+        self._stopped = stopped = StoppedWork(environment, partitions)
+        self.retention = Retention(environment, partitions, reader, write.log_starts, stopped)
+        sealer = Sealer(environment, partitions, log_epoch, flusher, checkpoints, reader.pages, stopped)
+        self.compaction = Compaction(
+            environment, partitions, log_epoch, flusher, checkpoints, compactor, sealer, stopped
+        )
 
     async def run(self) -> None:
         """Do the leader's housekeeping once a second, until cancelled. This includes publishing metrics, retrying
@@ -78,11 +82,13 @@ class Maintenance:
         self._metrics.tail_bytes.set(self._partitions.cache.used_bytes)
         self._metrics.open_transactions.set(self._coordinators.transactions.open_count)
         self._metrics.replay_rows.set(self._checkpoints.replay_rows)
+        self._stopped.refresh()
         self._metrics.publish()
 
     def _expire_producers(self, share: int) -> None:
         now_ms = self._clock.wall_ms()
         for number, hosted in enumerate(self._partitions):
-            if number % _EXPIRY_ROUNDS == share:
-                hosted.core.expire_producers(now_ms)
+            if number % _EXPIRY_ROUNDS == share and self._stopped.allows(Work.PRODUCER_EXPIRY, hosted.partition):
+                with self._stopped.guard(Work.PRODUCER_EXPIRY, hosted.partition):
+                    hosted.core.expire_producers(now_ms)
         limit_producers([hosted.core for hosted in self._partitions], self._producers_max)

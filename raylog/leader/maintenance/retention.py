@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from raylog.leader.environment import Environment
+from raylog.leader.maintenance.stopped_work import StoppedWork, Work
 from raylog.leader.partitions.hosted import HostedPartition, HostedPartitions
 from raylog.leader.read.batch_reader import BatchReader
 from raylog.leader.write.log_start import LogStarts
@@ -217,11 +218,17 @@ CHECK_INTERVAL = "log.retention.check.interval.ms"
 
 class Retention:
     def __init__(
-        self, environment: Environment, partitions: HostedPartitions, reader: BatchReader, log_starts: LogStarts
+        self,
+        environment: Environment,
+        partitions: HostedPartitions,
+        reader: BatchReader,
+        log_starts: LogStarts,
+        stopped: StoppedWork,
     ) -> None:
         self._ages = RecordAges(environment.store, reader)
         self._partitions = partitions
         self._log_starts = log_starts
+        self._stopped = stopped
         self._clock = environment.clock
         self._logger = environment.logger
         self._interval_s = 0.0
@@ -256,7 +263,10 @@ class Retention:
         async for hosted in yielding(list(self._partitions), self._clock):
             if hosted.is_linked:
                 continue  # keep everything the source has, since groups may move here with offsets from there
-            target = await self._target(hosted)
+            target = hosted.core.log_start_offset
+            if self._stopped.allows(Work.RETENTION, hosted.partition):
+                with self._stopped.guard(Work.RETENTION, hosted.partition):
+                    target = await self._target(hosted)
             if hosted.is_serving and target > hosted.core.log_start_offset:
                 moves.append(self._log_starts.begin(hosted, target))
                 if len(moves) % _MOVES_PER_SLOT_MAX == 0:

@@ -14,6 +14,7 @@ from typing import Final
 from raylog.leader.environment import Environment
 from raylog.leader.flush.flusher import Flusher
 from raylog.leader.log.checkpoints import Checkpoints
+from raylog.leader.maintenance.stopped_work import StoppedWork, Work
 from raylog.leader.partitions.hosted import HostedPartition, HostedPartitions
 from raylog.leader_log.page_reader import PageReader, read_pages
 from raylog.model.errors import CorruptError, NotFoundError, RetryError
@@ -68,6 +69,7 @@ class Sealer:
         flusher: Flusher,
         checkpoints: Checkpoints,
         pages: PageReader,
+        stopped: StoppedWork,
     ) -> None:
         self._store = environment.store
         self._clock = environment.clock
@@ -80,6 +82,7 @@ class Sealer:
         self._flusher = flusher
         self._checkpoints = checkpoints
         self._pages = pages
+        self._stopped = stopped
         self.is_enabled = False
         """False until the cluster's metadata version allows index pages."""
 
@@ -111,7 +114,11 @@ class Sealer:
                 break
             settled = waiting.popleft()
             hosted = self._partitions.get(settled.partition)
-            if hosted is None or not self.may_seal(hosted) or not (taken := _input_of(hosted.core, settled, rows_left)):
+            taken = None
+            if hosted is not None and self.may_seal(hosted):
+                with self._stopped.guard(Work.SEALING, settled.partition):
+                    taken = _input_of(hosted.core, settled, rows_left)
+            if taken is None:
                 continue
             inputs.append(taken)
             rows_left -= len(taken.rows.sources)
@@ -126,7 +133,11 @@ class Sealer:
         full, spines = (SegmentDraft(index_segment_number(self._rng)) for _ in range(2))
         writer = TreeWriter(full=full, spines=spines, entries_max=self._limits.page_entries_max)
         loop = asyncio.get_running_loop()
-        parts = await loop.run_in_executor(None, lambda: [each.written_by(writer) for each in inputs])
+        parts, errors = await loop.run_in_executor(None, _write_trees, writer, inputs)
+        for partition, error in errors.items():
+            self._stopped.stop(Work.SEALING, partition, error)
+        if not parts:
+            return
         drafts = [draft for draft in (full, spines) if draft.pages]
         segments = tuple(draft.number for draft in drafts)
         async with self._checkpoints.announced(segments):
@@ -141,11 +152,12 @@ class Sealer:
         unread = [(each, each.previous) for each in inputs if each.previous is not None]
         while unread:
             pages = await self._read_together(reference for _, reference in unread)
-            unread = [(each, reference) for each, reference in unread if pages[reference.number]]
-            for each, reference in unread:
-                each.spine.append(pages[reference.number][reference.position])
-            above_leaves = [(each, reference) for each, reference in unread if reference.height > LEAF]
-            unread = [(each, children_of(each.spine[-1], parent.last_offset)[0]) for each, parent in above_leaves]
+            read, unread = [(each, reference) for each, reference in unread if pages[reference.number]], []
+            for each, reference in read:
+                with self._stopped.guard(Work.SEALING, each.partition):
+                    each.spine.append(pages[reference.number][reference.position])
+                    if reference.height > LEAF:
+                        unread.append((each, children_of(each.spine[-1], reference.last_offset)[0]))
         return [each for each in inputs if len(each.spine) == (each.previous.height if each.previous else 0)]
 
     async def _read_together(self, references: Iterable[PageRef]) -> dict[int, dict[int, Page]]:
@@ -189,15 +201,28 @@ class Sealer:
     async def _plan_unsealing(self, core: Partition) -> Unseal | None:
         rows_max = _UNSEALED_FOR_CLEANING if core.config.compacted else self._limits.partition_rows
         await self._clock.sleep(0)  # reading cached pages never yields
-        try:
-            return await _oldest_rows(self._pages, core, rows_max)
-        except (CorruptError, NotFoundError, RetryError) as error:
-            self._logger.warning("cannot read index pages, retrying later", extra=fields(error=error))
-            return None
+        with self._stopped.guard(Work.SEALING, core.partition):
+            try:
+                return await _oldest_rows(self._pages, core, rows_max)
+            except (CorruptError, NotFoundError, RetryError) as error:
+                self._logger.warning("cannot read index pages, retrying later", extra=fields(error=error))
+        return None
 
     def _may_change(self, partition: TopicPartition) -> bool:
         hosted = self._partitions.get(partition)
-        return hosted is not None and not hosted.is_leaving
+        return hosted is not None and not hosted.is_leaving and self._stopped.allows(Work.SEALING, partition)
+
+
+def _write_trees(
+    writer: TreeWriter, inputs: Sequence[_Input]
+) -> tuple[list[SealPart], dict[TopicPartition, Exception]]:
+    parts, errors = [], {}
+    for each in inputs:
+        try:
+            parts.append(each.written_by(writer))
+        except Exception as error:  # noqa: BLE001  (returned to the caller)
+            errors[each.partition] = error
+    return parts, errors
 
 
 def _input_of(core: Partition, settled: Settled, rows_max: int) -> _Input | None:

@@ -91,14 +91,16 @@ class ChangingGauges:
     """Prometheus gauges whose series can be removed. All the gauges have the same labels, and ``replace`` replaces all
     of their series together."""
 
-    def __init__(self, texts: Mapping[str, str], labels: Sequence[str], registry: CollectorRegistry) -> None:
+    def __init__(
+        self, texts: Mapping[str, str], labels: Sequence[str], registry: CollectorRegistry, file_tag: str = ""
+    ) -> None:
         """Register a set of Prometheus gauges that share ``labels``. ``texts`` maps each gauge's name to its
-        description."""
+        description. Each set in a process needs its own ``file_tag``, in lower-case letters."""
         self._texts = texts
         self._labelnames = tuple(labels)  # named as in prometheus-client's metrics
         self._series: Series = {}
         folder = os.environ.get(_FOLDER)
-        self._path = Path(folder) / f"gauge_live_{os.getpid()}.json" if folder else None
+        self._path = Path(folder) / f"gauge_live{file_tag}_{os.getpid()}.json" if folder else None
         registry.register(self)
 
     def replace(self, series: Series) -> None:
@@ -126,11 +128,15 @@ class GaugeFiles:
         self._folder = folder
 
     def collect(self) -> Iterator[GaugeMetricFamily]:
+        for prefix in sorted({path.name.rpartition("_")[0] for path in self._folder.glob("gauge_live*.json")}):
+            yield from self._merged(prefix)
+
+    def _merged(self, prefix: str) -> Iterator[GaugeMetricFamily]:
         texts: dict[str, str] = {}
         labels: list[str] = []
         series: dict[tuple[str, ...], Sequence[float]] = {}
         # Read the newest file last, so that it wins if two processes have the same series.
-        for path in sorted(self._folder.glob("gauge_live_*.json"), key=_changed_ns):
+        for path in sorted(self._folder.glob(f"{prefix}_*.json"), key=_changed_ns):
             try:
                 texts, labels, rows = json.loads(path.read_text(encoding="utf-8"))
             except FileNotFoundError:  # the process has exited

@@ -47,7 +47,7 @@ def _execute(env: Environment, plan: Plan) -> Report:
         for name, deployment in env.deployments
         for failure in (*deployment.failures, *deployment.validate())
     ]
-    anomalies = list(dict.fromkeys((*env.loop.errors, *crashes, *env.history.oddities, *broken)))
+    anomalies = list(dict.fromkeys((*env.loop.errors, *env.trace.errors, *crashes, *env.history.oddities, *broken)))
     return Report(
         seed=env.seed,
         anomalies=anomalies,

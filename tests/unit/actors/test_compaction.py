@@ -3,10 +3,12 @@
 import asyncio
 import os
 import threading
+from concurrent.futures import Future
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
+from ray.exceptions import RayTaskError, WorkerCrashedError
 
 from raylog.actors import compaction
 from raylog.leader.maintenance.compactor import CompactionJob
@@ -74,3 +76,20 @@ async def test_tasks_run_concurrently_only_as_far_as_memory_allows(monkeypatch, 
     results = await asyncio.gather(*(compactor.compact(job) for _ in range(4)), return_exceptions=True)
     assert all(isinstance(result, RetryError) for result in results)
     assert most == expected
+
+
+@pytest.mark.parametrize(
+    ("failure", "expected"),
+    [
+        (RayTaskError("job", "", OverflowError()).as_instanceof_cause(), OverflowError),
+        (WorkerCrashedError(), RetryError),
+    ],
+    ids=["bug", "lost"],
+)
+async def test_a_bug_in_a_task_is_not_mistaken_for_a_lost_worker(monkeypatch, failure, expected):
+    result = Future()
+    result.set_exception(failure)
+    monkeypatch.setattr(compaction, "submit_task", lambda *_, **__: SimpleNamespace(future=lambda: result))
+    monkeypatch.setattr(compaction.ray, "get_runtime_context", lambda: SimpleNamespace(get_node_id=lambda: "ab" * 28))
+    with pytest.raises(expected):
+        await compaction.RayCompactor(ClusterConfig(), LeaderId(1)).compact(JOB)

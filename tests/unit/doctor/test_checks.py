@@ -419,6 +419,18 @@ CASES: list[tuple[str, Any, str, Any]] = [
         ClusterFacts(branches=[Branch(url="s3://sandbox/try", age_s=3 * DAY_S)]),
     ),
     ("unexpected-exceptions", raised(90), "12 times, most recently 1 min 30 s ago", raised(2 * DAY_S)),
+    (
+        "stopped-work",
+        node(
+            (
+                "raylog_partition_work_stopped",
+                1,
+                {"topic": "t", "partition": "3", "work": "retention", "exception": "E"},
+            )
+        ),
+        "Retention has stopped for 't-3'",
+        node(),
+    ),
     ("failed-probes", probed(failed_step=ProbeStep.READ), "could not read it back", probed()),
     (
         "refused-probes",

@@ -70,6 +70,7 @@ class PagedLog:
             SimpleNamespace(write=self._hold),
             SimpleNamespace(announced=nullcontext, lock=asyncio.Lock()),
             PageReader(self.store, cache_bytes=0),
+            SimpleNamespace(allows=lambda *_: True, guard=lambda *_: nullcontext()),
         )
         self.sealer.is_enabled = True
 
