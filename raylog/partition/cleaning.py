@@ -41,6 +41,7 @@ from raylog.model.ids import TopicPartition
 from raylog.model.limits import CompactionLimits
 from raylog.model.runtime.buffers import Buffer
 from raylog.model.sent import sent
+from raylog.model.settings.config_key import UNLIMITED
 from raylog.partition.compaction_runs import ObjectId
 from raylog.partition.config import CleaningConfig
 from raylog.partition.copied import marker_in
@@ -83,6 +84,25 @@ class CleaningPlan:
         return sum(row.size_bytes for row in self.rows)
 
 
+class DirtyAge:
+    """Remembers the oldest timestamp of a log's dirty part. Object compaction merges old runs with newer ones, so the
+    index alone would postpone ``max.compaction.lag.ms`` with every merge."""
+
+    __slots__ = ("_first_offset", "_oldest_ms")
+
+    def __init__(self) -> None:
+        self._first_offset = NO_OFFSET
+        self._oldest_ms = 0
+
+    def oldest_ms(self, first_offset: int, timestamps: Sequence[int]) -> int:
+        """Take note of the dirty runs, which begin at ``first_offset``, and return their oldest timestamp so far. Runs
+        without a positive timestamp count only if there are no others."""
+        if first_offset != self._first_offset:
+            self._first_offset, self._oldest_ms = first_offset, 0
+        self._oldest_ms = min((each for each in (self._oldest_ms, *timestamps) if each > 0), default=0)
+        return self._oldest_ms
+
+
 def plan_cleaning(
     partition: TopicPartition,
     index: IndexSnapshot,
@@ -93,17 +113,21 @@ def plan_cleaning(
     avoid: Collection[ObjectId] = (),
     stable_offset: int | None = None,
     aborted: tuple[AbortedTransaction, ...] = (),
+    age: DirtyAge | None = None,
 ) -> CleaningPlan | None:
     """Return a log compaction job for the partition, or None if none is due. Also return None if the job would need one
     of the unreadable objects in ``avoid``.
 
     The job covers only runs that lie entirely below ``stable_offset``, the last stable offset. Pass None to apply no
-    such limit.
+    such limit. ``age`` carries the partition's state from one call to the next.
     """
     assert index.sealed is None
-    _, _, _, sizes, _, last_offsets, timestamps, *_ = index.columns
+    _, _, _, sizes, first_offsets, last_offsets, timestamps, *_ = index.columns
     end = len(sizes) if stable_offset is None else bisect_left(last_offsets, stable_offset)
     clean = min(end, cleaned_rows(index))
+    oldest_ms = now_ms
+    if clean < len(sizes) and config.max_lag_ms != UNLIMITED:
+        oldest_ms = (age or DirtyAge()).oldest_ms(first_offsets[clean], timestamps[clean:])
     if config.min_lag_ms:
         end = _first_row_after(now_ms - config.min_lag_ms, timestamps, clean, end)
     if clean == end:
@@ -112,7 +136,6 @@ def plan_cleaning(
     age_ms = now_ms - timestamps[clean]
     is_enough = dirty_bytes >= min(config.segment_bytes, limits.cleaning_bytes) or age_ms >= config.segment_ms
     is_dirty = dirty_bytes > config.dirty_ratio_min * (clean_bytes + dirty_bytes)
-    oldest_ms = min((each for each in timestamps[clean:end] if each > 0), default=timestamps[clean])
     if not (is_enough and is_dirty) and now_ms - oldest_ms <= config.max_lag_ms:
         return None
     plan = CleaningPlan(

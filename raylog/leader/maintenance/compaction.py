@@ -139,6 +139,7 @@ class Compaction:
             now_ms=self._clock.wall_ms(),
             limits=self._limits,
             avoid=self._avoid,
+            age=hosted.dirty_age,
             stable_offset=core.last_stable_offset,
             aborted=core.aborted_transactions(core.log_start_offset, core.last_stable_offset),
         )

@@ -53,7 +53,7 @@ async def clean_log(writer: SegmentWriter, plan: CleaningPlan, number: int) -> C
     async with aclosing(_read_in_order(store, rows, limits.reads_max)) as everything:
         async for row, batches in everything:
             for batch in await run(None, _cleaned, batch_filter, batches):
-                await output.add(batch, row.leader_epoch)
+                await output.add(batch, row)
     return Clean(
         partition=plan.partition,
         first_offset=rows[0].first_offset,
@@ -94,16 +94,18 @@ class _Output:
         self._position = RECORD_BYTES
         self._segments: list[CleanedSegment] = []
 
-    async def add(self, batch: bytes, leader_epoch: int) -> None:
+    async def add(self, batch: bytes, source: IndexEntry) -> None:
         header = read_header(batch)
+        # Records without timestamps keep their age, or each cleaning would restart their retention time.
+        newest_ms = header.max_timestamp_ms if header.max_timestamp_ms >= 0 else source.max_timestamp_ms
         row = SwapRow(
             header.base_offset,
             header.last_offset,
             self._position,
             header.size_bytes,
-            header.max_timestamp_ms if header.record_count else 0,  # a search by time must not find an empty batch
+            newest_ms if header.record_count else 0,  # a search by time must not find an empty batch
             header.record_count,
-            leader_epoch,
+            source.leader_epoch,
         )
         add_row(self._rows, row, self._row_bytes_max)
         self._body.append(batch)

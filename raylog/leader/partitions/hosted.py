@@ -10,6 +10,7 @@ from raylog.model.ids import TopicId, TopicPartition
 from raylog.model.links import FOLLOWED, LINK
 from raylog.model.load import weight
 from raylog.model.runtime.clock import Clock
+from raylog.partition.cleaning import DirtyAge
 from raylog.partition.partition import Partition
 
 _PATIENCE_S: Final = 5.0
@@ -129,6 +130,7 @@ class HostedPartition:
     was_returned: bool = False
     """Whether the topic was promoted and has since failed back to its source. The two clusters may then have different
     markers, and different sequence numbers for transactional producers."""
+    dirty_age: DirtyAge = field(default_factory=DirtyAge)
     _ahead: ReadAhead | None = None
 
     @property

@@ -9,11 +9,19 @@ from hypothesis import strategies as st
 
 from raylog.model.ids import LeaderId, TopicId, TopicPartition
 from raylog.model.limits import CompactionLimits
-from raylog.partition.cleaning import CleaningPlan, plan_cleaning
+from raylog.partition.cleaning import CleaningPlan, DirtyAge, plan_cleaning
 from raylog.partition.config import CleaningConfig
 from raylog.partition.offset_index import SEGMENT, IndexEntry, OffsetIndex
 from raylog.partition.outcomes import AbortedTransaction
-from raylog.protocol.batch import DELETE_HORIZON, HEADER_BYTES, TRANSACTIONAL, assigned, read_header, with_records
+from raylog.protocol.batch import (
+    DELETE_HORIZON,
+    HEADER_BYTES,
+    TRANSACTIONAL,
+    assigned,
+    emptied,
+    read_header,
+    with_records,
+)
 from raylog.protocol.markers import EndMarker, decode_marker, encode_marker
 from raylog.protocol.records import Record, decode_records, encode_batch
 from raylog.storage.segment import CLEANED_LEVEL
@@ -35,12 +43,13 @@ def index(*rows: tuple[int, int, int, int]) -> OffsetIndex:
     return made
 
 
-def plan(rows: OffsetIndex, avoid=(), **config: float) -> CleaningPlan | None:
+def plan(rows: OffsetIndex, avoid=(), age=None, now_ms=NOW_MS, **config: float) -> CleaningPlan | None:
     return plan_cleaning(
         PARTITION,
         rows.snapshot(),
         CleaningConfig(**config),  # type: ignore[arg-type]
-        now_ms=NOW_MS,
+        now_ms=now_ms,
+        age=age,
         limits=LIMITS,
         avoid=avoid,
     )
@@ -106,6 +115,19 @@ def test_cleaning_stops_at_the_first_dirty_run_within_the_minimum_lag(rows, lag_
 )
 def test_the_maximum_lag_counts_from_the_oldest_dirty_run_with_a_timestamp(ages_ms, expected):
     assert planned(plan(index(*aged(*ages_ms)), max_lag_ms=50, dirty_ratio_min=1.0)) == expected
+
+
+def test_merging_runs_does_not_postpone_the_maximum_lag():
+    settings = {"age": DirtyAge(), "max_lag_ms": 50, "dirty_ratio_min": 1.0}
+    assert plan(index(*aged(50, 0)), **settings) is None
+    assert planned(plan(index(MERGED_ROW), now_ms=NOW_MS + 1, **settings)) == (0, 1)
+    assert plan(index(CLEAN_ROW, SLOT_ROW), now_ms=NOW_MS + 2, **settings) is None
+
+
+def test_runs_that_are_too_young_do_not_count_towards_the_dirty_ratio():
+    rows = index(CLEAN_ROW, CLEAN_ROW, *aged(99, 10, 10))
+    assert plan(rows, min_lag_ms=50) is None
+    assert planned(plan(rows, min_lag_ms=50, dirty_ratio_min=0.35)) == (2, 1)
 
 
 def test_objects_that_cannot_be_read_are_left_alone():
@@ -327,3 +349,41 @@ def test_a_timestamp_whose_delta_overflows_wraps_around_as_in_kafka():
     (cleaned,) = clean([batch], 0)
     assert [record.timestamp_ms for record in contents([cleaned])] == [-2]
     assert read_header(cleaned).max_timestamp_ms == -1
+
+
+def test_the_higher_offset_wins_whatever_the_timestamps_are():
+    future = encode_batch([Record(key=b"k", value=b"v", timestamp_ms=2 * NOW_MS)])
+    tombstone = encode_batch([Record(key=b"k", timestamp_ms=1)], base_offset=1)
+    assert offsets(clean(clean([future, tombstone, plain(2)], 0), 1, NOW_MS + 99)) == [1, 2]
+
+
+def test_a_record_and_a_marker_with_the_same_key_do_not_replace_each_other():
+    key = contents([marker(1, is_commit=True)])[0].key
+    log = [written(0), marker(1, is_commit=True), written(2, key), marker(3, is_commit=True), plain(4)]
+    assert clean(log, 0) == log
+
+
+def test_an_aborted_last_batch_stays_empty_with_its_marker_until_the_producer_writes_again():
+    log = [written(0), marker(1, is_commit=False), plain(2)]
+    log = clean(log, 0, aborted=(AbortedTransaction(7, 0, 1, 2),), producers=((7, 0, 0),))
+    assert offsets(log) == [0, 1, 2] and contents(log[:1]) == []
+    assert clean(log, 2, NOW_MS + 1000, producers=((7, 0, 0),)) == log
+    log += [written(3), marker(4, is_commit=True)]
+    for later_ms, first in (2000, 1), (3000, 1), (3099, 1), (3100, 2):
+        log = clean(log, len(log) - 2, NOW_MS + later_ms, producers=((7, 0, 3),))
+        assert offsets(log) == list(range(first, 5))
+
+
+def test_a_marker_that_kafka_has_emptied_stays_only_for_its_producers_epoch():
+    log = [emptied(read_header(marker(0, is_commit=True))), plain(1)]
+    assert clean(log, 0, producers=((7, 0, -1),)) == log
+    assert clean(log, 0) == log[1:]
+
+
+def test_a_last_batch_is_known_by_its_offset_even_if_sequence_numbers_repeat():
+    log = [written(0), assigned(written(0), 1, 0), marker(2, is_commit=True), plain(3, b"k")]
+    assert offsets(clean(log, 0, producers=((7, 0, 1),))) == [1, 2, 3]
+
+
+def test_offsets_may_be_further_apart_than_32_bits():
+    assert offsets(clean([plain(0), plain(1, b"k"), plain(2**33), plain(2**62, b"x")], 0)) == [1, 2**33, 2**62]

@@ -4,9 +4,10 @@ import pytest
 from kio.schema.errors import ErrorCode
 
 from raylog.partition.changes import changes_since, with_changes
+from raylog.partition.copied import CopiedBatch
 from raylog.partition.outcomes import AbortedTransaction, Appended, Duplicate, Joined, Rejected
-from raylog.protocol.batch import TRANSACTIONAL, headers
-from raylog.protocol.markers import EndMarker, decode_marker
+from raylog.protocol.batch import TRANSACTIONAL, emptied, headers, read_header
+from raylog.protocol.markers import EndMarker, decode_marker, encode_marker
 
 PRODUCER = 9
 
@@ -103,6 +104,38 @@ def test_a_marker_that_comes_twice_does_not_end_the_next_transaction(lab, write,
     write(partition, 0, 1)
     assert isinstance(end(partition, 1, raises_epoch=True), Rejected)
     assert partition.last_stable_offset < partition.log_end_offset
+
+
+@pytest.mark.parametrize("epoch", [3, 2**15 - 1])
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_marker_alone_fences_producers_and_coordinators(lab, write, end, epoch, restarts):
+    partition = lab.partition()
+    lab.flush(partition, lab.Bucket(), end(partition, epoch, 5, is_commit=False).batches)
+    if restarts:
+        partition = lab.partition(epoch=1, snapshot=partition.snapshot())
+    assert partition.expire_producers(lab.now_ms) == 0
+    assert write(partition, 0, 0).error_code == ErrorCode.invalid_producer_epoch
+    assert write(partition, 1, epoch).error_code == ErrorCode.out_of_order_sequence_number
+    assert end(partition, epoch, 4).error_code == ErrorCode.transaction_coordinator_fenced
+    assert isinstance(write(partition, 0, epoch), Appended)
+
+
+def test_an_older_clients_sequence_starts_anywhere_and_wraps_across_transactions_and_restarts(lab, write, end):
+    partition = lab.partition()
+    lab.flush(partition, lab.Bucket(), [*write(partition, 2**31 - 1).batches, *end(partition).batches])
+    partition = lab.partition(epoch=1, snapshot=partition.snapshot())
+    assert partition.open_transactions() == []
+    assert write(partition, 1).error_code == ErrorCode.out_of_order_sequence_number
+    assert isinstance(write(partition, 0), Appended)
+    assert isinstance(write(partition, 2**31 - 1), Duplicate)
+
+
+def test_an_emptied_marker_begins_no_transaction(lab):
+    partition = lab.partition()
+    batch = emptied(read_header(encode_marker(EndMarker(PRODUCER, 0, 0, is_commit=True), lab.now_ms)))
+    partition.append_copied(batch, [CopiedBatch(read_header(batch), None)], now_ms=lab.now_ms)
+    partition.durable(1)
+    assert partition.last_stable_offset == 1
 
 
 def test_the_markers_batch_is_kafkas(lab, write, end):

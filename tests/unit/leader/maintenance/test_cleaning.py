@@ -170,3 +170,65 @@ async def test_others_are_left_alone(cluster, kit, configs):
     await put(cluster, client, kit, "aaa aaa")
     assert await clean(cluster) == 0
     assert len(await read(cluster, client, kit)) == 6
+
+
+async def write(cluster: Any, client: Any, kit: Any, record: Record, **producer: int) -> int:
+    """Flush a record in a slot of its own, and return its offset."""
+    response = await client.ask(kit.produce_request({0: encode_batch([record], **producer)}))
+    await cluster.parts.flush.flusher.flush()
+    return int(response.responses[0].partition_responses[0].base_offset)
+
+
+async def test_the_largest_delete_retention_keeps_tombstones(cluster, kit):
+    client = await cluster.lead(kit.assignment(**COMPACTED, **{"delete.retention.ms": str(2**63 - 1)}))
+    await put(cluster, client, kit, "aAb")
+    assert await clean(cluster) == 1
+    assert await read(cluster, client, kit) == [(1, b"a", None), (2, b"b", b"aAb2")]
+
+
+async def test_a_record_within_the_minimum_lag_is_not_removed_and_replaces_nothing(cluster, kit):
+    client = await cluster.lead(kit.assignment(**COMPACTED, **{"min.compaction.lag.ms": "3600000"}))
+    for at_ms in (1, 2, SystemClock().wall_ms(), 3):
+        await write(cluster, client, kit, Record(key=b"k", value=b"v", timestamp_ms=at_ms))
+    assert await clean(cluster) == 1
+    assert [offset for offset, _, _ in await read(cluster, client, kit)] == [1, 2, 3]
+
+
+async def test_records_without_timestamps_keep_their_age(cluster, kit):
+    client = await cluster.lead(kit.assignment(**COMPACTED))
+    await write(cluster, client, kit, Record(key=b"k", value=b"v", timestamp_ms=-1))
+    index = cluster.parts.partitions[kit.assignment().partition].core.index
+    appended_ms = index[0].max_timestamp_ms
+    assert await clean(cluster) == 1
+    assert index[0].max_timestamp_ms == appended_ms > 0
+
+
+async def test_the_retry_of_a_removed_record_is_a_duplicate_after_a_restart(cluster, kit):
+    client = await cluster.lead(kit.assignment(**COMPACTED))
+    record, producer = Record(key=b"a", value=b"old"), {"producer_id": 5, "producer_epoch": 0, "base_sequence": 0}
+    await write(cluster, client, kit, record, **producer)
+    await put(cluster, client, kit, "a")
+    assert await clean(cluster) == 1
+    await cluster.crash()
+    await cluster.start()
+    client = await cluster.client()
+    assert await write(cluster, client, kit, record, **producer) == 0
+    assert await read(cluster, client, kit) == [(1, b"a", b"a0")]
+
+
+async def test_a_batch_above_a_lowered_size_limit_is_cleaned(cluster, kit):
+    client = await cluster.lead(kit.assignment(**COMPACTED))
+    for _ in range(2):
+        await write(cluster, client, kit, Record(key=b"k", value=bytes(5000)))
+    core = cluster.parts.partitions[kit.assignment().partition].core
+    core.config = replace(core.config, max_message_bytes=100)
+    assert await clean(cluster) == 1
+    assert await read(cluster, client, kit) == [(1, b"k", bytes(5000))]
+
+
+async def test_retention_deletes_cleaned_records_if_the_policy_has_both(cluster, kit):
+    client = await cluster.lead(kit.assignment(**{"cleanup.policy": "compact,delete"}))
+    await put(cluster, client, kit, "aab")
+    assert await clean(cluster) == 1
+    core = cluster.parts.partitions[kit.assignment().partition].core
+    assert [core.retention_start(core.newest_ms + core.config.retention_ms + by_ms) for by_ms in (-1, 1)] == [0, 3]
