@@ -245,7 +245,7 @@ def cluster_config(
     If Raylog is already running, pass its configuration as ``running``. It then takes the place of the defaults. A
     table such as ``[wal]`` from the file or options replaces the running cluster's whole table.
 
-    Lists the file's ignored Kafka settings on standard error. Raises InvalidError if the configuration is invalid.
+    Prints warnings and ignored Kafka settings on standard error. Raises InvalidError if the configuration is invalid.
     """
     file = ConfigFile() if config_file is None else read_config_file(config_file)
     in_file = file.values
@@ -257,30 +257,32 @@ def cluster_config(
     else:
         base = ClusterConfig(listen=_LISTEN_ON_EVERY_NODE) if joins else ClusterConfig()
     base = base.with_values(in_file, str(config_file))
-    config = with_checked_tls(with_expanded_paths(base.with_values(given, "command line")))
+    config = with_checked_tls(with_expanded_paths(base.with_values(given, "command line"), note))
     _check_settings(config)
     config = _with_checked_listeners(config, {**in_file, **given})
     _check_authentication(config)
     if file.has_authorizer:
         _check_acls_are_enforced(config)
-    _check_registry_is_enabled(config, in_file, given)
+    _warn_of_unused_registry_settings(config, in_file, given)
     check_registry(config)
     config = with_default_wals(config)  # last, because it creates a folder
+    for warning in file.warnings:
+        note(f"{config_file}: {warning}")
     if file.ignored:
         note(f"Ignoring the settings in {config_file} that have no effect in Raylog: {', '.join(file.ignored)}.")
     return config
 
 
-def _check_registry_is_enabled(config: ClusterConfig, in_file: Collection[str], given: Collection[str]) -> None:
-    """Raise InvalidError for a setting of the schema registry if the registry is off. A file that says
+def _warn_of_unused_registry_settings(config: ClusterConfig, in_file: Collection[str], given: Collection[str]) -> None:
+    """Warn about each setting of the schema registry if the registry is off. A file that says
     ``registry = false`` may keep its other settings."""
     if config.registry:
         return
     if "registry_port" in given:
-        raise InvalidError("--registry-port has no effect without --registry: add --registry, or leave it out.")
+        note("--registry-port has no effect without --registry: add --registry, or leave it out.")
     for name in ("registry_port", "registry_listener"):
         if name in in_file and "registry" not in in_file:
-            raise InvalidError(f"{name} has no effect without the registry: add registry = true, or leave it out.")
+            note(f"{name} has no effect without the registry: add registry = true, or leave it out.")
 
 
 def _check_acls_are_enforced(config: ClusterConfig) -> None:

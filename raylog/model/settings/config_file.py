@@ -28,6 +28,8 @@ class ConfigFile:
     """The settings, for ``ClusterConfig.with_values``."""
     ignored: tuple[str, ...] = ()
     """The names of the Kafka settings that have no effect in Raylog."""
+    warnings: tuple[str, ...] = ()
+    """One sentence for each setting that is accepted, but probably a mistake."""
     has_authorizer: bool = False
     """Whether the file enables Kafka's standard authorizer, and so expects ACLs to be enforced."""
 
@@ -41,11 +43,13 @@ def read_config_file(path: Path) -> ConfigFile:
     is_kafkas = ".properties" in path.name.lower()
     values = {"broker": _read_kafkas(path, what)} if is_kafkas else _read_toml(path, what)
     rejections: list[str] = []
+    warnings: list[str] = []
     accepted: dict[str, Any] = {}
     for name, value in values.items():
         if name in _TABLES and isinstance(value, Mapping):
             misplaced = list(_top_level_settings(name, value))
-            rejections += [_belongs_at_the_top(each, name, is_kafkas=is_kafkas) for each in misplaced]
+            complaints = warnings if name == "catalog" else rejections  # a catalog accepts any property
+            complaints.extend(_belongs_at_the_top(each, name, is_kafkas=is_kafkas) for each in misplaced)
             value = {key: each for key, each in value.items() if key not in misplaced}
         try:
             _check(name, value)
@@ -65,7 +69,12 @@ def read_config_file(path: Path) -> ConfigFile:
     if translation.rack and accepted.setdefault("rack", translation.rack) != translation.rack:
         translation.ignored.append(RACK)
     has_authorizer = bool(broker.get(AUTHORIZER, "").strip())
-    return ConfigFile(values=accepted, ignored=tuple(sorted(translation.ignored)), has_authorizer=has_authorizer)
+    return ConfigFile(
+        values=accepted,
+        ignored=tuple(sorted(translation.ignored)),
+        warnings=(*warnings, *translation.warnings),
+        has_authorizer=has_authorizer,
+    )
 
 
 def _read_toml(path: Path, what: str) -> dict[str, Any]:

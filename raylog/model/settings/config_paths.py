@@ -2,11 +2,11 @@
 
 import os
 import re
+from collections.abc import Callable
 from dataclasses import replace
 from typing import Final
 
 from raylog.model.config import ClusterConfig
-from raylog.model.errors import InvalidError
 from raylog.model.security import KEYS_URL
 from raylog.model.settings.listener_keys import FILES
 from raylog.model.text.paths import expand_home
@@ -15,14 +15,17 @@ _CATALOG_PATHS: Final = ("warehouse", "uri", "ssl.cabundle", "ssl.client.cert", 
 _ZONE_FOLDER: Final = re.compile(r"(\Azones:\s*|,\s*)([^,]+)")
 
 
-def with_expanded_paths(config: ClusterConfig) -> ClusterConfig:
-    """Return the configuration with ``~`` expanded. Raises InvalidError if that fails, or if the path of a folder that
-    Raylog would create is probably a mistake."""
+def with_expanded_paths(config: ClusterConfig, warn: Callable[[str], None]) -> ClusterConfig:
+    """Return the configuration with ``~`` expanded. Raises InvalidError if that fails.
+
+    Calls ``warn`` if the path of a folder that Raylog would create is probably a mistake. Such a path is still used,
+    because an existing cluster may have its records there.
+    """
     return replace(
         config,
-        store=_folder("store", config.store),
-        follow=_folder("follow", config.follow),
-        run_dir=_folder("run_dir", config.run_dir),
+        store=_folder("store", _store(config.store, warn), warn),
+        follow=_folder("follow", config.follow, warn),
+        run_dir=_folder("run_dir", config.run_dir, warn),
         tls_certificate=expand_home(config.tls_certificate),
         tls_key=expand_home(config.tls_key),
         tls_client_ca=expand_home(config.tls_client_ca),
@@ -32,20 +35,24 @@ def with_expanded_paths(config: ClusterConfig) -> ClusterConfig:
     )
 
 
-def _folder(name: str, path: str) -> str:
+def _store(url: str, warn: Callable[[str], None]) -> str:
+    if not (url := url.lstrip()):
+        warn("'store' is empty, so the current directory is the bucket: name a folder or a bucket's URL.")
+    return url or "."
+
+
+def _folder(name: str, path: str, warn: Callable[[str], None]) -> str:
     if path.startswith("$"):
-        raise InvalidError(f"'{name}' begins with $, but Raylog does not expand variables: write the path itself.")
-    if path[:1].isspace():
-        raise InvalidError(f"'{name}' begins with a space: remove it.")
-    expanded = expand_home(path)
+        warn(f"Raylog does not expand variables, so '{name}' is the folder ./{path}: write the path itself.")
     literal = path.partition("?")[0]
-    if name == "store" and expanded != path and os.path.isdir(literal):
+    if name == "store" and path.startswith("~") and os.path.isdir(literal):
         # Starting an empty cluster in the home directory would look like the loss of this folder's records.
-        raise InvalidError(
-            f"The store {path} means {expanded}, but there is also a folder ./{literal} in the current directory: "
-            f"write ./{path} to use that folder, or move it away."
+        warn(
+            f"'{name}' is the existing folder ./{literal}, not one in a home directory: write ./{path} to confirm "
+            "this, or write the full path."
         )
-    return expanded
+        return f"./{path}"
+    return expand_home(path)
 
 
 def _file_url(text: str) -> str:

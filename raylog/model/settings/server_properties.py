@@ -124,6 +124,7 @@ class Translation:
     """The names of the settings without an effect. Those that DescribeConfigs shows are also in ``broker``."""
     rejections: list[str] = field(default_factory=list)
     """One sentence for each rejected setting."""
+    warnings: list[str] = field(default_factory=list)
 
 
 def is_broker_setting(name: str) -> bool:
@@ -211,6 +212,8 @@ def _apply(translation: Translation, listeners: _Listeners, name: str, value: st
             raise InvalidError(f"{name} {unsupported.complaint}.")
         return name == AUTHORIZER and bool(value.strip())
     _check_value(name, plain, value)
+    if name == SUPER_USERS:
+        translation.warnings += _ineffective_super_users(value)
     if name in _OLD_ADDRESSES:
         if not listeners.are_declared:
             raise InvalidError(f"{name} is obsolete: replace it with {keys.LISTENERS} and {keys.ADVERTISED}.")
@@ -233,13 +236,15 @@ def _check_value(name: str, plain: str, value: str) -> None:
         raise InvalidError(f"{name} refers to a config provider, which Raylog cannot run: write the value itself.")
     if plain in _STORE_TYPES and value.strip().upper() not in ("", "PEM"):
         raise InvalidError(f"{name} {_NOT_PEM}.")
-    if name != SUPER_USERS:
-        return
+
+
+def _ineffective_super_users(value: str) -> Iterator[str]:
+    """Yield a warning for each entry of ``super.users`` that names no user."""
     for entry in filter(None, map(str.strip, value.split(";"))):
         if not re.fullmatch(f"{USER_PREFIX}.+", entry) or re.search(rf"[,\s]{USER_PREFIX}", entry, re.IGNORECASE):
-            raise InvalidError(
-                f"{name} has the invalid entry {entry!r}: begin each user with '{USER_PREFIX}' and separate them with "
-                "semicolons, as in User:alice;User:bob."
+            yield (
+                f"The entry {entry!r} in {SUPER_USERS} grants nothing: begin each user with '{USER_PREFIX}' and "
+                "separate them with semicolons, as in User:alice;User:bob."
             )
 
 

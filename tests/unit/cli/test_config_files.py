@@ -215,8 +215,9 @@ def test_a_list_of_super_users_grants_each_of_them(toml: Load) -> None:
 
 
 @pytest.mark.parametrize("users", ["alice", "user:alice", "User:", "User:a,User:b", "User:a, User:b", "User:a;b"])
-def test_super_users_that_grant_nothing_are_rejected_only_in_the_file(toml: Load, users: str) -> None:
-    assert "as in User:alice;User:bob" in refusal(toml, f'[broker]\n"super.users" = "{users}"')
+def test_super_users_that_grant_nothing_only_cause_a_warning(toml: Load, users: str, capsys) -> None:
+    assert toml(f'[broker]\n"super.users" = "{users}"').broker["super.users"] == users
+    assert "as in User:alice;User:bob" in capsys.readouterr().err
     running = ClusterConfig(broker=broker_config.validate({"super.users": users}, at_start=True))
     assert cluster_config(None, None, joins=True, running=running).broker == {"super.users": users}
 
@@ -255,31 +256,26 @@ def test_every_path_may_begin_with_a_tilde(toml: Load, home: Path, pem: str) -> 
     assert not list(Path().iterdir())
 
 
-def test_a_cluster_in_a_folder_named_tilde_is_not_left_behind(toml: Load) -> None:
+def test_a_cluster_in_a_folder_named_tilde_is_not_left_behind(toml: Load, capsys) -> None:
     Path("~/data").mkdir(parents=True)
-    with pytest.raises(InvalidError, match=r"write \./~/data to use that folder"):
-        toml('store = "~/data"')
+    assert local_folder(toml('store = "~/data"').store) == Path("~/data").resolve()
+    assert "write ./~/data to confirm" in capsys.readouterr().err
     assert local_folder(toml('store = "./~/data"').store) == Path("~/data").resolve()
 
 
 @pytest.mark.parametrize(
     ("text", "why"),
     [
-        ('store = ""', "URL is empty"),
-        ('store = " "', "begins with a space"),
-        ('store = "$DATA/x"', "does not expand variables"),
         ('store = "~no-such-user/x"', "no home directory ~no-such-user"),
         ('listen = "PLAINTEXT://127.0.0.1:9092"', "'listen' must be one HOST:PORT"),
         ('metrics = "http://me:secret@127.0.0.1:9404"', "'metrics' must be one HOST:PORT"),
         ('schema_registry = ["https://me:secret@registry"]', "must be text in quotes, not a list"),
         ("[broker]\nregistry = true", "'registry' does not belong under [broker]: move it above the first table"),
         ('[wal]\nstore = "d"', "'store' does not belong under [wal]"),
-        ("[catalog]\nsasl = true", "'sasl' does not belong under [catalog]"),
         ("[limits.gateway]\nleaders = 2", "'leaders' does not belong under [limits]"),
         ('"num.partitions" = 3', "num.partitions is a broker setting: move it below a line [broker]"),
         ('sasl.enabled.mechanisms = "PLAIN"', "sasl.enabled.mechanisms is a broker setting"),
         ('listeners = "PLAINTEXT://:9092"', "listeners is a broker setting"),
-        ("registry_port = 8082", "registry_port has no effect without the registry"),
         ('[broker]\nsasl.oauthbearer.expected.issuer = ["a", "b"]', "takes one value, not a list"),
         ("[broker]\nprocess.roles=broker", "end its name with .properties"),
         ("leaders =\N{NO-BREAK SPACE}2", "contains no-break spaces"),
@@ -293,3 +289,19 @@ def test_a_toml_file_is_rejected_with_the_remedy(toml: Load, text: str, why: str
 
 def test_a_registry_that_is_switched_off_keeps_its_port(toml: Load) -> None:
     assert not toml("registry = false\nregistry_port = 8082").registry
+
+
+@pytest.mark.parametrize(
+    ("text", "folder", "warning"),
+    [
+        ('store = ""', ".", "'store' is empty"),
+        ('store = " "', ".", "'store' is empty"),
+        ('store = "$DATA/x"', "$DATA/x", "does not expand variables"),
+        ("[catalog]\nsasl = true", "raylog-data", "'sasl' does not belong under [catalog]"),
+        ("registry_port = 8082", "raylog-data", "registry_port has no effect without the registry"),
+        ('registry_listener = "A"', "raylog-data", "registry_listener has no effect without the registry"),
+    ],
+)
+def test_a_file_that_a_release_accepted_starts_with_a_warning(toml: Load, capsys, text, folder, warning) -> None:
+    assert local_folder(toml(text).store) == Path(folder).resolve()
+    assert warning in capsys.readouterr().err
