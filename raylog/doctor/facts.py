@@ -191,10 +191,22 @@ class Waiting:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class Commits:
+    """How a group's committed offsets advanced while the doctor polled them."""
+
+    steps: int
+    """How often a partition's offset had advanced since the previous poll."""
+    records: int
+    seconds: float
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Group:
     name: str
     has_members: bool = True
     waiting: Sequence[Waiting] = ()
+    commits: Commits | None = None
+    """Known only for a lagging group that committed repeatedly while the doctor polled it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

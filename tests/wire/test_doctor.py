@@ -5,8 +5,10 @@ import json
 import socket
 import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from threading import Event
 from types import SimpleNamespace
 from typing import Any
 
@@ -58,6 +60,36 @@ def ill(tmp_path_factory: pytest.TempPathFactory) -> Iterator[InProcessCluster]:
 def test_a_new_cluster_has_no_findings(doctor: Doctor, tmp_path: Path) -> None:
     with running(tmp_path) as cluster:
         assert doctor(*at(cluster), "--strict", code=0) == {}
+
+
+def test_a_consumer_that_waits_for_each_commit(doctor: Doctor, tmp_path: Path) -> None:
+    slow_bucket = f"file://{tmp_path / 'bucket'}?brake={tmp_path / 'brake'}"
+    (tmp_path / "brake").write_text("100")
+    with running(tmp_path, store_url=slow_bucket, default_wal="object") as cluster, ThreadPoolExecutor() as pool:
+        topic, servers, done = topic_maker(cluster)(), {"bootstrap.servers": cluster.bootstrap}, Event()
+        producer = Producer(servers)
+        for _ in range(50_000):
+            producer.produce(topic, b"")
+        assert producer.flush(60) == 0
+
+        def consume(group: str, records_per_commit: int) -> None:
+            consumer = Consumer(servers | {"group.id": group, "auto.offset.reset": "earliest", "enable.auto.commit": 0})
+            consumer.subscribe([topic])
+            while not done.is_set():
+                if records := consumer.consume(records_per_commit, 1):
+                    consumer.commit(records[-1], asynchronous=False)
+            consumer.close()
+
+        def finding() -> Any:
+            return doctor(*at(cluster), "--seconds", "3", code=None).get("groups-that-wait-for-each-commit")
+
+        consumers = [pool.submit(consume, "each", 1), pool.submit(consume, "in-batches", 50)]
+        try:
+            found = until(finding, "the doctor names the cause", looks=15)
+        finally:
+            done.set()
+        assert [consumer.exception() for consumer in consumers] == [None, None]
+        assert "'each'" in found["what"] and "CommitInterval" in found["advice"]
 
 
 def test_a_producer_that_its_own_settings_slow_down(doctor: Doctor, tmp_path: Path) -> None:

@@ -25,6 +25,7 @@ from raylog.client.controller import (
     tables_of,
     zone_costs_of,
 )
+from raylog.client.facts.commits import watch_commits
 from raylog.client.facts.probe import probe_cluster
 from raylog.client.groups import all_groups, readable_positions
 from raylog.client.lag import Lag, lags_of, total
@@ -265,7 +266,7 @@ def _sample_cluster(cluster: Cluster, metrics: Sequence[str] | None, seconds: fl
     time.sleep(max(0.0, began + seconds - time.monotonic()))
     queries = {
         "leaders": lambda: _still_leaderless(cluster, _leaderless(metadata), began),
-        "groups": lambda: _groups(cluster, first.found.get("end offsets", {})),
+        "groups": lambda: _groups(cluster, first.found.get("end offsets", {}), seconds),
         "metrics": lambda: second_sample(first.found.get("nodes", ())),
     }
     if "load" in first.found:  # only Raylog reports its load and supports the following queries
@@ -335,7 +336,7 @@ def _broker_settings(cluster: Cluster, metadata: ClusterMetadata) -> dict[str, s
     return {entry.name: entry.value for entry in entries if entry.value is not None}
 
 
-def _groups(cluster: Cluster, ends: Mapping[Partition, int]) -> list[Group]:
+def _groups(cluster: Cluster, ends: Mapping[Partition, int], seconds: float) -> list[Group]:
     found = all_groups(cluster)
     committed = {
         # A group that has reached the first sample's end offset is keeping up, however old its records are.
@@ -351,7 +352,10 @@ def _groups(cluster: Cluster, ends: Mapping[Partition, int]) -> list[Group]:
         totals = {topic: total(own) for topic, own in by_topic.items()}
         waiting = [Waiting(topic=topic, records=lag.records or 0, seconds=lag.seconds) for topic, lag in totals.items()]
         groups.append(Group(name=group.name, has_members=group.state not in _NO_MEMBERS, waiting=waiting))
-    return groups
+    backlog = {group.name: sum(each.records for each in group.waiting) for group in groups if group.has_members}
+    lagging = [group for group in found if backlog.get(group.name) and group.kind != "share"]
+    commits = watch_commits(cluster, sorted(lagging, key=lambda group: -backlog[group.name]), seconds)
+    return [replace(group, commits=commits.get(group.name)) for group in groups]
 
 
 def _transactions(cluster: Cluster) -> list[Transaction]:

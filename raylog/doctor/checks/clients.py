@@ -17,6 +17,12 @@ _RETENTION_FRACTION: Final = 0.8
 """Once lag exceeds this fraction of retention.ms, unread records may be deleted before an operator can react."""
 _CONSOLE_GROUP_PREFIX: Final = "console-consumer-"
 """The prefix of the throwaway groups that Kafka's console consumer leaves behind. Their lag is ignored."""
+_RECORDS_PER_STEP_MAX: Final = 4
+"""A consumer that commits every record can advance by a few between two of the doctor's polls."""
+_COMMIT_S_MIN: Final = 0.01
+"""Faster commits are as fast as Apache Kafka's."""
+_COMMIT_SHARE_MIN: Final = 0.4
+"""A consumer that spends less of its time on commits is limited by something else."""
 _LONG_S: Final = 300
 """The age at which an open transaction is reported: five times Kafka's default timeout. Even if intended, it delays
 consumers."""
@@ -85,6 +91,35 @@ def _retention_s(cluster: ClusterFacts, topic: str) -> float | None:
     found = cluster.topics.get(topic)
     kept_ms = None if found is None or "delete" not in found.policies else found.number("retention.ms")
     return None if kept_ms is None or kept_ms < 0 else kept_ms / 1000
+
+
+@checks(ClusterFacts)
+def groups_that_wait_for_each_commit(cluster: ClusterFacts) -> Iterator[Finding]:
+    latency_s = _commit_latency_s(cluster)
+    wait = f"takes {1000 * latency_s:.0f} ms" if latency_s else "on an object WAL waits for the bucket"
+    for group in cluster.groups:
+        seen = group.commits
+        if seen is None or seen.records > _RECORDS_PER_STEP_MAX * seen.steps:
+            continue
+        rate = seen.records / seen.seconds
+        if not latency_s or (latency_s >= _COMMIT_S_MIN and rate * latency_s >= _COMMIT_SHARE_MIN):
+            yield Finding(
+                severity=Severity.WARNING,
+                about=("groups", group.name),
+                what=f"Group {quoted(group.name)} lags, and its consumers seem to wait for a commit after each record.",
+                evidence=f"It commits {rate:.0f} records a second in single steps, and a commit {wait}.",
+                advice="Commit periodically instead. kafka-go: set CommitInterval to time.Second. Java and "
+                "kafka-python: commit once per poll. Spring: use AckMode.BATCH. librdkafka: call store_offsets, with "
+                "enable.auto.offset.store=false. aiokafka: commit once per getmany. kafkajs: replace "
+                "autoCommitThreshold with autoCommitInterval. franz-go: use AutoCommitMarks. Sarama: call MarkMessage "
+                "without Commit. If you cannot change the consumers, give __consumer_offsets a faster WAL class.",
+            )
+
+
+def _commit_latency_s(cluster: ClusterFacts) -> float:
+    """Return the mean latency of OffsetCommit between the doctor's two samples, or 0 if it is unknown."""
+    means = [node.mean("raylog_gateway_request_seconds", api="OffsetCommit") for node in cluster.nodes]
+    return sum(mean_s * number for mean_s, number in means) / max(1.0, sum(number for _, number in means))
 
 
 @checks(ClusterFacts)

@@ -13,6 +13,7 @@ from raylog.doctor.facts import (
     BucketFacts,
     Certificate,
     ClusterFacts,
+    Commits,
     Group,
     Node,
     Probe,
@@ -53,6 +54,14 @@ def late(seconds: float | None, *, records: int = 7, name: str = "billing", **to
     waiting = Waiting(topic="orders", records=records, seconds=seconds)
     topics = {"orders": Topic(settings={key.replace("_", "."): value for key, value in topic.items()})}
     return ClusterFacts(groups=[Group(name=name, waiting=[waiting])], topics=topics)
+
+
+def committing(steps: int, records: int, *, latency_s: float = 0.0) -> ClusterFacts:
+    name, labels = "raylog_gateway_request_seconds", {"api": "OffsetCommit"}
+    return replace(
+        node((f"{name}_sum", 10 * latency_s, labels), (f"{name}_count", 10, labels)),
+        groups=[Group(name="billing", commits=Commits(steps=steps, records=records, seconds=3))],
+    )
 
 
 def transaction(state: str, open_s: float) -> ClusterFacts:
@@ -203,6 +212,9 @@ CASES: list[tuple[str, Any, str, Any]] = [
         balance(),
     ),
     ("nobody-moves-partitions", balance(enabled=False, moves=[{}]), "balance --now", balance(enabled=False)),
+    ("groups-that-wait-for-each-commit", committing(12, 12), "set CommitInterval", committing(12, 6000)),
+    ("groups-that-wait-for-each-commit", committing(12, 12), "for the bucket", committing(300, 900, latency_s=0.003)),
+    ("groups-that-wait-for-each-commit", committing(30, 39, latency_s=0.07), "70 ms", committing(6, 6, latency_s=0.07)),
     ("late-groups", late(7500), "'billing' is 2 h 5 min behind", late(500)),
     ("late-groups", late(3000, retention_ms="3600000"), "will delete unread records in 10 min 0 s", late(None)),
     ("late-groups", late(50, retention_ms="60000"), "in 10 s", late(40, retention_ms="60000")),
