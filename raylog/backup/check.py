@@ -233,6 +233,13 @@ class Report:
     objects: list[Found] = field(default_factory=list)
     """Every object if the check was run with ``lists_objects``, and otherwise none."""
     problems: list[Problem] = field(default_factory=list)
+    harmless: set[str] = field(default_factory=set)
+    """The keys of the damaged objects that a cluster does not need."""
+
+    @property
+    def losses(self) -> set[str]:
+        """The keys of the problems that affect a cluster on this bucket."""
+        return {problem.key for problem in self.problems} - self.harmless
 
     @property
     def object_count(self) -> int:
@@ -320,8 +327,10 @@ async def check_bucket(
         if report.verified or listing.held is None:
             step("verifying" if report.verified else "listing again", done, listing.count)
         done += 1
-        if report.verified:
-            report.problems.extend(await _damage(store, found))
+        if report.verified and (damage := await _damage(store, found)):
+            report.problems.extend(damage)
+            if one.state in (State.LOOSE, State.BEYOND):
+                report.harmless.add(found.key)
     if listing.held is None and (absent := await _absent(store, unlisted)):
         # The second listing takes so long that the garbage collector may have deleted objects that were referenced
         # before it. An object is missing only if the logs refer to it after it was found absent.

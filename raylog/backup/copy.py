@@ -2,10 +2,14 @@
 
 The source's garbage collector may delete objects before they are copied. The copy is then retried at a later point in
 time. Objects that the target already has are skipped, so each round is shorter than the last.
+
+An update replaces the previous copy only after the check, and only if it has no damage that the previous copy lacks.
 """
 
 import contextlib
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
+from functools import partial
 
 from raylog.backup.check import Report, check_bucket, require_cluster
 from raylog.backup.objects import SETTLE_S, Copied, IncompleteLogError, Step, TrimmedLogError, copy_bucket
@@ -16,6 +20,7 @@ from raylog.model.errors import CorruptError, InvalidError, RetryError
 from raylog.model.ids import LeaderId
 from raylog.model.limits import LogLimits
 from raylog.model.runtime.clock import Clock, Random
+from raylog.storage.stores.backup_view import BackupView
 from raylog.storage.stores.object_store import ObjectStore
 
 _ROUNDS_MAX = 10
@@ -33,6 +38,8 @@ class CheckedCopy:
     """The number of objects that the target already had from an earlier copy."""
     report: Report
     """The result of checking the copy."""
+    is_rejected: bool
+    """Whether the target still restores to the previous copy, because this one has new damage."""
 
 
 async def copy_and_check(
@@ -60,6 +67,7 @@ async def copy_and_check(
     await require_cluster(source)
     checked = await Target.open(target, source, await _cluster_id(now))
     await checked.check_owner(await _cluster_id(Source(target, clock=clock, rng=rng, limits=LogLimits())))
+    check = partial(check_bucket, verify=verify, clock=clock, rng=rng, step=step)
     for _ in range(_ROUNDS_MAX):
         present = Present()
         # A damaged or read-only bucket must still be copied.
@@ -84,10 +92,11 @@ async def copy_and_check(
             )
         if rounds[-1].gone:
             continue
-        before, report = report, await check_bucket(target, verify=verify, clock=clock, rng=rng, step=step)
+        before, report = report, await check(target)
         # A problem that persists at a later point in time is in the source too. With ``until_ms``, no later one can be
         # tried.
         if not report.problems or until_ms is not None or (before is not None and before.problems == report.problems):
+            await _commit_unless_worse(checked, report, check)
             return CheckedCopy(
                 cut_ms=cut_ms,
                 unsure=checked.unflushed,
@@ -95,11 +104,21 @@ async def copy_and_check(
                 size_bytes=sum(copied.size_bytes for copied in rounds),
                 present=rounds[0].present,
                 report=report,
+                is_rejected=checked.has_pending_update,
             )
     raise RetryError(
         f"Objects in {source.url} are being deleted faster than they can be copied: copy again when its cluster is "
         "idle."
     )
+
+
+async def _commit_unless_worse(
+    target: Target, report: Report, check: Callable[[ObjectStore], Awaitable[Report]]
+) -> None:
+    if not target.has_pending_update:
+        return
+    if not report.losses or report.losses <= (await check(BackupView(target.store))).losses:
+        await target.commit()
 
 
 async def _cluster_id(bucket: Source) -> str:

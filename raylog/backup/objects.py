@@ -10,7 +10,8 @@ docs/guides/backup.md covers unflushed records in a file WAL, and docs/decisions
   rewritten with equivalent content.
 - The target must be empty or a copy of the same source on which no cluster has started (``raylog.backup.target``).
 - Slots are never overwritten, because a cluster may have been started on the copy and be writing its own.
-- The metadata log is copied last, so that an interrupted copy shows no topics rather than topics without their records.
+- Segments, uploads and handovers are copied first, because they have no effect on the previous copy. The logs' new
+  objects stay hidden until the whole copy takes effect (``raylog.storage.stores.backup_view``).
 - If an object is deleted between being listed and being read, the copy is incomplete, and the caller retries with a
   later cut.
 """
@@ -20,7 +21,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import nullcontext
 from dataclasses import dataclass
-from itertools import chain, islice
+from itertools import chain, filterfalse, islice
 
 from raylog.backup.listing import Listing
 from raylog.backup.target import Target, opened_copy_error
@@ -78,6 +79,7 @@ async def copy_bucket(
     ``ends`` sets the last slot to copy from each log. Call this at least ``SETTLE_S`` seconds after ``cut_ms``.
 
     The result lists any objects that were deleted before they could be read, in which case the backup is incomplete.
+    Otherwise, ``target.commit`` lets an update replace the previous copy.
 
     Raises InvalidError if a cluster has written to the target, if the target has newer objects, or if the source has
     lost slots that the copy needs. Also raises RetryError.
@@ -94,9 +96,12 @@ async def copy_bucket(
 
     chosen_count, missing_count = sum(map(moment.has, listing)), sum(1 for _ in missing())
     if chosen_count:
-        await target.begin(found.key for found in listing if moment.has(found))
+        await target.begin((found.key for found in listing if moment.has(found)), there)
     copier = _Copier(source, target.store, missing_count, step)
-    await copier.run(found for found in missing() if not found.key.startswith(METADATA_PREFIX))
+    await copier.run(filterfalse(_is_of_log, missing()))
+    if any(map(_is_of_log, missing())):
+        await target.keep_previous(there)
+    await copier.run(found for found in filter(_is_of_log, missing()) if not found.key.startswith(METADATA_PREFIX))
     if not copier.gone:
         await copier.run(found for found in missing() if found.key.startswith(METADATA_PREFIX))
     if chosen_count and not copier.gone:
@@ -110,6 +115,10 @@ async def copy_objects(source: ObjectStore, target: ObjectStore, wanted: Listing
     copier = _Copier(source, target, len(wanted), step)
     await copier.run(wanted)
     return copier.copied(present=0)
+
+
+def _is_of_log(found: ObjectMeta) -> bool:
+    return object_name(found.key).kind in (ObjectKind.SLOT, ObjectKind.CHECKPOINT)
 
 
 async def _list(store: ObjectStore, step: Step) -> Listing:

@@ -1,4 +1,4 @@
-"""Checks that it is safe to write a backup into a bucket, the *target*.
+"""Checks that it is safe to write a backup into a bucket, the *target*, and records there which copy is complete.
 
 The target must be empty, or hold an earlier backup of the same source that is *unopened*: no cluster has ever started
 on it.
@@ -12,20 +12,23 @@ logs are only checked for conflicts with the source, because another tool may ha
 import contextlib
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
+from itertools import count
 
+from raylog.backup.listing import Listing
 from raylog.model.errors import CorruptError, InvalidError, NotFoundError
 from raylog.model.ids import LeaderId
 from raylog.storage.checkpoint import NO_WRITER
 from raylog.storage.identity import (
     BucketRef,
     CopyRecord,
+    LogEnd,
     is_same_bucket,
     location_of,
     read_copy_record,
     read_identity,
     write_copy_record,
 )
-from raylog.storage.keys import METADATA_PREFIX, ObjectKind, checkpoint_key, object_name
+from raylog.storage.keys import METADATA_PREFIX, ObjectKind, checkpoint_key, object_name, slot_key
 from raylog.storage.slot_format import RECORD_BYTES, SlotRecord, decode_header
 from raylog.storage.stores.object_store import ObjectStore, Priority
 
@@ -48,6 +51,7 @@ class Target:
         self._cluster_id = cluster_id
         self._record = record
         self._controllers: set[str] = set()
+        self._epochs: dict[str, int] = {}
         self.unflushed: frozenset[LeaderId] = frozenset()
         """The leaders whose unflushed records may be missing from the copy."""
 
@@ -80,6 +84,9 @@ class Target:
     async def check_unopened(self, source_keys: Iterable[str], target_keys: Iterable[str]) -> None:
         """Raise InvalidError if a cluster has run on the target bucket. In an untouched backup, each fenced log is a
         prefix of the same log in the source."""
+        is_unfinished = False
+        if self._record is not None and (is_unfinished := self._record.complete is not None):
+            self._check_source(self._record)
         ends = _last_objects(target_keys)
         successors, checkpointed = _successors(source_keys, ends)
         for prefix, key in ends.items():
@@ -99,7 +106,8 @@ class Target:
             # If the source was itself a backup, its first start has rewritten that checkpoint without a writer.
             if is_vacant and witness is not None and witness.writer_id not in (last.writer_id, NO_WRITER):
                 raise opened_copy_error(self.store, key)
-            if prefix == METADATA_PREFIX:
+            # An unfinished copy may end with any controller's slot, and a starting cluster would have undone it.
+            if prefix == METADATA_PREFIX and not is_unfinished:
                 self._check_controller(last, witness)
 
     def _check_controller(self, last: SlotRecord, witness: SlotRecord | None) -> None:
@@ -115,8 +123,8 @@ class Target:
         is_proven = last.writer_id == NO_WRITER or (witness is not None and witness.writer_id == last.writer_id)
         if not is_proven:
             record = self._record
-            if record is not None and not self._is_source(record.source):
-                raise InvalidError(f"{self.store.url} is a copy of {record.source}, not of {self._origin}: {_REMEDY}")
+            if record is not None:
+                self._check_source(record)
             if record is None or writer not in record.controllers:
                 raise InvalidError(
                     f"A cluster may have written to {self.store.url}, because {self._origin} has no record of the "
@@ -124,44 +132,67 @@ class Target:
                 )
         self._controllers.add(writer)
 
+    def _check_source(self, record: CopyRecord) -> None:
+        if not self._is_source(record.source):
+            raise InvalidError(f"{self.store.url} is a copy of {record.source}, not of {self._origin}: {_REMEDY}")
+
     def _is_source(self, recorded: BucketRef) -> bool:
         if not recorded.bucket_id:  # the source had no id when it was copied
             return location_of(recorded.url) == location_of(self._origin.url)
         return is_same_bucket(recorded, self._origin)
 
-    async def begin(self, keys: Iterable[str]) -> None:
+    async def begin(self, keys: Iterable[str], there: Listing) -> None:
         """Record in the target which bucket it is a copy of. Call this before copying ``keys``, so that an interrupted
-        copy can be recognised and continued."""
+        copy can be recognised and continued. ``there`` lists the target."""
         if metadata := _last_objects(keys).get(METADATA_PREFIX):
             last = await _header(self._source, metadata)
             self._controllers.update([] if last is None else [last.writer_id.hex()])
-        earlier = self._record
-        record = CopyRecord(
-            source=self._origin,
-            cluster_id=self._cluster_id,
-            controllers=tuple(sorted(self._controllers)),
-            epochs={} if earlier is None else earlier.epochs,
-            unflushed=self.unflushed if earlier is None else self.unflushed | earlier.unflushed,
-        )
-        await self._write(record)
+        record = self._record or CopyRecord(source=self._origin, cluster_id="", controllers=(), epochs={})
+        if record.complete is not None:
+            self._controllers.update(record.controllers)
+        elif not any(key.startswith(METADATA_PREFIX) for key in there.all_keys()):
+            record = replace(record, complete={})
+        controllers = tuple(sorted(self._controllers))
+        await self._write(replace(record, source=self._origin, cluster_id=self._cluster_id, controllers=controllers))
+
+    async def keep_previous(self, there: Listing) -> None:
+        """Record where the logs of the previous copy end, so that new slots and checkpoints have no effect until
+        ``commit``. Call this before copying any of them."""
+        assert self._record is not None, "begin() must be called first"
+        if self._record.complete is None:
+            await self._write(replace(self._record, complete=_log_ends(there)))
 
     async def finish(self, keys: Iterable[str]) -> None:
-        """Complete a backup by updating its ``CopyRecord``. Call this once all of its objects (``keys``) have been
-        copied.
-
-        The record lists each fenced log's last epoch, and the leaders whose unflushed records may be missing.
-        """
+        """Note that the target has all objects of the copy (``keys``). A first copy takes effect immediately. An
+        update waits for ``commit``, so that it can be checked first."""
         assert self._record is not None, "begin() must be called first"
-        epochs: dict[str, int] = {}
+        self._epochs = {}
         for prefix, key in _last_objects(keys).items():
             if (last := await _header(self.store, key)) is not None:
-                epochs[prefix] = last.epoch
-        await self._write(replace(self._record, epochs=epochs, unflushed=self.unflushed))
+                self._epochs[prefix] = last.epoch
+        if not self.has_pending_update:
+            await self.commit()
+
+    @property
+    def has_pending_update(self) -> bool:
+        """Whether the previous copy is still the one that a cluster would restore."""
+        return self._record is not None and bool(self._record.complete)
+
+    async def commit(self) -> None:
+        """Make the finished copy the one that a cluster restores, with a single PUT."""
+        assert self._record is not None, "begin() must be called first"
+        await self._write(replace(self._record, epochs=self._epochs, unflushed=self.unflushed, complete=None))
 
     async def _write(self, record: CopyRecord) -> None:
-        if record != self._record:
-            await write_copy_record(self.store, record)
-            self._record = record
+        if record == self._record:
+            return
+        if await read_copy_record(self.store) != self._record:
+            raise InvalidError(
+                f"A cluster or another copy has written to {self.store.url} during this copy: repeat the command when "
+                "nothing else uses that location."
+            )
+        await write_copy_record(self.store, record)
+        self._record = record
 
 
 def opened_copy_error(target: ObjectStore, key: str) -> InvalidError:
@@ -195,6 +226,18 @@ def _last_objects(keys: Iterable[str]) -> dict[str, str]:
     for prefix, key in _log_objects(keys):
         last[prefix] = max(last.get(prefix, key), key, key=_position)
     return last
+
+
+def _log_ends(listing: Listing) -> dict[str, LogEnd]:
+    """Find where a replay of each log would begin and end."""
+    checkpoints: dict[str, int] = {}
+    for prefix, key in _log_objects(listing.all_keys()):
+        number, is_slot = _position(key)
+        checkpoints[prefix] = max(checkpoints.get(prefix, 0), 0 if is_slot else number)
+    return {
+        prefix: LogEnd(first, next(slot for slot in count(first) if slot_key(prefix, slot + 1) not in listing))
+        for prefix, first in checkpoints.items()
+    }
 
 
 def _successors(keys: Iterable[str], ends: Mapping[str, str]) -> tuple[dict[str, str], set[str]]:

@@ -11,9 +11,8 @@ from raylog.model.errors import InvalidError
 from raylog.model.limits import Limits, LogLimits
 from raylog.model.runtime.clock import Clock, Random
 from raylog.storage.key_set import KeySet
-from raylog.storage.markers import ParentLink, encode_marker
-from raylog.storage.slot_format import WRITER_ID_BYTES
-from raylog.storage.stores.branch_store import BranchStore
+from raylog.storage.markers import ParentLink
+from raylog.storage.stores.branch_store import BranchStore, replace_parent_link
 from raylog.storage.stores.object_store import ObjectStore
 from raylog.storage.stores.store_url import is_same_place
 
@@ -28,7 +27,7 @@ async def attach_branch(store: ObjectStore, parent: ObjectStore, *, clock: Clock
     await check_cluster(parent)
     pin = await find_pin(parent, link)
     if pin is not None and is_pin_of(pin, store.url):
-        await _replace_link(store, replace(link, url=parent.url), rng)
+        await replace_parent_link(store, replace(link, url=parent.url), rng)
         return 0
     async with hold_snapshot(parent, store.url, at_ms=None, clock=clock, rng=rng, limits=Limits()) as begun:
         written_by_ms = begun.moment_ms
@@ -44,7 +43,8 @@ async def attach_branch(store: ObjectStore, parent: ObjectStore, *, clock: Clock
                 "use it."
             )
         await begun.pin_objects(keys)
-        await _replace_link(store, replace(link, number=begun.number, url=parent.url, keys=keys), rng)
+    # A failure inside the block removes the pin, but an interrupted PUT of the link may still take effect.
+    await replace_parent_link(store, replace(link, number=begun.number, url=parent.url, keys=keys), rng)
     return len(link.keys) - len(keys)
 
 
@@ -75,7 +75,3 @@ async def _remaining(parent: ObjectStore, keys: KeySet) -> KeySet:
     if isinstance(parent, BranchStore):
         found += [one.key async for one in parent.shared()]
     return KeySet.of(key for key in found if key in keys)
-
-
-async def _replace_link(store: ObjectStore, link: ParentLink, rng: Random) -> None:
-    await store.put(link.key, encode_marker(link, rng.randbytes(WRITER_ID_BYTES)))

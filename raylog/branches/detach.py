@@ -30,7 +30,7 @@ from raylog.storage.key_set import KeySet, KeySetBuilder
 from raylog.storage.keys import BEGUN_BRANCHES_PREFIX, DELETIONS_PREFIX, HISTORY_PREFIX, ObjectKind, object_name
 from raylog.storage.marker_store import list_pins, put_marker
 from raylog.storage.markers import DeletionIntent, ParentLink
-from raylog.storage.stores.branch_store import BranchStore
+from raylog.storage.stores.branch_store import BranchStore, replace_parent_link
 from raylog.storage.stores.object_store import ObjectStore, first_object
 
 _ATTEMPTS: Final = 60
@@ -143,6 +143,8 @@ class _Detach:
             if not await self.is_still_complete():
                 return False
             release = await plan_release(self._store, self._link)
+            # Without inherited objects, the branch can start after an interruption, whether or not it has its pin.
+            await replace_parent_link(self._store, replace(self._link, keys=KeySet({})), self._rng)
             await release.carry_out()
             self.note = release.note
         finally:

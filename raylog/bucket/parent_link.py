@@ -13,10 +13,10 @@ from raylog.storage.stores.object_store import ObjectStore
 async def parent_fault(store: ObjectStore, clock: Clock, rng: Random) -> str:
     """Check that a branch can open its parent's bucket and still has its pin there, and likewise for each ancestor.
 
-    Return a message with the first problem and its remedy. It is empty if there is no problem, or if the bucket is not
-    a branch. Raises CorruptError and RetryError.
+    Return a message with the first problem and its remedy. It is empty if there is no problem, or if the bucket
+    inherits no objects. Raises CorruptError and RetryError.
     """
-    while isinstance(store, BranchStore) and (link := await store.link()) is not None:
+    while isinstance(store, BranchStore) and (link := await store.link()) is not None and link.keys:
         try:
             parent = await store.parent(link)
             if not await has_pin(parent, link):

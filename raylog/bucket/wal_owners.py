@@ -20,6 +20,7 @@ from raylog.model.runtime.logs import role_logger
 from raylog.storage.identity import BucketRef, Identity, ensure_identity, read_identity
 from raylog.storage.in_parallel import in_parallel
 from raylog.storage.keys import slot_key
+from raylog.storage.stores.backup_view import BackupView
 from raylog.storage.stores.object_store import ObjectStore
 from raylog.storage.stores.store_url import local_folder
 from raylog.storage.wals.wal_class import (
@@ -62,6 +63,7 @@ async def check_wals(
     wal_classes = [parse_wal_class(name, url) for name, url in classes.items()]
     if not (wal_classes := [wal_class for wal_class in wal_classes if wal_class.kind != "object"]):
         return
+    store = BackupView(store)
     metadata = await _metadata(store, clock, rng)
     identity = await read_identity(store)
 

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Collection
+from contextlib import suppress
 from typing import TYPE_CHECKING, Annotated
 
 import typer
@@ -9,7 +10,7 @@ import typer
 from raylog.cli.options import TIME_HELP, Json, Yes, confirm, time_of
 from raylog.cli.output import note, print_json, print_table, progress, say, time_text
 from raylog.doctor.findings import count
-from raylog.model.errors import InvalidError
+from raylog.model.errors import CorruptError, InvalidError
 from raylog.model.runtime.clock import SystemClock, system_random
 
 if TYPE_CHECKING:
@@ -56,11 +57,15 @@ def check(
 
 async def _check(url: str, *, verify: bool, lists_objects: bool) -> "Report":
     from raylog.backup.check import check_bucket, require_cluster
+    from raylog.storage.identity import read_copy_record
     from raylog.storage.stores.store_url import opened
 
     clock, rng = SystemClock(), system_random()
     async with opened(url, "--store", clock, rng) as bucket:
         await require_cluster(bucket)
+        with suppress(CorruptError):
+            if (record := await read_copy_record(bucket)) is not None and record.complete:
+                note("An update of this backup has not finished, so the previous snapshot is checked.")
         with progress() as step:
             return await check_bucket(
                 bucket, verify=verify, clock=clock, rng=rng, step=step, lists_objects=lists_objects
@@ -125,6 +130,11 @@ def copy(
     )
     warn_unflushed(outcome.unsure)
     _print(outcome.report)
+    if outcome.is_rejected:
+        note(
+            f"The update has not taken effect, so {outcome.report.url} still restores to its previous snapshot: to "
+            "keep the damaged snapshot too, copy to an empty location."
+        )
     if outcome.report.problems:
         raise typer.Exit(1)
 

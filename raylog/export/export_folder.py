@@ -11,6 +11,7 @@ import os
 import shutil
 import uuid
 from collections.abc import Collection
+from contextlib import suppress
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Final
@@ -22,6 +23,8 @@ from raylog.model.errors import InvalidError
 
 STATE_NAME: Final = "raylog-export.json"
 _LOCK_NAME: Final = ".lock"
+_IGNORED: Final = (_LOCK_NAME, f"{STATE_NAME}.tmp", "lost+found")
+_REMOVED: Final = ".raylog-removed"
 _QUORUM_STATE: Final = "quorum-state"
 """A KRaft controller writes this file on its first start."""
 _VERSION: Final = 1
@@ -64,7 +67,7 @@ class ExportFolder:
                 "folder."
             )
         if self.path.is_dir() and not (self.path / STATE_NAME).exists():
-            others = sorted(entry.name for entry in self.path.iterdir() if entry.name not in (_LOCK_NAME, "lost+found"))
+            others = sorted(entry.name for entry in self.path.iterdir() if entry.name not in _IGNORED)
             if others:
                 raise InvalidError(
                     f"{self.path} contains '{others[0]}', which is not part of an export: choose an empty folder with "
@@ -92,6 +95,8 @@ class ExportFolder:
         self.save()
         for name in (META_PROPERTIES, CLEAN_SHUTDOWN):
             (self.path / name).unlink(missing_ok=True)
+        for removed in list(self.path.glob(f"*{_REMOVED}")):
+            shutil.rmtree(removed)
 
     def close(self) -> None:
         if self._lock >= 0:
@@ -106,12 +111,15 @@ class ExportFolder:
         return self.path / name
 
     def remove_log(self, name: str) -> None:
-        shutil.rmtree(self.path / name, ignore_errors=True)
+        """Delete a partition directory. It is renamed first, so that no export resumes a partly deleted log."""
+        with suppress(FileNotFoundError):
+            (self.path / name).rename(removed := self.path / f"{uuid.uuid4().hex}{_REMOVED}")
+            shutil.rmtree(removed)
 
     def remove_others(self, names: Collection[str]) -> None:
         """Delete the exported partition directories that are not in ``names``. They belong to deleted topics, and a
         Kafka broker would treat them as stray partitions."""
-        for metadata in self.path.glob(f"*/{PARTITION_METADATA}"):
+        for metadata in list(self.path.glob(f"*/{PARTITION_METADATA}")):
             if metadata.parent.name not in names:
                 self.remove_log(metadata.parent.name)
 

@@ -11,7 +11,7 @@ import json
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 from urllib.parse import unquote, urlsplit
 
 from raylog.model.errors import AlreadyExistsError, CorruptError, NewerFormatError, NotFoundError, reading
@@ -21,6 +21,8 @@ from raylog.storage.keys import COPY_RECORD_KEY, IDENTITY_KEY, PARENT_PREFIX
 from raylog.storage.stores.object_store import ObjectStore, Priority, first_object
 
 VERSION: Final = 1
+_UNFINISHED_VERSION: Final = 2
+"""The version of a ``CopyRecord`` that has ``complete``. A release that would ignore the field refuses the backup."""
 _ID_BYTES: Final = 16
 
 
@@ -55,6 +57,13 @@ class Identity:
             return cls(bucket_id=str(values["id"]), copied_epochs=_epochs(values["copied_epochs"]))
 
 
+class LogEnd(NamedTuple):
+    """The numbers of a log's newest checkpoint, which is 0 if it has none, and of its last slot."""
+
+    checkpoint: int
+    slot: int
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CopyRecord:
     """The record that ``raylog store copy`` writes into a backup, to say which bucket and cluster it was copied
@@ -72,6 +81,9 @@ class CopyRecord:
     copy."""
     is_opened: bool = False
     """Whether a cluster has started on the copy and begun to modify it."""
+    complete: Mapping[str, LogEnd] | None = None
+    """While a copy is unfinished: the end of each log in the last complete copy, by its prefix. It is empty if there
+    has been none. Later slots and checkpoints are not part of the backup."""
 
     def encode(self) -> bytes:
         return encode_fields(
@@ -83,13 +95,15 @@ class CopyRecord:
                 "epochs": dict(self.epochs),
                 **({"unflushed": sorted(self.unflushed)} if self.unflushed else {}),
                 **({"opened": True} if self.is_opened else {}),
-            }
+                **({} if self.complete is None else {"complete": dict(self.complete)}),
+            },
+            VERSION if self.complete is None else _UNFINISHED_VERSION,
         )
 
     @classmethod
     def decode(cls, data: bytes) -> "CopyRecord":
         """Decode the JSON record in which a backup names its source. Raises CorruptError."""
-        with decoded_fields(data) as values:
+        with decoded_fields(data, _UNFINISHED_VERSION) as values:
             return cls(
                 source=BucketRef(bucket_id=str(values["source_id"]), url=str(values["source"])),
                 cluster_id=str(values["cluster_id"]),
@@ -97,27 +111,28 @@ class CopyRecord:
                 epochs=_epochs(values["epochs"]),
                 unflushed=frozenset(LeaderId(int(leader_id)) for leader_id in values.get("unflushed", ())),
                 is_opened=bool(values.get("opened")),
+                complete=_log_ends(values["complete"]) if "complete" in values else None,
             )
 
 
-def encode_fields(values: Mapping[str, object]) -> bytes:
+def encode_fields(values: Mapping[str, object], version: int = VERSION) -> bytes:
     """Encode the fields as one line of JSON, followed by the format version as the last field.
 
     A retried conditional PUT recognises its own object by the first bytes, so the object must start with values that
     differ between writers.
     """
-    return json.dumps({**values, "version": VERSION}, separators=(",", ":")).encode() + b"\n"
+    return json.dumps({**values, "version": version}, separators=(",", ":")).encode() + b"\n"
 
 
 @contextlib.contextmanager
-def decoded_fields(data: bytes) -> Iterator[dict[str, Any]]:
+def decoded_fields(data: bytes, version_max: int = VERSION) -> Iterator[dict[str, Any]]:
     """Parse a JSON object that has a ``version`` field, and yield its fields. Raises CorruptError if it is malformed or
     too new, or if the ``with`` block fails on a missing or invalid field."""
     try:
         values = json.loads(data)
-        if values["version"] > VERSION:
+        if values["version"] > version_max:
             raise NewerFormatError(
-                f"It has format version {values['version']}, but this Raylog reads {VERSION}: use a newer Raylog."
+                f"It has format version {values['version']}, but this Raylog reads {version_max}: use a newer Raylog."
             )
         yield values
     except (ValueError, KeyError, TypeError, AttributeError) as error:
@@ -126,6 +141,10 @@ def decoded_fields(data: bytes) -> Iterator[dict[str, Any]]:
 
 def _epochs(values: Mapping[str, Any]) -> dict[str, int]:
     return {prefix: int(epoch) for prefix, epoch in values.items()}
+
+
+def _log_ends(values: Mapping[str, Any]) -> dict[str, LogEnd]:
+    return {prefix: LogEnd(*map(int, end)) for prefix, end in values.items()}
 
 
 async def read_copy_record(store: ObjectStore) -> CopyRecord | None:

@@ -18,9 +18,12 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import TypeVar
 
 from raylog.model.errors import InvalidError, NotFoundError, RaylogError, RetryError
+from raylog.model.runtime.clock import Random
 from raylog.model.runtime.logs import fields, role_logger
 from raylog.storage.keys import METADATA_PREFIX, PARENT_KEY, is_shared, needed_by_branch_key
-from raylog.storage.markers import ParentLink
+from raylog.storage.markers import ParentLink, encode_marker
+from raylog.storage.slot_format import WRITER_ID_BYTES
+from raylog.storage.stores.backup_view import BackupView
 from raylog.storage.stores.object_store import ObjectMeta, ObjectStore, Request, Send, StoreWrapper, first_object
 from raylog.storage.stores.retrying_store import RetryingStore
 
@@ -56,6 +59,11 @@ async def read_parent_link(store: ObjectStore) -> ParentLink:
     return ParentLink.decode(await store.get(PARENT_KEY), PARENT_KEY)
 
 
+async def replace_parent_link(store: ObjectStore, link: ParentLink, rng: Random) -> None:
+    """Overwrite the marker object that names a branch's parent. Raises RetryError."""
+    await store.put(link.key, encode_marker(link, rng.randbytes(WRITER_ID_BYTES)))
+
+
 async def has_pin(parent: ObjectStore, link: ParentLink) -> bool:
     """Return whether the bucket ``parent`` still has the branch's pin. The pin proves that this bucket is the real
     parent, and protects the shared objects from garbage collection. Raises the store's error if the request fails."""
@@ -67,8 +75,8 @@ async def has_pin(parent: ObjectStore, link: ParentLink) -> bool:
 
 
 class BranchStore(StoreWrapper):
-    def __init__(self, own: RetryingStore, open_parent: Open) -> None:
-        super().__init__(own)
+    def __init__(self, own: RetryingStore, open_parent: Open, *, may_be_backup: bool = False) -> None:
+        super().__init__(BackupView(own) if may_be_backup else own)
         self.own = own
         """The bucket without its parent."""
         self._open_parent = open_parent
@@ -122,7 +130,7 @@ class BranchStore(StoreWrapper):
         Raises CorruptError if the marker object that names the parent is damaged, and RetryError if a bucket is
         unavailable.
         """
-        if (link := await self.reload_link()) is not None:
+        if (link := await self.reload_link()) is not None and link.keys:
             try:
                 await self._verified_parent(link)
             except LostParentError as error:
@@ -136,7 +144,7 @@ class BranchStore(StoreWrapper):
         Raises LostParentError if the parent is gone or lacks the branch's pin. Reading the buckets may also raise
         CorruptError or RetryError.
         """
-        if (link := await self.link()) is None:
+        if (link := await self.link()) is None or not link.keys:
             return
         parent = await self._verified_parent(link)
         for folder in link.keys.folders:
@@ -150,7 +158,7 @@ class BranchStore(StoreWrapper):
         await self._check_pin(parent, link)
 
     def list(self, prefix: str, *, start_after: str = "") -> AsyncIterator[ObjectMeta]:
-        return self.own.list(prefix, start_after=start_after)
+        return self._inner.list(prefix, start_after=start_after)
 
     async def close(self) -> None:
         await self.own.close()
@@ -160,7 +168,7 @@ class BranchStore(StoreWrapper):
     async def _request(self, request: Request, send: Send[T]) -> T:
         stands_alone = self._has_read_link and self._link is None
         try:
-            return await send(self.own)
+            return await send(self._inner)
         except NotFoundError:
             if stands_alone or request.kind not in ("get", "head") or not is_shared(request.key):
                 raise
@@ -174,7 +182,7 @@ class BranchStore(StoreWrapper):
         except RaylogError as error:
             if await self.reload_link() != link:
                 return await self._request(request, send)
-            with contextlib.suppress(NotFoundError):  # a detach releases the pin before it removes the link
+            with contextlib.suppress(NotFoundError):  # an earlier version's detach releases the pin first
                 return await send(self.own)
             self._log_loss(error)
             raise

@@ -78,25 +78,27 @@ async def open_store(
     limits: Limits | None = None,
     registry: "CollectorRegistry | None" = None,
     is_proven: bool = False,
+    may_be_backup: bool = False,
 ) -> BranchStore:
     """Open the store at ``url``, with access to its parents if it is a branch. Metrics are recorded only if
     ``registry`` is given. Raises InvalidError for a bad URL.
 
     Set ``is_proven`` if the cluster has used this bucket before. An access error on the first request is then retried,
-    instead of being reported as a configuration error.
+    instead of being reported as a configuration error. With ``may_be_backup``, an unfinished update by ``raylog store
+    copy`` is hidden.
     """
     metrics = None if registry is None else StoreMetrics(registry)
 
-    async def open_one(url: str) -> BranchStore:
+    async def open_one(url: str, *, may_be_backup: bool = False) -> BranchStore:
         own = await _open(url, clock, rng, (limits or Limits()).store, metrics, is_proven=is_proven)
-        return BranchStore(own, open_parent)
+        return BranchStore(own, open_parent, may_be_backup=may_be_backup)
 
     async def open_parent(url: str) -> ObjectStore:
         if (folder := local_folder(url)) is not None and not folder.is_dir():
             raise InvalidError(f"There is no folder {folder}.")
         return await open_one(url)
 
-    return await open_one(url)
+    return await open_one(url, may_be_backup=may_be_backup)
 
 
 async def _open(
@@ -130,7 +132,7 @@ async def opened(url: str, option: str, clock: Clock, rng: Random) -> AsyncItera
     folder = local_folder(url)
     if folder is not None and not folder.is_dir():
         raise InvalidError(f"There is no folder {folder}: {option} must be an existing bucket.")
-    async with await open_store(url, clock=clock, rng=rng) as bucket:
+    async with await open_store(url, clock=clock, rng=rng, may_be_backup=True) as bucket:
         yield bucket
 
 

@@ -66,3 +66,27 @@ def test_a_folder_that_a_broker_has_open_is_refused(tmp_path: Path) -> None:
         assert broker.stdout.readline() == "held\n"
         with pytest.raises(InvalidError, match="is in use by another export or by Apache Kafka"):
             ExportFolder(tmp_path).open("cluster")
+
+
+def test_an_interrupted_removal_leaves_no_partial_log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def interrupt(path: Path, **_: object) -> None:
+        raise KeyboardInterrupt
+
+    folder = ExportFolder(tmp_path)
+    folder.open("cluster")
+    folder.log("orders-0").mkdir()
+    with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
+        patch.setattr("shutil.rmtree", interrupt)
+        folder.remove_log("orders-0")
+    folder.close()
+    folder.open("cluster")
+    folder.close()
+    assert not [path for path in tmp_path.iterdir() if path.is_dir()]
+
+
+def test_an_export_that_was_interrupted_in_its_first_write_is_repeated(tmp_path: Path) -> None:
+    (tmp_path / f"{STATE_NAME}.tmp").write_text("{")
+    folder = ExportFolder(tmp_path)
+    folder.open("cluster")
+    folder.close()
+    assert (tmp_path / STATE_NAME).exists()

@@ -1,0 +1,71 @@
+"""Shows a backup as of its last complete copy while an update is unfinished.
+
+An update adds slots and checkpoints to several logs that refer to each other, so no order of writes keeps a backup
+consistent. The update therefore first records where each log ended (``CopyRecord.complete``), and takes effect with the
+single PUT that removes this field. Until then, tools read the backup through this view, and a cluster's first start
+deletes the hidden objects (``raylog.backup.first_start``).
+"""
+
+from collections.abc import AsyncIterator, Mapping
+from contextlib import aclosing
+from typing import TypeVar
+
+from raylog.model.errors import CorruptError, InvalidError, NewerFormatError, NotFoundError
+from raylog.storage.identity import LogEnd, read_copy_record
+from raylog.storage.keys import ObjectKind, object_name
+from raylog.storage.stores.object_store import ObjectMeta, ObjectStore, Request, Send, StoreWrapper
+
+T = TypeVar("T")
+
+
+def is_beyond(ends: Mapping[str, LogEnd], key: str) -> bool:
+    """Return whether ``key`` is a slot or checkpoint after the end of its log. A log without an end is empty."""
+    name = object_name(key)
+    end = ends.get(name.log, LogEnd(0, 0))
+    if name.kind is ObjectKind.CHECKPOINT:
+        return name.number > end.checkpoint
+    return name.kind is ObjectKind.SLOT and name.number > end.slot
+
+
+def unfinished_copy_error(store: ObjectStore) -> InvalidError:
+    return InvalidError(
+        f"There is no Raylog cluster in {store.url} yet, because the first copy into it has not finished: repeat "
+        "'raylog store copy'."
+    )
+
+
+class BackupView(StoreWrapper):
+    """Hides an unfinished update from listings and HEAD requests, through which readers find a log's objects. These
+    raise InvalidError if no copy has been completed. Any other bucket is shown as it is, for one extra request."""
+
+    def __init__(self, inner: ObjectStore) -> None:
+        super().__init__(inner)
+        self._is_complete = False
+
+    async def list(self, prefix: str, *, start_after: str = "") -> AsyncIterator[ObjectMeta]:
+        ends = await self._ends()
+        async with aclosing(self._inner.list(prefix, start_after=start_after)) as listed:  # type: ignore[type-var]
+            async for found in listed:
+                if ends is None or not is_beyond(ends, found.key):
+                    yield found
+
+    async def _request(self, request: Request, send: Send[T]) -> T:
+        if request.kind == "head" and (ends := await self._ends()) is not None and is_beyond(ends, request.key):
+            raise NotFoundError(f"{request.key} is not part of the last complete copy in {self.url}.")
+        return await send(self._inner)
+
+    async def _ends(self) -> Mapping[str, LogEnd] | None:
+        if self._is_complete:
+            return None
+        try:
+            record = await read_copy_record(self._inner)
+        except NewerFormatError:
+            raise
+        except CorruptError:
+            record = None  # 'raylog store check' must be able to read a damaged bucket
+        if record is None or record.complete is None:
+            self._is_complete = True
+            return None
+        if not record.complete:
+            raise unfinished_copy_error(self)
+        return record.complete
