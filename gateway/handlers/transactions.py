@@ -15,7 +15,7 @@ from raylog.coordination.effects import Place, by_topic
 from raylog.coordination.internal import group_partition, start_time_for_client
 from raylog.coordination.marker_requests import marker_codes, marker_of, markers_request
 from raylog.coordination.transactions.responses import added
-from raylog.coordination.transactions.state import LAST_EPOCH
+from raylog.coordination.transactions.state import LAST_EPOCH, NO_EPOCH, NO_PRODUCER
 from raylog.gateway.context import RequestContext
 from raylog.gateway.handlers.common.coordinator_requests import (
     UNANSWERED,
@@ -81,8 +81,8 @@ async def init_producer_id(context: RequestContext, request: InitProducerIdReque
     """
     context.client.has_producer_id = True
     name = request.transactional_id
-    if name is not None and not name:
-        return response_with(InitProducerIdResponse, ErrorCode.invalid_request)  # Kafka rejects an empty id too
+    if (name is not None and not name) or (request.producer_id == NO_PRODUCER) != (request.producer_epoch == NO_EPOCH):
+        return response_with(InitProducerIdResponse, ErrorCode.invalid_request)
     try:
         given = await context.services.broker.producer_ids.next_id()
     except RetryError:

@@ -287,6 +287,20 @@ def test_a_refused_deletion_says_why(connection: Connection, group: str) -> None
     assert result.error_message is None
 
 
+def new_producer(connection: Connection, name: str) -> dict[str, Any]:
+    """Initialise a transactional id, and return the fields that identify its producer."""
+    transaction = {"transactional_id": name}
+
+    def begun() -> Any:
+        new = {"transaction_timeout": ms(60_000), "producer_id": -1, "producer_epoch": -1}
+        answer = connection.ask(Api.INIT_PRODUCER_ID, 5, "InitProducerId", **transaction, **new)
+        return answer if answer.error_code is ErrorCode.none else None
+
+    connection.ask(10, 6, "FindCoordinator", key_type=1, coordinator_keys=(name,))
+    producer = until(begun, "the coordinator of transactions is there")
+    return transaction | {"producer_id": producer.producer_id, "producer_epoch": producer.producer_epoch}
+
+
 @pytest.mark.parametrize(
     ("version", "missing", "unknown"),
     [
@@ -299,16 +313,7 @@ def test_a_transaction_commits_offsets(
 ) -> None:
     """KIP-1319: since version 6 topics have ids, and the errors are those of OffsetCommit."""
     key = Api.TXN_OFFSET_COMMIT
-    transaction = {"transactional_id": group}
-
-    def begun() -> Any:
-        new = {"transaction_timeout": ms(60_000), "producer_id": -1, "producer_epoch": -1}
-        answer = connection.ask(Api.INIT_PRODUCER_ID, 5, "InitProducerId", **transaction, **new)
-        return answer if answer.error_code is ErrorCode.none else None
-
-    connection.ask(10, 6, "FindCoordinator", key_type=1, coordinator_keys=(group,))
-    producer = until(begun, "the coordinator of transactions is there")
-    transaction |= {"producer_id": producer.producer_id, "producer_epoch": producer.producer_epoch}
+    transaction = new_producer(connection, group)
 
     def commit(name: str, topic_id: uuid.UUID, generation: int = -1, to: str = group) -> ErrorCode:
         part = connection.part(
@@ -447,3 +452,15 @@ def test_describe_consumer_groups(connection: Connection, topic: Topic, group: s
         ErrorCode.group_id_not_found,
         f"Group {group} is not a classic group.",
     )
+
+
+@pytest.mark.parametrize(("version", "code"), [(3, ErrorCode.invalid_txn_state), (4, ErrorCode.transaction_abortable)])
+def test_offsets_of_a_group_that_was_not_added_to_the_transaction(
+    connection: Connection, group: str, topic: Topic, version: int, code: ErrorCode
+) -> None:
+    key, producer = Api.TXN_OFFSET_COMMIT, new_producer(connection, group)
+    offset = {"partition_index": 0, "committed_offset": 7, "committed_metadata": None}
+    part = connection.part(key, version, "TxnOffsetCommitRequestPartition", **offset)
+    asked = connection.part(key, version, "TxnOffsetCommitRequestTopic", name=topic.name, partitions=(part,))
+    answer = connection.ask(key, version, "TxnOffsetCommit", **producer, group_id=group, topics=(asked,))
+    assert answer.topics[0].partitions[0].error_code is code

@@ -20,7 +20,7 @@ these steps, the coordinator asks again, which is safe because ending a transact
 """
 
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
 from kio.schema.errors import ErrorCode
@@ -262,7 +262,10 @@ class TransactionCoordinator:
             transaction = Transaction(producer_id=fresh_id, timeout_ms=timeout_ms, updated_ms=self._now_ms)
         elif transaction.status.is_ending:
             return None
-        is_present = fault(request, transaction) is ErrorCode.none
+        is_present = (request.producer_id, request.producer_epoch) == (
+            transaction.producer_id,
+            transaction.producer_epoch,
+        )
         is_new = request.producer_id == NO_PRODUCER or transaction.producer_epoch < 0
         if not is_new and not is_present:
             if transaction.status is Status.ONGOING or not transaction.is_previous_producer(
@@ -270,12 +273,13 @@ class TransactionCoordinator:
             ):
                 return initialised(error=ErrorCode.producer_fenced)
             if not transaction.has_reserved_epoch:
+                self._write(event.name, transaction.emptied(timeout_ms, self._now_ms))
                 return initialised(transaction)
         if transaction.status is Status.ONGOING:
             self._abort(event.name)
             return None
         transaction = transaction.initialised(
-            timeout_ms=timeout_ms, is_same_producer=is_present, fresh_id=fresh_id, now_ms=self._now_ms
+            timeout_ms=timeout_ms, is_same_producer=not is_new, fresh_id=fresh_id, now_ms=self._now_ms
         )
         self._write(event.name, transaction)
         return initialised(transaction)
@@ -317,11 +321,11 @@ class TransactionCoordinator:
     def _end(self, event: ClientRequest[EndTxnRequest], transaction: Transaction) -> EndTxnResponse | None:
         request, raises_epoch = event.request, event.client.api_version >= _FIRST_VERSION_THAT_RAISES
         if raises_epoch and transaction.is_previous_producer(request.producer_id, request.producer_epoch):
-            return ended_already(request, transaction)  # a retry after a lost response
+            return self._end_again(event, transaction)
+        if raises_epoch and transaction.status.is_ending:
+            return None  # the request is for the next transaction, which may have a new producer id
         if (error := fault(request, transaction)) is not ErrorCode.none:
             return ended(error=error)
-        if raises_epoch and transaction.status.is_ending:
-            return None  # the request is for the next transaction, which has no batches yet
         if not request.committed and self._withdraw(event):
             return ended(transaction)
         # An abort bumps the epoch even if no transaction is ongoing, which fences batches that are still in flight.
@@ -332,6 +336,16 @@ class TransactionCoordinator:
         ending = Ending(request.committed, raises_epoch, next_id)
         ended_now = self._conclude(event.name, ending)
         return None if ended_now is None else ended(ended_now.complete(self._now_ms))
+
+    def _end_again(self, event: ClientRequest[EndTxnRequest], transaction: Transaction) -> EndTxnResponse | None:
+        """Handle a KIP-890 EndTxn with the previous epoch: a retry, or a request for a transaction that timed out."""
+        if transaction.status in (Status.EMPTY, Status.ONGOING):
+            return ended(error=ErrorCode.producer_fenced)
+        if transaction.has_reserved_epoch and not transaction.status.is_ending:
+            # A timeout has used up the last epoch, when no new producer id was at hand.
+            transaction = replace(transaction, next_id=event.client.fresh_producer_id).complete(self._now_ms)
+            self._write(event.name, transaction)
+        return ended_already(event.request, transaction)
 
     def _withdraw(self, event: ClientRequest[EndTxnRequest]) -> bool:
         """On an abort, reject the producer's queued AddPartitionsToTxn requests. Return whether there were any.

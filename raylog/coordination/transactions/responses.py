@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable, Mapping
 from types import MappingProxyType
-from typing import Any, Protocol
+from typing import Any, Final, Protocol
 
 from kio.schema.errors import ErrorCode
 
@@ -30,6 +30,8 @@ from raylog.protocol.kafka.transactions import (
 from raylog.protocol.refusals import refused
 from raylog.protocol.values import NO_THROTTLE, i16, i32, ms, producer_id, topic_name, transactional_id
 
+_KAFKA_STATES: Final = frozenset(("Dead", "PrepareEpochFence", *(status.text for status in Status)))
+
 
 class Producer(Protocol):
     @property
@@ -53,7 +55,7 @@ def fault(asked: Producer, transaction: Transaction) -> ErrorCode:
     """Return NONE if the request has the current producer id and epoch, or else the error to respond with."""
     if asked.producer_id != transaction.producer_id:
         return ErrorCode.invalid_producer_id_mapping
-    is_present = asked.producer_epoch == transaction.producer_epoch
+    is_present = asked.producer_epoch == transaction.producer_epoch and not transaction.has_reserved_epoch
     return ErrorCode.none if is_present else ErrorCode.producer_fenced
 
 
@@ -77,15 +79,12 @@ def _producer(transaction: Transaction | None) -> Any:
 def ended_already(request: EndTxnRequest, transaction: Transaction) -> EndTxnResponse | None:
     """Build the response to an EndTxn that finds its transaction already ended, normally a retry after a lost response.
 
-    The error is INVALID_TXN_STATE if the recorded outcome differs from the requested one. It is PRODUCER_FENCED if the
-    producer id has run out of epochs. Otherwise the request succeeds, but must wait for the transaction markers. Return
-    None while they are still being written.
+    The error is INVALID_TXN_STATE if the recorded outcome differs from the requested one. Otherwise the request
+    succeeds, but must wait for the transaction markers. Return None while they are still being written.
     """
     status = transaction.status
     if status in (Status.EMPTY, Status.ONGOING) or status.is_commit != request.committed:
         return ended(error=ErrorCode.invalid_txn_state)
-    if transaction.has_reserved_epoch:
-        return ended(error=ErrorCode.producer_fenced)
     return None if status.is_ending else ended(transaction)
 
 
@@ -131,8 +130,8 @@ def described(name: str, found: Transaction | None, error: ErrorCode = ErrorCode
 def listed(
     request: ListTransactionsRequest, known: Iterable[tuple[str, Transaction]], now_ms: int
 ) -> ListTransactionsResponse:
-    """List the transactions that match the request's filters. An empty filter matches all."""
-    statuses = {status.text for status in Status}
+    """List the transactions that match the request's filters. An empty filter matches all. As in Kafka, the
+    duration counts from a transaction's start even if it has ended."""
     found = [
         ListedTransaction(
             transactional_id=transactional_id(name),
@@ -142,11 +141,11 @@ def listed(
         for name, one in known
         if (not request.state_filters or one.status.text in request.state_filters)
         and (not request.producer_id_filters or one.producer_id in request.producer_id_filters)
-        and (request.duration_filter < 0 or one.open_ms(now_ms) > request.duration_filter)
+        and (request.duration_filter < 0 or now_ms - one.started_ms > request.duration_filter)
     ]
     return ListTransactionsResponse(
         throttle_time=NO_THROTTLE,
         error_code=ErrorCode.none,
-        unknown_state_filters=tuple(sorted(set(request.state_filters) - statuses)),
+        unknown_state_filters=tuple(sorted(set(request.state_filters) - _KAFKA_STATES)),
         transaction_states=tuple(found),
     )

@@ -149,21 +149,26 @@ class Transaction:
         ``is_same_producer`` means that the client is the current producer recovering from an error (KIP-360). Its old
         epoch is then remembered, so that it can retry after a lost response.
         """
-        last_epoch = self.producer_epoch if is_same_producer else NO_EPOCH
         changed = replace(
-            self,
-            timeout_ms=timeout_ms,
-            last_epoch=last_epoch,
-            status=Status.EMPTY,
-            partitions=frozenset(),
-            started_ms=NO_TIME_MS,
-            updated_ms=now_ms,
+            self.emptied(timeout_ms, now_ms),
+            last_epoch=min(self.producer_epoch, LAST_EPOCH) if is_same_producer else NO_EPOCH,
             source=self._source_without_transaction() if is_same_producer else None,
         )
         # An id below the per-cluster id ranges may collide with another producer's in a link's source cluster.
         if self.is_epoch_exhausted or self.producer_id < PRODUCER_ID_MIN <= fresh_id:
             return replace(changed, producer_id=fresh_id, previous_id=self.producer_id, producer_epoch=0)
         return replace(changed, producer_epoch=self.producer_epoch + 1)
+
+    def emptied(self, timeout_ms: int, now_ms: int) -> "Transaction":
+        """Return a copy in the state Empty, with the same producer id and epoch."""
+        return replace(
+            self,
+            timeout_ms=timeout_ms,
+            status=Status.EMPTY,
+            partitions=frozenset(),
+            started_ms=NO_TIME_MS,
+            updated_ms=now_ms,
+        )
 
     def with_partitions(self, added: frozenset[Place], *, raises_epoch: bool, now_ms: int) -> "Transaction":
         """Return the state with partitions added, starting a transaction if none is ongoing."""
@@ -195,6 +200,7 @@ class Transaction:
         producer epoch. If a transaction was ongoing, its markers must be written next."""
         assert not self.status.is_ending, self
         is_commit, raises_epoch, next_id = ending
+        raises_epoch = raises_epoch and not self.has_reserved_epoch  # earlier versions let a transaction have it
         return replace(
             self,
             status=Status.PREPARE_COMMIT if is_commit else Status.PREPARE_ABORT,
@@ -220,10 +226,6 @@ class Transaction:
         if self.next_id == NO_PRODUCER:
             return changed
         return replace(changed, producer_id=self.next_id, previous_id=self.producer_id, producer_epoch=0)
-
-    def open_ms(self, now_ms: int) -> int:
-        """Return how long the transaction has been open, or -1 if none is open."""
-        return now_ms - self.started_ms if self.status.is_open else -1
 
     def is_previous_producer(self, producer_id: int, producer_epoch: int) -> bool:
         """Return whether the given id and epoch are those that the producer had before its last epoch bump. A client

@@ -19,6 +19,7 @@ from raylog.leader.write.transaction_verifier import Writer
 from raylog.model.routing import GroupsTopic
 from raylog.protocol.refusals import refused
 
+_FIRST_VERSION_WITH_ABORTABLE: Final = 4
 _FIRST_VERSION_THAT_ADDS: Final = 5
 """The first TxnOffsetCommit version that implicitly adds the offsets partition to the transaction (KIP-890)."""
 _VERIFICATION_S_MAX: Final = 10.0
@@ -73,6 +74,6 @@ async def _verify(leader: LeaderContext, call: Call) -> ErrorCode:
     adds = client.api_version >= _FIRST_VERSION_THAT_ADDS
     writer = Writer(request.transactional_id, request.producer_id, request.producer_epoch, adds)
     code = (await leader.write.transaction_verifier.verify(writer, (place,), timeout_s=_VERIFICATION_S_MAX))[place]
-    if code is ErrorCode.transaction_abortable and not adds:
+    if code is ErrorCode.transaction_abortable and client.api_version < _FIRST_VERSION_WITH_ABORTABLE:
         return ErrorCode.invalid_txn_state
     return ErrorCode.invalid_producer_epoch if code is ErrorCode.producer_fenced else code

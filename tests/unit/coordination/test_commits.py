@@ -136,3 +136,26 @@ def test_offsets_of_other_protocols_are_not_deleted_while_the_group_has_members(
 def test_a_group_whose_subscription_cannot_be_read_keeps_its_offsets(eager: Any) -> None:
     eager.stable_group(protocols=(("range", b"\x00"),))
     assert requests.codes(eager.delete_offsets({"orders": [0]})) == [ErrorCode.group_subscribed_to_topic]
+
+
+def test_a_client_without_a_generation_may_name_an_instance(driver: Any) -> None:
+    assert driver.commit_error(42, group_instance_id="host-1") is ErrorCode.none
+    assert driver.committed() == 42
+
+
+def test_a_fetch_of_all_offsets_shows_only_partitions_with_a_committed_one(driver: Any) -> None:
+    assert not driver.fetched()
+    for partition in (0, 1):
+        driver.commit(5, partition=partition)
+        driver.commit(9, partition=partition + 1, producer=(1, 0))
+    for is_stable, second in ((False, (5, ErrorCode.none)), (True, (-1, ErrorCode.unstable_offset_commit))):
+        found = driver.fetched(require_stable=is_stable).values()
+        assert [(one.committed_offset, one.error_code) for one in found] == [(5, ErrorCode.none), second]
+
+
+def test_deleting_a_group_deletes_only_its_offsets(driver: Any) -> None:
+    driver.commit(1)
+    driver.commit(2, group_id="other")
+    assert driver.delete() is ErrorCode.none
+    for coordinator in (driver, driver.crash()):
+        assert (coordinator.committed(), coordinator.committed(group_id="other")) == (-1, 2)

@@ -127,3 +127,19 @@ def test_what_a_new_topic_of_the_name_has_by_then_stays(driver: Any, committed_f
 def test_a_retention_of_the_clients_own_does_not_hide_which_topic_was_meant(driver: Any) -> None:
     driver.commit(1, topic_id=UUID(int=1), retention_ms=1_000)
     assert driver.crash().committed(topic_id=UUID(int=2)) == -1
+
+
+def test_no_offset_expires_while_the_members_are_not_consumers(eager: Any) -> None:
+    (member,), generation = eager.stable_group(protocol_type="connect", protocols=(("compatible", b""),))
+    eager.commit(1, member_id=member, generation=generation)
+    eager.now_ms += WEEK_MS
+    eager.expire()
+    assert eager.committed() == 1
+
+
+def test_a_group_with_only_pending_offsets_stays(driver: Any) -> None:
+    driver.commit(1, producer=(1, 0))
+    driver.advance(WEEK_MS)
+    driver.expire()
+    driver.end_transaction(1, 0, is_commit=True)
+    assert driver.committed() == 1

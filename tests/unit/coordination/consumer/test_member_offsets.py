@@ -46,7 +46,14 @@ def test_a_commit_overtaken_by_a_heartbeat_is_valid_for_partitions_the_member_st
     assert fetch_error(group, "a", 1) is ErrorCode.none
 
 
+def test_a_tool_commits_once_the_group_is_empty(group: Any) -> None:
+    group.beat("a", -1)
+    assert group.commit_error(4) is ErrorCode.none
+    assert group.committed() == 4
+
+
 def test_transactional_commits_also_check_the_member_epoch(group: Any) -> None:
+    assert group.commit_error(1, producer=(5, 0), member_id="b", generation=1) is ErrorCode.unknown_member_id
     assert group.commit_error(1, producer=(5, 0)) is ErrorCode.none
     assert group.commit_error(1, producer=(5, 0), member_id="a", generation=1) is ErrorCode.none
     assert group.commit_error(1, producer=(5, 0), member_id="a", generation=7) is ErrorCode.stale_member_epoch

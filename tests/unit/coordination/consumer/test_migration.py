@@ -107,6 +107,8 @@ def test_offsets_stay_and_members_commit_with_their_own_epochs(group: Any) -> No
     assert group.committed() == 7
     assert group.commit_error(8, member_id=old, generation=generation) is ErrorCode.none
     assert group.commit_error(9, member_id=old, generation=generation + 5) is ErrorCode.illegal_generation
+    (fetched,) = group.call(requests.fetch(member_id=old, member_epoch=generation + 5)).groups
+    assert fetched.error_code is ErrorCode.illegal_generation
     assert group.commit_error(9, member_id="new", generation=new.member_epoch + 5) is ErrorCode.stale_member_epoch
     assert group.commit_error(9, member_id="new", generation=new.member_epoch) is ErrorCode.none
 

@@ -268,10 +268,15 @@ def test_listing(driver: Any) -> None:
     assert listed() == ["idle", "payments"]
     assert listed(states=["Ongoing"]) == ["payments"]
     assert listed(producer_ids=[producer[0]]) == ["payments"]
-    assert listed(longer_than_ms=499) == ["payments"]
-    assert listed(longer_than_ms=500) == []
+    assert listed(longer_than_ms=499) == ["idle", "payments"]
+    assert listed(longer_than_ms=500) == ["idle"], "as in Kafka, which counts from the start time -1"
+    assert listed(states=["Empty"], producer_ids=[producer[0]]) == []
     assert listed(states=["Odd"]) == []
-    assert driver.call(requests.list_transactions(states=["Odd"])).unknown_state_filters == ("Odd",)
+    unused = requests.list_transactions(states=["Odd", "Dead", "PrepareEpochFence"])
+    assert driver.call(unused).unknown_state_filters == ("Odd",)
+    driver.end(producer)
+    driver.write_markers()
+    assert listed(states=["CompleteCommit"], longer_than_ms=499) == ["payments"]
 
 
 def test_rewriting_keeps_the_log_short_and_preserves_the_state(make_driver: Any) -> None:

@@ -158,6 +158,13 @@ async def test_a_producer_id_at_epoch_0(desk, version: int) -> None:
     assert (answer.error_code, answer.producer_id, answer.producer_epoch) == (ErrorCode.none, 0, 0)
 
 
+@pytest.mark.parametrize(("producer_id", "epoch"), [(7, -1), (-1, 0)])
+async def test_a_producer_id_and_its_epoch_come_together(desk, producer_id: int, epoch: int) -> None:
+    given = {"producer_id": producer_id, "producer_epoch": epoch}
+    answer = await desk.ask(PRODUCER_ID, 5, transactional_id=None, transaction_timeout=ms(60_000), **given)
+    assert answer.error_code is ErrorCode.invalid_request
+
+
 async def test_concurrent_producers_get_distinct_ids_from_few_blocks(desk) -> None:
     answers = await asyncio.gather(*[producer(desk) for _ in range(10)])
     assert sorted(answer.producer_id for answer in answers) == list(range(10))
