@@ -10,6 +10,7 @@ import codecs
 import re
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import closing
 from dataclasses import dataclass, replace
 from itertools import islice
 from typing import Any, Final, NamedTuple
@@ -21,6 +22,8 @@ from kio.schema.errors import ErrorCode
 from raylog.client.cluster import Cluster, addresses_of
 from raylog.client.connection import ask_all, fetch_request, request_of
 from raylog.client.decoding import Part, may_have_schema_id, with_header_id
+from raylog.client.gaps import after_gaps, before_gaps
+from raylog.client.topic_fetcher import TopicFetcher
 from raylog.console.field_filter import Condition, document_of
 from raylog.console.search_decoder import SearchDecoder, may_have_schema_ids
 from raylog.model.errors import CorruptError, InvalidError, RetryError
@@ -49,6 +52,7 @@ _WINDOW_MAX: Final = 2000
 larger offset ranges, until the page of results is full."""
 _GROWTH: Final = 4
 _GROWTH_MAX: Final = 256
+_PASSES_PER_GAP_CHECK: Final = 8
 
 
 class Found(NamedTuple):
@@ -111,6 +115,14 @@ class TopicReader:
     def read_one(self, partition: int, offset: int) -> Found | None:
         """Return the record at an offset, if it exists. Raises RaylogError."""
         return next((found for step in self.read({partition: (offset, offset + 1)}) for found in step.found), None)
+
+    def skip_gaps(self, bounds: Bounds, is_newest_first: bool) -> Bounds:
+        """Return the offset ranges without any gap at the side from which they are read. Raises RaylogError."""
+        with closing(TopicFetcher(self._cluster, self._topic)) as fetcher:
+            if is_newest_first:
+                return {number: (bounds[number][0], end) for number, end in before_gaps(fetcher, bounds).items()}
+            begins = after_gaps(fetcher, {number: begin for number, (begin, _) in bounds.items()})
+        return {number: (min(begins[number], end), end) for number, (_, end) in bounds.items()}
 
     def fetch_batches(self, partition: int, offset: int) -> bytes:
         """Return a partition's batches from an offset, including transaction markers. Raises RaylogError."""
@@ -328,15 +340,20 @@ def scan(reader: TopicReader, bounds: Bounds, wanted: Wanted, decoder: SearchDec
         yield wanted.select_matches(step.scanned, step.found, decoder)
 
 
-def pages(read: Callable[[Bounds], Iterable[Looked]], bounds: Bounds, wanted: Wanted) -> Iterator[dict[str, Any]]:
+def pages(
+    read: Callable[[Bounds], Iterable[Looked]],
+    bounds: Bounds,
+    wanted: Wanted,
+    skip_gaps: Callable[[Bounds, bool], Bounds] = lambda bounds, _: bounds,
+) -> Iterator[dict[str, Any]]:
     """Search the offset ranges ``bounds`` with ``read``, until one page of results is full or no records remain.
 
     Yield messages for the browser, with the scan's progress and any new matches. The last message contains ``next``:
     the cursor of the next page, or None if no records remain.
     """
     left = {partition: each for partition, each in bounds.items() if each[0] < each[1]}
-    total = sum(end - begin for begin, end in left.values())
-    done, count, growth = 0, wanted.count, 1
+    total = _offset_count(left)
+    done, count, growth, passes = 0, wanted.count, 1, 0
     while left and count:
         window = max(1, growth * min(_WINDOW_MAX if wanted.is_search else wanted.count, _WINDOW_MAX // len(left)))
         ranges = {partition: _next_window(each, window, wanted) for partition, each in left.items()}
@@ -349,9 +366,17 @@ def pages(read: Callable[[Bounds], Iterable[Looked]], bounds: Bounds, wanted: Wa
         shown = merged(found, count, is_newest_first=wanted.is_newest_first)
         count -= len(shown)
         left = _remaining_bounds(left, ranges, found, wanted)
-        growth = min(_GROWTH * growth, _GROWTH_MAX)
+        growth, passes = min(_GROWTH * growth, _GROWTH_MAX), passes + 1
+        if count and passes % _PASSES_PER_GAP_CHECK == 0:
+            rest = skip_gaps(left, wanted.is_newest_first)
+            total -= _offset_count(left) - _offset_count(rest)
+            left = {partition: each for partition, each in rest.items() if each[0] < each[1]}
         yield {"read": done, "total": total, "records": shown}
     yield {"read": done, "total": total, "records": [], "next": encode_cursor(left) if left else None}
+
+
+def _offset_count(bounds: Bounds) -> int:
+    return sum(end - begin for begin, end in bounds.values())
 
 
 def merged(rows: Mapping[int, list[Row]], count: int, *, is_newest_first: bool) -> list[Row]:

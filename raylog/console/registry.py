@@ -92,7 +92,7 @@ class ApiRequest:
         key."""
         return self.cache.get("metadata", _METADATA_S, lambda _: self.cluster.metadata())
 
-    def number(self, name: str, default: int, *, least: int = 0, most: int = 1 << 62) -> int:
+    def number(self, name: str, default: int, *, least: int = 0, most: int = (1 << 63) - 1) -> int:
         """Return an integer query parameter. Raises InvalidError if it is malformed or out of range."""
         text = self.query.get(name, "")
         if not text:

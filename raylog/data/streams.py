@@ -12,6 +12,7 @@ restored copy whose records it has already processed.
 
 import logging
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import closing
 from functools import partial
 from typing import Any, Final
 
@@ -19,7 +20,9 @@ from confluent_kafka import TopicPartition
 from ray.data import Dataset
 
 from raylog.client.cluster import Cluster
+from raylog.client.gaps import after_gaps
 from raylog.client.offsets import EARLIEST, LATEST, Partition, led_partitions, list_offsets
+from raylog.client.topic_fetcher import TopicFetcher
 from raylog.client.topic_identity import TopicIdentity
 from raylog.data.login import cluster_of
 from raylog.data.read import offsets_of, read_topic
@@ -33,6 +36,8 @@ Offsets = Mapping[int, int]
 
 _POLL_INTERVAL_S: Final = 0.5
 _IDLE_COMMIT_INTERVAL_S: Final = 3600.0
+_GAP_CHECK_WINDOWS: Final = 20
+"""A stream that is this many windows behind checks for gaps in the offsets, which costs one fetch per window."""
 _logger = logging.getLogger(__name__)
 
 
@@ -106,7 +111,7 @@ class Progress:
                 count = sum(ends.values()) - sum(starts.values())
                 self.is_caught_up = not count and len(ends) == len(metadata.topics[self._topic].partitions)
                 if count >= self._window_records or (count and now_s - self._closed_s >= self._window_s):
-                    ends = window_ends(starts, ends, self._window_records)
+                    ends = window_ends(self._after_gaps(starts, ends), ends, self._window_records)
                     dataset = self._read(starts, ends)
                     self._identity.check(self._cluster)  # the read was planned by name
                     self._closed_s, self._positions = now_s, {**self._positions, **ends}
@@ -169,6 +174,13 @@ class Progress:
                     starts[partition],
                 )
         return starts, {partition: max(newest[partition], start) for partition, start in starts.items()}
+
+    def _after_gaps(self, starts: Offsets, ends: Offsets) -> Offsets:
+        """Return the offsets from which a window's records are counted, so that a long gap takes only one window."""
+        if sum(ends.values()) - sum(starts.values()) < _GAP_CHECK_WINDOWS * self._window_records:
+            return starts
+        with closing(TopicFetcher(self._cluster, self._topic)) as fetcher:
+            return {partition: min(start, ends[partition]) for partition, start in after_gaps(fetcher, starts).items()}
 
     def _list_offsets(self, partitions: list[Partition], at_ms: int) -> dict[int, int]:
         found = list_offsets(self._cluster, partitions, at_ms, read_committed=True)

@@ -26,6 +26,7 @@ from raylog.model.runtime.buffers import Buffer
 from raylog.partition.outcomes import AbortedTransaction
 from raylog.partition.producer_state import ProducerSnapshot
 from raylog.protocol.batch import BatchHeader, headers
+from raylog.protocol.gaps import is_full_filler
 
 _RELATIVE_OFFSET_MAX: Final = 2**31 - 1
 """Segment indexes store relative offsets in 32 bits."""
@@ -93,7 +94,9 @@ class KafkaLog:
         view = memoryview(run)
         written = 0
         for header in headers(run):
-            if header.last_offset < begins_at:
+            # Kafka needs no batches in a gap, and each would take a segment. The last batch marks the progress.
+            if header.last_offset < begins_at or (is_full_filler(header) and header.end < len(view)):
+                self._write(view[written : header.position], waiting)
                 written = header.end
                 continue
             if self._segment is None or not self._rules.fits_in_segment(self._segment, header):

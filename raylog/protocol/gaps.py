@@ -28,6 +28,11 @@ def empty_batches(first_offset: int, end_offset: int, leader_epoch: int = -1) ->
         yield _empty_batch(offset, min(end_offset - offset, _BATCH_OFFSETS_MAX), leader_epoch)
 
 
+def is_full_filler(header: BatchHeader) -> bool:
+    """Return whether a batch has no content, and only covers as many offsets as a batch can."""
+    return header.last_offset_delta == _BATCH_OFFSETS_MAX - 1 and not header.record_count and header.producer_id < 0
+
+
 def is_bridge(before: BatchHeader | None, after: BatchHeader) -> bool:
     """Return whether two adjacent batches are the ends of a gap that was too long to fill."""
     if before is None or before.record_count or after.record_count:

@@ -11,6 +11,7 @@ from tests.browser.test_schema_pages import shows
 from tests.harness.built_in_registry import running_registry
 from tests.harness.console import Browser, running_console
 from tests.harness.console_groups import share_group_with_letters
+from tests.harness.offset_gaps import start_at
 from tests.harness.transactions import transactional
 
 ID = 4611686018427387914
@@ -145,3 +146,28 @@ async def test_a_groups_name_is_escaped_and_its_dead_letters_are_counted(console
         await _press(page, "Delete")
         await _type(page, "dialog input", ESCAPED)
         assert await page.run("document.querySelector('dialog form').checkValidity()")
+
+
+@pytest.fixture
+def address(cluster):
+    with running_console(cluster.bootstrap) as address:
+        yield address
+
+
+async def test_offsets_beyond_the_precision_of_a_number_stay_exact(cluster, address, tmp_path, check):
+    offset = 2**62 + 1
+    assert not cluster.create_topic("old", 1, {}).error_code
+    start_at(cluster, "old", offset)
+    producer = transactional(cluster.bootstrap)
+    producer.begin_transaction()
+    producer.produce("old", b"x" * 2000 + b"the end")
+    assert producer.flush(30) == 0
+    async with started(tmp_path / "browser") as browser:
+        page = await browser.open(f"{address}/records/old")
+        await shows(page, ".records", f"0:{offset}")
+        await page.run("document.querySelector('.record').open = true")
+        await shows(page, ".record .body", "the end")
+        producer.abort_transaction(30)
+        await shows(page, ".transaction-tag", "Aborted")
+        await check(page, "high-offsets")
+        await shows(await browser.open(f"{address}/topics/old"), "main", f"{offset:,}")

@@ -14,6 +14,14 @@ from tests.harness.share_member import ShareMember
 _ALTER_CONFIGS, _GROUP = 44, 32
 
 
+def configure_group(bootstrap, name, settings):
+    cluster = Cluster.of(bootstrap, 30, None)
+    configs = [{"name": key, "config_operation": 0, "value": value} for key, value in settings.items()]
+    resource = {"resource_type": _GROUP, "resource_name": name, "configs": configs}
+    (response,) = ask(cluster, _ALTER_CONFIGS, 1, resources=[resource], validate_only=False).responses
+    assert not response.error_code, response
+
+
 @contextmanager
 def share_group_with_letters(bootstrap, name, topic, queue):
     """Run a share group that consumes ``topic``. Its new dead-letter topic ``queue`` has dead letters of this group at
@@ -21,10 +29,7 @@ def share_group_with_letters(bootstrap, name, topic, queue):
     cluster = Cluster.of(bootstrap, 30, None)
     topics.create_topics(cluster, [queue], partitions=1, settings={"errors.deadletterqueue.group.enable": "true"})
     settings = {"errors.deadletterqueue.topic.name": queue, "share.auto.offset.reset": "earliest"}
-    configs = [{"name": key, "config_operation": 0, "value": value} for key, value in settings.items()]
-    resource = {"resource_type": _GROUP, "resource_name": name, "configs": configs}
-    (response,) = ask(cluster, _ALTER_CONFIGS, 1, resources=[resource], validate_only=False).responses
-    assert not response.error_code, response
+    configure_group(bootstrap, name, settings)
     producer = Producer({"bootstrap.servers": bootstrap})
     for group in (name, "other", name, name):
         letter = DeadLetter(

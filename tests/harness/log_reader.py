@@ -5,7 +5,9 @@ from collections.abc import Collection, Iterator
 from confluent_kafka import Consumer, KafkaError, Message, TopicPartition
 
 
-def whole_log(bootstrap: str, topic: str, partitions: Collection[int], **settings: object) -> Iterator[Message]:
+def whole_log(
+    bootstrap: str, topic: str, partitions: Collection[int], *, start: int = 0, **settings: object
+) -> Iterator[Message]:
     """Yield every record in the order received. ``settings`` are librdkafka's, with underscores for dots."""
     config = {
         "bootstrap.servers": bootstrap,
@@ -15,7 +17,7 @@ def whole_log(bootstrap: str, topic: str, partitions: Collection[int], **setting
         "enable.partition.eof": True,
     }
     consumer = Consumer(config | {name.replace("_", "."): value for name, value in settings.items()})
-    consumer.assign([TopicPartition(topic, partition, 0) for partition in partitions])
+    consumer.assign([TopicPartition(topic, partition, start) for partition in partitions])
     ended: set[int] = set()
     while not ended.issuperset(partitions):
         message = consumer.poll(30)

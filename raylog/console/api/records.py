@@ -85,7 +85,7 @@ def _pages(
     from raylog.console.record_reader import decode_cursor, encode_cursor, pages
 
     if at := request.query.get("at"):
-        yield from pages(read, decode_cursor(at), wanted)
+        yield from pages(read, decode_cursor(at), wanted, reader.skip_gaps)
         return
     after = decode_cursor(request.query["after"]) if request.query.get("after") else {}
     bounds = {
@@ -94,7 +94,7 @@ def _pages(
     }
     end = encode_cursor({number: (end, end) for number, (_, end) in bounds.items()})
     yield {"read": 0, "total": 0, "records": [], "end": end}
-    yield from pages(read, bounds, wanted)
+    yield from pages(read, bounds, wanted, reader.skip_gaps)
 
 
 def _add_transaction_states(reader: "TopicReader", rows: "list[Row]") -> None:

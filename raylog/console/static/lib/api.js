@@ -1,5 +1,7 @@
 // The client for the console's HTTP API.
 
+import { parse, stringify } from "./json.js";
+
 class ApiError extends Error {
   constructor(message, status) {
     super(message);
@@ -35,7 +37,7 @@ function storeToken(found) {
 
 /** Send an API request and return its JSON response. Example: request("GET", "/topics", {query: {search: "x"}}). */
 export async function request(method, path, { query, body, signal } = {}) {
-  return (await send(method, path, { query, body, signal })).json();
+  return parse(await (await send(method, path, { query, body, signal })).text());
 }
 
 /** Send an API request and yield each value of its newline-delimited JSON response. */
@@ -48,7 +50,7 @@ export async function* stream(method, path, options) {
     const lines = (rest + value).split("\n");
     rest = lines.pop();
     for (const line of lines) {
-      const found = JSON.parse(line);
+      const found = parse(line);
       if (found.error) throw new ApiError(found.error, 400);
       yield found;
     }
@@ -61,7 +63,7 @@ async function send(method, path, { query, body, signal, again = false } = {}) {
   const headers = method === "GET" ? {} : { "Content-Type": "application/json", "X-Raylog-Token": token };
   let response;
   try {
-    response = await fetch(address, { method, headers, signal, body: body && JSON.stringify(body) });
+    response = await fetch(address, { method, headers, signal, body: body && stringify(body) });
   } catch (error) {
     if (error.name === "AbortError") throw error;
     throw new ApiError("Cannot reach the console. Check that its server is still running.", 0);

@@ -66,7 +66,7 @@ export function clockTime(milliseconds, { seconds = false } = {}) {
 export function timestamp(milliseconds) {
   const at = new Date(milliseconds);
   const local = new Date(milliseconds - at.getTimezoneOffset() * 60000);
-  return Number.isNaN(at.getTime()) ? NONE : local.toISOString().slice(0, 23).replace("T", " ");
+  return Number.isNaN(local.getTime()) ? NONE : local.toISOString().slice(0, -1).replace("T", " ");
 }
 
 /** Return the heading for a column of timestamps, which names their time zone: Time (Europe/Berlin). */

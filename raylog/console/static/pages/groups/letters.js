@@ -5,6 +5,7 @@ import { preview } from "../../lib/content.js";
 import { note } from "../../lib/dialog.js";
 import { fill, h, link, to } from "../../lib/dom.js";
 import { counted, number } from "../../lib/format.js";
+import { parsePlace } from "../../lib/json.js";
 import { table } from "../../lib/table.js";
 
 export function showLetters(view, name) {
@@ -13,7 +14,7 @@ export function showLetters(view, name) {
   const list = h("section", { class: "card list" }, h("p", { class: "empty" }, "Loading…"));
   const message = h("div", { "aria-live": "polite" });
   const chosen = new Set();
-  const sendChosen = h("button", { type: "button", disabled: true, onclick: () => send([...chosen].map((place) => place.split(":").map(Number))) }, "Resend selected");
+  const sendChosen = h("button", { type: "button", disabled: true, onclick: () => send([...chosen].map(parsePlace)) }, "Resend selected");
   const sendAll = h("button", { type: "button", class: "primary", disabled: true, onclick: () => send(null) }, "Resend all");
   view.show({ title: "Dead letters", above: link(to("groups", name), name), beside: [sendChosen, sendAll] },
     h("div", { class: "row" }, h("label", {}, "Dead-letter topic ", queue)), message, list);

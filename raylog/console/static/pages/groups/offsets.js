@@ -49,7 +49,7 @@ export function resetOffsets(view, path, group) {
 }
 
 function shown(rows) {
-  const moves = rows.map((row) => ({ ...row, by: row.before === null ? 0 : row.after - row.before }));
+  const moves = rows.map((row) => ({ ...row, by: row.before === null ? 0 : Number(BigInt(row.after) - BigInt(row.before)) }));
   const skipped = moves.reduce((sum, row) => sum + Math.max(0, row.by), 0);
   const repeated = moves.reduce((sum, row) => sum + Math.max(0, -row.by), 0);
   const effect = [skipped && `${counted(skipped, "record")} will be skipped`, repeated && `${counted(repeated, "record")} will be read again`].filter(Boolean).join(", ");

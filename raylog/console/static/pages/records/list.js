@@ -3,6 +3,7 @@
 import { stream } from "../../lib/api.js";
 import { fill, h } from "../../lib/dom.js";
 import { counted, number, timeHeading } from "../../lib/format.js";
+import { parsePlace } from "../../lib/json.js";
 import { recordRow, showTransaction } from "./row.js";
 
 const PROGRESS_DELAY_MS = 400;
@@ -99,7 +100,7 @@ export class RecordList {
   async #updateOpenTransactions() {
     const rows = [...this.#rows.querySelectorAll('[data-transaction="open"]')].slice(0, ROWS_MAX);
     if (!rows.length) return;
-    const records = rows.map((row) => row.dataset.place.split(":").map(Number));
+    const records = rows.map((row) => parsePlace(row.dataset.place));
     const states = await this.view.request("POST", `${this.path}/transactions`, { body: { records } });
     rows.forEach((row, index) => states[index] !== "open" && showTransaction(row, states[index]));
   }
