@@ -8,6 +8,7 @@ from raylog.model.admin import NewTopic
 from raylog.model.errors import RetryError
 from tests.sim.combined.environment import Environment
 from tests.sim.combined.features import HISTORY_S, Feature
+from tests.sim.combined.high_offsets import raise_offsets
 from tests.sim.combined.lineage import Topic
 from tests.sim.combined.places import Place
 from tests.sim.combined.site import RECOVERY_S_MAX, Bond, Moment, Site
@@ -38,6 +39,8 @@ class Estate:
             topics.append(Topic(name="archive", partitions=1, is_dedicated=True))
         for topic in topics:
             await self.create_topic(site, topic)
+            if env.features.has_high_offsets:
+                await raise_offsets(site, topic)
         async with env.within(RECOVERY_S_MAX, f"{site} takes no writes"):
             await site.writer(site.topics).write_to([part for topic in topics for part in topic.parts])
         site.start_clients()

@@ -52,6 +52,8 @@ class Features:
     clocks_agree: bool
     store_skew_s: int
     """How far the clock of every bucket is ahead of the machines' clocks."""
+    has_high_offsets: bool = False
+    """Whether new clusters' first topics start at very high offsets."""
 
     def __contains__(self, feature: Feature) -> bool:
         return feature in self.enabled

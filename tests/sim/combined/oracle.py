@@ -10,7 +10,7 @@ from tests.sim.combined.lineage import Fork, Topic, Transaction, Write
 _CLOCKS_S = 1.0
 """How early a leader may expire a record, measured by the producer's clock."""
 
-_NO_OFFSET = -1
+_NO_OFFSET = (-1, -1)
 
 Records = list[tuple[int, str]]
 """Offsets and values."""
@@ -55,18 +55,19 @@ def check_complete(topics: Iterable[Topic], logs: Mapping[Part, Records], now_s:
 
 def check_offset(topic: Topic, part: Part, group: str, offset: int) -> Iterator[str]:
     """Find a committed offset that is stale, lost or foreign, or that would make the group skip records."""
-    if offset not in (allowed := _allowed_offsets(topic, part.index, group, math.inf, math.inf)):
-        yield f"group {group} resumes {part} at {offset} instead of one of {sorted(allowed)}"
+    allowed = _allowed_offsets(topic, part.index, group, math.inf, math.inf)
+    if not any(first <= offset <= last for first, last in allowed):
+        yield f"group {group} resumes {part} at {offset} instead of within one of {sorted(allowed)}"
 
 
 def _allowed_offsets(
     topic: Topic, partition: int, group: str, acknowledged_before_s: float, sent_before_s: float
-) -> set[int]:
-    """Return the offsets that the group can have had between the two times."""
+) -> set[tuple[int, int]]:
+    """Return the inclusive ranges of offsets that the group can have had between the two times."""
     commits = [each for each in topic.commits if (each.group, each.partition) == (group, partition)]
     certain = [each for each in commits if each.acknowledged_s < acknowledged_before_s]
     replaced = set(certain[:-1])
-    allowed = {each.offset for each in commits if each.sent_s <= sent_before_s and each not in replaced}
+    allowed = {(each.offset, each.offset) for each in commits if each.sent_s <= sent_before_s and each not in replaced}
     if certain:
         return allowed
     if topic.origin is None:
@@ -79,7 +80,7 @@ def _allowed_offsets(
         return (
             allowed
             | {_NO_OFFSET}
-            | {each.offset for each in in_flight if (each.group, each.partition) == (group, partition)}
+            | {(each.offset, each.offset) for each in in_flight if (each.group, each.partition) == (group, partition)}
         )
     copied_before_s = fork.acknowledged_before_s if fork.complete_s <= acknowledged_before_s else -math.inf
     if acknowledged_before_s < fork.complete_s:
@@ -89,8 +90,9 @@ def _allowed_offsets(
     own = [write.offset for write in topic.writes if write.partition == partition and write.offset is not None]
     end_max = min(own, default=math.inf) if fork.caps_offsets and not fork.repeats_group_moves else math.inf
     copied_until_s = math.inf if fork.repeats_group_moves else fork.sent_before_s
-    for offset in _allowed_offsets(ancestor, partition, group, copied_before_s, copied_until_s):
-        allowed.update(range(min(offset, end_min), int(min(offset, end_max)) + 1))
+    for first, last in _allowed_offsets(ancestor, partition, group, copied_before_s, copied_until_s):
+        if first <= last:
+            allowed.add((min(first, end_min), int(min(last, end_max))))
     return allowed
 
 

@@ -2,7 +2,7 @@
 
 import itertools
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from random import Random
 
 from tests.sim.combined.estate import Estate
@@ -25,6 +25,7 @@ class Plan:
         features = Features.drawn(Random(f"{seed}/features"), script.features if script else frozenset())
         if script and script.steps:
             return cls(features=features, steps=tuple(map(step_of, script.steps)), is_scripted=True)
+        features = replace(features, has_high_offsets=not script and Random(f"{seed}/offsets").random() < 0.35)
         return cls(features=features, steps=_drawn_steps(features, Random(f"{seed}/steps")), is_scripted=False)
 
     def choose_site(self, estate: Estate, step: Step) -> Site | None:
