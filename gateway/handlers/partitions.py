@@ -96,7 +96,7 @@ _TIMEOUT_S: Final = 30.0
     ListOffsetsRequest,
     1,
     11,
-    left_out="Finding the record with the largest timestamp when a newer batch has no timestamps at all.",
+    left_out="Finding the record with the largest timestamp when over 60 newer batches, or 2 MiB, have no timestamps.",
 )
 async def list_offsets(context: RequestContext, request: ListOffsetsRequest) -> ListOffsetsResponse:
     """ListOffsets (key 2), versions 1-11: KIP-79 (by timestamp), KIP-734 (max timestamp), KIP-405, KIP-1005 and

@@ -56,7 +56,7 @@ These cannot be configured:
 - An Avro or JSON schema can have 100 levels of nested JSON, and a Protobuf schema 31 levels of nested messages.
 - A leader caches 20,000 response templates.
 - The controller writes one slot (an object of its log) at a time, with up to 1,000 calls waiting.
-- A partition's index takes 64 bytes for each run of batches, of up to `leader.plan_run_bytes_max`.
+- A partition's index takes 68 bytes for each run of batches, of up to `leader.plan_run_bytes_max`.
 
 ## WAL classes
 

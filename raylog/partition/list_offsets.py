@@ -7,7 +7,7 @@ from ``ChunkSearch.next_offset``.
 """
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final, NamedTuple
 
 from kio.schema.errors import ErrorCode
@@ -17,6 +17,7 @@ from raylog.model.runtime.buffers import Buffer
 from raylog.partition.offset_index import IndexEntry
 from raylog.partition.outcomes import NO_EPOCH, NO_OFFSET, NO_TIMESTAMP_MS, ListedOffset, OffsetRejected
 from raylog.partition.partition import Partition
+from raylog.partition.tail import RUN_BYTES_MAX
 from raylog.protocol.batch import BatchHeader, headers
 from raylog.protocol.records import Record, decode_records
 
@@ -46,6 +47,9 @@ _FIRST_VERSIONS: Final = {
     EARLIEST_PENDING_UPLOAD: 11,
 }
 """The first ListOffsets version that supports each special timestamp."""
+
+_WIDENED_CHUNKS_MAX: Final = 64
+_WIDENED_BYTES_MAX: Final = 2 << 20
 
 NO_SUCH_RECORD: Final = ListedOffset(NO_TIMESTAMP_MS, NO_OFFSET, NO_EPOCH)
 
@@ -131,7 +135,7 @@ def find_record(search: ChunkSearch, batches: Sequence[Buffer]) -> ListedOffset 
     """Complete a ListOffsets lookup by timestamp, by scanning the batches that the caller has read. ``batches`` has one
     buffer of whole batches for each log range in ``search.chunks``, and may extend beyond those ranges.
 
-    Return None if no record matches. For MAX_TIMESTAMP that is final, whereas other lookups continue at
+    Return None if no record matches. For MAX_TIMESTAMP the caller then tries ``widened``. Other lookups continue at
     ``search.next_offset``. Raises CorruptError if the bytes are not valid batches.
     """
     best: ListedOffset | None = None
@@ -156,6 +160,31 @@ def find_record(search: ChunkSearch, batches: Sequence[Buffer]) -> ListedOffset 
                     return best
                 wanted = best.timestamp_ms + 1
     return best
+
+
+def widened(
+    partition: Partition, search: ChunkSearch, best: ListedOffset | None, sealed_rows: Sequence[IndexEntry] | None
+) -> ChunkSearch | None:
+    """Return a second and final search for MAX_TIMESTAMP, or None if the first one's result ``best`` is certain.
+
+    The index dates a batch without timestamps by its append time, which can hide the newest record. The second search
+    adds the next newest runs. It is bounded, because a topic may have no timestamps at all.
+    """
+    best_ms = 0 if best is None else best.timestamp_ms
+    if all(chunk.max_timestamp_ms <= best_ms for chunk in search.chunks):
+        return None
+    start, end = max(search.start_offset, partition.log_start_offset), search.end_offset
+    rows = [*partition.index.newest_rows(_WIDENED_CHUNKS_MAX), *(sealed_rows or ())]
+    others = [*map(_chunk, rows), *_tail_chunks(partition, start, end)]
+    chunks, left_bytes = list(search.chunks), _WIDENED_BYTES_MAX
+    for chunk in sorted(others, key=lambda each: -each.max_timestamp_ms):
+        if chunk.max_timestamp_ms < best_ms or left_bytes <= 0:
+            break
+        if chunk not in chunks and chunk.first_offset < end and chunk.last_offset >= start:
+            chunks.append(chunk)
+            left_bytes -= RUN_BYTES_MAX if chunk.entry is None else chunk.entry.size_bytes
+    chunks.sort(key=lambda each: each.first_offset)
+    return replace(search, chunks=tuple(chunks)) if len(chunks) > len(search.chunks) else None
 
 
 def first_record_in(batches: Buffer, offset: int) -> tuple[ListedOffset | None, int]:

@@ -1,7 +1,7 @@
 """The index that locates a partition's flushed batches in the bucket, with one row per run of contiguous batches, in
 offset order.
 
-Rows are stored as columns of machine integers, at 64 bytes per row. They never overlap, and the rows of slots are
+Rows are stored as columns of machine integers, at 68 bytes per row. They never overlap, and the rows of slots are
 contiguous. Object compaction replaces a range of rows with rows that point to the same offsets in a segment.
 
 One range of old rows may be *sealed*: it is in index pages in the bucket (``raylog.storage.index_page``), and the index
@@ -15,6 +15,7 @@ from array import array
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from heapq import nlargest
 from itertools import accumulate, islice
 from typing import Final, NamedTuple
 
@@ -53,7 +54,7 @@ class IndexEntry(NamedTuple):
         return self.source in (UPLOAD, STAMPED_UPLOAD)
 
 
-COLUMN_TYPES = "iqqiqqqii"
+COLUMN_TYPES = "iqqiqqqiq"
 """The array type code of each column, in the order of the fields of ``IndexEntry``."""
 _FIRST = IndexEntry._fields.index("first_offset")
 _LAST = IndexEntry._fields.index("last_offset")
@@ -181,6 +182,10 @@ class OffsetIndex:
         tie, the first wins. The range must not be empty."""
         timestamps = self._columns[_MAX_TIMESTAMP][start:end]
         return start + timestamps.index(max(timestamps))
+
+    def newest_rows(self, count: int) -> list[IndexEntry]:
+        """Return the open rows with the highest timestamps, newest first."""
+        return [self[row] for row in nlargest(count, range(len(self)), key=self._columns[_MAX_TIMESTAMP].__getitem__)]
 
     def undated(self) -> list[IndexEntry]:
         """Return the rows that have no timestamp."""

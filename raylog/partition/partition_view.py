@@ -192,23 +192,23 @@ class PartitionView:
 
         The client's two leader epochs (KIP-320, KIP-595) are checked unless they are -1.
 
-        An offset beyond the high watermark is OFFSET_OUT_OF_RANGE even if records have been appended there, because no
-        client can know about them yet.
+        An offset beyond the high watermark is out of range, or diverging, even if records have been appended there,
+        because no client can know about them yet.
         """
         fenced = self.check_leader_epoch(current_leader_epoch)
         if fenced is not None:
             return fenced
         start, high_watermark, stable = self.log_start_offset, self._high_watermark, self.last_stable_offset
-        if not start <= offset <= high_watermark:
-            return OffsetRejected(
-                ErrorCode.offset_out_of_range, f"Offset {offset} is outside the range {start} to {high_watermark}."
-            )
-        if last_fetched_epoch != NO_EPOCH:
+        if last_fetched_epoch != NO_EPOCH and offset >= start:
             end = self._epochs.end_of(last_fetched_epoch, high_watermark)
             if end.leader_epoch < 0:
                 return OffsetRejected(ErrorCode.offset_out_of_range, f"Leader epoch {last_fetched_epoch} is unknown.")
             if end.leader_epoch < last_fetched_epoch or end.end_offset < offset:
                 return FetchDiverging(end.leader_epoch, end.end_offset)
+        if not start <= offset <= high_watermark:
+            return OffsetRejected(
+                ErrorCode.offset_out_of_range, f"Offset {offset} is outside the range {start} to {high_watermark}."
+            )
         end_offset = max(offset, stable) if read_committed else high_watermark
         return FetchBounds(offset, end_offset, high_watermark, stable, start)
 

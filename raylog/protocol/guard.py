@@ -6,6 +6,8 @@
   several hundred bytes in memory.
 - kio rejects unknown tagged fields, but KIP-482 lets newer clients add them to any flexible version. The guard removes
   them.
+- kio rejects a 64-bit duration that a ``timedelta`` cannot hold, such as Java's maximum. The guard shortens it.
+- kio rejects the start time -1 of a transaction that has not begun. The guard changes it to 0.
 - kio copies every field that it reads. The guard removes the records from a large message, and they are put back after
   decoding as views of the frame.
 
@@ -22,6 +24,7 @@ from kio.static.protocol import Entity
 from raylog.model.errors import InvalidError
 from raylog.model.runtime.buffers import Buffer
 from raylog.protocol.schema import NUMBERS, FieldShape, shapes
+from raylog.protocol.values import DURATION_MS_MAX
 from raylog.protocol.varints import append_uvarint, read_uvarint
 
 MAX_ELEMENTS: Final = 1 << 18
@@ -78,6 +81,7 @@ class _Element(NamedTuple):
 
 _I16 = struct.Struct(">h")
 _I32 = struct.Struct(">i")
+_I64 = struct.Struct(">q")
 
 _NO_COMPACT_RECORDS: Final = b"\x01"
 _NO_LEGACY_RECORDS: Final = bytes(4)
@@ -86,7 +90,6 @@ _NO_LEGACY_RECORDS: Final = bytes(4)
 _FIXED_BYTES: Final = {
     **{kind: struct.calcsize(f">{code}") for kind, code in NUMBERS.items()},
     "timedelta_i32": 4,
-    "timedelta_i64": 8,
     "datetime_i64": 8,
     "uuid": 16,
 }
@@ -133,6 +136,16 @@ def _without_cuts(frame: Buffer, cuts: list[tuple[int, int, bytes]]) -> bytes:
 
 def _fixed(size: int) -> _Skip:
     return lambda _frame, position, _walk: position + size
+
+
+def _clamped_ms(least_ms: int) -> _Element:
+    def skip(frame: Buffer, position: int, walk: _Walk) -> int:
+        (value_ms,) = _I64.unpack_from(frame, position)
+        if (clamped_ms := max(least_ms, min(value_ms, DURATION_MS_MAX))) != value_ms:
+            walk.cuts.append((position, position + _I64.size, _I64.pack(clamped_ms)))
+        return position + _I64.size
+
+    return _Element(skip, _I64.size, is_fixed=False)
 
 
 def _compact_bytes(frame: Buffer, position: int, _walk: _Walk) -> int:
@@ -345,6 +358,8 @@ def _field(shape: FieldShape, *, is_flexible: bool) -> _Element:
 def _element(shape: FieldShape, *, is_flexible: bool) -> _Element:
     if shape.entity:
         return _entity(shape.entity)
+    if shape.kind == "timedelta_i64" or (shape.kind == "datetime_i64" and not shape.is_nullable):
+        return _clamped_ms(-DURATION_MS_MAX if shape.kind == "timedelta_i64" else 0)
     if shape.kind in _FIXED_BYTES:
         return _Element(_fixed(_FIXED_BYTES[shape.kind]), _FIXED_BYTES[shape.kind], is_fixed=True)
     if shape.kind == "records":

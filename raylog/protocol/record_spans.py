@@ -16,7 +16,7 @@ from raylog.model.runtime.buffers import Buffer
 from raylog.protocol.batch import CODEC_MASK, DELETE_HORIZON, HEADER_BYTES, LOG_APPEND_TIME, BatchHeader, with_records
 from raylog.protocol.compression import compress, decompress, may_be_compressed
 from raylog.protocol.records import MAX_UNCOMPRESSED_BYTES
-from raylog.protocol.varints import append_varint, read_varint
+from raylog.protocol.varints import append_varint, read_varint, wrapped
 
 _ATTRIBUTES_BYTES: Final = 1
 _INT64_LIMIT: Final = 2**63
@@ -75,10 +75,7 @@ def can_store_horizon(header: BatchHeader, spans: Sequence[RecordSpan], horizon_
 
 def _timestamp_ms(header: BatchHeader, span: RecordSpan) -> int:
     """Return a record's CreateTime as Kafka computes it, with a sum that wraps around at 64 bits."""
-    timestamp_ms = header.base_timestamp_ms + span.timestamp_delta
-    if -_INT64_LIMIT <= timestamp_ms < _INT64_LIMIT:
-        return timestamp_ms
-    return (timestamp_ms + _INT64_LIMIT) % (2 * _INT64_LIMIT) - _INT64_LIMIT
+    return wrapped(header.base_timestamp_ms + span.timestamp_delta)
 
 
 def batch_of(
@@ -191,10 +188,7 @@ def checked_records(plain: bytes, header: BatchHeader) -> tuple[bytes, int]:
     Raises CorruptError if they cannot be read or their number differs from the header's.
     """
     scan = _scan(plain, header.record_count)
-    newest_ms = max(header.base_timestamp_ms + scan.newest_delta, _NO_TIMESTAMP_MS)
-    if newest_ms >> 63 > 0:
-        raise CorruptError("A record's timestamp does not fit into 64 bits.")
-    return plain if scan.is_numbered else _numbered(plain, header.record_count), newest_ms
+    return plain if scan.is_numbered else _numbered(plain, header.record_count), _newest_ms(header, scan)
 
 
 def newest_timestamp_ms(batch: Buffer, header: BatchHeader) -> int:
@@ -205,7 +199,14 @@ def newest_timestamp_ms(batch: Buffer, header: BatchHeader) -> int:
         return header.max_timestamp_ms
     body = memoryview(batch)[header.position + HEADER_BYTES : header.end]
     plain = bytes(decompress(header.codec, body, max_bytes=MAX_UNCOMPRESSED_BYTES))
-    return max(header.base_timestamp_ms + _scan(plain, header.record_count).newest_delta, _NO_TIMESTAMP_MS)
+    return _newest_ms(header, _scan(plain, header.record_count))
+
+
+def _newest_ms(header: BatchHeader, scan: _Scan) -> int:
+    newest_ms = header.base_timestamp_ms + scan.newest_delta
+    if newest_ms >= _INT64_LIMIT:
+        raise CorruptError("A record's timestamp does not fit into 64 bits.")
+    return max(newest_ms, _NO_TIMESTAMP_MS)
 
 
 def _scan(plain: bytes, count: int) -> _Scan:

@@ -13,7 +13,7 @@ from raylog.model.errors import CorruptError
 from raylog.model.runtime.buffers import Buffer
 from raylog.protocol.batch import HEADER_BYTES, MAGIC, BatchHeader, read_header, with_records, write_header
 from raylog.protocol.compression import compress, decompress
-from raylog.protocol.varints import FieldReader, append_varint, read_varint
+from raylog.protocol.varints import FieldReader, append_varint, read_varint, wrapped
 
 MAX_UNCOMPRESSED_BYTES: Final = 256 * 1024 * 1024
 """The default limit on the uncompressed size of a batch."""
@@ -53,7 +53,7 @@ def encode_batch(
         if delta <= last_delta:
             raise ValueError(f"offset {record.offset} is not above the one before it")
         last_delta = delta
-        _append_record(body, record, record.timestamp_ms - base_timestamp, delta)
+        _append_record(body, record, wrapped(record.timestamp_ms - base_timestamp), delta)
     header = BatchHeader(
         0,
         len(body),
@@ -150,7 +150,7 @@ def _read_record(reader: FieldReader, header: BatchHeader) -> Record:
     size = reader.varint()
     end = reader.position + size
     reader.skip(1)
-    timestamp_delta = reader.varint()
+    created_ms = wrapped(header.base_timestamp_ms + reader.varint())
     offset_delta = reader.varint()
     key = reader.nullable_bytes()
     value = reader.nullable_bytes()
@@ -161,7 +161,7 @@ def _read_record(reader: FieldReader, header: BatchHeader) -> Record:
     return Record(
         key=key,
         value=value,
-        timestamp_ms=header.max_timestamp_ms if header.log_append_time else header.base_timestamp_ms + timestamp_delta,
+        timestamp_ms=header.max_timestamp_ms if header.log_append_time else created_ms,
         offset=header.base_offset + offset_delta,
         headers=record_headers,
     )

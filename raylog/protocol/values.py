@@ -15,6 +15,8 @@ from kio.static import primitive
 from raylog.model.runtime.buffers import Buffer
 from raylog.protocol.gather import RecordsParts
 
+DURATION_MS_MAX = 10**15
+"""The longest 64-bit duration, about 30,000 years. A ``timedelta`` cannot hold Java's maximum, which means "never"."""
 _MILLISECOND = timedelta(milliseconds=1)
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
@@ -45,8 +47,8 @@ def ms(value: int) -> primitive.i32Timedelta:
 
 
 def ms64(value: int) -> primitive.i64Timedelta:
-    """Convert milliseconds to a 64-bit duration field."""
-    return cast(primitive.i64Timedelta, timedelta(milliseconds=value))
+    """Convert milliseconds to a 64-bit duration field, of at most ``DURATION_MS_MAX``."""
+    return cast(primitive.i64Timedelta, timedelta(milliseconds=min(value, DURATION_MS_MAX)))
 
 
 def to_ms(value: timedelta) -> int:

@@ -4,6 +4,11 @@ from raylog.model.errors import CorruptError, InvalidError
 from raylog.model.runtime.buffers import Buffer
 
 
+def wrapped(value: int) -> int:
+    """Return a sum or difference as Java's 64-bit arithmetic gives it."""
+    return value if value.bit_length() < 64 else (value + 2**63) % 2**64 - 2**63
+
+
 def append_uvarint(small: bytearray, value: int) -> None:
     """Append Kafka's unsigned varint: 7 bits per byte, least significant first, with the top bit set if more follow."""
     while value > 0x7F:

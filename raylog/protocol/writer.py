@@ -121,7 +121,10 @@ def _element(shape: FieldShape, *, is_flexible: bool) -> Write:
         return write_number
     if shape.kind in _SPECIAL:
         return _SPECIAL[shape.kind]
-    if shape.kind == "string":
+    write: Write
+    if shape.name == "error_message" and not is_flexible:
+        write = _legacy_error_message
+    elif shape.kind == "string":
         write = _compact_string if is_flexible else _legacy_string
     else:
         write = _compact_bytes if is_flexible else _legacy_bytes
@@ -202,6 +205,11 @@ def _legacy_string(buffer: GatherBuffer, value: str | None) -> None:
     encoded = value.encode()
     buffer.small += _I16(len(encoded))
     buffer.small += encoded
+
+
+def _legacy_error_message(buffer: GatherBuffer, value: str | None) -> None:
+    """Write as much of a message as a 16-bit length allows. It may quote a name that takes all of that."""
+    _legacy_string(buffer, value and value.encode()[: 2**15 - 1].decode(errors="ignore"))
 
 
 def _compact_bytes(buffer: GatherBuffer, value: Any) -> None:

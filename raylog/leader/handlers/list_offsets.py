@@ -12,7 +12,16 @@ from raylog.leader.read.batch_reader import first_record
 from raylog.leader.requests.call import Call
 from raylog.leader.requests.registry import handles
 from raylog.model.errors import CorruptError, RetryError
-from raylog.partition.list_offsets import NO_SUCH_RECORD, SPECS_MIN, ChunkSearch, find_record, list_offset, offset_in
+from raylog.partition.list_offsets import (
+    MAX_TIMESTAMP,
+    NO_SUCH_RECORD,
+    SPECS_MIN,
+    ChunkSearch,
+    find_record,
+    list_offset,
+    offset_in,
+    widened,
+)
 from raylog.partition.outcomes import ListedOffset, OffsetRejected
 from raylog.protocol.kafka.records import (
     ListOffsetsPartition,
@@ -78,6 +87,10 @@ async def _list_led(
         if not isinstance(found, ChunkSearch):
             return found
         record = find_record(found, await leader.read.batches.read_chunks(hosted, found.chunks))
+        if found.spec == MAX_TIMESTAMP:
+            if (wider := widened(hosted.core, found, record, sealed_rows)) is not None:
+                record = find_record(wider, await leader.read.batches.read_chunks(hosted, wider.chunks))
+            return record or NO_SUCH_RECORD
         if record is not None:
             return record
         if found.next_offset <= from_offset:

@@ -41,8 +41,8 @@ from raylog.leader_log.page_reader import Leaf, PageReader
 from raylog.leader_log.row_location import object_key
 from raylog.model.limits import LeaderLimits
 from raylog.partition.fetch_waits import FetchWaits
+from raylog.partition.outcomes import NO_EPOCH, FetchBounds, FetchDiverging, FetchStart, OffsetRejected
 from raylog.partition.outcomes import AbortedTransaction as Aborted
-from raylog.partition.outcomes import FetchBounds, FetchDiverging, FetchStart, OffsetRejected
 from raylog.protocol.far_fetch import INLINE_BYTES_MAX, FarFetch
 from raylog.protocol.fetch_codec import FETCH_KEY, PartitionResult, fetch_codec
 from raylog.protocol.gather import FILE_BYTES_MIN, RecordsParts
@@ -333,10 +333,12 @@ class Fetcher:
     def _partition(
         self, fetch: Fetch, part: FetchPartition, hosted: HostedPartition, found: _Collected
     ) -> PartitionResult:
+        # A consumer that is ahead of a linked partition's copy has not diverged from it.
+        is_ahead = hosted.ahead is not None and part.fetch_offset > hosted.core.high_watermark
         start: FetchStart = hosted.core.fetch_start(
             part.fetch_offset,
             current_leader_epoch=part.current_leader_epoch,
-            last_fetched_epoch=part.last_fetched_epoch,
+            last_fetched_epoch=NO_EPOCH if is_ahead else part.last_fetched_epoch,
             read_committed=fetch.read_committed,
         )
         if isinstance(start, OffsetRejected):

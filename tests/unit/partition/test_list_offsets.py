@@ -3,7 +3,18 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from kio.schema.errors import ErrorCode
 
-from raylog.partition.list_offsets import MAX_TIMESTAMP, NO_SUCH_RECORD, ChunkSearch, find_record, list_offset
+from raylog.partition.copied import OFFSET_MAX
+from raylog.partition.list_offsets import (
+    MAX_TIMESTAMP,
+    NO_SUCH_RECORD,
+    SPECS_MIN,
+    ChunkSearch,
+    find_record,
+    first_from,
+    list_offset,
+    offset_in,
+    widened,
+)
 from raylog.partition.outcomes import ListedOffset
 
 
@@ -29,6 +40,8 @@ class World:
         while isinstance(found, ChunkSearch):
             look = found
             found = find_record(look, [self.read(chunk) for chunk in look.chunks])
+            if spec == MAX_TIMESTAMP and (wider := widened(self.partition, look, found, None)):
+                found = find_record(wider, [self.read(chunk) for chunk in wider.chunks])
             if found is None and spec >= 0:
                 found = list_offset(self.partition, spec, from_offset=look.next_offset, **options)
         return found
@@ -146,10 +159,13 @@ def test_listings_agree_with_a_scan_of_all_records(lab, data, batches):
         first = next(((o, t) for o, t in visible if t >= timestamp), None)
         found = world.ask(timestamp)
         assert (found.offset, found.timestamp_ms) == (first or (-1, -1))
-    if any(max(timestamps) < 0 for timestamps in batches):
-        return  # such a batch counts as old as its place in the log, which hides older records from MAX_TIMESTAMP
     newest = max((t for _, t in visible), default=-1)
     found = world.ask(MAX_TIMESTAMP) or NO_SUCH_RECORD
     assert found.timestamp_ms == newest
     if newest >= 0:
-        assert (found.offset, newest) in visible
+        assert found.offset == min(offset for offset, timestamp in visible if timestamp == newest)
+
+
+@pytest.mark.parametrize("offset", [0, 2**62 + SPECS_MIN - 1, 2**62 + SPECS_MIN, 2**62, OFFSET_MAX])
+def test_leaders_can_ask_for_the_first_record_from_any_offset(offset):
+    assert -(2**63) <= first_from(offset) < SPECS_MIN and offset_in(first_from(offset)) == offset
