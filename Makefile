@@ -204,7 +204,7 @@ chaos: $(READY) ## Kill processes under load and check the history: STORE=folder
 ##@ Benchmarks
 
 BENCHMARKS := kafka failover node-loss limits requests s3 zones produce-paths produce-cost traffic cpu moves links promotions \
-  return aged branch scale members planner client-settings model-stream registry
+  return aged branch scale members planner client-settings model-stream registry floods
 
 # A benchmark is the module of its name in bench/, except for these.
 BENCH_       := bench

@@ -128,6 +128,8 @@ class Client(FetchClient, MetadataClient, Protocol):
     user: str
     """The client's user, as Kafka names it: ``alice``."""
     presence: Presence
+    router: Router
+    """Sends requests to leaders on this client's behalf."""
     fetch_lock: asyncio.Lock
     """The connection runs one fetch at a time, and that fetch holds this lock."""
     next_fetch: NextFetch
@@ -205,7 +207,7 @@ class RequestContext:
 
     @property
     def router(self) -> Router:
-        return self.services.leaders.router
+        return self.client.router
 
     @property
     def late_check(self) -> LateCheck | None:

@@ -26,7 +26,7 @@ from raylog.gateway.authentication.tls import certificate_user
 from raylog.gateway.broker.connection_zone import ConnectionZone
 from raylog.gateway.clients.answers import BUFFERS, encode_for_client, encode_throttled
 from raylog.gateway.clients.client_log import ClientLog
-from raylog.gateway.clients.gates import LoginGate, ReadingRule
+from raylog.gateway.clients.gates import HandlerLimit, LoginGate, ReadingRule
 from raylog.gateway.clients.late_requests import serve_unless_late
 from raylog.gateway.clients.quotas import QuotaUsage
 from raylog.gateway.clients.response_queue import PendingResponse, ResponseQueue
@@ -36,6 +36,7 @@ from raylog.gateway.fetch.next_fetch import NextFetch
 from raylog.gateway.fetch.repeated_fetch import LastFetch
 from raylog.gateway.fetch.share_sessions import ShareSessions
 from raylog.gateway.handlers.common.fetch_redirect import with_redirect
+from raylog.gateway.leaders.backlog import Backlog
 from raylog.gateway.leaders.budget import Budget, BudgetShare
 from raylog.gateway.leaders.zone_traffic import Link, ZoneTraffic
 from raylog.gateway.metrics import GatewayMetrics
@@ -59,6 +60,7 @@ from raylog.protocol.frame_memory import SIZE_BYTES
 from raylog.protocol.framing import FrameProtocol
 from raylog.protocol.internal import ERROR_BIT, PLAN_BIT
 from raylog.protocol.topic_produce import PRODUCE, ProduceRecogniser, ProduceShapes, TopicProduce
+from raylog.protocol.turns import TurnQueue, Turns
 from raylog.protocol.wire import (
     RequestHead,
     read_request,
@@ -99,6 +101,7 @@ class SharedByClients:
     """The memory budget for requests that are waiting for their responses."""
     arriving: Budget
     """The memory budget for large requests that are only partly received."""
+    turn_queue: TurnQueue
     produce_shapes: ProduceShapes = field(default_factory=ProduceShapes)
 
 
@@ -126,7 +129,8 @@ class ClientConnection(FrameProtocol):
         """Create a connection. Behind a proxy, pass the client's real address as ``client``."""
         services = shared.services
         limits = services.broker.limits
-        super().__init__(max_frame_bytes=limits.request_bytes_max)
+        turns = Turns(shared.turn_queue)
+        super().__init__(max_frame_bytes=limits.request_bytes_max, turns=turns)
         self.memory = services.leaders.channels.memory
         self.fetch_lock = asyncio.Lock()
         self.next_fetch = NextFetch()
@@ -156,7 +160,10 @@ class ClientConnection(FrameProtocol):
         self._limits = limits
         self._recogniser = ProduceRecogniser(shared.produce_shapes)
         self._queue = ResponseQueue()
+        self._backlog = Backlog(turns, self._queue, limits.straggler_s_max)
+        self.router = services.leaders.router.for_client(self._backlog)
         self._reading = ReadingRule(limits)
+        self._handlers = HandlerLimit(turns)
         self._pipeline: Pipeline | None = None
         """The connection's Produce statistics. None until its first Produce request."""
         self._sender: ProduceSender | None = None
@@ -237,7 +244,13 @@ class ClientConnection(FrameProtocol):
         if self._sender is None:
             services, metrics = self._services, self._shared.metrics.apis[PRODUCE]
             self._sender = ProduceSender(
-                services.leaders, services.uploader, services.recompressor, metrics, self._clock, self.presence
+                services.leaders,
+                services.uploader,
+                services.recompressor,
+                self._backlog,
+                metrics,
+                self._clock,
+                self.presence,
             )
         self._sender.begin(self._queue.taken + len(self._queue))
         return self._sender
@@ -355,6 +368,11 @@ class ClientConnection(FrameProtocol):
         else:
             self._request_received(frame)
 
+    def frame_left(self, frame: bytes) -> None:
+        # A producer with acks=0 may disconnect after its last request.
+        if int.from_bytes(frame[:2], "big") == PRODUCE and self.closing_since_s is None:
+            self.frame_received(frame)
+
     def resume_writing(self) -> None:
         self.unsent_responses.give_back()
         super().resume_writing()
@@ -471,10 +489,12 @@ class ClientConnection(FrameProtocol):
     def _run(self, pending: PendingResponse, context: RequestContext, response: Coroutine[Any, Any, Response]) -> None:
         task = self._loop.create_task(response)
         self._tasks.add(task)
+        self._handlers.started(pending.api.key)
         task.add_done_callback(partial(self._task_done, pending, context))
 
     def _task_done(self, pending: PendingResponse, context: RequestContext, task: asyncio.Task[Response]) -> None:
         self._tasks.discard(task)
+        self._handlers.finished(pending.api.key)
         self._done(pending, context, task)
 
     def _done(self, pending: PendingResponse, context: RequestContext, response: asyncio.Future[Response]) -> None:

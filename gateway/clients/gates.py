@@ -7,6 +7,7 @@ Reading pauses while any of these conditions holds:
 - The client is not reading its responses.
 - An authentication response is pending, because that response determines which request may follow.
 - The connection is about to close.
+- The connection is waiting for its turn (``raylog.protocol.turns``).
 
 An unauthenticated client may send only ApiVersions and SASL requests, and any other request closes the connection. The
 same applies once its session has expired (KIP-368). A client may re-authenticate before the session expires, and its
@@ -21,6 +22,7 @@ from raylog.gateway.authentication.logins import SaslMechanisms
 from raylog.gateway.authentication.mechanisms import SASL_AUTHENTICATE, SaslAuthenticator, Session
 from raylog.gateway.clients.response_queue import ResponseQueue
 from raylog.model.limits import GatewayLimits
+from raylog.protocol.turns import Turns
 
 
 class ReadingRule:
@@ -52,6 +54,39 @@ class ReadingRule:
         if self._holds or self.is_finishing or not is_writable:
             return False
         return not self.is_full(queue) and not (is_authenticating and len(queue))
+
+
+HANDLERS_MAX: Final = 16
+_WAITING_APIS: Final = frozenset({0, 8, 11, 14, 28})
+"""Produce, OffsetCommit, JoinGroup, SyncGroup and TxnOffsetCommit, which mostly wait for a slot or other clients."""
+
+
+class HandlerLimit:
+    """Postpones a connection's next turn while ``HANDLERS_MAX`` of its handlers are running.
+
+    A turn measures a handler only until its first wait. This limit bounds the work that follows, including that of the
+    controller and the bucket. No client depends on more concurrency, because Kafka handles one request at a time.
+    Writes are exempt, so that they can share a slot.
+    """
+
+    __slots__ = ("_running", "_turns")
+
+    def __init__(self, turns: Turns) -> None:
+        self._turns = turns
+        self._running = 0
+
+    def started(self, api_key: int) -> None:
+        self._turns.charge_task()
+        if api_key not in _WAITING_APIS:
+            self._running += 1
+            if self._running == HANDLERS_MAX:
+                self._turns.hold()
+
+    def finished(self, api_key: int) -> None:
+        if api_key not in _WAITING_APIS:
+            if self._running == HANDLERS_MAX:
+                self._turns.release()
+            self._running -= 1
 
 
 _AUTHENTICATION_APIS: Final = frozenset({17, 18, SASL_AUTHENTICATE})

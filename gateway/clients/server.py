@@ -21,6 +21,7 @@ from raylog.model.config import HostPort
 from raylog.model.errors import InvalidError
 from raylog.model.runtime.logs import RoleLogger, fields
 from raylog.model.settings.listeners import Listener
+from raylog.protocol.turns import CLIENT_TURN_S, TurnQueue
 
 _BACKLOG: Final = 1024
 _SWEEP_S: Final = 5.0
@@ -61,6 +62,7 @@ class ClientServer:
             log=ClientLog(log, services.clock),
             in_flight=self.in_flight,
             arriving=self.arriving,
+            turn_queue=TurnQueue(services.clock, CLIENT_TURN_S),
         )
         self._tls = tls
         self._metrics = metrics

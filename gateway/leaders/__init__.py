@@ -6,7 +6,7 @@ Gateways use this package for client requests, and leaders use it to call each o
 - ``routing`` keeps a copy of the controller's routing table. ``router`` finds the leader of a partition or coordinator
   in that table, and sends requests to one or several leaders.
 - ``leader_channels`` manages the connections to all leaders, and ``leader_channel`` is one such connection. ``budget``
-  counts the bytes in flight. ``reach`` detects unreachable nodes.
+  counts the bytes in flight, and ``backlog`` each client's unread requests. ``reach`` detects unreachable nodes.
 - ``uploader`` writes batches for leaders in other zones to the bucket. ``path_choice`` decides when that is cheaper
   than sending them directly.
 - ``zone_traffic`` counts cross-zone bytes, and ``crossings`` attributes them to clients and topics.

@@ -37,6 +37,7 @@ from raylog.protocol.internal import (
     encode_chain,
     encode_origin,
 )
+from raylog.protocol.turns import Turns
 from raylog.protocol.wire import encode_request, response_correlation_id
 
 _NEVER: Final = float("inf")
@@ -127,13 +128,14 @@ class LeaderChannel(CompressingProtocol):
         origin: Origin,
         on_lost: Callable[["LeaderChannel"], None],
         memory: FrameMemory | None = None,
+        turns: Turns | None = None,
     ) -> None:
         """Create an unconnected channel.
 
         ``on_lost`` is called when an open connection drops, before the requests in flight fail. ``memory`` is the
         shared memory that holds client requests. It is offered to a leader that can read it.
         """
-        super().__init__(max_frame_bytes=limits.leader_frame_bytes_max)
+        super().__init__(max_frame_bytes=limits.leader_frame_bytes_max, turns=turns)
         self.endpoint = endpoint
         self.unix_path = ""
         """The path of the connected Unix socket: the endpoint's path, or a newer one if the leader has restarted."""
@@ -332,6 +334,7 @@ class LeaderChannel(CompressingProtocol):
         self.budget.give_back(request.size_bytes)
         if not request.response.done():
             request.response.set_result(frame)
+            self._charge_task()
 
     def connection_closed(self, error: Exception | None) -> None:
         if self._not_yet_sent is None:

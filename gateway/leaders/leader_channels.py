@@ -41,6 +41,7 @@ from raylog.model.runtime.tasks import start_background, wait_and_discard
 from raylog.protocol.frame_memory import FrameMemory
 from raylog.protocol.framing import FrameProtocol
 from raylog.protocol.internal import CHAIN_MAX, Origin
+from raylog.protocol.turns import SHARED_TURN_S, TurnQueue, Turns
 
 _NEVER = float("inf")
 _RETURN_S = 0.6
@@ -113,6 +114,7 @@ class LeaderChannels:
         self._zones = zones
         self.memory = memory
         self._connect = connect
+        self._turn_queue = TurnQueue(clock, SHARED_TURN_S)
         self._channels: dict[tuple[LeaderId, Lane], LeaderChannel] = {}
         self.budgets: Mapping[LeaderId, Budget] = defaultdict(partial(Budget, limits.leader_bytes_max))
         """The budget of each leader, which counts the bytes in flight on all its lanes."""
@@ -273,8 +275,17 @@ class LeaderChannels:
         memory = self.memory if lane is Lane.PRODUCE else None
         self._connections = self._connections % CHAIN_MAX + 1
         origin = Origin(f"{self._process}/{leader_id}".encode(), self._connections)
+        # Produce responses are relayed without decoding, and a client has only one Fetch at a leader.
+        turns = Turns(self._turn_queue) if lane is Lane.OTHER else None
         channel = LeaderChannel(
-            endpoint, self.budgets[leader_id], self._clock, self._limits, origin=origin, on_lost=on_lost, memory=memory
+            endpoint,
+            self.budgets[leader_id],
+            self._clock,
+            self._limits,
+            origin=origin,
+            on_lost=on_lost,
+            memory=memory,
+            turns=turns,
         )
         channel.is_awaiting_return = self._is_expected_back(leader_id)
         self._channels[leader_id, lane] = channel

@@ -18,6 +18,7 @@ leader has responded, however, it gets only ``straggler_s_max`` more. Its partit
 
 import asyncio
 from collections.abc import Collection, Coroutine, Iterable, Mapping
+from copy import copy
 from dataclasses import replace
 from typing import Any, TypeVar
 from uuid import UUID
@@ -26,8 +27,9 @@ from kio.schema.errors import ErrorCode
 from kio.static.protocol import Payload
 
 from raylog.coordination.effects import Place
+from raylog.gateway.leaders.backlog import REQUEST_BATCHES, Backlog
 from raylog.gateway.leaders.budget import Budget
-from raylog.gateway.leaders.leader_channel import Encode, Lane
+from raylog.gateway.leaders.leader_channel import Encode, Lane, LeaderChannel
 from raylog.gateway.leaders.leader_channels import LeaderChannels
 from raylog.gateway.leaders.routing import RouteFollower
 from raylog.gateway.leaders.zone_traffic import node_zone
@@ -63,6 +65,13 @@ class Router:
         self._channels = channels
         self._zone = zone
         self._object_wals = frozenset(object_wals)
+        self._backlog: Backlog | None = None
+
+    def for_client(self, backlog: Backlog) -> "Router":
+        """Return a router that counts its requests in a client connection's ``backlog``."""
+        router = copy(self)
+        router._backlog = backlog
+        return router
 
     def topic(self, name: str) -> TopicRoute | None:
         return self._routes.index.table.topics.get(name)
@@ -198,7 +207,8 @@ class Router:
         """
         if lane is None:
             lane = Lane.PRODUCE if request.__api_key__ == PRODUCE else Lane.OTHER
-        return self._channels.channel(leader_id, lane).send(
+        channel = self._channels.channel(leader_id, lane)
+        response = channel.send(
             lambda correlation_id: encode_request(
                 request, correlation_id=correlation_id, client_id=client_id, version=version
             ),
@@ -207,6 +217,8 @@ class Router:
             late_check=late_check,
             has_records=request.__api_key__ == PRODUCE,
         )
+        self._count(channel)
+        return response
 
     def send_body(
         self,
@@ -222,12 +234,19 @@ class Router:
 
         The body is unchanged, but the header gets the given ``client_id``.
         """
-        return self._channels.channel(leader_id, Lane.OTHER).send(
+        channel = self._channels.channel(leader_id, Lane.OTHER)
+        response = channel.send(
             lambda correlation_id: with_client_id(frame, head, client_id, correlation_id),
             timeout_s=timeout_s,
             has_records=False,
             late_check=late_check,
         )
+        self._count(channel)
+        return response
+
+    def _count(self, channel: LeaderChannel) -> None:
+        if self._backlog is not None:
+            self._backlog.add(channel, REQUEST_BATCHES)
 
     def send_fetch(self, leader_id: LeaderId, encode: Encode, *, timeout_s: float) -> asyncio.Future[Buffer]:
         """Send a Fetch to a leader immediately, and return a future of the response frame. Raises StaleRouteError if

@@ -21,6 +21,7 @@ from typing import Final
 
 from kio.schema.errors import ErrorCode
 
+from raylog.gateway.leaders.backlog import Backlog
 from raylog.gateway.leaders.budget import Budget
 from raylog.gateway.leaders.leader_channel import Lane, LeaderChannel
 from raylog.gateway.leaders.leaders import Leaders
@@ -72,6 +73,7 @@ class ProduceSender:
         leaders: Leaders,
         uploader: Uploader,
         recompressor: Recompressor,
+        backlog: Backlog,
         metrics: ApiMetrics,
         clock: Clock,
         presence: Presence,
@@ -81,6 +83,7 @@ class ProduceSender:
         self._uploader = uploader
         self._recompressor = recompressor
         self._recompressions: RecompressionQueue | None = None
+        self._backlog = backlog
         self._metrics = metrics
         self._clock = clock
         self._presence = presence
@@ -291,6 +294,7 @@ class ProduceSender:
         )
         self._in_flight[response] = request
         response.add_done_callback(self._settle)
+        self._backlog.add(request.channel, len(request.batches))
 
     # Waiting
 

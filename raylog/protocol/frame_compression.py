@@ -27,6 +27,7 @@ from raylog.model.runtime.buffers import Buffer
 from raylog.protocol.frame_memory import SIZE_BYTES
 from raylog.protocol.framing import FrameProtocol
 from raylog.protocol.gather import Part, in_memory
+from raylog.protocol.turns import Turns
 
 PLAIN_BYTES_MAX: Final = 256 * 1024
 """The maximum uncompressed size of the frames in one compressed frame. It is enough for a Fetch of 7,000 partitions, or
@@ -58,8 +59,8 @@ class CompressingProtocol(FrameProtocol):
     That method calls ``frame_received`` for each of the frames inside.
     """
 
-    def __init__(self, *, max_frame_bytes: int) -> None:
-        super().__init__(max_frame_bytes=max_frame_bytes)
+    def __init__(self, *, max_frame_bytes: int, turns: Turns | None = None) -> None:
+        super().__init__(max_frame_bytes=max_frame_bytes, turns=turns)
         self.accepts_compressed = False
         self.is_compressing = False
         self._compressor: zlib._Compress
@@ -124,8 +125,8 @@ class CompressingProtocol(FrameProtocol):
     def _hand_out_decompressed(self) -> None:
         was_cutting, self._is_cutting = self._is_cutting, True
         try:
-            while self._decompressed and self.is_reading and not self.is_closed:
-                self.frame_received(self._decompressed.popleft())
+            while self._decompressed and self._may_deliver():
+                self._deliver(self._decompressed.popleft())
         finally:
             self._is_cutting = was_cutting
 

@@ -11,6 +11,7 @@
   closed.
 - The owner can pause and resume reading, even in the middle of a burst. A writer gets backpressure from the peer by
   checking ``is_writable`` or awaiting ``drained``.
+- A connection that has ``turns`` also pauses whenever its turn is over (``raylog.protocol.turns``).
 - File ranges go from the page cache to the socket, bypassing the transport. So does everything written while they are
   pending.
 """
@@ -19,7 +20,8 @@ import asyncio
 import socket
 import struct
 from collections.abc import Sequence
-from typing import Final, cast
+from contextlib import suppress
+from typing import Any, Final, cast
 
 from mypy_extensions import mypyc_attr
 
@@ -29,6 +31,7 @@ from raylog.model.runtime.unexpected import report
 from raylog.protocol.file_sender import FileSender
 from raylog.protocol.frame_memory import SIZE_BYTES, Block, FrameMemory, claim
 from raylog.protocol.gather import FILE_BYTES_MIN, Part, has_files, in_memory
+from raylog.protocol.turns import Turns
 
 _SIZE: Final = struct.Struct(">i")
 
@@ -65,7 +68,7 @@ class FrameProtocol(asyncio.BufferedProtocol):
     must not set them.
     """
 
-    def __init__(self, *, max_frame_bytes: int) -> None:
+    def __init__(self, *, max_frame_bytes: int, turns: Turns | None = None) -> None:
         self.traffic = Traffic()
         """The byte counters. The owner may replace them with shared ones, as nothing else depends on them."""
         self._max_frame_bytes = max_frame_bytes
@@ -87,6 +90,10 @@ class FrameProtocol(asyncio.BufferedProtocol):
         memory."""
         self._first_step_bytes = _FIRST_STEP_BYTES
         self.is_reading = True
+        self._turns = turns
+        self._is_awaiting_turn = False
+        self._tls: Any = None
+        """The ``ssl.SSLObject`` of an encrypted connection that has had to wait for a turn."""
         self._is_transport_paused = False
         self._is_cutting = False
         self.is_closed = False
@@ -119,6 +126,9 @@ class FrameProtocol(asyncio.BufferedProtocol):
 
     def frame_refused(self, error: InvalidError) -> None:
         """Handle an invalid frame, such as one with an illegal size. The connection is closed afterwards."""
+
+    def frame_left(self, frame: bytes) -> None:
+        """Handle a frame that was still waiting for its turn when the peer disconnected. By default, it is dropped."""
 
     def connection_opened(self) -> None:
         """Handle the opening of the connection. The transport is now available."""
@@ -241,10 +251,11 @@ class FrameProtocol(asyncio.BufferedProtocol):
         self._update_transport_pause()
 
     def _update_transport_pause(self) -> None:
-        if self._transport is None or self.is_closed or self._is_transport_paused != self.is_reading:
+        is_paused = self._is_awaiting_turn or not self.is_reading
+        if self._transport is None or self.is_closed or self._is_transport_paused == is_paused:
             return
-        self._is_transport_paused = not self.is_reading
-        if self._is_transport_paused:
+        self._is_transport_paused = is_paused
+        if is_paused:
             self._transport.pause_reading()
         else:
             self._transport.resume_reading()
@@ -280,7 +291,9 @@ class FrameProtocol(asyncio.BufferedProtocol):
         self._update_transport_pause()
 
     def connection_lost(self, exc: Exception | None) -> None:
-        self.is_closed = True
+        was_open, self.is_closed = not self.is_closed, True
+        if was_open and (self._is_awaiting_turn or self._tls is not None):
+            self._hand_out_left()
         self._large = self._block = None
         self._unsent.clear()
         self._close_files()
@@ -317,13 +330,17 @@ class FrameProtocol(asyncio.BufferedProtocol):
         try:
             if self._large is None:
                 self._end = end = self._end + nbytes
-                if end == len(self._small) < _RECEIVE_BYTES:
+                if end < len(self._small):
+                    self._caught_up()
+                elif end < _RECEIVE_BYTES:
                     self._grow_small(4 * end)
                 self._deliver_frames()
             else:
                 self._large_filled += nbytes
                 if self._large_filled == self._large_bytes:
                     self._hand_out_large()
+                else:
+                    self._caught_up()
         except OSError as error:  # the event loop would treat it as a socket error, and close silently
             report("a frame could not be handled; its connection is closed", error)
             raise
@@ -383,20 +400,84 @@ class FrameProtocol(asyncio.BufferedProtocol):
             self._files.close()
             self._files = None
 
+    # Turns
+
+    def _caught_up(self) -> None:
+        """Start a new turn after a read that emptied the socket. After any other, uvloop reads again immediately."""
+        if self._turns is not None:
+            self._turns.start_first()
+
+    def _may_deliver(self) -> bool:
+        """Return whether the next frame may be delivered now. If the turn is over, wait for the next one."""
+        if not self.is_reading or self.is_closed or self._is_awaiting_turn:
+            return False
+        if self._turns is None or not self._turns.is_over:
+            return True
+        self._is_awaiting_turn = True
+        self._update_transport_pause()
+        if self.is_encrypted and self._tls is None:
+            # A paused TLS transport reads ahead, and discards that data when it reaches the end of the stream.
+            transport: Any = self._transport
+            transport.set_read_buffer_limits(high=1, low=0)
+            self._tls = transport.get_extra_info("ssl_object")
+        self._turns.wait(self._take_turn)
+        return False
+
+    def _take_turn(self) -> None:
+        if self._transport is None or self._transport.is_closing():
+            return
+        self._is_awaiting_turn = False
+        try:
+            self._deliver_frames()
+        except Exception as error:  # noqa: BLE001 (as the transport does for an error in ``buffer_updated``)
+            report("a frame could not be handled; its connection is closed", error)
+            self.abort()
+        self._update_transport_pause()
+
+    def _deliver(self, frame: bytes | memoryview) -> None:
+        turns = self._turns
+        if turns is None:
+            self.frame_received(frame)
+        else:
+            turns.begin_frame()
+            self.frame_received(frame)
+            turns.end_frame()
+
+    def _charge_task(self) -> None:
+        if self._turns is not None:
+            self._turns.charge_task()
+
+    def _hand_out_left(self) -> None:
+        left = self._small_view[: self._end].tobytes()
+        if self._large is not None:
+            left = _SIZE.pack(self._large_bytes) + self._large[: self._large_filled].tobytes()
+        if self._tls is not None and self._tls.pending():
+            with suppress(OSError):
+                left += self._tls.read(self._tls.pending())
+        end = 0
+        while end + SIZE_BYTES <= len(left) and self.is_reading:
+            size = _SIZE.unpack_from(left, end)[0]
+            end += SIZE_BYTES + size
+            if not 0 <= size <= self._max_frame_bytes or end > len(left):
+                return
+            self.frame_left(left[end - size : end])
+
+    # Receiving
+
     def _deliver_frames(self) -> None:
         """Deliver the complete frames in the receive buffer until reading is paused, and move the remainder to the
         front."""
         self._is_cutting = True
         start, end = 0, self._end
         try:
-            while end - start >= SIZE_BYTES and self.is_reading and not self.is_closed:
+            while end - start >= SIZE_BYTES and self._may_deliver():
                 size = _SIZE.unpack_from(self._small, start)[0]
                 body = start + SIZE_BYTES
                 if not 0 <= size <= self._max_frame_bytes:
                     self._refuse(size)
                 elif body + size <= end:
                     start = body + size
-                    self.frame_received(self._small_view[body:start].tobytes())
+                    self._deliver(self._small_view[body:start].tobytes())
                 elif SIZE_BYTES + size <= _RECEIVE_BYTES:
                     self._grow_small(SIZE_BYTES + size)
                     break
@@ -438,7 +519,7 @@ class FrameProtocol(asyncio.BufferedProtocol):
         assert self._large is not None
         frame = self._large.toreadonly() if self._block is None else self._block.frame()
         self._large = self._block = None
-        self.frame_received(frame)
+        self._deliver(frame)
 
     def _refuse(self, size: int) -> None:
         error = InvalidError(

@@ -29,6 +29,8 @@ _CHUNK_BYTES = 16 * 1024 * 1024
 class BatchReader:
     def __init__(self, store: ObjectStore, unflushed: UnflushedReader, pages: PageReader) -> None:
         self.pages = pages
+        self.scan_lock = asyncio.Lock()
+        """Held by the lookup that decodes records next."""
         self._row_reads = RowReads(store)
         self._unflushed = unflushed
 

@@ -7,7 +7,7 @@ It speaks Kafka's protocol, except that responses may be sent out of order.
   assertion stops the whole leader.
 - A fenced leader must send nothing more, so its connections are aborted instead of closed gracefully.
 - Reading from a connection pauses while the peer is not consuming its responses, or while one of its Produce requests
-  is held by backpressure.
+  is held by backpressure. Connections also take turns (``raylog.protocol.turns``).
 """
 
 import asyncio
@@ -42,6 +42,7 @@ from raylog.protocol.internal import (
 from raylog.protocol.kafka.records import FetchResponse
 from raylog.protocol.node_listener import NodeListener, OtherNodes
 from raylog.protocol.topic_produce import PRODUCE, ProduceRecogniser, ProduceShapes
+from raylog.protocol.turns import SHARED_TURN_S, TurnQueue, Turns
 from raylog.protocol.wire import RequestHead, api_name, encode_response, read_request, request_head
 from raylog.storage.read_plan import is_read_plan
 
@@ -53,7 +54,9 @@ class LeaderConnection(CompressingProtocol):
     """One gateway's connection."""
 
     def __init__(self, listener: "Listener") -> None:
-        super().__init__(max_frame_bytes=listener.environment.limits.leader.frame_bytes_max)
+        super().__init__(
+            max_frame_bytes=listener.environment.limits.leader.frame_bytes_max, turns=Turns(listener.turn_queue)
+        )
         self._listener = listener
         self._environment = listener.environment
         self._leader = listener.leader
@@ -163,6 +166,7 @@ class LeaderConnection(CompressingProtocol):
             task = self._loop.create_task(self._run(api, call))
             self._tasks.add(task)
             task.add_done_callback(self._tasks.discard)
+            self._charge_task()
             return
         try:
             response = api.handler(self._leader, call)
@@ -258,6 +262,7 @@ class Listener:
         self.connections: dict[LeaderConnection, None] = {}
         """The open connections. The dict serves as an ordered set, so that they close in a deterministic order."""
         self.produce_shapes = ProduceShapes()
+        self.turn_queue = TurnQueue(environment.clock, SHARED_TURN_S)
         self.is_closed = False
         self.is_stopped = False
         """Whether all responses are suppressed."""

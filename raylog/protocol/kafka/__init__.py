@@ -7,6 +7,7 @@ version. Fields that a version lacks get their defaults when read, and are omitt
 The classes are split into modules by subject, because loading schemas is slow.
 """
 
+from functools import cache
 from importlib import import_module
 from typing import Any, Final
 
@@ -28,6 +29,7 @@ def response_class(api_key: int) -> Any:
     return _class(api_key, "Response")
 
 
+@cache
 def _class(api_key: int, kind: str) -> Any:
     newest = load_newest_schema(api_key, kind)
     module = _WITH_OLDER_FIELDS.get(api_key)

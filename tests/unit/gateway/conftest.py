@@ -35,7 +35,7 @@ from raylog.protocol.wire import decode_request, decode_response, encode_request
 from raylog.storage.stores.memory_store import MemoryStore
 from raylog.storage.stores.object_store import ObjectStore
 from raylog.storage.wals.wal import FlushPolicy
-from tests.harness.clocks import MachineClock
+from tests.harness.clocks import MachineClock, ManualClock
 from tests.unit.gateway.fetch.old_log import old  # noqa: F401  (a fixture)
 
 NODE = "node-a"
@@ -265,6 +265,8 @@ class World:
         self.security = security
         self.host = host
         self.clock = MachineClock()
+        self.work = ManualClock()
+        """Measures the turns of client connections, so that a slow machine does not split a burst of requests."""
         self.store = store or MemoryStore(self.clock)
         self.controller = Controller()
         self.registry = CollectorRegistry()
@@ -287,6 +289,7 @@ class World:
             security=self.security,
         )
         await self.gateway.start()
+        self.gateway._server._shared.turn_queue.clock = self.work
         self.stack.push_async_callback(self.gateway.close)
         return self
 

@@ -46,7 +46,7 @@ def context_of(request, *acls, creates=False):
     leaders = SimpleNamespace(routes=routes, router=SimpleNamespace(topic_by_id=by_id.get))
     services = SimpleNamespace(has_acls=True, has_registry=False, leaders=leaders)
     frame = b"".join(encode_request(request, correlation_id=7, client_id="c"))[4:]
-    client = SimpleNamespace(user="alice", host="h", listener=SimpleNamespace(is_registry=False))
+    client = SimpleNamespace(user="alice", host="h", listener=SimpleNamespace(is_registry=False), router=leaders.router)
     return RequestContext(services, client, request_head(frame), frame)
 
 

@@ -378,6 +378,7 @@ class Desk:
 
     def context(self, api_key: int, version: int, frame: bytes) -> RequestContext:
         head, _ = decode_request(frame)
+        self.client.router = self.services.leaders.router
         return RequestContext(self.services, self.client, head, frame)  # type: ignore[arg-type]
 
     async def ask(self, api_key: int, version: int, **values: Any) -> Any:
