@@ -3,6 +3,7 @@
 - While the channel connects, requests are queued in order. If the connection fails or drops, requests in flight fail
   with StaleRouteError, or with UnansweredError if the leader may have received them.
 - A request that becomes late (``gateway.presence``) before it reaches the socket is not sent.
+- A request that cannot be encoded, or that the leader cannot serve, fails alone with RequestFailedError.
 - ``budget`` counts the bytes in flight. A sender that finds it over its limit stops reading from its client.
 - After ``offer_compression``, frames without records are compressed in both directions, if the leader's version
   supports it.
@@ -15,16 +16,17 @@ from enum import StrEnum
 from functools import partial
 from typing import Final
 
+from kio.schema.errors import ErrorCode
 from kio.schema.offset_for_leader_epoch.v4.request import OffsetForLeaderEpochRequest
 
 from raylog.gateway.leaders.budget import Budget
 from raylog.gateway.presence import LateCheck
 from raylog.model.errors import RetryError, StaleRouteError, UnansweredError
-from raylog.model.limits import GatewayLimits
 from raylog.model.routing import LeaderEndpoint
 from raylog.model.runtime.buffers import Buffer
 from raylog.model.runtime.clock import Clock
 from raylog.model.runtime.tasks import discard_result
+from raylog.model.runtime.unexpected import report
 from raylog.partition.produce_order import NO_CHAIN, Chain
 from raylog.protocol.frame_compression import CompressingProtocol, is_compressed
 from raylog.protocol.frame_memory import GREETING_ID, FrameMemory, encode_offer, hang_up
@@ -32,8 +34,13 @@ from raylog.protocol.internal import (
     CHAIN_MAX,
     CORRELATION_ID_MASK,
     ERROR_BIT,
+    FAILURE_FRAME_BYTES,
+    FIRST_CORRELATION_ID,
+    FRAME_BYTES_MAX,
     OFFER_BIT,
     Origin,
+    RequestFailedError,
+    decode_failure,
     encode_chain,
     encode_origin,
 )
@@ -123,7 +130,6 @@ class LeaderChannel(CompressingProtocol):
         endpoint: LeaderEndpoint,
         budget: Budget,
         clock: Clock,
-        limits: GatewayLimits,
         *,
         origin: Origin,
         on_lost: Callable[["LeaderChannel"], None],
@@ -135,7 +141,7 @@ class LeaderChannel(CompressingProtocol):
         ``on_lost`` is called when an open connection drops, before the requests in flight fail. ``memory`` is the
         shared memory that holds client requests. It is offered to a leader that can read it.
         """
-        super().__init__(max_frame_bytes=limits.leader_frame_bytes_max, turns=turns)
+        super().__init__(max_frame_bytes=FRAME_BYTES_MAX, turns=turns)
         self.endpoint = endpoint
         self.unix_path = ""
         """The path of the connected Unix socket: the endpoint's path, or a newer one if the leader has restarted."""
@@ -151,7 +157,7 @@ class LeaderChannel(CompressingProtocol):
         """The shared memory, once the leader has opened it."""
         self._clock = clock
         self._in_flight: dict[int, _InFlight] = {}
-        self._last_correlation_id = 0
+        self._last_correlation_id = FIRST_CORRELATION_ID - 1
         self._origin_frame = encode_origin(origin)
         """Sent with the first chain frame, and empty from then on."""
         self._chains = 0
@@ -218,8 +224,16 @@ class LeaderChannel(CompressingProtocol):
             response.set_exception(RetryError(_LATE))
             return response
         correlation_id = self._next_correlation_id()
-        buffers = encode(correlation_id)
+        try:
+            buffers = encode(correlation_id)
+        except Exception as error:  # noqa: BLE001 (encoders raise many kinds of error for a value that does not fit)
+            report("a request for a leader cannot be encoded", error)
+            response.set_exception(RequestFailedError(ErrorCode.unknown_server_error))
+            return response
         size_bytes = len(buffers[0]) if len(buffers) == 1 else sum(map(len, buffers))
+        if size_bytes > FRAME_BYTES_MAX:
+            response.set_exception(RequestFailedError(ErrorCode.message_too_large))
+            return response
         request = _InFlight(response, size_bytes, deadline, encode, may_repeat, has_records, late_check)
         self._in_flight[correlation_id] = request
         if late_check is not None and not self._chains and self.is_open:
@@ -332,9 +346,13 @@ class LeaderChannel(CompressingProtocol):
                 self._offer(self._offered)
             return
         self.budget.give_back(request.size_bytes)
-        if not request.response.done():
+        if request.response.done():
+            return
+        if len(frame) == FAILURE_FRAME_BYTES and (failure := decode_failure(frame)) is not None:
+            request.response.set_exception(failure)
+        else:
             request.response.set_result(frame)
-            self._charge_task()
+        self._charge_task()
 
     def connection_closed(self, error: Exception | None) -> None:
         if self._not_yet_sent is None:

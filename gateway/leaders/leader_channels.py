@@ -278,14 +278,7 @@ class LeaderChannels:
         # Produce responses are relayed without decoding, and a client has only one Fetch at a leader.
         turns = Turns(self._turn_queue) if lane is Lane.OTHER else None
         channel = LeaderChannel(
-            endpoint,
-            self.budgets[leader_id],
-            self._clock,
-            self._limits,
-            origin=origin,
-            on_lost=on_lost,
-            memory=memory,
-            turns=turns,
+            endpoint, self.budgets[leader_id], self._clock, origin=origin, on_lost=on_lost, memory=memory, turns=turns
         )
         channel.is_awaiting_return = self._is_expected_back(leader_id)
         self._channels[leader_id, lane] = channel

@@ -6,7 +6,8 @@ These rules apply to every send:
   calls. Responses arrive in any order.
 - StaleRouteError means that the leader is gone. Its subclass UnansweredError means that the leader disconnected before
   responding, and may or may not have executed the request.
-- RetryError means that ``timeout_s`` has expired. The leader may still execute the request.
+- RetryError means that ``timeout_s`` has expired. The leader may still execute the request. Its subclass
+  RequestFailedError means that this one request could not be encoded or served.
 - ``may_repeat`` marks a request as idempotent. The request is resent if its leader restarts quickly or has moved.
 - A request with a ``late_check`` is neither sent nor resent once it is late (``gateway.presence``).
 
@@ -41,6 +42,7 @@ from raylog.model.routing import GroupsTopic, TopicRoute
 from raylog.model.runtime.buffers import Buffer
 from raylog.model.settings.broker_config import BrokerConfig
 from raylog.model.settings.topic_config import TopicConfig
+from raylog.protocol.internal import RequestFailedError
 from raylog.protocol.topic_produce import PRODUCE
 from raylog.protocol.wire import RequestHead, encode_request, read_response, with_client_id
 
@@ -297,6 +299,8 @@ def regrouped(pairs: Iterable[tuple[T, object]]) -> tuple[T, ...]:
 
 def unanswered_code(error: StaleRouteError | RetryError) -> ErrorCode:
     """Return the error code for partitions whose leader did not respond."""
+    if isinstance(error, RequestFailedError):
+        return ErrorCode.unknown_server_error
     return ErrorCode.not_leader_or_follower if isinstance(error, StaleRouteError) else ErrorCode.request_timed_out
 
 

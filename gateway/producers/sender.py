@@ -37,7 +37,7 @@ from raylog.model.runtime.buffers import Buffer
 from raylog.model.runtime.clock import Clock
 from raylog.partition.produce_order import EARLIER_BATCH_FAILED, Chain, SendOrder, Turn, is_retried
 from raylog.protocol.batch import BatchHeader
-from raylog.protocol.internal import ERROR_BIT
+from raylog.protocol.internal import ERROR_BIT, RequestFailedError
 from raylog.protocol.kafka.records import PartitionProduceResponse
 from raylog.protocol.topic_produce import PRODUCE
 
@@ -368,7 +368,10 @@ class ProduceSender:
     def _settle(self, response: asyncio.Future[Buffer]) -> None:
         request = self._in_flight.pop(response)
         delivery, batches, error = request.delivery, request.batches, response.exception()
-        if error is not None:
+        if isinstance(error, RequestFailedError):
+            for batch in batches:
+                self._handle_result(batch, batch.refusal(error.error_code, str(error)), request.leader_id)
+        elif error is not None:
             self._handle_silence(batches, error)
         elif len(batches) == len(delivery.batches) and not response.result()[0] & _ERROR_FLAG:
             for batch in batches:

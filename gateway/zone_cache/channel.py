@@ -16,6 +16,7 @@ from raylog.model.limits import GatewayLimits
 from raylog.model.runtime.buffers import Buffer
 from raylog.model.runtime.clock import Clock
 from raylog.protocol.framing import FrameProtocol
+from raylog.protocol.internal import FRAME_BYTES_MAX
 
 _SILENT_CHECKS_MAX: Final = 4
 """A peer counts as hung after this many consecutive checks without data from it. Counting checks instead of seconds
@@ -32,7 +33,7 @@ class PeerChannel(FrameProtocol):
     """A connection to another gateway of the zone. Send requests only once it is open, and never after it closes."""
 
     def __init__(self, clock: Clock, limits: GatewayLimits) -> None:
-        super().__init__(max_frame_bytes=limits.leader_frame_bytes_max)
+        super().__init__(max_frame_bytes=FRAME_BYTES_MAX)
         self._clock = clock
         self._check_s = limits.peer_silence_s_max / _SILENT_CHECKS_MAX
         self._in_flight: dict[int, _InFlight] = {}

@@ -16,7 +16,9 @@ from raylog.model.runtime.buffers import Buffer
 from raylog.model.runtime.clock import Clock
 from raylog.model.runtime.logs import RoleLogger
 from raylog.model.runtime.tasks import start_background, wait_and_discard
+from raylog.model.runtime.unexpected import report
 from raylog.protocol.framing import FrameProtocol
+from raylog.protocol.internal import FRAME_BYTES_MAX
 from raylog.protocol.node_listener import NodeListener, OtherNodes
 
 Handler = Callable[[memoryview], Awaitable[Sequence[Buffer]]]
@@ -26,7 +28,7 @@ another peer: gateways may disagree about a key's owner, and would forward the r
 
 class _PeerConnection(FrameProtocol):
     def __init__(self, listener: "PeerListener") -> None:
-        super().__init__(max_frame_bytes=listener.limits.request_bytes_max)
+        super().__init__(max_frame_bytes=FRAME_BYTES_MAX)
         self._listener = listener
         self.tasks: dict[asyncio.Task[None], None] = {}
         """The requests in flight. A dict keeps their order, so that simulations are repeatable."""
@@ -68,11 +70,14 @@ class _PeerConnection(FrameProtocol):
 
     async def _serve(self, handler: Handler, request: Frame) -> None:
         try:
-            body = await handler(request.body)
+            response = encode_frame(request.correlation_id, Status.OK, await handler(request.body))
         except RaylogError as error:
             self._send_refusal(request, str(error))
+        except Exception as error:  # noqa: BLE001 (without a response, the peer would time out and disconnect)
+            report("another gateway's request failed", error)
+            self._send_refusal(request, "The gateway could not serve the request.")
         else:
-            self.write(encode_frame(request.correlation_id, Status.OK, body))
+            self.write(response)
 
     def _send_refusal(self, request: Frame, reason: str) -> None:
         self.write(encode_frame(request.correlation_id, Status.REFUSED, (reason.encode(),)))

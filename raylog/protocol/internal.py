@@ -14,11 +14,17 @@
 - An *origin frame* precedes a connection's first chain frame, and has the same form. Its client id names the sender,
   and its timeout is the connection's number. A leader accepts no more requests from that sender's earlier connections,
   because they could be written after their own retries.
+- A *failure frame* replaces the response to a request that the leader cannot decode, serve or respond to. It has only
+  the correlation id, with ``ERROR_BIT``, and an error code. A gateway shows that it understands these frames by
+  numbering a connection's requests from ``FIRST_CORRELATION_ID``. Earlier releases start at 1, and are disconnected.
 """
 
 import struct
 from typing import Any, Final, NamedTuple
 
+from kio.schema.errors import ErrorCode
+
+from raylog.model.errors import RetryError
 from raylog.model.runtime.buffers import Buffer
 
 PLAN_BIT: Final = 1 << 30
@@ -33,6 +39,14 @@ OFFER_BIT: Final = 1 << 30
 replace their correlation ids."""
 
 CORRELATION_ID_MASK: Final = ERROR_BIT - 1
+FIRST_CORRELATION_ID: Final = 1 << 28
+
+FRAME_BYTES_MAX: Final = 2**31 - 2**20
+"""The largest frame on any internal connection. Only a damaged stream announces more, so the receiver then disconnects.
+The configured limits fail single requests instead, and need not agree between processes."""
+
+_FAILURE: Final = struct.Struct(">ih")
+FAILURE_FRAME_BYTES: Final = _FAILURE.size
 
 _PRODUCE_KEY: Final = 0
 _FETCH_KEY: Final = 1
@@ -46,6 +60,29 @@ _ORIGIN_START: Final = struct.Struct(">hhih")
 """The API key, the version, correlation id 0, and the length of the client id."""
 _ORIGIN_END: Final = struct.Struct(">hhii")
 """No transactional id, acks=0, the connection's number, and no topics."""
+
+
+class RequestFailedError(RetryError):
+    """One request to a leader has failed, while the leader and the connection keep working.
+
+    Background work retries as after a timeout. A producer gets ``error_code``, and any other client gets
+    UNKNOWN_SERVER_ERROR.
+    """
+
+    def __init__(self, error_code: ErrorCode) -> None:
+        super().__init__(f"The request to the leader process failed with {error_code.name.upper()}: see the logs.")
+        self.error_code = error_code
+
+
+def encode_failure(correlation_id: int, error_code: ErrorCode) -> bytes:
+    """Return a failure frame, including its size prefix."""
+    return FAILURE_FRAME_BYTES.to_bytes(4, "big") + _FAILURE.pack(correlation_id | ERROR_BIT, error_code)
+
+
+def decode_failure(frame: Buffer) -> RequestFailedError | None:
+    """Return the error in a frame of ``FAILURE_FRAME_BYTES``, or None if the frame is an ordinary response."""
+    correlation_id, code = _FAILURE.unpack(frame)
+    return RequestFailedError(ErrorCode(code)) if correlation_id & ERROR_BIT else None
 
 
 class Origin(NamedTuple):

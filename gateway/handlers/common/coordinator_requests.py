@@ -27,6 +27,7 @@ from raylog.model.ids import LeaderId
 from raylog.model.routing import GroupsTopic
 from raylog.model.runtime.buffers import Buffer
 from raylog.model.runtime.tasks import discard_result, gather
+from raylog.protocol.internal import RequestFailedError
 from raylog.protocol.refusals import refused
 from raylog.protocol.wire import is_plain_success, read_response
 
@@ -49,6 +50,8 @@ class OfGroup(Payload, Protocol):
 
 def coordinator_code(error: StaleRouteError | RetryError) -> ErrorCode:
     """Return the error code for a client whose coordinator did not respond."""
+    if isinstance(error, RequestFailedError):
+        return ErrorCode.unknown_server_error
     return ErrorCode.not_coordinator if isinstance(error, StaleRouteError) else ErrorCode.coordinator_not_available
 
 
@@ -197,6 +200,8 @@ async def ask_all_coordinators(context: RequestContext, request: Payload, coordi
             return await context.router.send(
                 leader_id, request, client_id=client_id, timeout_s=RESPONSE_S_MAX, version=version
             )
+        except RequestFailedError as error:
+            return refused(request, coordinator_code(error))
         except UNANSWERED:
             return refused(request, ErrorCode.coordinator_not_available)
 

@@ -82,7 +82,7 @@ def handles_internal(*api_keys: int) -> Callable[[_H], _H]:
 
 
 def client_of(call: Call) -> ClientContext:
-    """Return the client details that the gateway attached. Raises InvalidError, which closes the connection, if there
+    """Return the client details that the gateway attached. Raises InvalidError, which fails the request, if there
     are none."""
     return ClientContext.unpacked(call.head.client_id)
 

@@ -65,7 +65,7 @@ async def _first_from(leader: LeaderContext, hosted: HostedPartition, offset: in
     try:
         return await first_record(leader.read.batches, hosted, offset)
     except CorruptError as error:
-        # This query only feeds a metric, so an error must not close the other leader's connection.
+        # This query only feeds a metric, so an error must not fail the other partitions' queries.
         return OffsetRejected(ErrorCode.corrupt_message, str(error))
 
 

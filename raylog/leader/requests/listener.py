@@ -3,8 +3,9 @@
 It speaks Kafka's protocol, except that responses may be sent out of order.
 
 - A peer is trusted if it can access the socket's directory, or has authenticated as a member of this cluster.
-- A malformed frame, an unknown API or version, or a handler error closes only the affected connection. A failed
-  assertion stops the whole leader.
+- Many clients share a connection, so a request that is oversized, malformed or unsupported fails alone. So does one
+  whose handler raises an error, or whose response is oversized or cannot be encoded.
+- A frame without a readable header closes its connection. A failed assertion stops the whole leader.
 - A fenced leader must send nothing more, so its connections are aborted instead of closed gracefully.
 - Reading from a connection pauses while the peer is not consuming its responses, or while one of its Produce requests
   is held by backpressure. Connections also take turns (``raylog.protocol.turns``).
@@ -16,6 +17,7 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any, Final
 
+from kio.schema.errors import ErrorCode
 from kio.static.protocol import Payload
 
 from raylog.leader.environment import Environment
@@ -32,11 +34,14 @@ from raylog.protocol.gather import RecordsParts
 from raylog.protocol.internal import (
     CHAIN_FRAME_BYTES,
     ERROR_BIT,
+    FIRST_CORRELATION_ID,
+    FRAME_BYTES_MAX,
     OFFER_BIT,
     PLAN_BIT,
     Origin,
     decode_chain,
     decode_origin,
+    encode_failure,
     has_error,
 )
 from raylog.protocol.kafka.records import FetchResponse
@@ -54,9 +59,7 @@ class LeaderConnection(CompressingProtocol):
     """One gateway's connection."""
 
     def __init__(self, listener: "Listener") -> None:
-        super().__init__(
-            max_frame_bytes=listener.environment.limits.leader.frame_bytes_max, turns=Turns(listener.turn_queue)
-        )
+        super().__init__(max_frame_bytes=FRAME_BYTES_MAX, turns=Turns(listener.turn_queue))
         self._listener = listener
         self._environment = listener.environment
         self._leader = listener.leader
@@ -64,6 +67,11 @@ class LeaderConnection(CompressingProtocol):
         self._metrics = listener.environment.metrics
         self._recogniser = ProduceRecogniser(listener.produce_shapes)
         self._tasks: set[asyncio.Task[None]] = set()
+        limits = listener.environment.limits
+        self._request_bytes_max = limits.leader.frame_bytes_max
+        self._response_bytes_max = min(limits.gateway.leader_frame_bytes_max, FRAME_BYTES_MAX)
+        self._accepts_failures: bool | None = None
+        """Whether the peer understands failure frames. None until its first request."""
         self._holds = 0
         self._requests = 0
         self._chain = NO_CHAIN
@@ -121,14 +129,22 @@ class LeaderConnection(CompressingProtocol):
             return
         try:
             head = request_head(frame)
-            request = read_request(frame, head)
         except InvalidError as error:
             self._hang_up("a connection sent a malformed request", error)
-            return
+        else:
+            self._request_received(head, frame)
+
+    def _request_received(self, head: RequestHead, frame: bytes | memoryview) -> None:
+        if self._accepts_failures is None:  # the first request never takes the fast path, so it always gets here
+            self._accepts_failures = bool(head.correlation_id & FIRST_CORRELATION_ID)
         api = self._apis.get(head.api_key)
         if api is None or not api.min_version <= head.api_version <= api.max_version:
-            unserved = InvalidError(f"{api_name(head.api_key)} version {head.api_version} is not served by leaders.")
-            self._hang_up("a connection sent an unsupported request", unserved)
+            self._reject(head, f"Leaders do not serve version {head.api_version}.")
+            return
+        try:
+            request = read_request(frame, head)
+        except Exception as error:  # noqa: BLE001 (any error is logged and fails this request)
+            self._failed(head, error)
             return
         if head.correlation_id & OFFER_BIT:
             self.accept_compressed()
@@ -149,7 +165,7 @@ class LeaderConnection(CompressingProtocol):
             self.write((shared.open(frame),))
             return
         try:
-            request = shared.read(frame, self._environment.limits.leader.frame_bytes_max)
+            request = shared.read(frame, FRAME_BYTES_MAX)
         except InvalidError as error:
             self._hang_up("a connection referred to an unreadable request in shared memory", error)
             return
@@ -159,6 +175,10 @@ class LeaderConnection(CompressingProtocol):
             self.frame_received(request)
 
     def _serve(self, api: LeaderApi, head: RequestHead, request: Any, size_bytes: int) -> None:
+        if size_bytes > self._request_bytes_max:
+            reason = f"The request has {size_bytes} bytes: raise the limit leader.frame_bytes_max."
+            self._reject(head, reason, ErrorCode.message_too_large)
+            return
         self._requests += 1
         call = Call(self, head, request, size_bytes, self._requests, self._chain)
         self._metrics.request(api.key, call.size_bytes)
@@ -170,7 +190,7 @@ class LeaderConnection(CompressingProtocol):
             return
         try:
             response = api.handler(self._leader, call)
-        except Exception as error:  # noqa: BLE001 (any error is logged and closes this connection)
+        except Exception as error:  # noqa: BLE001 (any error is logged and fails this request)
             self._failed(call.head, error)
         else:
             if response is not None:
@@ -180,10 +200,17 @@ class LeaderConnection(CompressingProtocol):
         if self.is_closed or self._listener.is_stopped:
             return
         correlation_id = head.correlation_id | PLAN_BIT if has_plan else head.correlation_id
-        if has_error(response):
-            correlation_id |= ERROR_BIT
-        buffers = encode_response(correlation_id, response, head.api_version)
-        if self.is_compressing and not (isinstance(response, FetchResponse) and _has_records(response)):
+        try:
+            if has_error(response):
+                correlation_id |= ERROR_BIT
+            buffers = encode_response(correlation_id, response, head.api_version)
+        except Exception as error:  # noqa: BLE001 (the caller may be responding to many requests)
+            self._failed(head, error)
+            return
+        size_bytes = sum([len(buffer) for buffer in buffers])
+        if size_bytes > self._response_bytes_max:
+            self._reject(head, f"The response has {size_bytes} bytes: raise the limit gateway.leader_frame_bytes_max.")
+        elif self.is_compressing and not (isinstance(response, FetchResponse) and _has_records(response)):
             self.write_compressed(buffers)
         else:
             self.write(buffers)
@@ -223,7 +250,7 @@ class LeaderConnection(CompressingProtocol):
     async def _run(self, api: LeaderApi, call: Call) -> None:
         try:
             response = await api.handler(self._leader, call)  # type: ignore[misc]
-        except Exception as error:  # noqa: BLE001 (any error is logged and closes this connection)
+        except Exception as error:  # noqa: BLE001 (any error is logged and fails this request)
             self._failed(call.head, error)
         else:
             if response is not None:
@@ -232,15 +259,28 @@ class LeaderConnection(CompressingProtocol):
     def _failed(self, head: RequestHead, error: Exception) -> None:
         if isinstance(error, AssertionError):
             self._environment.fail(error)
-        elif not isinstance(error, FencedError):
-            self._environment.logger.error(
-                "a request failed, closing its connection",
-                exc_info=error,
-                extra=fields(
-                    api=api_name(head.api_key), correlation_id=head.correlation_id, client=head.client_id or ""
-                ),
-            )
-        self.abort()
+            self.abort()
+        elif isinstance(error, FencedError):
+            self.abort()
+        elif isinstance(error, InvalidError):
+            self._reject(head, str(error))
+        else:
+            about = fields(api=api_name(head.api_key), correlation_id=head.correlation_id, client=head.client_id or "")
+            self._environment.logger.error("a request failed", exc_info=error, extra=about)
+            self._respond_failure(head, ErrorCode.unknown_server_error)
+
+    def _reject(self, head: RequestHead, reason: str, code: ErrorCode = ErrorCode.unknown_server_error) -> None:
+        about = fields(api=api_name(head.api_key), client=head.client_id or "", reason=reason)
+        self._environment.logger.warning("a request was rejected", extra=about)
+        self._respond_failure(head, code)
+
+    def _respond_failure(self, head: RequestHead, code: ErrorCode) -> None:
+        if head.api_key in self._apis:
+            self._metrics.error(head.api_key, code.name)
+        if self._accepts_failures:
+            self.respond_encoded(head, encode_failure(head.correlation_id, code))
+        else:
+            self.close()
 
     def _hang_up(self, message: str, error: Exception) -> None:
         self._warn(message, error)

@@ -11,8 +11,8 @@ The contract for handlers:
 - Requests and responses use the classes in ``raylog.protocol.kafka``, whatever the version. A handler returns None if
   no response is needed (acks=0), or if it keeps the call and responds later with ``call.respond``.
 - A handler translates StaleRouteError, RetryError and InvalidError into Kafka error codes. It may raise FencedError,
-  which drops the connection. An AssertionError stops the leader. Any other error closes the connection and is logged
-  with the correlation id.
+  which drops the connection. An AssertionError stops the leader. Any other error fails only this request, and is
+  logged with the correlation id.
 """
 
 import inspect
