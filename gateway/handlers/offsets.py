@@ -99,7 +99,7 @@ async def offset_fetch(context: RequestContext, request: OffsetFetchRequest) -> 
 def _for_coordinator(context: RequestContext, group: OffsetFetchRequestGroup) -> OffsetFetchRequestGroup:
     """Rewrite one group's OffsetFetch request for the coordinator, which expects topic name and id in a single string.
 
-    Topics that are requested by an unknown id are omitted.
+    Topics that are requested by an unknown id are omitted. So are names with a colon, which separates id and name.
     """
     if group.topics is None:
         return group
@@ -107,7 +107,7 @@ def _for_coordinator(context: RequestContext, group: OffsetFetchRequestGroup) ->
     topics = [
         topic if route is None else replace(topic, name=topic_name(qualified(route.name, route.topic_id)))
         for topic, route in named
-        if route is not None or topic.name is not None
+        if route is not None or (topic.name is not None and ":" not in topic.name)
     ]
     return replace(group, topics=tuple(topics))
 
@@ -119,7 +119,7 @@ def _for_client(
     if group.error_code is not ErrorCode.none:
         return replace(group, group_id=asked.group_id, topics=(), error_code=_fetch_error(context, group.error_code))
     topics = [shown for topic in group.topics if (shown := _topic(context, topic, is_all=asked.topics is None))]
-    return replace(group, group_id=asked.group_id, topics=(*topics, *_of_unknown_ids(context, asked)))
+    return replace(group, group_id=asked.group_id, topics=(*topics, *_omitted_topics(context, asked)))
 
 
 def _fetch_error(context: RequestContext, code: ErrorCode) -> ErrorCode:
@@ -152,10 +152,12 @@ def _topic(
     return replace(topic, name=topic_name(name), topic_id=known_id)
 
 
-def _of_unknown_ids(context: RequestContext, group: OffsetFetchRequestGroup) -> Iterator[OffsetFetchResponseTopics]:
+def _omitted_topics(context: RequestContext, group: OffsetFetchRequestGroup) -> Iterator[OffsetFetchResponseTopics]:
     for topic in group.topics or ():
         if topic.name is None and context.router.find(topic.name, topic.topic_id) is None:
             yield refusal(OffsetFetchResponseTopics, topic, ErrorCode.unknown_topic_id)
+        elif topic.name is not None and ":" in topic.name:
+            yield refusal(OffsetFetchResponseTopics, topic, ErrorCode.none)
 
 
 def with_errors(

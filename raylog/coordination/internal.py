@@ -85,6 +85,9 @@ JOIN_IN_SOURCE: Final = Api.INIT_PRODUCER_ID.version - 1
 """The InitProducerId version that marks a special request between leader processes. It asks the transaction coordinator
 for the producer id under which to forward a transaction's writes to a link's source cluster."""
 
+_PACKED_BYTES_MAX = 30_000
+"""A longer packed ``ClientContext`` loses the end of its client id. It must fit into a string of 32,767 bytes, and so
+must the member ids that start with that client id."""
 _NO_RETENTION = -1
 _PARTITION_SEPARATOR = "#"
 """Separates the client's address and the ``expected_partitions`` in a packed ``ClientContext``. Earlier releases read
@@ -126,7 +129,8 @@ class ClientContext:
         numbers = f"{self.partition_count}/{self.api_version}/{retention_ms}/{self.fresh_producer_id}"
         host = _PARTITION_SEPARATOR.join([self.host, *map(str, self.expected_partitions)])
         host = host if self.user is None else f"{host}{_USER_SEPARATOR}{quote(self.user, safe='')}"
-        return f"{numbers}/{host}/{self.client_id}"
+        start = f"{numbers}/{host}/"
+        return start + self.client_id.encode()[: max(0, _PACKED_BYTES_MAX - len(start))].decode(errors="ignore")
 
     @classmethod
     @lru_cache(maxsize=4096)  # all requests of a client repeat the same context, and most are heartbeats

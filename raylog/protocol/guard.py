@@ -8,6 +8,8 @@
   them.
 - kio rejects a 64-bit duration that a ``timedelta`` cannot hold, such as Java's maximum. The guard shortens it.
 - kio rejects the start time -1 of a transaction that has not begun. The guard changes it to 0.
+- kio accepts null for any array, and strings of any length. Like Kafka, the guard rejects a request with null in a
+  required array, or with a name or id that older versions and Java clients could not read.
 - kio copies every field that it reads. The guard removes the records from a large message, and they are put back after
   decoding as views of the frame.
 
@@ -34,6 +36,9 @@ MAX_RESPONSE_ELEMENTS: Final = 1 << 22
 """The maximum number of array elements in a response. Metadata needs seven per partition with three replicas, so this
 allows for 600,000 partitions."""
 
+_NAME_BYTES_MAX: Final = 32_767
+_NAME_SUFFIXES: Final = ("_id", "name", "_type")
+
 _LARGE_BYTES: Final = 256 * 1024
 """The message size from which records are removed before decoding. Below it, copying them is cheaper."""
 
@@ -46,10 +51,11 @@ class _Walk:
     """The state kept while one encoded Kafka message is validated: how many more array elements are allowed, and which
     byte ranges to remove before decoding."""
 
-    __slots__ = ("cuts", "elements_left", "elements_max", "is_large", "records", "tag_depth")
+    __slots__ = ("cuts", "elements_left", "elements_max", "is_large", "is_request", "records", "tag_depth")
 
-    def __init__(self, *, is_large: bool = False, elements_max: int = MAX_ELEMENTS) -> None:
+    def __init__(self, *, is_large: bool = False, is_request: bool = False, elements_max: int = MAX_ELEMENTS) -> None:
         self.is_large = is_large
+        self.is_request = is_request
         self.elements_max = self.elements_left = elements_max
         self.tag_depth = 0
         """The nesting depth of tagged fields. Each is preceded by its size, so nothing inside it can be removed."""
@@ -103,9 +109,10 @@ def entity_guard(schema: type[Entity], elements_max: int = MAX_ELEMENTS) -> Guar
     frame and the removed batches. The checks for each schema are built only once.
     """
     skip = _entity(schema).skip
+    is_request = schema.__name__.endswith("Request")
 
     def guard(frame: Buffer, position: int) -> tuple[Buffer, Sequence[memoryview]]:
-        walk = _Walk(is_large=len(frame) >= _LARGE_BYTES, elements_max=elements_max)
+        walk = _Walk(is_large=len(frame) >= _LARGE_BYTES, is_request=is_request, elements_max=elements_max)
         try:
             end = skip(frame, position, walk)
         except (IndexError, struct.error):
@@ -156,6 +163,16 @@ def _compact_bytes(frame: Buffer, position: int, _walk: _Walk) -> int:
     return position + length - 1
 
 
+def _compact_name(frame: Buffer, position: int, walk: _Walk) -> int:
+    length = frame[position]
+    if length < 0x80:
+        return position + length if length else position + 1
+    length, position = read_uvarint(frame, position)
+    if length - 1 > _NAME_BYTES_MAX and walk.is_request:
+        raise InvalidError(f"A name or id has {length - 1} bytes; at most {_NAME_BYTES_MAX} are allowed.")
+    return position + length - 1
+
+
 def _legacy_string(frame: Buffer, position: int, _walk: _Walk) -> int:
     return position + 2 + _length(_I16.unpack_from(frame, position)[0])
 
@@ -198,7 +215,12 @@ def _take(count: int, element_bytes: int, frame: Buffer, position: int, walk: _W
         raise InvalidError(f"A message has more than {walk.elements_max} array elements.")
 
 
-def _compact_array(element: _Element) -> _Skip:
+def _check_null(shape: FieldShape, walk: _Walk) -> None:
+    if walk.is_request and not shape.is_nullable:
+        raise InvalidError(f"The array {shape.name} must not be null.")
+
+
+def _compact_array(shape: FieldShape, element: _Element) -> _Skip:
     def skip(frame: Buffer, position: int, walk: _Walk) -> int:
         count = frame[position]
         if count < 0x80:
@@ -206,6 +228,8 @@ def _compact_array(element: _Element) -> _Skip:
         else:
             count, position = read_uvarint(frame, position)
         if count <= 1:
+            if not count:
+                _check_null(shape, walk)
             return position
         count -= 1
         _take(count, element.size_bytes, frame, position, walk)
@@ -229,9 +253,11 @@ def are_without_tags(frame: Buffer, position: int, end: int, element_bytes: int)
     return not any(frame[position + element_bytes - 1 : end : element_bytes])
 
 
-def _legacy_array(element: _Element) -> _Skip:
+def _legacy_array(shape: FieldShape, element: _Element) -> _Skip:
     def skip(frame: Buffer, position: int, walk: _Walk) -> int:
         count = _length(_I32.unpack_from(frame, position)[0])
+        if not count and frame[position]:
+            _check_null(shape, walk)
         position += 4
         _take(count, element.size_bytes, frame, position, walk)
         if element.is_fixed:
@@ -348,8 +374,8 @@ def _field(shape: FieldShape, *, is_flexible: bool) -> _Element:
     element = _element(shape, is_flexible=is_flexible)
     if shape.is_array:
         if is_flexible:
-            return _Element(_compact_array(element), 1, is_fixed=False)
-        return _Element(_legacy_array(element), 4, is_fixed=False)
+            return _Element(_compact_array(shape, element), 1, is_fixed=False)
+        return _Element(_legacy_array(shape, element), 4, is_fixed=False)
     if shape.entity and shape.is_nullable and shape.tag is None:
         return _Element(_nullable(element.skip), 1, is_fixed=False)
     return element
@@ -367,7 +393,8 @@ def _element(shape: FieldShape, *, is_flexible: bool) -> _Element:
             return _Element(_compact_records, 1, is_fixed=False)
         return _Element(_legacy_records, 4, is_fixed=False)
     if is_flexible:
-        return _Element(_compact_bytes, 1, is_fixed=False)
+        is_name = shape.kind == "string" and shape.name.endswith(_NAME_SUFFIXES)
+        return _Element(_compact_name if is_name else _compact_bytes, 1, is_fixed=False)
     if shape.kind == "string":
         return _Element(_legacy_string, 2, is_fixed=False)
     return _Element(_legacy_bytes, 4, is_fixed=False)

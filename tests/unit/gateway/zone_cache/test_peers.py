@@ -68,6 +68,26 @@ async def test_an_unknown_kind_is_refused_and_the_peer_stays_live(zone):
 
 
 @in_a_zone
+async def test_the_size_limits_for_clients_and_leaders_do_not_disconnect_peers(zone):
+    zone.limits = replace(zone.limits, request_bytes_max=100, leader_frame_bytes_max=100)
+    first, second = await zone.start(2)
+    second.peers.serve(Kind.TAIL, long_poll)
+    assert await ask(first, Kind.TAIL, bytes(200)) == bytes(200) + b"!"
+
+
+@in_a_zone
+async def test_a_handler_that_raises_fails_only_its_request(zone):
+    async def handler(body):
+        return [bytes(int(bytes(body)))]
+
+    first, second = await zone.start(2)
+    second.peers.serve(Kind.TAIL, handler)
+    with pytest.raises(RetryError, match="could not serve"):
+        await ask(first, Kind.TAIL, b"no number")
+    assert await ask(first, Kind.TAIL, b"2") == bytes(2)
+
+
+@in_a_zone
 async def test_requests_above_the_limit_are_refused(zone):
     zone.limits = replace(zone.limits, connection_requests_max=2)
     first, second = await zone.start(2)

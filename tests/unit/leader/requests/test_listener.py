@@ -44,7 +44,7 @@ async def test_broken_frame_closes_its_connection_and_no_other(cluster: Any, kit
     assert not good.is_gone
 
 
-async def test_handler_that_fails_closes_its_connection_and_is_logged(
+async def test_handler_that_fails_disconnects_a_gateway_that_knows_no_failure_frames(
     cluster: Any, kit: Any, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     good = await cluster.lead(kit.assignment())
