@@ -14,6 +14,7 @@ import typer
 from raylog.cli.options import Command, with_options
 from raylog.cli.output import note
 from raylog.model.config import ClusterConfig, without_named_tables
+from raylog.model.dependent_limits import conflicts
 from raylog.model.errors import InvalidError
 from raylog.model.limits import ON_A_FOLDER, Limits
 from raylog.model.runtime.clock import SystemClock
@@ -307,7 +308,8 @@ def _check_settings(config: ClusterConfig) -> None:
 
     local_folder(config.store)
     local_folder(config.follow or config.store)
-    Limits.from_mapping(config.limits)
+    for conflict in conflicts(Limits.from_mapping(config.limits).by_name()):
+        note(f"Warning: {conflict}")
     broker_config.validate(config.broker, at_start=True)
 
 

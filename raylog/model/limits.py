@@ -8,9 +8,10 @@ The field docstrings are user documentation: docs/limits.md is generated from th
 """
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field, fields, replace
+from dataclasses import asdict, dataclass, field, fields, replace
 from typing import Any
 
+from raylog.model.dependent_limits import adjusted
 from raylog.model.errors import InvalidError
 
 KIB = 1024
@@ -86,8 +87,7 @@ class GatewayLimits:
     """Timeout for a gateway's connection attempt to a leader process. After it, the leader is considered unavailable
     and requests for it fail with a retriable error."""
     leader_frame_bytes_max: int = 256 * MIB
-    """Maximum size of a response from a leader process. If a response is larger, the gateway closes its connection to
-    that leader."""
+    """Maximum size of a response from a leader process. If it is larger, its request gets UNKNOWN_SERVER_ERROR."""
     share_sessions_max: int = 2_000
     """Maximum number of share group members with a share session on one gateway. Additional members get
     SHARE_SESSION_LIMIT_REACHED (Kafka's ``group.share.max.share.sessions``)."""
@@ -167,8 +167,8 @@ class LeaderLimits:
     """Limits and checkpoint intervals of each leader process."""
 
     frame_bytes_max: int = 128 * MIB
-    """Maximum size of an internal request to a leader process. The leader closes a connection that sends a larger
-    one."""
+    """Maximum size of an internal request to a leader process. A larger Produce request gets MESSAGE_TOO_LARGE, and
+    any other gets UNKNOWN_SERVER_ERROR."""
     unflushed_bytes_max: int = 192 * MIB
     """Maximum size of the records that a leader process holds in memory until they are flushed to the bucket. Above
     this, producers to an object WAL wait. With a file WAL, additional records are kept only in the WAL, until that is
@@ -558,14 +558,19 @@ class Limits:
     @classmethod
     def from_mapping(cls, values: Mapping[str, Any]) -> "Limits":
         """Return the defaults with overrides, given as ``{"gateway.connections_max": 500}`` or as one TOML table per
-        group.
+        group. Defaults that depend on an overridden limit follow it (``raylog.model.dependent_limits``).
 
         Raises InvalidError for an unknown name or a value that is not a positive number.
         """
         limits = cls()
         for name, value in _flat(values):
             limits = limits._with(name, value)
+        for name, value in adjusted(limits.by_name(), dict(_flat(values))).items():
+            limits = limits._with(name, value)
         return limits
+
+    def by_name(self) -> dict[str, Any]:
+        return dict(_flat(asdict(self)))
 
     def _with(self, name: str, value: object) -> "Limits":
         group_name, _, limit_name = name.partition(".")
