@@ -116,6 +116,7 @@ def _write_beside(server: Server, flood: Future[None]) -> tuple[float, float, fl
     """Write until the flood is over. Return its duration in seconds, and the median and longest wait in ms."""
     request, waits_ms = produce_request(_WRITTEN, 1, bytes(100)), []
     leaders = server.cpu_seconds_of("Leader").keys()
+    during = 1
     began = flooded = time.perf_counter()
     with connected(server) as connection:
         while (sent := time.perf_counter()) < flooded + _AFTERMATH_S:
@@ -125,11 +126,11 @@ def _write_beside(server: Server, flood: Future[None]) -> tuple[float, float, fl
                 raise ServerError(f"A write failed with {min(codes).name} after {number(waits_ms[-1])} ms.")
             time.sleep(_PAUSE_S)
             if not flood.done():
-                flooded = time.perf_counter()
+                flooded, during = time.perf_counter(), len(waits_ms)
     flood.result()
     if leaders - server.cpu_seconds_of("Leader").keys():
         raise ServerError("A leader process was replaced during the flood.")
-    return flooded - began, median(waits_ms), max(waits_ms)
+    return flooded - began, median(waits_ms[:during]), max(waits_ms)
 
 
 def _flood(port: int, request: bytes, connections: int, seconds: float) -> None:

@@ -34,6 +34,7 @@ from raylog.protocol.values import NO_THROTTLE, i32, i64
 _KEY = 2
 _READ_COMMITTED = 1
 _BETWEEN_LEADERS = 11
+_PAUSE_RATIO = 0.25
 
 
 @handles(_KEY, 1, 11)
@@ -86,16 +87,28 @@ async def _list_led(
         )
         if not isinstance(found, ChunkSearch):
             return found
-        record = find_record(found, await leader.read.batches.read_chunks(hosted, found.chunks))
+        record = await _scan(leader, hosted, found)
         if found.spec == MAX_TIMESTAMP:
             if (wider := widened(hosted.core, found, record, sealed_rows)) is not None:
-                record = find_record(wider, await leader.read.batches.read_chunks(hosted, wider.chunks))
+                record = await _scan(leader, hosted, wider)
             return record or NO_SUCH_RECORD
         if record is not None:
             return record
         if found.next_offset <= from_offset:
             return NO_SUCH_RECORD
         from_offset = found.next_offset
+
+
+async def _scan(leader: LeaderContext, hosted: HostedPartition, search: ChunkSearch) -> ListedOffset | None:
+    """Read and decode records for a lookup. Scans run one at a time, with pauses for other requests, because one can
+    take longer than a connection's turn, and a shared read can wake many."""
+    reader, clock = leader.read.batches, leader.environment.clock
+    batches = await reader.read_chunks(hosted, search.chunks)
+    async with reader.scan_lock:
+        began_s = clock.monotonic()
+        record = find_record(search, batches)
+        await clock.sleep((clock.monotonic() - began_s) * _PAUSE_RATIO)
+    return record
 
 
 def _partition_response(

@@ -30,7 +30,7 @@ class BatchReader:
     def __init__(self, store: ObjectStore, unflushed: UnflushedReader, pages: PageReader) -> None:
         self.pages = pages
         self.scan_lock = asyncio.Lock()
-        """Held by the lookup that decodes records next."""
+        """Held by the ListOffsets lookup that is decoding records."""
         self._row_reads = RowReads(store)
         self._unflushed = unflushed
 
