@@ -14,8 +14,11 @@ from kio.schema.list_offsets.v7.response import (
     ListOffsetsTopicResponse,
 )
 
+from raylog.gateway.clients.gates import HANDLERS_MAX
+from raylog.protocol.refusals import refused
 from raylog.protocol.values import ms
 from raylog.protocol.wire import decode_response, encode_request
+from tests.harness.clocks import everybody_runs
 
 
 def list_offsets(topic: str, timestamp: int = -1, partition: int = 0) -> ListOffsetsRequest:
@@ -164,12 +167,34 @@ async def test_reading_pauses_for_a_client_that_does_not_read_its_responses(make
     client = await world.client()
     (connection,) = world.gateway._server._connections
     while connection.is_reading:
-        client.send(*(list_offsets(world_topics) for _ in range(100)))
+        if not client.writer.transport.get_write_buffer_size():
+            client.send(*(list_offsets(world_topics) for _ in range(100)))
         await asyncio.sleep(0)
     good = await world.client()
     assert offset_of(await good.ask(list_offsets(world_topics))) == 1
     for _ in range(100):
         await client.receive()
+    client.writer.transport.abort()  # closing would wait until the gateway has read the remaining requests
+
+
+async def test_only_some_of_a_connections_pipelined_reads_run_concurrently(world):
+    gate = asyncio.Event()
+
+    async def script(head, request):
+        if not request.topics:  # a ping
+            return refused(request, ErrorCode.none)
+        await gate.wait()
+        return offset_answer(request, 1)
+
+    leader = await world.leader(1, script)
+    await world.topic("t", [1])
+    client = await world.client()
+    ids = client.send(*[list_offsets("t")] * 100)
+    await leader.received(HANDLERS_MAX)
+    await everybody_runs()
+    assert sum(bool(request.topics) for request in leader.requests) == HANDLERS_MAX
+    gate.set()
+    assert [(await client.receive())[0] for _ in ids] == ids
 
 
 async def test_an_unknown_api_or_version_closes_the_connection(world):
