@@ -305,3 +305,8 @@ def test_a_registry_that_is_switched_off_keeps_its_port(toml: Load) -> None:
 def test_a_file_that_a_release_accepted_starts_with_a_warning(toml: Load, capsys, text, folder, warning) -> None:
     assert local_folder(toml(text).store) == Path(folder).resolve()
     assert warning in capsys.readouterr().err
+
+
+def test_conflicting_limits_start_with_a_warning(toml: Load, capsys: pytest.CaptureFixture[str]) -> None:
+    toml("[limits.controller]\nleader_poll_s_max = 5\nleader_silence_s_max = 4\n")
+    assert "healthy leaders may be replaced: raise it to at least 10," in capsys.readouterr().err
