@@ -41,7 +41,7 @@ class PartitionConfig:
     """``cleanup.policy`` includes ``compact``: every record needs a key, and the last record of each key is kept."""
     cleaning: CleaningConfig = CleaningConfig()
     deletable: bool = True
-    """``cleanup.policy`` includes ``delete``: DeleteRecords is allowed, and retention deletes old records."""
+    """``cleanup.policy`` includes ``delete``: retention applies, and DeleteRecords is allowed despite ``compact``."""
     retention_ms: int = 604_800_000
     """``retention.ms``. A negative value means no time limit."""
     retention_bytes: int = -1

@@ -234,6 +234,8 @@ class Partition(PartitionView):
         batch = encode_marker(marker, now_ms)
         offset, epoch = self._log_end_offset, self._leader_epoch
         header = read_header(batch)
+        if self.config.log_append_time:
+            batch, header = with_append_time(batch, header, now_ms)
         placed = self._placed(header, patched(batch, header, offset, epoch), offset, epoch, now_ms, marker=marker)
         return Appended(offset, offset, NO_TIMESTAMP_MS, (placed,), placed.size_bytes)
 

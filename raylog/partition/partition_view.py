@@ -195,7 +195,7 @@ class PartitionView:
         An offset beyond the high watermark is out of range, or diverging, even if records have been appended there,
         because no client can know about them yet.
         """
-        fenced = self.check_leader_epoch(current_leader_epoch)
+        fenced = self.check_leader_epoch(max(NO_EPOCH, current_leader_epoch))
         if fenced is not None:
             return fenced
         start, high_watermark, stable = self.log_start_offset, self._high_watermark, self.last_stable_offset
@@ -251,7 +251,7 @@ class PartitionView:
         This changes nothing. If the result is above the current log start offset, the leader process writes a LogStart
         event and then calls ``log_start_durable``.
         """
-        if not self.config.deletable:
+        if self.config.compacted and not self.config.deletable:
             return OffsetRejected(
                 ErrorCode.policy_violation, f"The cleanup.policy of topic '{self.topic_name}' does not include delete."
             )

@@ -11,7 +11,7 @@
 from kio.schema.errors import ErrorCode
 
 from raylog.partition.outcomes import Joined, Rejected, TransactionBegun, TransactionEnded
-from raylog.partition.producer_state import ProducerBatch, ProducerStates
+from raylog.partition.producer_state import ProducerStates
 from raylog.partition.transactions import Transactions
 from raylog.protocol.batch import TRANSACTIONAL, BatchHeader
 from raylog.protocol.markers import EndMarker
@@ -48,7 +48,7 @@ class TransactionGate:
             is_open = known.transaction_first_offset >= 0 and header.producer_epoch == known.epoch
             if is_open or header.producer_epoch < known.epoch:
                 return True
-        return self._has_joined(header) or isinstance(self._producers.check(header), ProducerBatch)
+        return self._has_joined(header)
 
     def check(self, header: BatchHeader) -> Rejected | None:
         """Check a batch against its producer's transaction state, after its sequence number has been checked. Return

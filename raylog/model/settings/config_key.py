@@ -6,6 +6,7 @@ No setting is silently ignored. Unknown settings are rejected, and each known se
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from decimal import Decimal
 from enum import Enum, IntEnum
 from typing import Any, Final
 
@@ -15,6 +16,8 @@ from raylog.model.text.urls import redact
 
 UNLIMITED: Final = 2**63 - 1
 """Kafka's Long.MAX_VALUE."""
+_PLAIN_DOUBLE_MIN: Final = 0.001
+"""Java prints smaller numbers with an exponent."""
 _VALUE_CHARS_MAX: Final = 2**15 - 1
 """Kafka's limit on the length of a value. Older clients cannot receive longer strings."""
 _WHOLE: Final = re.compile(r"[+-]?[0-9]{1,40}")
@@ -109,6 +112,19 @@ class ConfigKey:
             shown = redact(text, is_url=self.name.endswith(".url"))
             raise InvalidError(f"Invalid value {shown} for configuration {self.name}: {complaint}.")
         return value
+
+    def normalised(self, text: str) -> str:
+        """Return a valid value as Kafka describes it, such as ``true`` for ``True``."""
+        match value := _PARSERS[self.type](text.strip()):
+            case bool():
+                return str(value).lower()
+            case float() if 0 < value < _PLAIN_DOUBLE_MIN:
+                digits, exponent = f"{Decimal(str(value)):E}".split("E")
+                return f"{float(digits)}E{exponent}"
+            case tuple():
+                return ",".join(dict.fromkeys(value))
+            case _:
+                return str(value)
 
     def check_stored(self, text: str) -> None:
         """Raise InvalidError if the value is invalid or too long to store."""

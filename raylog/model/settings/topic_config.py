@@ -101,7 +101,7 @@ NO_TIERS = "all data is in the bucket from the start, so there is no second tier
 TOPIC_CONFIGS: Final = table(
     _key("cleanup.policy", _LIST, "delete",
          "'delete' removes old records by age and size, and 'compact' keeps the last record of each key. A compacted "
-         "topic rejects records without a key. DeleteRecords requires 'delete'.",
+         "topic rejects records without a key, and DeleteRecords unless it also has 'delete'.",
          check=one_of("compact", "delete"), synonyms=("log.cleanup.policy",)),
     _key("compression.gzip.level", _I, -1, "The level at which batches are recompressed with gzip. -1 means 6.",
          check=_gzip_level, synonyms=("compression.gzip.level",)),
@@ -376,7 +376,10 @@ def _entry(
     brokers = ((dynamic, ConfigSource.DYNAMIC_DEFAULT_BROKER), (static, ConfigSource.STATIC_BROKER))
     places = [(key.name, overrides, ConfigSource.DYNAMIC_TOPIC)]
     places += [(synonym, *values) for synonym in key.synonyms for values in brokers]
-    return entry(key, places, value=_text(key, overrides, {**static, **dynamic}), read_only=key.name == LINK)
+    text = _text(key, overrides, {**static, **dynamic})
+    if key.name in overrides and not key.name.startswith("raylog."):
+        text = key.normalised(text)
+    return entry(key, places, value=text, read_only=key.name == LINK)
 
 
 def _text(key: ConfigKey, overrides: Mapping[str, str], broker: Mapping[str, str]) -> str:

@@ -45,6 +45,9 @@ class TestFetch:
         assert partition.fetch_start(0, read_committed=True).end_offset == 10
         assert partition.aborted_transactions(0, 10) == ()
 
+    def test_any_negative_leader_epoch_means_none(self, partition):
+        assert isinstance(partition.fetch_start(0, current_leader_epoch=-2), FetchBounds)
+
     def test_an_older_leader_epoch_is_fenced_and_a_newer_one_unknown(self, partition):
         assert partition.fetch_start(0, current_leader_epoch=2).error_code == ErrorCode.fenced_leader_epoch
         assert partition.fetch_start(0, current_leader_epoch=4).error_code == ErrorCode.unknown_leader_epoch
@@ -110,6 +113,10 @@ class TestDeleteRecords:
     def test_a_topic_that_is_only_compacted_refuses(self, partition):
         partition.config = PartitionConfig(compacted=True, deletable=False)
         assert partition.delete_records(4).error_code == ErrorCode.policy_violation
+
+    def test_an_empty_cleanup_policy_allows_it(self, partition):
+        partition.config = PartitionConfig(compacted=False, deletable=False)
+        assert partition.delete_records(4) == 4
 
     def test_a_later_lower_offset_changes_nothing(self, partition):
         partition.log_start_durable(8)

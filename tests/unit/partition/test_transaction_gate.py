@@ -4,9 +4,10 @@ import pytest
 from kio.schema.errors import ErrorCode
 
 from raylog.partition.changes import changes_since, with_changes
+from raylog.partition.config import PartitionConfig
 from raylog.partition.copied import CopiedBatch
 from raylog.partition.outcomes import AbortedTransaction, Appended, Duplicate, Joined, Rejected
-from raylog.protocol.batch import TRANSACTIONAL, emptied, headers, read_header
+from raylog.protocol.batch import TRANSACTIONAL, emptied, has_valid_crc, headers, read_header
 from raylog.protocol.markers import EndMarker, decode_marker, encode_marker
 
 PRODUCER = 9
@@ -63,11 +64,23 @@ def test_an_end_takes_the_permission_to_begin_along(lab, write, end):
     assert write(partition, is_known=False).error_code == ErrorCode.invalid_txn_state
 
 
-def test_a_retry_is_known_after_the_transaction_has_ended(lab, write, end):
+def test_a_retry_after_the_transaction_has_ended_needs_the_coordinator(lab, write, end):
     partition = lab.partition()
+    retry = read_header(lab.batch(producer=(PRODUCER, 0, 0), attributes=TRANSACTIONAL))
     write(partition)
-    end(partition)
-    assert isinstance(write(partition, is_known=False), Duplicate)
+    assert partition.gate.can_check_locally(retry)
+    end(partition, is_commit=False)
+    assert not partition.gate.can_check_locally(retry)
+    assert isinstance(write(partition), Duplicate)
+
+
+@pytest.mark.parametrize("log_append_time", [False, True])
+def test_a_marker_has_the_timestamp_type_of_its_topic(lab, end, log_append_time):
+    (placed,) = end(lab.partition(config=PartitionConfig(log_append_time=log_append_time))).batches
+    batch = b"".join(placed.parts)
+    header = read_header(batch)
+    assert (header.log_append_time, header.max_timestamp_ms) == (log_append_time, lab.now_ms)
+    assert has_valid_crc(batch, header)
 
 
 def test_while_a_transaction_is_open_all_is_part_of_it(lab, write):

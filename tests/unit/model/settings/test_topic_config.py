@@ -188,3 +188,19 @@ def test_a_tables_schema_is_a_word_or_a_json_schema(schema: str) -> None:
     for wrong in (f"{schema}.", f"[{schema}]"):
         with pytest.raises(InvalidError, match="a JSON Schema, or an Avro schema"):
             validate({"raylog.table.schema": wrong})
+
+
+@pytest.mark.parametrize(
+    ("name", "given", "shown"),
+    [
+        ("retention.ms", " +05 ", "5"),
+        ("preallocate", "TRUE", "true"),
+        ("cleanup.policy", "delete , compact", "delete,compact"),
+        ("compression.type", " lz4 ", "lz4"),
+        ("min.cleanable.dirty.ratio", "0", "0.0"),
+        ("min.cleanable.dirty.ratio", "0.001", "0.001"),
+        ("min.cleanable.dirty.ratio", "0.0001", "1.0E-4"),
+    ],
+)
+def test_an_override_is_described_in_its_parsed_form(name, given, shown):
+    assert {entry.name: entry.value for entry in describe({name: given})}[name] == shown
