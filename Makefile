@@ -33,7 +33,7 @@ INSTALL = install() { \
   $(BIN)/uv pip install --quiet --python $(BIN)/python --constraint $(CONSTRAINTS) --editable "$$1" \
   || $(BIN)/python -m pip install --quiet --disable-pip-version-check --constraint $(CONSTRAINTS) --editable "$$1"; }; install
 
-.PHONY: FORCE help serve compile quick test test-compiled test-conda test-oldest-ray test-long check release-check test-cluster test-hosts test-emulators model sim mutations mutation-seeds lint docs format test-package test-containers test-kubernetes test-examples test-console picture bench chaos interop schemas minio emulators setup clean
+.PHONY: FORCE help serve compile quick test test-compiled test-conda test-oldest-ray test-long check release-check test-cluster test-hosts test-emulators model sim differential mutations mutation-seeds lint docs format test-package test-containers test-kubernetes test-examples test-console picture bench chaos interop schemas minio emulators setup clean
 .DEFAULT_GOAL := help
 
 $(VENV)/pyvenv.cfg: FORCE
@@ -188,6 +188,9 @@ interop: $(READY) ## Test Java, Go, Node and older librdkafka clients; ARGS='--l
 
 sim: $(READY) ## Simulate whole clusters on new seeds: MINUTES=30 or SEEDS=2000; SEED=17 replays one with its trace
 	$(BIN)/python -m tests.sim $(SEED:%=--seed=%) $(SEEDS:%=--seeds=%) $(MINUTES:%=--minutes=%) $(ARGS)
+
+differential: $(READY) ## Compare Raylog with Apache Kafka on new seeds: MINUTES=30 or SEEDS=200; SEED=17 replays (needs Java, Maven)
+	$(BIN)/python -m tests.differential $(SEED:%=--seed=%) $(SEEDS:%=--seeds=%) $(MINUTES:%=--minutes=%) $(ARGS)
 
 mutations: $(READY) ## Disable safety checks one at a time, and verify that the simulation detects each
 	$(BIN)/python -m pytest -n logical --dist worksteal tests/sim/test_mutations.py $(ARGS)

@@ -17,11 +17,12 @@ TARGETS_BY_FOLDER = {
     "tests/chaos/": {"chaos"},
     "tests/compiled/": {"test-compiled"},
     "tests/containers/": {"test-containers"},
+    "tests/differential/": {"differential"},
     "tests/hosts/": {"test-hosts"},
-    "tests/interop/": {"interop", "chaos", "test-hosts"},
+    "tests/interop/": {"interop", "differential", "chaos", "test-hosts"},
     "tests/kubernetes/": {"test-kubernetes"},
     "tests/models/": {"model"},
-    "tests/sim/": {"sim", "mutations", "model", "test-compiled", "test-hosts"},
+    "tests/sim/": {"sim", "differential", "mutations", "model", "test-compiled", "test-hosts"},
 }
 """Only these targets use the code in a folder, besides those that read the whole tree."""
 _READ_BY_FEW = re.compile(

@@ -34,7 +34,15 @@ _SMOKE_TESTS = ("tests/cluster/test_serve.py", "tests/wire/test_confluent.py", "
 """For the versions of Python between the oldest and the newest."""
 _FREQUENT = ("test-long/", "test-compiled", "test-containers", "test-package/wheel", "test-hosts/one-fault")
 """Every second rotating step is one of these."""
-_RELEASE_ONLY = ("test/", "test-conda/", "test-examples/", "test-kubernetes/", "test-hosts/", "sim/more/")
+_RELEASE_ONLY = (
+    "test/",
+    "test-conda/",
+    "test-examples/",
+    "test-kubernetes/",
+    "test-hosts/",
+    "sim/more/",
+    "differential/new/",
+)
 _READS = {
     "lint": ("",),
     "docs": ("",),
@@ -74,6 +82,8 @@ _SECONDS = {
     "model": 300,
     "sim": 80,
     "sim/more": 400,
+    "differential": 60,
+    "differential/new": 360,
     "chaos": 240,
     "chaos/kills": 90,
     "chaos/every-fault": 420,
@@ -238,6 +248,9 @@ def _cluster_steps() -> Iterator[Step]:
 
 
 def _client_steps() -> Iterator[Step]:
+    differential = Step(name="differential", lane=Lane.CLIENTS, tools=("java", "mvn"), is_pytest=False)
+    yield replace(differential, name="differential/fixed", arguments=("--first=1", "--seeds=12"))
+    yield replace(differential, name="differential/new", arguments=(f"--first={_SEED}", "--seeds=100"))
     yield Step(name="test-emulators", lane=Lane.CLIENTS, tools=("go", "npm"))
     yield Step(name="test-console", lane=Lane.CLIENTS, tools=("chromium",))
     for step in _step_per_file("interop", "tests/interop", Lane.CLIENTS):

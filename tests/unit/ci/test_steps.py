@@ -26,7 +26,9 @@ def rotation(number):
 
 def test_every_make_target_that_tests_is_a_step():
     targets = re.findall(
-        r"^(test[a-z-]*|lint|docs|interop|model|mutations|sim|chaos):", (ROOT / "Makefile").read_text(), re.M
+        r"^(test[a-z-]*|lint|docs|interop|model|mutations|sim|differential|chaos):",
+        (ROOT / "Makefile").read_text(),
+        re.M,
     )
     assert {step.target for step in STEPS} == set(targets)
     assert len({step.name for step in STEPS}) == len(STEPS)

@@ -1,0 +1,101 @@
+"""One seed of the differential test."""
+
+import logging
+import traceback
+from collections.abc import Callable
+from contextlib import AbstractContextManager, nullcontext, suppress
+from dataclasses import dataclass
+from random import Random
+
+from tests.differential.groups import Groups
+from tests.differential.logs import Logs
+from tests.differential.pair import Diverged, Pair
+from tests.differential.producers import Producers
+from tests.differential.removal import Removal
+from tests.differential.subject import running_subject
+from tests.differential.topics import Topics
+from tests.differential.transactions import Transactions
+
+_STEPS = 300
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Outcome:
+    findings: list[str]
+    comparisons: int = 0
+    trace: str = ""
+
+
+def run_seed(seed: int, *, kafka_address: str, mutation: str | None = None) -> Outcome:
+    logging.getLogger("raylog").setLevel(logging.ERROR)
+    lines: list[str] = []
+    pair, failures = None, []
+    try:
+        with (
+            _mutated(mutation),
+            running_subject(seed) as subject,
+            Pair(kafka_address, subject, Random(seed), lines.append) as pair,
+            suppress(Diverged),
+        ):
+            _run_steps(pair)
+    except Exception as error:  # noqa: BLE001 - it fails this seed, and the run continues
+        lines.append(traceback.format_exc())
+        failures.append(repr(error))
+    findings, comparisons = (pair.findings, pair.comparisons) if pair else ([], 0)
+    return Outcome(findings=findings + failures, comparisons=comparisons, trace="\n".join(lines))
+
+
+def _mutated(mutation: str | None) -> AbstractContextManager[None]:
+    if mutation is None:
+        return nullcontext()
+    from tests.sim.detection.mutation import all_mutations  # slow to import
+
+    return all_mutations()[mutation].applied()
+
+
+def _run_steps(pair: Pair) -> None:
+    rng, topics = pair.rng, Topics(pair)
+    producers, groups = Producers(pair, topics), Groups(pair, topics)
+    transactions, logs = Transactions(pair, topics, producers, groups), Logs(pair, topics, producers)
+    removal = Removal(pair, topics, producers, logs)
+
+    def delete_topic() -> None:
+        if topic := topics.delete():
+            groups.await_deletion(topic)
+            if not topics.live or rng.random() < 0.7:
+                topics.create(topic.name)
+
+    steps: dict[Callable[[], None], float] = {
+        producers.produce_plain: 12,
+        producers.produce_idempotent: 12,
+        transactions.produce: 14,
+        transactions.commit_offset: 5,
+        transactions.end: 7,
+        transactions.restart: 1.5,
+        transactions.write_marker: 1,
+        transactions.describe: 2,
+        groups.commit: 4,
+        groups.fetch: 5,
+        groups.join_or_leave: 1,
+        groups.delete: 1,
+        logs.fetch: 8,
+        logs.list_offset: 8,
+        logs.delete_records: 1,
+        logs.describe_producers: 2,
+        topics.create: 0.5,
+        topics.add_partitions: 0.5,
+        topics.alter: 1.5,
+        topics.try_boundaries: 1.5,
+        delete_topic: 0.5,
+        removal.remove: 0.7,
+        pair.disturb: 4,
+    }
+    weights = [weight * rng.choice((0, 1, 1, 1, 3)) for weight in steps.values()]  # each seed has its own emphasis
+    for step in rng.choices(list(steps), weights, k=_STEPS):
+        step()
+    pair.disturb()
+    transactions.describe()
+    transactions.restart_all()
+    groups.compare_all()
+    logs.compare_all()
+    removal.remove_from_all()
