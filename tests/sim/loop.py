@@ -91,6 +91,7 @@ class Process:
         """The size of all Produce requests that were sent to it."""
         self.is_dead = False
         self.is_paused = False
+        self.resumptions = 0
         self.is_draining = False
         self.parked: list[SimHandle] = []
         self.main: asyncio.Task[Any] | None = None
@@ -127,6 +128,7 @@ class Process:
     def resume(self) -> None:
         """Run the callbacks that were queued during the pause, in order."""
         self.is_paused = False
+        self.resumptions += 1
         if not self.is_dead:
             self._loop.make_ready(self.parked)
         self.parked = []

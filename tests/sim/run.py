@@ -25,6 +25,7 @@ from tests.sim.clients import NOT_NOW, Consumer, Deleter, World
 from tests.sim.cluster import SimCluster
 from tests.sim.consumer_members import ConsumerMember, Uses
 from tests.sim.kafka import Client, Found, Gone, Part
+from tests.sim.lasting.phase import run_phase
 from tests.sim.loop import Deadlock, Process, SimLoop, forgotten
 from tests.sim.members import Member, committed_offsets
 from tests.sim.nemesis import Nemesis
@@ -178,6 +179,9 @@ class Run:
             self.anomalies.append(
                 f"the cluster did not recover within {RECOVERY_S_MAX:.0f} s after everything was healed"
             )
+            return
+        if self.shape.has_lasting_clients and self._trouble is random_trouble:
+            await run_phase(self.cluster, self.world, self.client, Random(f"{self.seed}/lasting"))
 
     def _clients(self) -> list[Any]:
         rng, world = self.rng, self.world

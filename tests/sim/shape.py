@@ -145,6 +145,8 @@ class Shape:
     """One producer never slows down, and one request on the first gateway's Produce path has a long delay."""
     has_streaming_producers: bool = False
     """Each producer writes steadily to a partition or two, so a failed batch has others in flight behind it."""
+    has_lasting_clients: bool = False
+    """The run ends with the phase of ``tests.sim.lasting``."""
     processing_s_max: float = 0.0
     """How long a member of a consumer group (KIP-848) may take between a fetch and its commit."""
     access: AccessShape = field(default_factory=AccessShape)
@@ -203,7 +205,7 @@ class Shape:
     def drawn(cls, rng: Random, seed: str, *, is_plain: bool = False) -> "Shape":
         """Draw every property. Each group has its own generator, so a new property leaves the others as they were."""
         shape = _drawn_layout(rng)
-        costly = () if is_plain else (_with_workload, _with_pages)
+        costly = () if is_plain else (_with_lasting_clients, _with_workload, _with_pages)
         for draw in (_with_features, _with_limits, _with_faults, _with_operations, *costly):
             shape = draw(shape, Random(f"{seed}/{draw.__name__}"))
         access = AccessShape.drawn(seed)
@@ -376,6 +378,10 @@ def _with_workload(shape: Shape, rng: Random) -> Shape:
         request_fault_interval_s=rng.choice((0.05, 0.1)),
         move_interval_s=rng.choice((0.3, 0.8)),
     )
+
+
+def _with_lasting_clients(shape: Shape, rng: Random) -> Shape:
+    return replace(shape, has_lasting_clients=rng.random() < 0.15)
 
 
 def _with_pages(shape: Shape, rng: Random) -> Shape:

@@ -29,7 +29,7 @@ TOPICS = {"tx-file": ("file", 2), "tx-object": ("object", 1)}
 """Each topic's WAL class and partition count."""
 TIMEOUT_MS = 5_000
 FIND_COORDINATOR, ADD_PARTITIONS, ADD_OFFSETS = Api(10, 3), Api(24, 3), Api(25, 4)
-_AGAIN = {*NOT_NOW, *GROUP_NOT_NOW, ErrorCode.concurrent_transactions, ErrorCode.not_enough_replicas}
+RETRIED = {*NOT_NOW, *GROUP_NOT_NOW, ErrorCode.concurrent_transactions, ErrorCode.not_enough_replicas}
 _LOST = {
     ErrorCode.invalid_producer_epoch,
     ErrorCode.producer_fenced,
@@ -241,7 +241,7 @@ class Transactor(Listener):
             except Gone:
                 self._client.hang_up()
                 answer = None
-            codes = set(_codes(answer)) if answer is not None else _AGAIN
+            codes = set(codes_of(answer)) if answer is not None else RETRIED
             if codes <= {ErrorCode.none}:
                 return answer
             self._world.trace.event("tx-told", f"{self._client.name} {kind} {sorted(code.name for code in codes)[:3]}")
@@ -249,13 +249,13 @@ class Transactor(Listener):
                 raise Lost
             if api is ADD_PARTITIONS and ErrorCode.unknown_topic_or_partition in codes:
                 codes = codes - {ErrorCode.operation_not_attempted}  # as in Kafka, the valid partitions get this code
-            if not codes <= {ErrorCode.none, *_AGAIN}:
+            if not codes <= {ErrorCode.none, *RETRIED}:
                 self._world.odd(f"{self._client.name} was told {sorted(code.name for code in codes)} by {kind}")
                 raise Lost
             await self._client.rest(0.2)
 
 
-def _codes(answer: Any) -> Iterator[ErrorCode]:
+def codes_of(answer: Any) -> Iterator[ErrorCode]:
     if hasattr(answer, "error_code"):
         yield answer.error_code
     for topic in getattr(answer, "topics", ()):
