@@ -1,10 +1,13 @@
 """A transaction ends, and frees its transactional id, although its topic was deleted and created again."""
 
+import asyncio
 from contextlib import closing
 
 import pytest
 from confluent_kafka import OFFSET_INVALID, Consumer, TopicPartition
 
+from raylog.leader.leadership.leadership import Leadership
+from raylog.leader.write.transaction_verifier import TransactionVerifier
 from raylog.model.routing import TransactionsTopic
 from tests.harness.cluster import PATIENCE_S
 from tests.harness.group_connection import Connection
@@ -81,3 +84,32 @@ def test_a_stored_transaction_that_lacks_such_a_marker_ends_after_a_restart(clus
         for leader_id in set(cluster.leaders_of(TransactionsTopic)):
             cluster.restart_leader(leader_id)
     assert_starts_afresh(cluster, consumer)
+
+
+def test_the_marker_does_not_go_to_a_deleted_topic_that_the_coordinators_leader_still_serves(make_cluster, monkeypatch):
+    cluster = make_cluster(default_wal="object", broker_configs={"transaction.state.log.num.partitions": "1"})
+    assert not cluster.create_topic("output", 1, {}).error_code
+    producer = transactional(cluster.bootstrap, "app", log_level=0)
+    cluster.move({("output", 0): cluster.leader_of(TransactionsTopic, 0)})
+    refused, release, check = asyncio.Event(), Leadership._release_deleted, TransactionVerifier.knows_other_topic
+
+    async def release_late(self, unassigned):
+        if unassigned:
+            await refused.wait()
+        await release(self, unassigned)
+
+    async def note_refusal(*arguments):
+        if is_refused := await check(*arguments):
+            refused.set()
+        return is_refused
+
+    monkeypatch.setattr(Leadership, "_release_deleted", release_late)
+    monkeypatch.setattr(TransactionVerifier, "knows_other_topic", note_refusal)
+    done(cluster, "delete_topics", ["output"])
+    assert not cluster.create_topic("output", 1, {"raylog.wal": "file"}).error_code  # on another leader
+    producer.begin_transaction()
+    producer.produce("output", b"new", partition=0)
+    producer.commit_transaction(PATIENCE_S)
+    wait_for_markers(cluster.bootstrap)
+    log = whole_log(cluster.bootstrap, "output", [0], isolation_level="read_committed")
+    assert [message.value() for message in log] == [b"new"]

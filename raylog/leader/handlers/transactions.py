@@ -1,7 +1,7 @@
-"""Handles InitProducerId.
+"""Handles InitProducerId and AddPartitionsToTxn.
 
-One version of this API is reserved for requests between leaders. It asks the transaction coordinator to add a partition
-or group to the producer's transaction in a link's source cluster.
+One version of InitProducerId is reserved for requests between leaders. It asks the transaction coordinator to add a
+partition or group to the producer's transaction in a link's source cluster.
 """
 
 from typing import Any
@@ -11,16 +11,24 @@ from kio.static.protocol import Payload
 
 from raylog.coordination import internal
 from raylog.coordination.internal import Api, JoinsInSource
-from raylog.coordination.transactions.responses import initialised
+from raylog.coordination.transactions.responses import initialised, refusal
 from raylog.coordination.transactions.state import NO_PRODUCER
 from raylog.leader.context import LeaderContext
-from raylog.leader.handlers.coordinators import ask_coordinator, client_of, code_of
+from raylog.leader.handlers.coordinators import ask_coordinator, ask_coordinators, client_of, code_of, handles_internal
 from raylog.leader.requests.call import Call
 from raylog.leader.requests.registry import handles
 from raylog.model.errors import InvalidError, RetryError, StaleRouteError
 from raylog.protocol.kafka.transactions import InitProducerIdResponse
 from raylog.protocol.values import NO_THROTTLE, i16, producer_id
 from raylog.source.transactions import SourceRefusal
+
+
+@handles_internal(Api.ADD_PARTITIONS_TO_TXN)
+async def add_partitions_to_txn(leader: LeaderContext, call: Call) -> Payload:
+    if await leader.write.transaction_verifier.knows_other_topic(call.request, client_of(call).client_id):
+        response: Payload = refusal(call.request, ErrorCode.coordinator_load_in_progress)
+        return response
+    return await ask_coordinators(leader, call)
 
 
 @handles(Api.INIT_PRODUCER_ID, internal.JOIN_IN_SOURCE, 5)
@@ -48,8 +56,8 @@ async def _join_in_source(leader: LeaderContext, call: Call) -> InitProducerIdRe
         producer = await leader.links.coordinated.join(
             client, request.transactional_id, request.producer_id, request.producer_epoch, asked
         )
-    except SourceRefusal as refusal:
-        code = refusal.code
+    except SourceRefusal as refused:
+        code = refused.code
     except (StaleRouteError, RetryError) as error:
         code = code_of(error)
     except InvalidError:

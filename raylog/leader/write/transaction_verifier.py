@@ -6,18 +6,24 @@ the request is repeated.
 
 A coordinator in the same leader is called directly, and responds before its own record is durable. This is safe because
 the batch follows that record in the same log.
+
+Markers identify topics by name. So a coordinator in another leader is told the topics' ids, and confirms nothing while
+its leader still knows an earlier topic of the same name. It would send the marker there, and the transaction would stay
+open in the new topic.
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
 from kio.schema.errors import ErrorCode
 
 from raylog.coordination.effects import Place, by_topic
-from raylog.leader.peers import Peers
+from raylog.leader.partitions.hosted import HostedPartitions
+from raylog.leader.peers import RESPONSE_S_MAX, Peers
 from raylog.model.errors import RetryError, StaleRouteError
+from raylog.model.routing import TopicRoute
 from raylog.protocol.kafka.transactions import (
     AddPartitionsToTxnRequest,
     AddPartitionsToTxnTopic,
@@ -38,6 +44,10 @@ RETRIABLE: Final = frozenset(
     }
 )
 """The error codes that mean the coordinator cannot decide yet."""
+_TOPIC_IDS: Final = "topic-ids:"
+"""The start of a client id that lists the ids of the request's topics. Earlier versions ignore it."""
+_TOPIC_IDS_MAX: Final = 900
+"""As many as fit into a client id."""
 
 
 class Writer(NamedTuple):
@@ -60,7 +70,8 @@ class _Verification:
 
 
 class TransactionVerifier:
-    def __init__(self, peers: Peers, ask_here: AskHere) -> None:
+    def __init__(self, peers: Peers, ask_here: AskHere, partitions: HostedPartitions) -> None:
+        self._partitions = partitions
         self._peers = peers
         self._ask_here = ask_here
         self._verifications: dict[int, set[_Verification]] = {}
@@ -91,6 +102,24 @@ class TransactionVerifier:
         for verification in self._verifications.pop(producer_id, ()):
             verification.is_void = True
 
+    async def knows_other_topic(self, request: AddPartitionsToTxnRequest, client_id: str) -> bool:
+        """Return whether this leader serves or routes a topic of another leader's request under a different id."""
+        if not client_id.startswith(_TOPIC_IDS):
+            return False
+        routes: Mapping[str, TopicRoute] = {}
+        with suppress(RetryError):
+            routes = (await self._peers.routes_after(0, RESPONSE_S_MAX)).topics
+        ids = client_id.removeprefix(_TOPIC_IDS).split(",")
+        for topic, theirs in zip(request.transactions[0].topics, ids, strict=False):
+            routed = routes[topic.name].topic_id.hex if topic.name in routes else ""
+            if theirs and not {routed, self._served_id(topic.name)} <= {theirs, ""}:
+                return True
+        return False
+
+    def _served_id(self, topic: str) -> str:
+        """Return the id of the topic that this leader serves under that name, or an empty string."""
+        return next((hosted.partition.topic_id.hex for hosted in self._partitions.of_topic(topic).values()), "")
+
     async def _ask(self, writer: Writer, places: list[Place], timeout_s: float) -> dict[Place, ErrorCode]:
         transaction = AddPartitionsToTxnTransaction(
             transactional_id=transactional_id(writer.transactional_id),
@@ -118,4 +147,5 @@ class TransactionVerifier:
         with suppress(StaleRouteError):
             async with asyncio.timeout(timeout_s):
                 return await self._ask_here(name, request)
-        return await self._peers.ask_coordinator(name, request, timeout_s=timeout_s)
+        ids = ",".join([self._served_id(topic.name) for topic in request.transactions[0].topics[:_TOPIC_IDS_MAX]])
+        return await self._peers.ask_coordinator(name, request, timeout_s=timeout_s, client_id=_TOPIC_IDS + ids)

@@ -47,7 +47,7 @@ class WritePath:
             bytes_max=limits.early_bytes_max,
             s_max=limits.early_s_max,
         )
-        self.transaction_verifier = TransactionVerifier(peers, ask_here)
+        self.transaction_verifier = TransactionVerifier(peers, ask_here, partitions)
         self.transaction_admission = TransactionAdmission(
             verifier=self.transaction_verifier,
             partitions=partitions,

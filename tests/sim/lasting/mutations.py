@@ -1,10 +1,11 @@
 """Guards against late requests and markers, and for re-created topics, as in ``tests.sim.mutations``."""
 
 from collections.abc import Iterator
-from unittest.mock import patch
+from unittest.mock import AsyncMock, patch
 
 from raylog.coordination.marker_fence import MarkerFence
 from raylog.gateway import presence
+from raylog.leader.write.transaction_verifier import TransactionVerifier
 from raylog.model.routing import RoutingTable
 from tests.sim import kafka
 from tests.sim.detection.mutation import mutation
@@ -49,4 +50,11 @@ def markers_skip_missing_partitions() -> Iterator[None]:
         return topic in self.topics if process and process.kind == "leader" else right(self, topic, partition)
 
     with patch.object(RoutingTable, "has_partition", has_partition):
+        yield
+
+
+@mutation(anomaly="^the re-created .* (shows an aborted record|has a hanging transaction)", needs=_has_remote_markers)
+def markers_reach_the_recreated_topic() -> Iterator[None]:
+    """A coordinator confirms a write to a new topic while its own leader still knows the deleted one."""
+    with patch.object(TransactionVerifier, "knows_other_topic", AsyncMock(return_value=False)):
         yield

@@ -16,7 +16,7 @@ from tests.sim.request_faults import Fault, Trap
 
 _TROUBLE_S = 12.0
 _PHASE_S_MAX = 150.0
-_DELAYED_SITES = (*["call leader leader 27"] * 3, "call gateway leader", "controller", "controller deleted_of")
+_DELAYED_SITES = (*["call leader leader 27"] * 5, "call gateway leader", "controller", "controller deleted_of")
 
 
 async def run_phase(cluster: SimCluster, world: World, client: Callable[[str], Client], rng: Random) -> None:
@@ -46,7 +46,7 @@ async def _trouble(cluster: SimCluster, rng: Random) -> None:
 
     def pause() -> None:
         if (gateway := rng.choice(cluster.gateways)) is not None:
-            cluster.pause(gateway, min(rng.uniform(0.5, 3.0), cluster.shape.pause_s_max))
+            cluster.pause(gateway, min(rng.uniform(1.0, 3.0), cluster.shape.pause_s_max))
 
     def delay() -> None:
         cluster.faults.arm(Trap(prefix=rng.choice(_DELAYED_SITES), fault=Fault(delay_s=rng.uniform(0.5, 4.0))))
@@ -55,7 +55,7 @@ async def _trouble(cluster: SimCluster, rng: Random) -> None:
         if leaders := [leader for leader in cluster.leaders.values() if not leader.is_dead]:
             cluster.kill(rng.choice(leaders), restart_s=0.05)
 
-    for fault, counts in (pause, (0, 2, 4)), (delay, (3, 10)), (nemesis.move, (2, 8)), (kill, (0, 3)):
+    for fault, counts in (pause, (0, 5)), (delay, (8, 16)), (nemesis.move, (2, 8)), (kill, (0, 5)):
         for _ in range(rng.choice(counts)):
             cluster.loop.later(rng.uniform(0, _TROUBLE_S), fault)
     await asyncio.sleep(_TROUBLE_S)
