@@ -94,6 +94,7 @@ nav:
   - Internals:
       - project/ARCHITECTURE.md
       - design/produce-order.md
+      - design/late-requests.md
       - design/reads.md
       - design/index-pages.md
       - design/zones.md
