@@ -6,7 +6,7 @@ from unittest.mock import patch
 
 from raylog.gateway.access.authorization import authorize
 from raylog.gateway.access.rules import PerItemRule
-from raylog.gateway.clients import connection
+from raylog.gateway.clients import late_requests
 from raylog.gateway.clients.connection import ClientConnection
 from tests.sim.detection.mutation import mutation
 
@@ -35,5 +35,8 @@ def acls_apply_to_open_connections() -> Iterator[None]:
     def dispatch(api: Any, context: Any, request: Any) -> Any:
         return authorize(api, context, request) if context.client.had_acls else api.handler(context, request)
 
-    with patch.object(ClientConnection, "connection_opened", opened), patch.object(connection, "authorize", dispatch):
+    with (
+        patch.object(ClientConnection, "connection_opened", opened),
+        patch.object(late_requests, "authorize", dispatch),
+    ):
         yield

@@ -167,7 +167,7 @@ class Nemesis:
 
         cluster.bucket.ambush = strike
 
-    def move(self) -> None:
+    def move(self, only_topic: str | None = None) -> None:
         """Move partitions to random leaders of their WAL class. Choosing the current leader cancels a pending move."""
         cluster, rng = self._cluster, self._rng
         process = cluster.controller
@@ -177,6 +177,7 @@ class Nemesis:
         moves = [
             Move(topic=topic.name, partition=number, to_leader=rng.choice(leaders))
             for topic in state.topics.values()
+            if only_topic in (None, topic.name)
             for number, partition in enumerate(topic.partitions)
             if rng.random() < 0.6
             and (

@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Callable
 from random import Random
 
+from raylog.model.routing import TransactionsTopic
 from tests.sim.clients import World
 from tests.sim.cluster import SimCluster
 from tests.sim.kafka import Client
@@ -16,7 +17,7 @@ from tests.sim.request_faults import Fault, Trap
 
 _TROUBLE_S = 12.0
 _PHASE_S_MAX = 150.0
-_DELAYED_SITES = (*["call leader leader 27"] * 5, "call gateway leader", "controller", "controller deleted_of")
+_DELAYED_SITES = (*["call leader leader 27"] * 5, "call gateway leader", "controller", *["controller deleted_of"] * 2)
 
 
 async def run_phase(cluster: SimCluster, world: World, client: Callable[[str], Client], rng: Random) -> None:
@@ -51,11 +52,14 @@ async def _trouble(cluster: SimCluster, rng: Random) -> None:
     def delay() -> None:
         cluster.faults.arm(Trap(prefix=rng.choice(_DELAYED_SITES), fault=Fault(delay_s=rng.uniform(0.5, 4.0))))
 
+    def move() -> None:
+        nemesis.move(rng.choice((None, TransactionsTopic, TransactionsTopic)))
+
     def kill() -> None:
         if leaders := [leader for leader in cluster.leaders.values() if not leader.is_dead]:
             cluster.kill(rng.choice(leaders), restart_s=0.05)
 
-    for fault, counts in (pause, (0, 5)), (delay, (8, 16)), (nemesis.move, (2, 8)), (kill, (0, 5)):
+    for fault, counts in (pause, (0, 5)), (delay, (8, 16)), (move, (6, 16)), (kill, (0, 5)):
         for _ in range(rng.choice(counts)):
             cluster.loop.later(rng.uniform(0, _TROUBLE_S), fault)
     await asyncio.sleep(_TROUBLE_S)

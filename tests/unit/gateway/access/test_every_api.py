@@ -7,7 +7,7 @@ import pytest
 from kio.schema.errors import ErrorCode
 
 from raylog.gateway.access.authorization import authorize
-from raylog.gateway.clients import connection
+from raylog.gateway.clients import late_requests
 from raylog.gateway.fetch.repeated_fetch import RepeatedFetch
 from raylog.gateway.handlers import served_apis
 from raylog.gateway.handlers.common.reports import COMMANDS, REPORTS
@@ -75,7 +75,7 @@ def after_authorization(monkeypatch, then):
         then(request)
         return response
 
-    monkeypatch.setattr(connection, "authorize", observed)
+    monkeypatch.setattr(late_requests, "authorize", observed)
 
 
 def switch_topics(world, topics):
