@@ -103,6 +103,7 @@ nav:
       - design/scaling.md
       - design/nodes.md
       - design/deletion.md
+      - design/erasure.md
       - design/branches.md
       - design/links.md
       - design/export.md

@@ -121,6 +121,7 @@ class ControllerActor:
                 log=setup.log,
                 floors=partial(collectable, store, limits=setup.limits),
                 look_s=None if store.room() is None else setup.limits.garbage.soon_s,
+                after_round=controller.follow_erasure,
             )
         )
         tables = asyncio.ensure_future(controller.tables.run(RayTables(setup.config, nodes).write))

@@ -55,6 +55,7 @@ from raylog.model.routing import GroupsTopic
 from raylog.model.runtime.logs import fields
 from raylog.model.runtime.tasks import wait_for_cancelled
 from raylog.model.security import unverified_claims
+from raylog.storage.erasure_objects import read_status
 
 _NOT_SERVING = "The controller is not serving; retry once its replacement has started."
 
@@ -348,6 +349,15 @@ class Controller:
             for number, partition in enumerate(topic.partitions)
             if partition.was_led
         )
+
+    async def follow_erasure(self) -> None:
+        """Publish the latest survey of deleted records as metrics, and start the idle leaders that it has work for.
+        Raises RetryError if the bucket is unavailable or the controller is not serving."""
+        limits = self._context.limits.garbage
+        if limits.erases and (status := await read_status(self._context.store)) is not None:
+            self._context.metrics.show_erasure(status, limits)
+            for leader_id in status.leaders:
+                await self.wake_leader(leader_id)
 
     def _serving(self) -> Parts:
         if self._parts is None or self.closed.done():

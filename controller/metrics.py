@@ -3,6 +3,8 @@
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
 
 from raylog.controller.metadata.state import MetadataState
+from raylog.model.limits import GarbageLimits
+from raylog.storage.erasure_objects import ErasureStatus
 
 _SECONDS = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30)
 
@@ -44,6 +46,19 @@ class ControllerMetrics:
         self._source_offsets_age = gauge(
             "source_offsets_age_seconds", "Time since a standby cluster last replicated its primary's group offsets."
         )
+        self._erasure_objects = gauge(
+            "erasure_pending_objects", "Number of objects that are still in use although they hold deleted records."
+        )
+        self._erasure_bytes = gauge(
+            "erasure_pending_bytes", "Bytes of deleted records in objects that are still in use."
+        )
+        self._erasure_pinned = gauge(
+            "erasure_pinned_bytes", "Further such bytes, which are not erased while a branch pins their objects."
+        )
+        self._erasure_deadline = gauge(
+            "erasure_deadline_time_seconds",
+            "Unix time after which erasure is overdue, or 0 if unknown. It stays in the future while erasure keeps up.",
+        )
         self.slot_seconds = Histogram(
             "raylog_controller_slot_seconds",
             "Time taken to write a slot of the metadata log durably to the bucket.",
@@ -67,6 +82,14 @@ class ControllerMetrics:
         self._tables.set(number)
         self._tables_failing.set(failing)
         self._tables_behind.set(behind_s)
+
+    def show_erasure(self, status: ErasureStatus, limits: GarbageLimits) -> None:
+        self._erasure_objects.set(status.pending_objects)
+        self._erasure_bytes.set(status.pending_bytes)
+        self._erasure_pinned.set(status.pinned_bytes)
+        # Only the survey after an order shows that it has been carried out.
+        confirmed_s = limits.erase_after_s + limits.survey_s + 4 * limits.interval_s
+        self._erasure_deadline.set(status.oldest_ms / 1000 + confirmed_s)
 
     def show_source(self, *, is_failing: bool, unseen_s: float, offsets_age_s: float) -> None:
         self._source_failing.set(is_failing)

@@ -9,6 +9,7 @@ is logged, and the next collection does the remaining work.
 import asyncio
 import math
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 
 from raylog.controller.metadata.state import MetadataState
@@ -233,6 +234,7 @@ async def collect_in_rounds(
     log: RoleLogger,
     floors: Floors,
     look_s: float | None,
+    after_round: Callable[[], Awaitable[None]] | None = None,
 ) -> None:
     """Run the garbage collector (``collect``) every ``interval_s``, until cancelled.
 
@@ -240,6 +242,8 @@ async def collect_in_rounds(
 
     ``floors`` returns the slot up to which each fenced log may be deleted. It is polled every ``look_s`` seconds, and a
     change triggers an early collection. If ``look_s`` is None, there are no early collections.
+
+    ``after_round`` is called even if the collection has failed. It may raise RetryError.
     """
     watch = _GarbageWatch(floors, clock, look_s)
     await watch.wait(interval_s * _FIRST_AFTER)
@@ -252,6 +256,9 @@ async def collect_in_rounds(
             watch.known = {}  # make the next poll trigger another round
         except (CorruptError, NotFoundError, InvalidError) as error:
             log.error("garbage collection failed: run 'raylog store check' for details", extra=fields(error=error))
+        if after_round is not None:
+            with suppress(RetryError):
+                await after_round()
         await watch.wait(interval_s, at_least_s=_PAUSE_FACTOR * (clock.monotonic() - began_s))
 
 

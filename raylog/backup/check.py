@@ -34,12 +34,14 @@ from raylog.protocol.batch import has_valid_crc, headers
 from raylog.protocol.gaps import is_bridge
 from raylog.storage.checkpoint import decode_checkpoint, latest_checkpoint
 from raylog.storage.data_object import SlotMeta, decode_meta
+from raylog.storage.erasure_objects import ErasureStatus, read_status
 from raylog.storage.handover import decode_handover
 from raylog.storage.identity import CopyRecord, Identity
 from raylog.storage.index_page import verify_pages
 from raylog.storage.key_set import KeySet
 from raylog.storage.keys import (
     DOOMED_PREFIX,
+    ERASURE_STATUS_KEY,
     IDENTITY_KEY,
     METADATA_PREFIX,
     PARENT_KEY,
@@ -85,7 +87,7 @@ async def verify_object(store: ObjectStore, found: ObjectMeta) -> None:
     unavailable.
     """
     name = object_name(found.key)
-    if name.kind in (ObjectKind.SELF_TEST, ObjectKind.MOMENT, ObjectKind.UNKNOWN):
+    if name.kind in (ObjectKind.SELF_TEST, ObjectKind.MOMENT, ObjectKind.ERASURE, ObjectKind.UNKNOWN):
         return
     if found.key.startswith(DOOMED_PREFIX) and not found.size:  # the disk was full
         return
@@ -168,7 +170,7 @@ class State(StrEnum):
     still be loaded."""
     LOG = "log"
     """The object is needed to recover a fenced log. It is the newest checkpoint, a slot at or after that checkpoint, or
-    a segment that one of those slots refers to."""
+    a segment that one of those slots refers to. The garbage collector's own state counts too."""
     LOOSE = "loose"
     """Nothing needs the object any more. It stays for the grace period of garbage collection."""
     BEYOND = "beyond the end"
@@ -233,6 +235,8 @@ class Report:
     objects: list[Found] = field(default_factory=list)
     """Every object if the check was run with ``lists_objects``, and otherwise none."""
     problems: list[Problem] = field(default_factory=list)
+    erasure: ErasureStatus | None = None
+    """The garbage collector's latest survey of deleted records, if the bucket has one."""
     harmless: set[str] = field(default_factory=set)
     """The keys of the damaged objects that a cluster does not need."""
 
@@ -256,7 +260,8 @@ class Report:
 
     def to_json(self) -> dict[str, object]:
         objects, problems = list(map(asdict, self.objects)), list(map(asdict, self.problems))
-        return {"url": self.url, "verified": self.verified, "objects": objects, "problems": problems}
+        erasure = {} if self.erasure is None else {"erasure": asdict(self.erasure)}
+        return {"url": self.url, "verified": self.verified, "objects": objects, "problems": problems, **erasure}
 
     def add(self, found: Found, pins: Sequence[Pin]) -> None:
         """Count an object. ``pins`` are those of the bucket's branches."""
@@ -322,6 +327,8 @@ async def check_bucket(
         is_referenced = unlisted.discard(found.key)
         one = _found(found, needs, is_referenced, listing.checkpoints, pins)
         report.add(one, pins)
+        if found.key == ERASURE_STATUS_KEY:
+            report = replace(report, erasure=await read_status(store))
         if lists_objects:
             report.objects.append(one)
         if report.verified or listing.held is None:
@@ -529,8 +536,8 @@ def _found(
         state = State.DATA
     elif name.kind is ObjectKind.IDENTITY:
         state = State.IDENTITY
-    elif name.kind is ObjectKind.UNKNOWN:
-        state = State.FOREIGN
+    elif name.kind in (ObjectKind.UNKNOWN, ObjectKind.ERASURE):
+        state = State.FOREIGN if name.kind is ObjectKind.UNKNOWN else State.LOG
     elif name.kind is ObjectKind.STANDBY:
         state = State.DATA
     elif name.kind in (ObjectKind.BRANCH, ObjectKind.MOMENT):

@@ -42,6 +42,7 @@ _LEFT_OUT = (
     ObjectKind.BRANCH,
     ObjectKind.STANDBY,
     ObjectKind.MOMENT,
+    ObjectKind.ERASURE,
     ObjectKind.IDENTITY,
 )
 _WORKERS = 8

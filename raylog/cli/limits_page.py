@@ -98,7 +98,7 @@ _COMMONLY_TUNED: Final = frozenset(
         *("balance.leader_bytes_max", "balance.moves_max", "balance.rest_s"),
         *("scaling.use", "scaling.up_s", "scaling.down_s", "scaling.kept_s"),
         *("compaction.segment_bytes", "compaction.cleaning_bytes", "compaction.cleaning_keys_max"),
-        *("garbage.grace_s", "garbage.interval_s", "log.trim_grace_s"),
+        *("garbage.grace_s", "garbage.interval_s", "garbage.erase_after_rounds", "log.trim_grace_s"),
         *("links.copy_bytes_max", "links.quiet_s", "links.hold_s_max"),
     }
 )

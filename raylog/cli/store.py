@@ -238,6 +238,13 @@ def _print(report: "Report") -> None:
         print_table(("unreferenced object", "since", "bytes"), loose)
     if report.has_more_loose:
         note(f"Only the first {len(loose):,} unreferenced objects are shown: 'raylog store check --json' lists all.")
+    if (erasure := report.erasure) is not None:
+        since = f", first found at {time_text(erasure.oldest_ms)}" if erasure.pending_objects else ""
+        pinned = f" Branches pin {erasure.pinned_bytes:,} more bytes." if erasure.pinned_bytes else ""
+        say(
+            f"At {time_text(erasure.surveyed_ms)}, {erasure.pending_bytes:,} bytes of deleted records awaited erasure "
+            f"in {count(erasure.pending_objects, 'object')}{since}.{pinned}"
+        )
     for problem in report.problems:
         say(f"{problem.key}: {problem.message}")
     verified = "every checksum was verified" if report.verified else "record checksums were not verified (use --verify)"

@@ -7,6 +7,7 @@ from raylog.bucket.snapshot import read_past, references
 from raylog.bucket.source import Source
 from raylog.deletion.collector import Collected, collect_garbage, oldest_kept
 from raylog.deletion.history import Past
+from raylog.deletion.survey import survey_if_due
 from raylog.model.errors import NotFoundError, RetryError
 from raylog.model.ids import TopicPartition
 from raylog.model.limits import Limits
@@ -31,13 +32,15 @@ async def collect_bucket(
     logger: RoleLogger,
 ) -> Collected:
     """Run one round of garbage collection that preserves the history retained for branches and restores, and return how
-    much was deleted.
+    much was deleted. Some rounds also survey the deleted records that remain (``raylog.deletion.survey``).
 
     ``led`` lists the partitions that may hold records. As a safety check, each must be found in some leader's log.
     Raises RetryError if the round must be postponed, and CorruptError if the bucket is damaged.
     """
     past = await _past(store, clock, rng, limits)
-    return await collect_garbage(store, led=led, clock=clock, rng=rng, limits=limits, logger=logger, past=past)
+    collected = await collect_garbage(store, led=led, clock=clock, rng=rng, limits=limits, logger=logger, past=past)
+    await survey_if_due(store, led=led, clock=clock, rng=rng, limits=limits, logger=logger)
+    return collected
 
 
 async def _past(store: ObjectStore, clock: Clock, rng: Random, limits: Limits) -> Past:

@@ -46,6 +46,9 @@ class LeaderMetrics:
             "referenced_bytes", "Bytes of batches received through the bucket, as references to a gateway's upload."
         )
         self.compacted_bytes = self._sum("compacted_bytes", "Bytes of batches that compaction wrote into segments.")
+        self.erasure_bytes = self._sum(
+            "erasure_copied_bytes", "Bytes of live batches copied out of objects that also hold deleted records."
+        )
         self.segments = self._sum("segments", "Segments written by compaction and added to the index.")
         self.tail_hits = self._sum("tail_cache_hits", "Partition reads served from the tail cache.")
         self.tail_misses = self._sum("tail_cache_misses", "Partition reads that the tail cache could not serve.")

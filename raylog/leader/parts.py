@@ -89,7 +89,7 @@ class LeaderParts:
             environment.limits.balance,
             usage,
             requests=lambda: environment.metrics.total_requests,
-            is_busy=lambda: self.coordinators.transactions.open_count > 0 or self.links.has_work,
+            is_busy=self._is_busy,
         )
         self.idle_stop = IdleStop(environment, controller)
         self.leadership = Leadership(
@@ -141,6 +141,9 @@ class LeaderParts:
         self.listener = Listener(environment, context, served_apis())
         self._open_recovered(recovered)
 
+    def _is_busy(self) -> bool:
+        return self.coordinators.transactions.open_count > 0 or self.links.has_work or self.maintenance.eraser.is_busy
+
     def _ask_transaction_coordinator(self, name: str, request: object) -> Awaitable[Any]:
         """Call the local transaction coordinator. The write path needs this indirection because it is built before the
         coordinators."""
@@ -176,6 +179,8 @@ class LeaderParts:
         """
         yield self.maintenance.retention.run()
         yield self.maintenance.compaction.run()
+        if self.environment.limits.garbage.erases:
+            yield self.maintenance.eraser.run()
 
     def configure(self, broker_configs: Mapping[str, str]) -> None:
         """Apply the cluster's current broker settings. Raises InvalidError if a setting has an invalid value."""

@@ -76,9 +76,9 @@ class PageReader:
 
     async def leaf_below(self, root: PageRef, offset: int) -> Leaf:
         """Return the page with the sealed row that contains ``offset``."""
-        page = await self._page(root)
+        page = await self.page(root)
         while page.height > LEAF:
-            page = await self._page(children_of(page, offset)[0])
+            page = await self.page(children_of(page, offset)[0])
         return Leaf.of(page)
 
     async def rows(self, core: Partition, offset: int, end_offset: int, max_bytes: int) -> list[IndexEntry]:
@@ -135,7 +135,7 @@ class PageReader:
         """Replace the reference at the front of ``entries`` with the entries of its page, from ``offset`` on."""
         reference = entries.popleft()
         assert isinstance(reference, PageRef)
-        page = await self._page(reference)
+        page = await self.page(reference)
         if page.height > LEAF:
             entries.extendleft(reversed(children_of(page, offset)))
         else:
@@ -154,7 +154,7 @@ class PageReader:
                 await self.expand_first(entries, offset)
         return []
 
-    async def _page(self, reference: PageRef) -> Page:
+    async def page(self, reference: PageRef) -> Page:
         key = reference.number, reference.position, reference.page_bytes
         if (page := self._cache.get(key)) is not None:
             self._cache.move_to_end(key)

@@ -7,6 +7,7 @@ override a limit by group and name, as in ``gateway.connections_max = 500``.
 The field docstrings are user documentation: docs/limits.md is generated from them.
 """
 
+import math
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field, fields, replace
 from typing import Any
@@ -314,6 +315,22 @@ class GarbageLimits:
     candidates_max: int = 100_000
     """Maximum number of listed objects that the garbage collector holds in memory. If more are old enough to be
     garbage, it lists them again after reading the logs, and deletes the garbage in batches of this size."""
+    erase_after_rounds: float = 12.0
+    """How many intervals an object may hold deleted records beside live ones, before the live ones are copied so that
+    it can be deleted. The default erases records within 24 hours. A higher value copies less, and ``inf`` nothing."""
+
+    @property
+    def erase_after_s(self) -> float:
+        return self.erase_after_rounds * self.interval_s
+
+    @property
+    def erases(self) -> bool:
+        return math.isfinite(1000 * self.erase_after_s)
+
+    @property
+    def survey_s(self) -> float:
+        """The interval between searches for objects that hold deleted records."""
+        return self.erase_after_s / 3
 
     @property
     def soon_s(self) -> float:

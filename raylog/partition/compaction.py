@@ -78,6 +78,8 @@ indexes. This many index rows take 64 MB of memory."""
 
 _SOURCES_MIN: Final = 2
 """The minimum number of inputs worth compacting together. A single run would only be copied, not merged."""
+_SPLITS_MAX: Final = 8
+"""Beyond this many lifetimes in a window, only wasted storage justifies another, since each costs a GET per object."""
 _CHAIN_RUNS_MAX: Final = 64
 """If the merge budget covers only some partitions, a merge takes this many of their newest consecutive runs. Merging a
 whole backlog would cost a GET for each run."""
@@ -257,7 +259,7 @@ def _cheapest(chains: Iterable[list[Run]], budget_bytes: int, limits: Compaction
 
 
 def _jobs(runs: list[Run], level: int, found: Candidates, limits: CompactionLimits) -> Iterator[CompactionPlan]:
-    for alike in _by_lifetime(runs, found.lifetimes):
+    for alike in _by_lifetime(runs, found.lifetimes, found.spread_ms):
         for job in _by_partition_range(sorted(alike), limits):
             pieces = [
                 Piece(
@@ -270,7 +272,7 @@ def _jobs(runs: list[Run], level: int, found: Candidates, limits: CompactionLimi
             yield CompactionPlan(level=level, pieces=tuple(pieces))
 
 
-def _by_lifetime(runs: list[Run], lifetimes: list[Lifetime]) -> Iterable[list[Run]]:
+def _by_lifetime(runs: list[Run], lifetimes: list[Lifetime], spread_ms: float) -> Iterable[list[Run]]:
     """Group runs whose records are retained for about the same time, so that they can share a segment. Estimated
     retention times are never mixed with configured ones."""
     sizes: Counter[int] = Counter()
@@ -278,12 +280,15 @@ def _by_lifetime(runs: list[Run], lifetimes: list[Lifetime]) -> Iterable[list[Ru
         sizes[run.partition] += run.size_bytes
     heads: dict[int, int] = {}
     """For each partition, the partition with the longest lifetime in its group."""
-    longest, stored, live = -1, 0, 0
+    longest, stored, live, splits_left = -1, 0, 0, _SPLITS_MAX
     for partition in sorted(sizes, key=lambda each: (lifetimes[each].is_estimate, -lifetimes[each].duration_ms)):
         lifetime, size_bytes = lifetimes[partition], sizes[partition]
         stored += size_bytes * lifetimes[longest].duration_ms
         live += size_bytes * lifetime.duration_ms
-        if longest < 0 or lifetime.is_estimate != lifetimes[longest].is_estimate or stored - live > live // WASTE_PART:
+        is_unlike = lifetime.is_estimate != lifetimes[longest].is_estimate or stored - live > live // WASTE_PART
+        is_far = not lifetime.is_estimate and lifetimes[longest].duration_ms - lifetime.duration_ms > spread_ms
+        if longest < 0 or is_unlike or (is_far and splits_left > 0):
+            splits_left -= 1
             longest = partition
             stored = live = size_bytes * lifetime.duration_ms
         heads[partition] = longest

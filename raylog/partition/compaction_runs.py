@@ -1,6 +1,7 @@
 """Finds the runs in a leader process's indexes that object compaction may rewrite, by the rules in
 ``raylog.partition.compaction``."""
 
+import math
 from bisect import bisect_left
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping
@@ -86,9 +87,12 @@ class Candidates:
         limits: CompactionLimits,
         avoid: Collection[ObjectId],
         coordinated: Collection[TopicPartition] = (),
+        spread_ms: float = math.inf,
     ) -> None:
         """A partition missing from ``lifetimes`` is assumed to keep its records for ever. ``coordinated`` are the
-        partitions that hold coordinators' logs."""
+        partitions that hold coordinators' logs. Retention times that differ by more than ``spread_ms`` are kept apart,
+        because erasure would copy their segment again."""
+        self.spread_ms = spread_ms
         self.partitions = sorted(indexes)
         self.coordinated = {bisect_left(self.partitions, partition) for partition in coordinated}
         self.indexes = [indexes[partition].after_sealed() for partition in self.partitions]

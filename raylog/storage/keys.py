@@ -48,6 +48,9 @@
 ``identity/own``, ``identity/copy``
     JSON (``identity``). The first leader creates the immutable ``own`` with a conditional PUT. Each ``raylog store
     copy`` rewrites ``copy`` in its target. Neither is copied into a branch or a backup.
+``erasure/status``, ``erasure/order``, ``erasure/ledger``
+    JSON (``erasure_objects``), which the garbage collector overwrites after each survey of deleted records. They are
+    not copied into a branch or a backup.
 ``tables/…``
     Topics as Iceberg tables (``raylog.tables``), unless their catalog stores them elsewhere. No other component touches
     them.
@@ -92,6 +95,9 @@ MOMENT_PREFIX = "moment/"
 MOMENT_ASKED_KEY = f"{MOMENT_PREFIX}asked"
 IDENTITY_KEY = "identity/own"
 COPY_RECORD_KEY = "identity/copy"
+ERASURE_STATUS_KEY = "erasure/status"
+ERASURE_ORDER_KEY = "erasure/order"
+ERASURE_LEDGER_KEY = "erasure/ledger"
 TABLES_PREFIX = "tables/"
 SELF_TEST_PREFIX = "self-test/"
 CLOCK_PROBE_KEY = f"{SELF_TEST_PREFIX}clock"
@@ -116,6 +122,7 @@ class ObjectKind(StrEnum):
     STANDBY = "follower"
     MOMENT = "moment"
     IDENTITY = "identity"
+    ERASURE = "erasure"
     SELF_TEST = "self-test"
     UNKNOWN = "unknown"
 
@@ -134,6 +141,10 @@ class ObjectName:
 
 
 _KINDS = {"log": ObjectKind.SLOT, "checkpoint": ObjectKind.CHECKPOINT, "handover": ObjectKind.HANDOVER}
+_FIXED_KEYS = {
+    **dict.fromkeys((IDENTITY_KEY, COPY_RECORD_KEY), ObjectKind.IDENTITY),
+    **dict.fromkeys((ERASURE_STATUS_KEY, ERASURE_ORDER_KEY, ERASURE_LEDGER_KEY), ObjectKind.ERASURE),
+}
 
 
 def numbered(folder: str, number: int) -> str:
@@ -215,8 +226,8 @@ def object_name(key: str) -> ObjectName:
     """Parse a key. The kind is UNKNOWN if Raylog does not write such objects."""
     if key.startswith(SELF_TEST_PREFIX):
         return ObjectName(kind=ObjectKind.SELF_TEST)
-    if key in (IDENTITY_KEY, COPY_RECORD_KEY):
-        return ObjectName(kind=ObjectKind.IDENTITY)
+    if key in _FIXED_KEYS:
+        return ObjectName(kind=_FIXED_KEYS[key])
     if key.startswith(MOMENT_PREFIX):
         return ObjectName(kind=ObjectKind.MOMENT)
     if (shared := _SHARED_OBJECT.fullmatch(key)) is not None:

@@ -9,7 +9,7 @@ are random, so that a fenced writer that is doing the same work cannot use the s
 segments numbers them consecutively.
 
 The highest level is for the output of log compaction. Such segments hold only the surviving records, so their offsets
-have gaps.
+have gaps. Erasure keeps that level, and gives all other copies ``LEVEL_MAX``, which is never merged.
 """
 
 from collections.abc import Sequence

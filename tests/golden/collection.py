@@ -3,6 +3,7 @@
 from tests.golden.between_roles import BETWEEN_ROLES
 from tests.golden.branches import BRANCHES
 from tests.golden.consumer_groups import CONSUMER_GROUPS
+from tests.golden.erasure import ERASURE
 from tests.golden.identity import IDENTITIES
 from tests.golden.index_pages import INDEX_PAGES
 from tests.golden.kafka import KAFKA
@@ -19,6 +20,7 @@ GOLDEN = [
     *BRANCHES,
     *FOLLOWERS,
     *IDENTITIES,
+    *ERASURE,
     *METADATA,
     *FILE_WAL,
     *ZONE_WAL,

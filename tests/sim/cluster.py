@@ -329,6 +329,7 @@ class SimCluster:
                     limits=self.shape.limits,
                 ),
                 look_s=None if self.shape.disk_bytes is None else self.shape.limits.garbage.soon_s,
+                after_round=controller.follow_erasure,
             )
         )
         following = asyncio.ensure_future(self._follow_nodes(controller))

@@ -11,10 +11,11 @@ import asyncio
 import contextvars
 import gc
 import heapq
+import logging
 import sys
 import warnings
 from collections.abc import Callable, Coroutine, Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from random import Random
 from typing import Any
 
@@ -150,9 +151,11 @@ def forgotten() -> Iterator[None]:
             yield
             with warnings.catch_warnings():
                 warnings.simplefilter("ignore")  # unstarted coroutines were never awaited
+                logging.disable()  # and others fail as they are closed
                 while gc.collect():
                     pass  # again, because finalisers may keep other objects alive
     finally:
+        logging.disable(logging.NOTSET)
         sys.unraisablehook = hook
 
 
@@ -167,6 +170,8 @@ class SimLoop(asyncio.BaseEventLoop):
         self._timers_set = 0
         self._is_over = False
         self.network: Any = None
+        self.system_calls: Callable[[], AbstractContextManager[object]] = nullcontext
+        """Returns the context that replaces system calls while the loop runs."""
         self.errors: list[str] = []
         """Unhandled errors, each of which is a bug in the product or in the simulation."""
         self.set_task_factory(self._make_task)
@@ -191,6 +196,10 @@ class SimLoop(asyncio.BaseEventLoop):
         context = contextvars.copy_context()
         context.run(_OWNER.set, None)
         return context
+
+    def run_until_complete(self, future: Any) -> Any:
+        with self.system_calls():
+            return super().run_until_complete(future)
 
     def later(self, delay_s: float, callback: Callable[..., object], *args: Any) -> SimHandle:
         """Schedule a callback outside any process."""

@@ -269,6 +269,7 @@ class SimTransport(asyncio.Transport):
 
 class SimNetwork:
     def __init__(self, loop: SimLoop, rng: Random, trace: Trace) -> None:
+        loop.system_calls = simulated_sockets
         self.loop = loop
         loop.network = self
         self._rng = rng

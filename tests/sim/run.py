@@ -37,6 +37,8 @@ from tests.sim.trace import Trace
 
 RECOVERY_S_MAX = 90.0
 """After the last fault, every partition must accept writes and reads again within this time."""
+_ERASURE_S = 5.0
+"""Time for two surveys and an order, so that the final read covers the copies."""
 _START_S_MAX = 90.0
 _TROUBLE_S = (2.0, 2.0, 2.0, 2.0, 4.0, 10.0)
 """The possible durations of random faults. Per CPU second, short runs find as many bugs as long ones, and cover more
@@ -168,6 +170,8 @@ class Run:
         await self._trouble(self)
         self.world.is_over = True
         await asyncio.sleep(self.cluster.faults.remaining_s)
+        if self.shape.limits.garbage.erases:
+            await asyncio.sleep(_ERASURE_S)
         try:
             async with asyncio.timeout(RECOVERY_S_MAX) as recovery:
                 await asyncio.gather(*tasks)
@@ -194,6 +198,8 @@ class Run:
             clients += [Member(world, self.client(f"m{i}"), "group") for i in range(2)]
         if rng.random() < 0.5:
             clients.append(Deleter(world, self.client("d0")))
+        if self.shape.limits.garbage.erases:
+            clients.append(Deleter(world, self.client("d1")))
         if self.transactions is not None:
             clients += self.transactions.clients(self.client)
         if self.sharing is not None:

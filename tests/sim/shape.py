@@ -88,7 +88,9 @@ def limits(
             checkpoint_slots=checkpoint_slots,
             launch_retry_s=0.5,
         ),
-        garbage=GarbageLimits(grace_s=trim_grace_s, interval_s=garbage_interval_s, delete_keys_max=5),
+        garbage=GarbageLimits(
+            grace_s=trim_grace_s, interval_s=garbage_interval_s, delete_keys_max=5, erase_after_rounds=math.inf
+        ),
     )
 
 
@@ -205,7 +207,7 @@ class Shape:
     def drawn(cls, rng: Random, seed: str, *, is_plain: bool = False) -> "Shape":
         """Draw every property. Each group has its own generator, so a new property leaves the others as they were."""
         shape = _drawn_layout(rng)
-        costly = () if is_plain else (_with_lasting_clients, _with_workload, _with_pages)
+        costly = () if is_plain else (_with_lasting_clients, _with_workload, _with_pages, _with_erasure)
         for draw in (_with_features, _with_limits, _with_faults, _with_operations, *costly):
             shape = draw(shape, Random(f"{seed}/{draw.__name__}"))
         access = AccessShape.drawn(seed)
@@ -386,6 +388,20 @@ def _with_lasting_clients(shape: Shape, rng: Random) -> Shape:
 
 def _with_pages(shape: Shape, rng: Random) -> Shape:
     return replace(shape, limits=with_tiny_pages(shape.limits, rng)) if rng.random() < 0.5 else shape
+
+
+def _with_erasure(shape: Shape, rng: Random) -> Shape:
+    return replace(shape, limits=with_prompt_erasure(shape.limits, rng)) if rng.random() < 0.35 else shape
+
+
+def with_prompt_erasure(base: Limits, rng: Random) -> Limits:
+    """Copy live records away from deleted ones within seconds. Other runs erase nothing."""
+    return replace(
+        base,
+        garbage=replace(
+            base.garbage, interval_s=base.garbage.interval_s / 3, erase_after_rounds=rng.choice((0.0, 0.0, 1.5))
+        ),
+    )
 
 
 def with_tiny_pages(base: Limits, rng: Random) -> Limits:

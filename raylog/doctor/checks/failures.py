@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from raylog.doctor.facts import PROBE_PREFIX, TIME, ClusterFacts, ProbeStep, Series
-from raylog.doctor.findings import Finding, Severity, age, checks, command, count, quoted, some
+from raylog.doctor.findings import Finding, Severity, age, checks, command, count, quoted, size, some
 from raylog.model.runtime.unexpected import COUNT_METRIC, TIME_METRIC
 
 _FAULT_S: Final = 15 * 60
@@ -90,4 +90,21 @@ def stopped_work(cluster: ClusterFacts) -> Iterator[Finding]:
                 advice="Read the traceback in the leader's log on that node, and report it as a bug in Raylog. If a "
                 "topic setting causes it, change that setting. The work resumes when the topic's settings change, the "
                 "partition moves or its leader process restarts.",
+            )
+
+
+@checks(ClusterFacts)
+def unerased_records(cluster: ClusterFacts) -> Iterator[Finding]:
+    for node in cluster.nodes:
+        deadline_s, objects, pending_bytes = (
+            node.last.get(Series(f"raylog_controller_erasure_{name}"), 0.0)
+            for name in ("deadline_time_seconds", "pending_objects", "pending_bytes")
+        )
+        if 0 < deadline_s < (now_s := node.last.get(Series(TIME), 0.0)):
+            yield Finding(
+                severity=Severity.WARNING,
+                what=f"The erasure of deleted records from the bucket is overdue by {age(now_s - deadline_s)}.",
+                evidence=f"The last survey found {size(pending_bytes)} in {count(round(objects), 'object')}.",
+                advice="If raylog_leader_erasure_copied_bytes_total is rising, wait. Otherwise look for failed garbage "
+                "collection in the controller's log, and for failed erasure or compaction in the leaders' logs.",
             )

@@ -141,6 +141,14 @@ class Checkpoints:
         async with self.lock:
             await self._write()
 
+    async def cover_all_slots(self) -> None:
+        """Write a checkpoint after which no existing slot is needed for recovery. Raises the errors of ``write``.
+
+        The slot at a checkpoint is never deleted, so this first appends one, which announces an unused segment number.
+        """
+        await self._announce([0])
+        await self.write()
+
     @asynccontextmanager
     async def announced(self, segments: Collection[int]) -> AsyncIterator[None]:
         """Protect a compaction job's output segments from garbage collection for the duration of this context.

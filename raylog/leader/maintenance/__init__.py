@@ -6,6 +6,7 @@ once a second.
   ``segment_writer`` does object compaction (merging short runs), and ``log_cleaner`` does log compaction (keeping each
   key's last record).
 - ``sealer`` moves old index rows to pages in the bucket.
+- ``eraser`` copies live records out of objects that hold deleted ones, with ``head_trim`` for a partly deleted row.
 - ``stopped_work`` confines an unexpected error in any of these to one partition.
 - ``group_lags`` measures consumer lag.
 - ``idle_stop`` asks for a restart if the leader is stopped for being idle while transactions are unfinished.

@@ -13,10 +13,11 @@ length of time.
 """
 
 import asyncio
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from itertools import islice
-from typing import Final, TypeVar
+from typing import Final, TypeVar, cast
 
 from raylog.leader.environment import Environment
 from raylog.leader.flush.flusher import Flusher
@@ -30,6 +31,7 @@ from raylog.model.ids import LogEpoch, TopicPartition
 from raylog.model.routing import COORDINATED_TOPICS
 from raylog.model.runtime.clock import yielding
 from raylog.model.runtime.logs import fields
+from raylog.model.runtime.tasks import discard_result
 from raylog.partition.cleaning import CleaningPlan, last_batches, plan_cleaning
 from raylog.partition.compaction import CompactionPlan, plan_compaction
 from raylog.partition.compaction_runs import Candidates, ObjectId
@@ -45,6 +47,8 @@ from raylog.storage.slot_events import Clean, Swap
 from raylog.storage.slot_format import WRITER_ID_BYTES
 
 P = TypeVar("P", bound=CompactionPlan | CleaningPlan)
+Finish = Callable[[Sequence[tuple[CompactionPlan, Swap]]], Awaitable[None]]
+"""Logs the results of erasure's jobs together, while their segments are still announced."""
 
 _JOBS_PER_WORKER: Final = 4
 """Concurrency rises by one for each multiple of this many due jobs. A job spends most of its time waiting for the
@@ -83,6 +87,9 @@ class Compaction:
         self._too_old: set[ObjectId] = set()
         """The segments with tiny runs that have reached ``merge_age_s_max``."""
         self._allowance = MergeAllowance(self._limits, self._clock.monotonic())
+        self.turn = asyncio.Lock()
+        """Held from planning a rewrite until its result is logged, so that no two rewrites share a row."""
+        self._spread_ms = 1000 * environment.limits.garbage.erase_after_s / 2
         self._lacks_room = False
         self._nothing_due_at = -1
         """The checkpoint slot at which planning last found no work. Only a newer checkpoint can produce more."""
@@ -97,8 +104,10 @@ class Compaction:
         been replaced."""
         while True:
             await self._clock.sleep(self._limits.interval_s)
-            while await self.run_due_jobs():
-                pass
+            while True:
+                async with self.turn:
+                    if not await self.run_due_jobs():
+                        break
 
     async def run_due_jobs(self) -> int:
         """Run the object compaction and log compaction jobs that are due, and return how many succeeded. Also seal and
@@ -114,7 +123,7 @@ class Compaction:
                 self._nothing_due_at = covered
             await self._sealer.seal(settled)
             plans = [plan for plan in plans if not await self._merges_old_segments(plan)]
-            merged = await self._run_jobs(plans)
+            merged = await self.run_jobs(plans)
             self._allowance.count(merged, self._clock.monotonic())
             done += len(merged)
         async for hosted in yielding(list(self._partitions), self._clock):
@@ -123,7 +132,7 @@ class Compaction:
                 with self._stopped.guard(Work.CLEANING, hosted.partition):
                     cleaning = self._plan_cleaning(hosted)
             if cleaning is not None:
-                done += len(await self._run_jobs([cleaning]))
+                done += len(await self.run_jobs([cleaning]))
         return done
 
     def _plan_cleaning(self, hosted: HostedPartition) -> CleaningPlan | None:
@@ -189,6 +198,7 @@ class Compaction:
                 limits=self._limits,
                 avoid=self._avoid | self._too_old,
                 coordinated=[partition for partition in coordinated if partition in chosen],
+                spread_ms=self._spread_ms,
             )
             plans = plan_compaction(found, budget, self._limits)
             return plans, plan_sealing(found, paged, plans, self._limits, self._index_limits) if paged else []
@@ -215,7 +225,7 @@ class Compaction:
             if partition in configs
         }
 
-    async def _run_jobs(self, plans: Sequence[P]) -> list[P]:
+    async def run_jobs(self, plans: Sequence[P], finish: Finish | None = None) -> list[P]:
         """Run a compaction job for each plan, and return the plans whose results were committed. A plan is skipped if
         the bucket's disk has too little free space for it.
 
@@ -226,8 +236,11 @@ class Compaction:
         jobs = [self._job(plan) for plan in plans]
         concurrency = min(1 + len(jobs) // _JOBS_PER_WORKER, self._limits.jobs_max)
         async with self._checkpoints.announced([segment for job in jobs for segment in self._segments(job)]):
-            took_effect = await in_parallel(self._run_job, jobs, concurrency=concurrency)
-        return [plan for plan, is_done in zip(plans, took_effect, strict=True) if is_done]
+            events = await in_parallel(partial(self._run_job, finish), jobs, concurrency=concurrency)
+            done = [(plan, event) for plan, event in zip(plans, events, strict=True) if event is not None]
+            if finish and done:
+                await finish(cast("list[tuple[CompactionPlan, Swap]]", done))
+        return [plan for plan, _ in done]
 
     def _job(self, plan: CompactionPlan | CleaningPlan) -> CompactionJob:
         return CompactionJob(
@@ -237,45 +250,45 @@ class Compaction:
             plan=plan,
         )
 
-    async def _run_job(self, job: CompactionJob) -> bool:
+    async def _run_job(self, finish: Finish | None, job: CompactionJob) -> Swap | Clean | None:
         if not self._has_room(job.plan):  # earlier jobs may have used up the free space
-            return False
+            return None
         if isinstance(job.plan, CompactionPlan) and not any(self._may_swap(one.partition) for one in job.plan.pieces):
-            return False  # its partitions were deleted or moved during earlier jobs
+            return None  # its partitions were deleted or moved during earlier jobs
         try:
             event = await self._compactor.compact(job)
         except FencedError:
             raise
         except CorruptError as error:
             self._exclude_inputs(job.plan, error)
-            return False
+            return None
         except (RaylogError, OSError, MemoryError) as error:
             self._logger.warning("a compaction job failed and will be retried", extra=fields(error=error))
-            return False
+            return None
         except Exception as error:  # noqa: BLE001  (logged with its traceback)
-            await self._isolate(job.plan, error)
-            return False
+            await self._isolate(job.plan, finish, error)
+            return None
         segments = self._segments(job)
         if not set(segments).issuperset(event.written):
             self._exclude_inputs(
                 job.plan, f"the job wrote {len(event.written)} segments, expected at most {len(segments)}"
             )
-            return False
-        return await self._commit(event)
+            return None
+        return event if finish or await self.commit([event]) else None
 
-    async def _isolate(self, plan: CompactionPlan | CleaningPlan, error: Exception) -> None:
+    async def _isolate(self, plan: CompactionPlan | CleaningPlan, finish: Finish | None, error: Exception) -> None:
         """Stop the work of the partition whose job failed unexpectedly. A shared job is run again in two halves."""
         if isinstance(plan, CleaningPlan):
             self._stopped.stop(Work.CLEANING, plan.partition, error)
             return
         partitions = sorted({piece.partition for piece in plan.pieces})
         if len(partitions) == 1:
-            self._stopped.stop(Work.COMPACTION, partitions[0], error)
+            self._stopped.stop(Work.ERASURE if finish else Work.COMPACTION, partitions[0], error)
             return
         self._logger.error("a compaction job failed unexpectedly, and is retried in parts", exc_info=error)
         middle = partitions[len(partitions) // 2]
         halves = ([one for one in plan.pieces if (one.partition < middle) is is_first] for is_first in (True, False))
-        await self._run_jobs([replace(plan, pieces=tuple(half)) for half in halves])
+        await self.run_jobs([replace(plan, pieces=tuple(half)) for half in halves], finish)
 
     def _has_room(self, plan: CompactionPlan | CleaningPlan) -> bool:
         room = self._store.room()
@@ -301,16 +314,22 @@ class Compaction:
             extra=fields(objects=len(plan.sources), error=reason),
         )
 
-    async def _commit(self, event: Swap | Clean) -> bool:
+    async def commit(self, events: Sequence[Swap | Clean]) -> bool:
+        """Log the results of jobs, except for partitions that have begun to move, and wait until they are durable and
+        applied to the index. Return whether any was logged."""
         async with self._checkpoints.lock:
-            if isinstance(event, Swap):
-                event = replace(event, parts=tuple(part for part in event.parts if self._may_swap(part.partition)))
-            elif not self._may_swap(event.partition):
-                return False
-            await self._write(event)
-        self._metrics.compacted_bytes.add(sum(row.size_bytes for row in event.new_rows))
-        self._metrics.segments.add(len(event.written))
-        return True
+            events = [
+                replace(event, parts=tuple(part for part in event.parts if self._may_swap(part.partition)))
+                if isinstance(event, Swap)
+                else event
+                for event in events
+                if isinstance(event, Swap) or self._may_swap(event.partition)
+            ]
+            await self._write(*events)
+        for event in events:
+            self._metrics.compacted_bytes.add(sum(row.size_bytes for row in event.new_rows))
+            self._metrics.segments.add(len(event.written))
+        return bool(events)
 
     def _may_swap(self, partition: TopicPartition) -> bool:
         """Return whether compaction may point the partition's index at new segments.
@@ -321,9 +340,12 @@ class Compaction:
         hosted = self._partitions.get(partition)
         return hosted is not None and not hosted.is_leaving
 
-    async def _write(self, event: Swap | Clean) -> None:
-        """Write a compaction result to the leader log, and wait until it is durable and applied to the index."""
-        await asyncio.shield(self._flusher.write(event))
+    async def _write(self, *events: Swap | Clean) -> None:
+        written = [self._flusher.write(event) for event in events]
+        for each in written[1:]:
+            each.add_done_callback(discard_result)  # in case an earlier one fails
+        for each in written:
+            await asyncio.shield(each)
 
 
 def _numbers_from(number: int) -> Iterator[int]:

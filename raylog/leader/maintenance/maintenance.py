@@ -6,6 +6,7 @@ from raylog.leader.flush.flusher import Flusher
 from raylog.leader.log.checkpoints import Checkpoints
 from raylog.leader.maintenance.compaction import Compaction
 from raylog.leader.maintenance.compactor import Compactor
+from raylog.leader.maintenance.eraser import Eraser
 from raylog.leader.maintenance.retention import Retention
 from raylog.leader.maintenance.sealer import Sealer
 from raylog.leader.maintenance.stopped_work import StoppedWork, Work
@@ -55,6 +56,17 @@ class Maintenance:
         sealer = Sealer(environment, partitions, log_epoch, flusher, checkpoints, reader.pages, stopped)
         self.compaction = Compaction(
             environment, partitions, log_epoch, flusher, checkpoints, compactor, sealer, stopped
+        )
+        self.eraser = Eraser(
+            environment,
+            partitions,
+            log_epoch,
+            checkpoints=checkpoints,
+            pages=reader.pages,
+            retention=self.retention,
+            compaction=self.compaction,
+            sealer=sealer,
+            stopped=stopped,
         )
 
     async def run(self) -> None:

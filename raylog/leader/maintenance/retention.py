@@ -231,7 +231,7 @@ class Retention:
         self._stopped = stopped
         self._clock = environment.clock
         self._logger = environment.logger
-        self._interval_s = 0.0
+        self.interval_s = 0.0
         self._is_configured = asyncio.Event()
         self.configure({})
 
@@ -241,8 +241,8 @@ class Retention:
         key = BROKER_CONFIGS[CHECK_INTERVAL]
         interval_ms = key.parse(broker_configs.get(CHECK_INTERVAL, key.default or ""))
         assert isinstance(interval_ms, int)
-        if interval_ms / 1000 != self._interval_s:
-            self._interval_s = interval_ms / 1000
+        if interval_ms / 1000 != self.interval_s:
+            self.interval_s = interval_ms / 1000
             self._is_configured.set()
 
     async def run(self) -> None:
@@ -292,7 +292,7 @@ class Retention:
     async def _interval_has_passed(self) -> bool:
         """Sleep until the next retention check is due, and return True. Return False early if the check interval is
         reconfigured."""
-        sleeping = asyncio.ensure_future(self._clock.sleep(self._interval_s))
+        sleeping = asyncio.ensure_future(self._clock.sleep(self.interval_s))
         reconfigured = asyncio.ensure_future(self._is_configured.wait())
         try:
             await asyncio.wait((sleeping, reconfigured), return_when=asyncio.FIRST_COMPLETED)

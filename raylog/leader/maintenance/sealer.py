@@ -6,9 +6,13 @@ partition that is being handed over.
 """
 
 import asyncio
+from array import array
+from bisect import bisect_left
 from collections import defaultdict, deque
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field
+from itertools import chain
 from typing import Final
 
 from raylog.leader.environment import Environment
@@ -26,7 +30,7 @@ from raylog.model.runtime.tasks import gather
 from raylog.partition.offset_index import IndexEntry, IndexSnapshot
 from raylog.partition.outcomes import AbortedTransaction
 from raylog.partition.partition import Partition
-from raylog.partition.sealing import SegmentDraft, Settled, TreeWriter, children_of
+from raylog.partition.sealing import SegmentDraft, Settled, TreeWriter, children_of, rows_in
 from raylog.partition.transactions import merge_aborted
 from raylog.storage.in_parallel import in_parallel
 from raylog.storage.index_page import LEAF, Page, PageRef, encode_index_segment, index_segment_number
@@ -138,7 +142,40 @@ class Sealer:
             self._stopped.stop(Work.SEALING, partition, error)
         if not parts:
             return
-        drafts = [draft for draft in (full, spines) if draft.pages]
+        await self._commit([draft for draft in (full, spines) if draft.pages], parts)
+
+    async def relocate(self, moves: Mapping[TopicPartition, Mapping[IndexEntry, IndexEntry]]) -> None:
+        """Replace sealed rows with rows that locate copies of the same batches. If the bucket fails, the old rows stay.
+
+        The pages above those rows are copied, and a ``Seal`` event that adds no rows replaces the root.
+        """
+        draft = SegmentDraft(index_segment_number(self._rng))
+
+        async def rewrite(partition: TopicPartition) -> SealPart | None:
+            hosted = self._partitions.get(partition)
+            if hosted is None or (previous := hosted.core.index.sealed) is None:
+                return None
+            start = max(previous.first_offset, hosted.core.log_start_offset)
+            offsets = sorted(row.last_offset for row in moves[partition] if row.last_offset >= start)
+            part = None
+            with self._stopped.guard(Work.ERASURE, partition), self._tolerating_the_bucket():
+                root = await _relocated(self._pages, previous, moves[partition], offsets, draft)
+                part = SealPart(partition, previous, root.last_offset + 1, IndexSnapshot().digest(), root)
+            return part
+
+        parts = list(filter(None, await in_parallel(rewrite, moves, concurrency=_UNSEALINGS_MAX)))
+        if parts and draft.pages:
+            with self._tolerating_the_bucket():
+                await self._commit([draft], parts)
+
+    @contextmanager
+    def _tolerating_the_bucket(self) -> Iterator[None]:
+        try:
+            yield
+        except (CorruptError, NotFoundError, RetryError) as error:
+            self._logger.warning("cannot rewrite index pages, retrying later", extra=fields(error=error))
+
+    async def _commit(self, drafts: Sequence[SegmentDraft], parts: Sequence[SealPart]) -> None:
         segments = tuple(draft.number for draft in drafts)
         async with self._checkpoints.announced(segments):
             await in_parallel(self._put, drafts, concurrency=len(drafts))
@@ -223,6 +260,26 @@ def _write_trees(
         except Exception as error:  # noqa: BLE001  (returned to the caller)
             errors[each.partition] = error
     return parts, errors
+
+
+async def _relocated(
+    pages: PageReader,
+    reference: PageRef,
+    moves: Mapping[IndexEntry, IndexEntry],
+    offsets: Sequence[int],
+    draft: SegmentDraft,
+) -> PageRef:
+    """Return a subtree with the ``moves`` applied. ``offsets`` are the moved rows' last offsets, in ascending order."""
+    if bisect_left(offsets, reference.first_offset) == bisect_left(offsets, reference.last_offset + 1):
+        return reference
+    page = await pages.page(reference)
+    entries: Sequence[tuple[int, ...]]
+    if page.height == LEAF:
+        entries = [moves.get(row, row) for row in rows_in(page).rows(0, len(page.entries))]
+    else:
+        entries = [await _relocated(pages, child, moves, offsets, draft) for child in children_of(page, 0)]
+    copy = draft.add(Page(page.height, array("q", chain.from_iterable(entries)), page.aborted))
+    return reference._replace(number=copy.number, position=copy.position)
 
 
 def _input_of(core: Partition, settled: Settled, rows_max: int) -> _Input | None:

@@ -31,6 +31,7 @@ class Work(StrEnum):
     CLEANING = "log compaction"
     COMPACTION = "object compaction"
     SEALING = "index paging"
+    ERASURE = "erasure"
     PRODUCER_EXPIRY = "producer expiry"
 
 

@@ -14,6 +14,7 @@ from tests.sim.shape import (
     Shape,
     limits,
     with_drawn_memory,
+    with_prompt_erasure,
     with_tiny_pages,
 )
 
@@ -70,6 +71,8 @@ class Configuration:
         if Feature.PAGES in features:
             often = replace(shape.limits, compaction=replace(shape.limits.compaction, interval_s=2.0))
             shape = replace(shape, limits=with_tiny_pages(often, rng))
+        if Feature.ERASURE in features:
+            shape = replace(shape, limits=with_prompt_erasure(shape.limits, rng))
         return cls(shape=shape, defaults=defaults)
 
 

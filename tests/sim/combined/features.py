@@ -1,5 +1,6 @@
 """The random subset of features that a seed enables."""
 
+from copy import copy
 from dataclasses import dataclass
 from enum import StrEnum, auto
 from random import Random
@@ -34,6 +35,7 @@ class Feature(StrEnum):
     LOST_WALS = auto()
     RECREATION = auto()
     PAGES = auto()
+    ERASURE = auto()
 
 
 _CHANCES = dict.fromkeys(Feature, 0.5) | {
@@ -65,10 +67,12 @@ class Features:
     def drawn(cls, rng: Random, required: frozenset[Feature]) -> "Features":
         """Draw a seed's features. If some are ``required``, the others are enabled less often."""
         share = 0.4 if required else 1.0
-        first = [feature for feature in Feature if feature is not Feature.PAGES]
+        first = [feature for feature in Feature if feature not in (Feature.PAGES, Feature.ERASURE)]
         enabled = required | {feature for feature in first if rng.random() < share * _CHANCES[feature]}
         skew_s = rng.choice((-1, -1, 1)) * _STORE_SKEW_S if Feature.STORE_CLOCK in enabled else 0
         grace_s, clocks_agree = rng.choice((12.0, 20.0)), rng.random() < 0.6
         # A feature that is drawn last leaves the rest of a recorded seed as it was.
         enabled |= {Feature.PAGES} if rng.random() < share * _CHANCES[Feature.PAGES] else set()
+        # A copy of the generator leaves the following draws as they were.
+        enabled |= {Feature.ERASURE} if not required and Random(copy(rng).random()).random() < 0.3 else set()
         return cls(enabled=enabled, grace_s=grace_s, clocks_agree=clocks_agree, store_skew_s=skew_s)

@@ -9,6 +9,7 @@ from dataclasses import replace
 
 from raylog.model.admin import TopicSelector
 from raylog.model.errors import InvalidError, RetryError
+from raylog.storage.keys import NEEDED_BY_BRANCHES_PREFIX
 from tests.sim.combined import branches
 from tests.sim.combined.environment import Violation
 from tests.sim.combined.estate import Estate
@@ -128,15 +129,18 @@ async def _adopt(site: Site, topic: Topic) -> None:
 
 
 async def check_collected(site: Site) -> None:
-    """Wait until the bucket has no object whose only records belong to deleted topics. Raises Violation."""
+    """Wait until the bucket has no object whose only records belong to deleted topics. With erasure and no pin, it
+    must have no such record at all. Raises Violation."""
     env = site.env
     values = {write.value.encode() for topic in site.deleted if not topic.is_shared for write in topic.writes}
     until_s = env.now_s + HISTORY_S + 3 * env.features.grace_s + RECOVERY_S_MAX
     while values:
         found = {key: set(_VALUE.findall(body)) for key, body in (await site.bucket.items()).items()}
-        if not (left := [key for key, held in found.items() if held and held <= values]):
+        erases = Feature.ERASURE in env.features and not any(key.startswith(NEEDED_BY_BRANCHES_PREFIX) for key in found)
+        if not (left := [key for key, held in found.items() if held & values and (erases or held <= values)]):
             env.trace.event("all-collected", site)
             return
         if env.now_s > until_s:
-            raise Violation(f"{site} never deletes {left[0]}, which has only records of a deleted topic")
+            share = "only" if found[left[0]] <= values else "some"
+            raise Violation(f"{site} never deletes {left[0]}, which has {share} records of a deleted topic")
         await asyncio.sleep(3.0)

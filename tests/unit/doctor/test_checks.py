@@ -93,6 +93,12 @@ def raised(ago_s: float) -> ClusterFacts:
     )
 
 
+def erasing(due_s: float) -> ClusterFacts:
+    return node(
+        ("raylog_node_time_seconds", 1e9, {}), ("raylog_controller_erasure_deadline_time_seconds", 1e9 + due_s, {})
+    )
+
+
 def probed(**outcome: Any) -> ClusterFacts:
     return ClusterFacts(probes=[Probe(wal="file", topic="raylog-probe-1", **outcome)])
 
@@ -443,6 +449,7 @@ CASES: list[tuple[str, Any, str, Any]] = [
         "Retention has stopped for 't-3'",
         node(),
     ),
+    ("unerased-records", erasing(due_s=-90), "overdue by 1 min 30 s", erasing(due_s=90)),
     ("failed-probes", probed(failed_step=ProbeStep.READ), "could not read it back", probed()),
     (
         "refused-probes",

@@ -1,0 +1,296 @@
+"""Finds the objects that hold deleted records but are still in use, and orders the leaders to leave those that have
+waited long enough. See docs/design/erasure.md.
+
+Only the garbage collector can find them, since an object's partitions may be on different leaders, or gone. A survey
+deletes nothing, and the order only makes leaders copy live records, so it needs none of the guards of a deletion.
+"""
+
+from array import array
+from bisect import bisect_left
+from collections import defaultdict
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+from raylog.bucket.source import Source
+from raylog.deletion.coverage import Coverage, covers, used_bytes
+from raylog.leader_log.followed_log import FollowedLog
+from raylog.leader_log.references import visit_rows
+from raylog.leader_log.row_location import folder_of, object_key
+from raylog.model.errors import CorruptError, InvalidError, NotFoundError, RetryError
+from raylog.model.ids import LeaderId, TopicPartition
+from raylog.model.limits import Limits
+from raylog.model.links import LINK
+from raylog.model.routing import COORDINATED_TOPICS
+from raylog.model.runtime.clock import Clock, Random
+from raylog.model.runtime.logs import RoleLogger, fields
+from raylog.model.settings.broker_config import in_force
+from raylog.partition.cleaning import cleaned_rows
+from raylog.partition.config import config_of
+from raylog.partition.offset_index import SEGMENT, IndexSnapshot
+from raylog.partition.partition import Partition
+from raylog.storage.data_object import decode_meta
+from raylog.storage.erasure_objects import ErasureLedger, ErasureOrder, ErasureStatus, PartlyUsed, read_status
+from raylog.storage.in_parallel import in_parallel
+from raylog.storage.key_set import KeySet
+from raylog.storage.keys import ERASURE_LEDGER_KEY, ERASURE_ORDER_KEY, ERASURE_STATUS_KEY, UPLOADS_PREFIX, numbered
+from raylog.storage.marker_store import list_branches
+from raylog.storage.slot_format import RECORD_BYTES, SlotKind, SlotRecord, decode_header, meta_from_tail
+from raylog.storage.store_clock import store_now_ms
+from raylog.storage.stores.branch_store import read_parent_link
+from raylog.storage.stores.object_store import ObjectStore, Priority
+
+_READS_MAX: Final = 32
+_CHUNK_OBJECTS: Final = 4096
+_COPIES_MAX: Final = 256
+_LEDGER_COPIES_MAX: Final = 500_000
+"""The most leftover copies to track for one object, and in total. An object that does not fit is rewritten once."""
+_EARLY: Final = 0.95
+"""A period counts as over at this fraction, so that a round that comes slightly early does not miss it."""
+
+
+async def survey_if_due(
+    store: ObjectStore,
+    *,
+    led: Collection[TopicPartition],
+    clock: Clock,
+    rng: Random,
+    limits: Limits,
+    logger: RoleLogger,
+) -> None:
+    """Survey the bucket, unless that was done recently. ``led`` lists the partitions that may hold records. If the
+    bucket or a partition is unavailable, the next round tries again. Raises CorruptError if a log is damaged."""
+    room = store.room()
+    if not limits.garbage.erases or (room is not None and room.left_bytes <= 0):
+        return
+    try:
+        now_ms, last = await store_now_ms(store), await read_status(store)
+        if last is not None and 0 <= now_ms - last.surveyed_ms < _EARLY * 1000 * limits.garbage.survey_s:
+            return
+        source = Source(store, clock=clock, rng=rng, limits=limits.log)
+        cores = await source.settled(sorted(led), skips_deleted=True, reads_all=True)
+        cores = {at: each.core for log in source.leaders for at, each in log.state.partitions.items()} | cores
+        await source.refresh_metadata()  # after the logs, so that a new topic is not mistaken for a deleted one
+        status = await _Survey(source, cores, await _read_ledger(store), now_ms, limits, logger).run()
+    except (RetryError, NotFoundError) as error:
+        logger.info("the survey of deleted records is postponed to the next round", extra=fields(reason=error))
+    else:
+        logger.info(
+            "surveyed deleted records", extra=fields(objects=status.pending_objects, bytes=status.pending_bytes)
+        )
+
+
+async def _read_ledger(store: ObjectStore) -> ErasureLedger:
+    try:
+        return ErasureLedger.decode(await store.get(ERASURE_LEDGER_KEY, priority=Priority.BACKGROUND))
+    except (NotFoundError, CorruptError):
+        return ErasureLedger()
+
+
+class _Survey:
+    def __init__(
+        self,
+        source: Source,
+        cores: Mapping[TopicPartition, Partition],
+        previous: ErasureLedger,
+        now_ms: int,
+        limits: Limits,
+        logger: RoleLogger,
+    ) -> None:
+        self._source = source
+        self._store = source.store
+        self._topics = source.metadata.topics
+        self._cores = {partition: core for partition, core in cores.items() if partition.topic_id in self._topics}
+        self._intact_from = {partition: _intact_from(core) for partition, core in self._cores.items()}
+        self._previous = previous
+        self._copies_left = _LEDGER_COPIES_MAX - sum(len(each.copies) for each in previous.partly_used.values())
+        self._now_ms = now_ms
+        self._limits = limits.garbage
+        self._logger = logger
+        self._ledger = ErasureLedger()
+        self._coverage: defaultdict[str, Coverage] = defaultdict(Coverage)
+        self._due: dict[str, set[int]] = {}
+        """By folder, the objects that are ordered to be left if they still hold deleted records."""
+        self._ranges: dict[TopicPartition, tuple[int, int]] = {}
+
+    async def run(self) -> ErasureStatus:
+        inherited = KeySet({})
+        with suppress(NotFoundError):
+            inherited = (await read_parent_link(self._store)).keys
+        pinned = KeySet.union(pin.keys for _, pin in await list_branches(self._store))
+        heads = list(self._find_heads(inherited))
+        due_ms = self._now_ms - _EARLY * 1000 * self._limits.erase_after_s
+        due = KeySet.of(
+            key for key, _, since_ms in (*_pending(self._previous), *heads) if since_ms <= due_ms and key not in pinned
+        )
+        self._due = {folder: set(numbers) for folder, numbers in due.folders.items()}
+        await visit_rows(self._store, self._cores.values(), self._add_rows)
+        for log in self._source.leaders:
+            for folder, number in _kept_for_replay(log):
+                self._coverage[folder].include(number)
+        for folder in sorted(self._coverage):
+            await self._examine_folder(folder, inherited)
+
+        found = [*_pending(self._ledger), *heads]
+        pending = [each for each in found if each[0] not in pinned]
+        order = ErasureOrder(objects=KeySet.of(key for key, _, _ in pending if key in due), ranges=self._ranges)
+        status = ErasureStatus(
+            surveyed_ms=self._now_ms,
+            oldest_ms=min((since_ms for _, _, since_ms in pending), default=self._now_ms),
+            pending_objects=len({key for key, _, _ in pending}),
+            pending_bytes=sum(size_bytes for _, size_bytes, _ in pending),
+            pinned_bytes=sum(size_bytes for key, size_bytes, _ in found if key in pinned),
+            leaders=tuple(self._leaders_with_work(order)),
+        )
+        put = partial(self._store.put, priority=Priority.BACKGROUND)
+        await put(ERASURE_LEDGER_KEY, [self._ledger.encode()])
+        await put(ERASURE_ORDER_KEY, [order.encode()])
+        await put(ERASURE_STATUS_KEY, [status.encode()])
+        return status
+
+    def _find_heads(self, inherited: KeySet) -> Iterator[tuple[str, int, int]]:
+        """Yield the object, estimated deleted bytes and time of discovery of each row that begins below its log start
+        offset. The time belongs to the partition, so that it survives the row's move to another object."""
+        for partition, core in self._cores.items():
+            start = core.log_start_offset
+            if core.topic_name in COORDINATED_TOPICS or not len(core.index):
+                continue
+            if (row := core.index[0]).first_offset >= start or object_key(row) in inherited:
+                continue
+            seen = self._previous.heads.get(partition)
+            seen = self._ledger.heads[partition] = (
+                seen if seen and row.first_offset < seen[0] else (start, self._now_ms)
+            )
+            share = min(1.0, (start - row.first_offset) / (row.last_offset + 1 - row.first_offset))
+            yield object_key(row), round(share * row.size_bytes), seen[1]
+
+    def _add_rows(self, core: Partition, rows: IndexSnapshot) -> None:
+        folders = {source: folder_of(source) for source in set(rows.sources)}
+        for source, number, position, size_bytes, first, last in zip(*rows.columns[:6], strict=True):
+            self._coverage[folders[source]].add(number, position, position + size_bytes)
+            if number in self._due.get(folders[source], ()):
+                low, high = self._ranges.get(core.partition, (first, last))
+                self._ranges[core.partition] = min(low, first), max(high, last)
+
+    async def _examine_folder(self, folder: str, inherited: KeySet) -> None:
+        """Add the folder's objects to the ledger. Only those that are new or partly used need a closer look."""
+        coverage = self._coverage[folder]
+        numbers = coverage.numbers()
+        if folder in inherited.folders:
+            numbers = [number for number in numbers if numbered(folder, number) not in inherited]
+        kept_numbers, kept_sizes = self._ledger.bodies[folder] = array("Q"), array("Q")
+        for start in range(0, len(numbers), _CHUNK_OBJECTS):
+            sizes = {number: self._known_size(folder, number) for number in numbers[start : start + _CHUNK_OBJECTS]}
+            others = [number for number, size in sizes.items() if size != used_bytes(coverage.bounds(number))]
+            examined = await in_parallel(partial(self._examine, folder), others, concurrency=_READS_MAX)
+            for number, size_bytes in (sizes | dict(zip(others, examined, strict=True))).items():
+                if size_bytes is not None:
+                    kept_numbers.append(number)
+                    kept_sizes.append(size_bytes)
+
+    def _known_size(self, folder: str, number: int) -> int | None:
+        numbers, sizes = self._previous.bodies.get(folder) or (array("Q"), array("Q"))
+        place = bisect_left(numbers, number)
+        return sizes[place] if place < len(numbers) and numbers[place] == number else None
+
+    async def _examine(self, folder: str, number: int) -> int | None:
+        """Record an object's unused batches, if any. Return its size for the ledger, or None if it is unknown."""
+        key, bounds = numbered(folder, number), self._coverage[folder].bounds(number)
+        body_bytes, known = self._known_size(folder, number), self._previous.partly_used.get(key)
+        since_ms, copies = (known.since_ms, known.copies) if known else (None, ())
+        try:
+            is_unchanged = known is not None and body_bytes == used_bytes(bounds) + known.unused_bytes
+            if body_bytes is None or (since_ms is None and not is_unchanged):
+                header = decode_header(await self._get(key, 0, RECORD_BYTES), key)
+                body_bytes = 0 if header.kind is SlotKind.INDEX else header.body_bytes
+                if body_bytes <= used_bytes(bounds):
+                    return body_bytes
+                if folder == UPLOADS_PREFIX:  # its index has no offsets, and compaction copies every upload anyway
+                    since_ms = self._now_ms
+                else:
+                    copies = await self._unused_offsets(key, header, bounds)
+        except NotFoundError:  # not written yet, or collected since
+            return None
+        except (CorruptError, InvalidError) as error:
+            self._logger.warning("cannot check an object for deleted records", extra=fields(key=key, error=error))
+            return None
+        if since_ms is None:
+            if not copies:
+                return used_bytes(bounds)  # the rest is exempt
+            since_ms = self._watch(copies, len(known.copies) if known else 0)
+        watched = copies if since_ms is None else ()
+        self._ledger.partly_used[key] = PartlyUsed(body_bytes - used_bytes(bounds), since_ms, watched)
+        return body_bytes
+
+    def _watch(self, copies: Sequence[tuple[TopicPartition, int]], watched: int) -> int | None:
+        """Return the time since which an object with these unused offsets counts as holding deleted records. If it does
+        not, reserve space in the ledger, which already has ``watched`` of them, and return None."""
+        if times_ms := [self._found_ms(*copy) for copy in copies if self._is_deleted(*copy)]:
+            return min(times_ms)
+        if len(copies) > min(_COPIES_MAX, watched + self._copies_left):
+            return self._now_ms
+        self._copies_left -= len(copies) - watched
+        return None
+
+    async def _unused_offsets(
+        self, key: str, header: SlotRecord, bounds: Sequence[int]
+    ) -> tuple[tuple[TopicPartition, int], ...]:
+        """Return each partition's lowest offset in an object's unused batches, except for the coordinators' logs."""
+        tail = await self._get(key, RECORD_BYTES + header.body_bytes, header.meta_bytes + RECORD_BYTES)
+        lowest: dict[TopicPartition, int] = {}
+        for row in decode_meta(meta_from_tail(tail, header, key)).index:
+            topic = self._topics.get(row.topic_id)
+            is_exempt = row.upload or (topic is not None and topic.name in COORDINATED_TOPICS)
+            if not is_exempt and not covers(bounds, row.position, row.position + row.size_bytes):
+                lowest.setdefault(TopicPartition(row.topic_id, row.partition), row.first_offset)
+        return tuple(lowest.items())
+
+    async def _get(self, key: str, start: int, length: int) -> bytes:
+        return await self._store.get(key, start=start, length=length, priority=Priority.BACKGROUND)
+
+    def _is_deleted(self, partition: TopicPartition, offset: int) -> bool:
+        return partition.topic_id not in self._topics or offset < self._intact_from.get(partition, 0)
+
+    def _found_ms(self, partition: TopicPartition, offset: int) -> int:
+        """Return when a deleted record was first found. It may have been in its partition's first row then."""
+        below, since_ms = self._previous.heads.get(partition, (0, 0))
+        return since_ms if offset < below else self._now_ms
+
+    def _leaders_with_work(self, order: ErasureOrder) -> Iterator[LeaderId]:
+        metadata = self._source.metadata
+        file = metadata.retention_defaults.configs or {}
+        defaults = in_force(file, metadata.broker_configs, metadata.own_broker_configs)
+        for log in self._source.leaders:
+            own = [partition for partition in log.state.partitions if partition in self._cores]
+            if any(partition in order.ranges or self._is_neglected(partition, defaults) for partition in own) or any(
+                numbered(*kept) in order.objects for kept in _kept_for_replay(log)
+            ):
+                yield log.leader_id
+
+    def _is_neglected(self, partition: TopicPartition, defaults: Mapping[str, str]) -> bool:
+        """Return whether retention is overdue, as it becomes while a leader is stopped for being idle."""
+        core, configs = self._cores[partition], self._topics[partition.topic_id].led_configs
+        with suppress(InvalidError):
+            core.config = config_of(configs, defaults)
+        start, earlier_ms = core.log_start_offset, self._now_ms - int(1000 * self._limits.interval_s)
+        return core.index.is_sealed(start) or (LINK not in configs and core.retention_start(earlier_ms) > start)
+
+
+def _pending(ledger: ErasureLedger) -> Iterator[tuple[str, int, int]]:
+    """Yield the key, unused bytes and time of discovery of each object with deleted records in its unused batches."""
+    for key, each in ledger.partly_used.items():
+        if each.since_ms is not None:
+            yield key, each.unused_bytes, each.since_ms
+
+
+def _intact_from(core: Partition) -> int:
+    """Return the offset from which neither a deletion nor log compaction has removed a record."""
+    cleaned = cleaned_rows(core.index.snapshot())
+    return max(core.log_start_offset, core.index[cleaned - 1].last_offset + 1 if cleaned else 0)
+
+
+def _kept_for_replay(log: FollowedLog) -> Iterator[tuple[str, int]]:
+    """Yield the folder and number of each object that stays until the log has a later checkpoint, even if unused."""
+    yield from ((folder_of(log.leader_id), slot) for slot in range(max(1, log.checkpoint_slot), log.next_slot))
+    yield from ((folder_of(SEGMENT), number) for number in log.state.announced)
