@@ -19,6 +19,7 @@ COORDINATED_SEGMENT_BYTES: Final = 100 << 20
 _OWN_PREFIX: Final = "raylog."
 _NO_MEANING: Final = "has no meaning in Kafka"
 _ONE_REPLICA: Final = "would need more replicas than the export has: set it again after adding replicas"
+_NO_TIERS: Final = "would stop a broker without tiered storage from starting: set it again after configuring that"
 _REPLICAS: Final = (
     "min.insync.replicas",
     "default.replication.factor",
@@ -122,4 +123,6 @@ def _omission_reason(name: str, value: str, *, of_cluster: bool) -> str:
         return _NEWER
     if name.startswith(_OWN_PREFIX) or name in _OTHER_BROKERS:
         return _NO_MEANING
+    if name == "remote.storage.enable" and value.strip().lower() == "true":
+        return _NO_TIERS
     return _ONE_REPLICA if name in _REPLICAS and value.strip() != "1" else ""

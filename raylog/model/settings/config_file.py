@@ -16,9 +16,9 @@ from raylog.model.text.text_files import read_text
 _TABLES: Final = ("wal", "broker", "catalog", "limits")
 _TOP_LEVEL: Final = frozenset(each.name for each in fields(ClusterConfig)).difference(_TABLES)
 _WAL_URLS: Final = ("file:", "object:", "zones:", "~")
-_DOTTED_NAME: Final = re.compile(r"[a-z]+(\.[\w-]+)+")
+_DOTTED_NAME: Final = re.compile(r"[a-z][a-z0-9_-]*(\.[\w-]+)+")
 _UNQUOTED_PROPERTY: Final = re.compile(
-    r"^[a-z]+(\.[\w-]+)+ *= *(?!true|false)[A-Za-z/]|^listeners *= *\w", re.MULTILINE
+    rf"^{_DOTTED_NAME.pattern} *= *(?!true|false)[A-Za-z/]|^listeners *= *\w", re.MULTILINE
 )
 
 
@@ -40,8 +40,7 @@ def read_config_file(path: Path) -> ConfigFile:
     Raises InvalidError if it is unreadable or malformed, or with a list of all the settings that are rejected.
     """
     what = f"The configuration file {path}"
-    is_kafkas = ".properties" in path.name.lower()
-    values = {"broker": _read_kafkas(path, what)} if is_kafkas else _read_toml(path, what)
+    values = _read_kafkas(path, what) if ".properties" in path.name.lower() else _read_toml(path, what)
     rejections: list[str] = []
     warnings: list[str] = []
     accepted: dict[str, Any] = {}
@@ -49,7 +48,9 @@ def read_config_file(path: Path) -> ConfigFile:
         if name in _TABLES and isinstance(value, Mapping):
             misplaced = list(_top_level_settings(name, value))
             complaints = warnings if name == "catalog" else rejections  # a catalog accepts any property
-            complaints.extend(_belongs_at_the_top(each, name, is_kafkas=is_kafkas) for each in misplaced)
+            complaints.extend(
+                f"'{each}' does not belong under [{name}]: move it above the first table." for each in misplaced
+            )
             value = {key: each for key, each in value.items() if key not in misplaced}
         try:
             _check(name, value)
@@ -91,9 +92,12 @@ def _syntax_hint(text: str) -> str:
     return " It contains no-break spaces: replace them with ordinary ones." if "\N{NO-BREAK SPACE}" in text else ""
 
 
-def _read_kafkas(path: Path, what: str) -> dict[str, str]:
-    """Read ``server.properties``. Raises InvalidError for a line that does not look like a setting. Such a line may be
-    the rest of a password or a key, so the message does not quote it."""
+def _read_kafkas(path: Path, what: str) -> dict[str, Any]:
+    """Read ``server.properties``, which may also have Raylog's top-level settings, into the structure of a TOML file.
+
+    Raises InvalidError for a line that does not look like a setting. Such a line may be the rest of a password or a
+    key, so the message does not quote it.
+    """
     text = read_properties_text(path, what)
     try:
         settings = {name: value.strip() for name, value in parse_properties(text).items()}
@@ -107,7 +111,19 @@ def _read_kafkas(path: Path, what: str) -> dict[str, str]:
                 "end the line before it with a backslash to continue that line."
             )
         place = f"The entry after {name}"
-    return settings
+    own = {name: _typed(name, text) for name, text in settings.items() if name in _TOP_LEVEL}
+    return own | {"broker": {name: text for name, text in settings.items() if name not in own}}
+
+
+def _typed(name: str, text: str) -> object:
+    """Convert the text of a top-level setting to its type. Invalid text stays, for ``_check`` to reject."""
+    kind = type(getattr(ClusterConfig(), name))
+    if kind is bool:
+        return {"true": True, "false": False}.get(text.lower(), text)
+    if kind is int and re.fullmatch(r"[+-]?[0-9]{1,18}", text):
+        return int(text)
+    # Examples are in TOML. With its quotes, a bucket's URL would be taken for a folder.
+    return text[1:-1] if re.fullmatch(r"([\"']).*\1", text) else text
 
 
 def _top_level_settings(table: str, entries: Mapping[str, Any]) -> Iterator[str]:
@@ -118,12 +134,6 @@ def _top_level_settings(table: str, entries: Mapping[str, Any]) -> Iterator[str]
                 yield from _top_level_settings(table, value)
         elif name in _TOP_LEVEL and not (table == "wal" and str(value).startswith(_WAL_URLS)):
             yield name
-
-
-def _belongs_at_the_top(name: str, table: str, *, is_kafkas: bool) -> str:
-    if is_kafkas:
-        return f"'{name}' is not a Kafka setting: pass it as an option, or use a TOML file with a [broker] table."
-    return f"'{name}' does not belong under [{table}]: move it above the first table."
 
 
 def _check(name: str, value: Any) -> None:

@@ -301,7 +301,8 @@ def _mechanisms(own: _OwnSettings, defaults: ListenerSecurity, *, has_tls: bool)
         if name not in SCRAM_DIGESTS and not (has_tls or defaults.plain_without_tls):
             raise own.error(
                 keys.MECHANISMS,
-                f"has {name}, which would send credentials unencrypted: use SASL_SSL, or set sasl_plain_without_tls",
+                f"has {name}, which would send credentials unencrypted: use SASL_SSL, or set "
+                "sasl_plain_without_tls = true",
             )
     return mechanisms
 

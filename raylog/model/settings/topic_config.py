@@ -217,7 +217,9 @@ TOPIC_CONFIGS: Final = table(
     _key("unclean.leader.election.enable", _B, "false", _NO_REPLICAS, _NONE,
          synonyms=("unclean.leader.election.enable",)),
 )  # fmt: skip
-"""All topic settings by name. Any other name is rejected with INVALID_CONFIG."""
+"""The public topic settings by name."""
+_INTERNAL_CONFIGS: Final = table(_key("internal.segment.bytes", _I, None, _NO_SEGMENT_FILES, _NONE))
+"""The settings that Kafka accepts for tests, and describes only where they are set."""
 
 _MS_PER_SYNONYM: Final = {
     "log.retention.ms": 1,
@@ -330,10 +332,6 @@ def validate(configs: Mapping[str, str | None]) -> dict[str, str]:
     checked = {name: str(value) for name, value in configs.items()}
     for name, value in checked.items():
         known(name).check_stored(value)
-    if known("remote.storage.enable").parse(checked.get("remote.storage.enable", "false")):
-        raise InvalidError(
-            "remote.storage.enable cannot be true: a diskless topic has all its data in the bucket already."
-        )
     if has_table(checked):
         require_tables()
     settings = effective(checked)
@@ -353,7 +351,7 @@ def altered(current: Mapping[str, str], changes: Sequence[ConfigChange]) -> dict
 def known(name: str) -> ConfigKey:
     """Return a topic setting's definition. Raises InvalidError if the name is unknown."""
     try:
-        return TOPIC_CONFIGS[name]
+        return TOPIC_CONFIGS.get(name) or _INTERNAL_CONFIGS[name]
     except KeyError:
         raise InvalidError(f"Unknown topic config name: {name}.") from None
 
@@ -367,7 +365,8 @@ def describe(
 
     ``broker_overrides`` are the dynamic broker settings, and ``static_overrides`` come from the configuration file.
     """
-    return [_entry(key, overrides, broker_overrides or {}, static_overrides or {}) for key in TOPIC_CONFIGS.values()]
+    keys = map(known, sorted([*TOPIC_CONFIGS, *(_INTERNAL_CONFIGS.keys() & overrides.keys())]))
+    return [_entry(key, overrides, broker_overrides or {}, static_overrides or {}) for key in keys]
 
 
 def _entry(

@@ -112,6 +112,26 @@ def test_kafkas_shipped_settings_work_in_both_formats(
     assert toml("[broker]\n" + "".join(f'"{name}" = "{value}"\n' for name, value in pairs)) == config
 
 
+def test_the_remedy_for_plain_without_tls_works_in_kafkas_file(kafkas: Load) -> None:
+    text = "listeners=SASL_PLAINTEXT://:9092\nsasl.enabled.mechanisms=PLAIN\n"
+    remedy = refusal(kafkas, text).rpartition("or set ")[2].removesuffix(".")
+    assert "unencrypted" in refusal(kafkas, text + "sasl_plain_without_tls=false")
+    assert "true or false" in refusal(kafkas, text + "sasl_plain_without_tls=no")
+    (listener,) = listeners_of(kafkas(text + remedy))
+    assert (listener.security.mechanisms, listener.security.plain_without_tls) == (("PLAIN",), True)
+
+
+def test_kafkas_file_can_have_raylogs_top_level_settings(kafkas: Load, toml: Load) -> None:
+    assert "'leaders' must be" in refusal(kafkas, "leaders=two")
+    config = kafkas('registry=TRUE\nregistry_port=8099\nrack=1\nstore = "~/bucket"')
+    assert config == toml('registry = true\nregistry_port = 8099\nrack = "1"\nstore = "~/bucket"')
+
+
+@pytest.mark.parametrize("name", ["s3.data.buckets", "log4j2.format", "k8s-operator.v1.id"])
+def test_another_brokers_setting_with_digits_is_named(kafkas: Load, name: str) -> None:
+    assert f"Unknown broker config name: {name}." in refusal(kafkas, f"node.id=1\n{name}=example")
+
+
 def test_no_setting_that_raylog_accepts_is_listed_as_unused() -> None:
     assert [name for name in UNUSED_SETTINGS if (key := find(name)) and (key.dynamic or key.at_start)] == []
 
@@ -172,7 +192,7 @@ def test_all_rejected_settings_are_reported_together_without_their_values(kafkas
         "zookeeper.conect=secret",
         "ssl.keystore.pasword=secret",
         "num.partitions=0",
-        "store=secret",
+        "leaders=many",
     ]
     message = refusal(kafkas, "\n".join(["listeners=SSL://:9092,SASL_PLAINTEXT://:9094", *rejected]))
     heading, *sentences = message.splitlines()

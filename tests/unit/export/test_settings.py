@@ -14,6 +14,12 @@ def test_a_topics_settings_go_along_but_for_those_that_mean_nothing_or_would_do_
     ]
 
 
+def test_tiered_storage_is_not_enabled_in_the_export() -> None:
+    left_out: list[LeftOut] = []
+    assert topic_settings("orders", {"remote.storage.enable": "True"}, left_out) == {}
+    assert [one.name for one in left_out] == ["remote.storage.enable"]
+
+
 def test_what_kafka_4_1_would_stumble_over_stays_behind() -> None:
     """It looks at all settings of a topic or a group at each change of one."""
     left_out: list[LeftOut] = []

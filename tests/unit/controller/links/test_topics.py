@@ -29,7 +29,7 @@ def test_records_are_kept_as_long_as_in_the_source_whoever_says_so_there():
     [
         ({"min_insync_replicas": ("2", True)}, True, "has no effect in Raylog"),
         ({"min_insync_replicas": ("2", False)}, False, None),
-        ({"remote_storage_enable": ("true", True)}, False, "has all its data in the bucket"),
+        ({"remote_storage_enable": ("true", True)}, True, "has no effect in Raylog"),
         ({"message_format_version": ("2.8", True)}, False, "Raylog has no such setting."),
         ({"segment_bytes": ("14", True)}, False, "Value must be at least"),
         ({"raylog_wal": ("object", True)}, False, None),

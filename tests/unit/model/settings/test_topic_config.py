@@ -103,7 +103,14 @@ def test_typed_values() -> None:
         ("leader.replication.throttled.replicas", "a:b"),
         ("raylog.leader", "mine"),
         ("raylog.wal", "Not A Name"),
-        ("remote.storage.enable", "true"),
+        ("remote.storage.enable", "1"),
+        ("local.retention.ms", "-3"),
+        ("local.retention.bytes", "-3"),
+        ("min.insync.replicas", "0"),
+        ("compression.gzip.level", "-2"),
+        ("compression.lz4.level", "0"),
+        ("compression.zstd.level", "23"),
+        ("compression.type", "none"),
         ("no.such.setting", "1"),
         ("message.format.version", "2.0"),
         ("retention.ms", None),
@@ -112,6 +119,28 @@ def test_typed_values() -> None:
 def test_a_bad_value_is_refused_with_a_sentence_that_names_it(name: str, value: str | None) -> None:
     with pytest.raises(InvalidError, match=name.replace(".", r"\.")):
         validate({name: value})
+
+
+def test_a_topic_definition_for_tiered_storage_is_accepted_and_does_not_shorten_retention() -> None:
+    tiered = {"remote.storage.enable": "true", "local.retention.ms": "3600000", "local.retention.bytes": "1"}
+    tiered |= {"remote.log.copy.disable": "true", "remote.log.delete.on.disable": "true"}
+    assert validate(tiered) == tiered
+    assert effective(tiered) == effective({})
+
+
+def test_throttled_replicas_are_a_wildcard_or_a_list_of_pairs() -> None:
+    name = "leader.replication.throttled.replicas"
+    for good in ("", " ", "* ", "7:1", "7:1,8:2 ", "7:1,"):
+        assert validate({name: good}) == {name: good}
+    for bad in ("7", "7:", "7:1,8", "7 :1", "*,7:1"):
+        with pytest.raises(InvalidError, match="partition:broker"):
+            validate({name: bad})
+
+
+def test_an_internal_setting_is_accepted_and_shown_only_where_it_is_set() -> None:
+    name = "internal.segment.bytes"
+    assert [entry.value for entry in describe(validate({name: "100"})) if entry.name == name] == ["100"]
+    assert name not in [entry.name for entry in describe({})]
 
 
 def test_contradicting_values_are_refused() -> None:
