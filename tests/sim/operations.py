@@ -8,6 +8,7 @@ from typing import Any
 
 from raylog.model.admin import ConfigAlteration, ConfigChange
 from raylog.model.errors import InvalidError, RetryError
+from raylog.protocol.recompression import CODECS
 from tests.harness.faulty_store import NO_FAULTS
 from tests.sim.cluster import SimCluster
 from tests.sim.control import ControllerClient
@@ -27,6 +28,17 @@ async def change_produce_paths(cluster: SimCluster, rng: Random) -> None:
     while True:
         await asyncio.sleep(rng.uniform(0.1, 1.0))
         await _alter_a_topic(cluster, rng, "raylog.produce.path", PRODUCE_PATHS, event="path")
+
+
+async def change_codecs(cluster: SimCluster, rng: Random) -> None:
+    """Change the default ``compression.type``, so that batches which need no conversion follow some that do."""
+    while True:
+        value = rng.choice(("producer", *CODECS))
+        cluster.trace.event("codec", value)
+        changes = (ConfigChange(key="compression.type", op=0, value=value),)
+        alteration = ConfigAlteration(resource_type=4, name="", changes=changes)
+        await _command(cluster, ControllerClient(cluster.seat).alter_configs([alteration]))
+        await asyncio.sleep(rng.uniform(0.1, 1.5))
 
 
 async def drain_nodes(cluster: SimCluster, rng: Random) -> None:
@@ -94,4 +106,5 @@ OPERATIONS: dict[Operation, Callable[[SimCluster, Random], Coroutine[Any, Any, N
     Operation.CUT_POWER: cut_power,
     Operation.SUSPEND_LEADERS: suspend_leaders,
     Operation.DISTURB_WAL_BUCKETS: disturb_wal_buckets,
+    Operation.CHANGE_CODECS: change_codecs,
 }

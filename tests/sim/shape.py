@@ -48,6 +48,7 @@ class Operation(Enum):
     CUT_POWER = auto()
     SUSPEND_LEADERS = auto()
     DISTURB_WAL_BUCKETS = auto()
+    CHANGE_CODECS = auto()
 
 
 def limits(
@@ -363,6 +364,7 @@ def _with_operations(shape: Shape, rng: Random) -> Shape:
         Operation.CUT_POWER: 0.5 * (has_spare_node and not drains),
         Operation.SUSPEND_LEADERS: 0.4 * shape.leaders_rest,
         Operation.DISTURB_WAL_BUCKETS: 0.6 * ("zones" in shape.wal_classes),
+        Operation.CHANGE_CODECS: 0.15,
     }
     return replace(shape, operations=tuple(each for each, chance in chances.items() if rng.random() < chance))
 
