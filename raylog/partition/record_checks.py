@@ -6,7 +6,6 @@ old timestamps may be. They are also decoded when the header shows that some mus
 identify them (KIP-467).
 """
 
-from collections.abc import Callable, Sequence
 from typing import Final
 
 from kio.schema.errors import ErrorCode
@@ -17,9 +16,10 @@ from raylog.model.settings.config_key import UNLIMITED
 from raylog.partition.config import PartitionConfig
 from raylog.partition.outcomes import NO_TIMESTAMP_MS, RecordFault, Rejected
 from raylog.protocol.batch import CONTROL, LOG_APPEND_TIME, BatchHeader
-from raylog.protocol.records import Record, decode_records
+from raylog.protocol.records import decode_records
 from raylog.storage.reference import KEYS_CHECKED, OLDEST_CHECKED
 
+_KEY_REQUIRED: Final = "A compacted topic cannot accept a record without a key."
 _LOG_APPEND_TIME_FORBIDDEN: Final = "A producer may not set the timestamp type LogAppendTime."
 
 
@@ -82,27 +82,19 @@ def _check_records(records: Buffer, header: BatchHeader, config: PartitionConfig
         decoded = decode_records(records, header)
     except CorruptError as error:
         return Rejected(ErrorCode.invalid_record, str(error))
-    if config.compacted:
-        keyless = _faults(
-            decoded, lambda record: record.key is None, "A compacted topic cannot accept a record without a key."
-        )
-        if keyless:
-            return Rejected(ErrorCode.invalid_record, keyless[0].message, record_faults=keyless)
-    if config.log_append_time:
-        stamped = _faults(decoded, lambda _: header.log_append_time, _LOG_APPEND_TIME_FORBIDDEN)
-        return (
-            Rejected(ErrorCode.invalid_timestamp, _LOG_APPEND_TIME_FORBIDDEN, record_faults=stamped)
-            if stamped
-            else None
-        )
     oldest, newest = now_ms - config.timestamp_before_max_ms, now_ms + config.timestamp_after_max_ms
-    outside = _faults(
-        decoded,
-        lambda record: record.timestamp_ms != NO_TIMESTAMP_MS and not oldest <= record.timestamp_ms <= newest,
-        f"The timestamp is outside the allowed range {max(oldest, 0)} to {newest}.",
-    )
-    return Rejected(ErrorCode.invalid_timestamp, outside[0].message, record_faults=outside) if outside else None
-
-
-def _faults(records: Sequence[Record], is_faulty: Callable[[Record], bool], message: str) -> tuple[RecordFault, ...]:
-    return tuple(RecordFault(place, message) for place, record in enumerate(records) if is_faulty(record))
+    faults: list[RecordFault] = []
+    of_time = ""
+    for place, record in enumerate(decoded):
+        if config.compacted and record.key is None:
+            faults.append(RecordFault(place, _KEY_REQUIRED))
+        elif config.log_append_time:
+            if header.log_append_time:
+                of_time = _LOG_APPEND_TIME_FORBIDDEN
+                faults.append(RecordFault(place, of_time))
+        elif record.timestamp_ms != NO_TIMESTAMP_MS and not oldest <= record.timestamp_ms <= newest:
+            of_time = of_time or f"The timestamp is outside the allowed range {max(oldest, 0)} to {newest}."
+            faults.append(RecordFault(place, of_time))
+    if of_time:  # as in Kafka, this error takes precedence
+        return Rejected(ErrorCode.invalid_timestamp, of_time, record_faults=tuple(faults))
+    return Rejected(ErrorCode.invalid_record, _KEY_REQUIRED, record_faults=tuple(faults)) if faults else None

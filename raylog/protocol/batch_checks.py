@@ -21,6 +21,7 @@ from raylog.model.runtime.buffers import Buffer
 from raylog.protocol.batch import (
     CODEC_MASK,
     CONTROL,
+    HEADER_BYTES,
     MAGIC,
     MAGIC_POSITION,
     TRANSACTIONAL,
@@ -36,6 +37,9 @@ _FIRST_VERSION_WITH_ZSTD: Final = 7
 """The first version of Produce that allows zstd (KIP-110)."""
 READ_RECORDS_MAX: Final = 1_000_000
 """The header of a batch with more records than this is trusted, because a scan would stall other clients."""
+_RECORD_BYTES_MIN: Final = 7
+_RECORDS_PER_BYTE_MAX: Final = 8
+"""Each record has a different offset delta, which no compressor stores in less than a bit."""
 
 
 class RecordsError(InvalidError):
@@ -100,24 +104,31 @@ def validate(records: Buffer | None, *, max_batch_bytes: int, api_version: int =
         count = 1 if header.size_bytes == size_bytes else len(list_headers(records))
     except CorruptError as error:
         raise RecordsError(ErrorCode.corrupt_message, str(error)) from error
+    # The checks are in Kafka's order, which decides the error of a batch with several faults.
+    codec = header.attributes & CODEC_MASK
+    if codec > ZSTD or (codec == ZSTD and api_version < _FIRST_VERSION_WITH_ZSTD):
+        raise RecordsError(
+            ErrorCode.unsupported_compression_type,
+            f"Compression codec {codec} is not accepted with Produce version {api_version}.",
+        )
     if count > 1:
         raise RecordsError(
             ErrorCode.invalid_record, f"A Produce request has {count} record batches for a partition, not one."
         )
-    _validate_header(header, max_batch_bytes, api_version)
-    if not has_valid_crc(records, header):
-        raise RecordsError(ErrorCode.corrupt_message, "The record batch does not match its CRC.")
-    return header
-
-
-def _validate_header(header: BatchHeader, max_batch_bytes: int, api_version: int) -> None:
+    if header.base_offset != 0:
+        raise RecordsError(ErrorCode.invalid_record, f"The base offset of a batch is {header.base_offset}, not 0.")
     if header.size_bytes > max_batch_bytes:
         raise RecordsError(
             ErrorCode.message_too_large,
             f"A record batch has {header.size_bytes} bytes, above the topic's max.message.bytes of {max_batch_bytes}.",
         )
-    if header.base_offset != 0:
-        raise RecordsError(ErrorCode.invalid_record, f"The base offset of a batch is {header.base_offset}, not 0.")
+    if not has_valid_crc(records, header):
+        raise RecordsError(ErrorCode.corrupt_message, "The record batch does not match its CRC.")
+    _validate_header(header)
+    return header
+
+
+def _validate_header(header: BatchHeader) -> None:
     if header.record_count <= 0 or header.record_count != header.last_offset_delta + 1:
         raise RecordsError(
             ErrorCode.invalid_record,
@@ -129,9 +140,12 @@ def _validate_header(header: BatchHeader, max_batch_bytes: int, api_version: int
         raise RecordsError(ErrorCode.invalid_record, "A batch with a producer id has no epoch or sequence number.")
     if header.attributes & TRANSACTIONAL and header.producer_id < 0:
         raise RecordsError(ErrorCode.invalid_record, "A transactional batch has no producer id.")
-    codec = header.attributes & CODEC_MASK
-    if codec > ZSTD or (codec == ZSTD and api_version < _FIRST_VERSION_WITH_ZSTD):
+    count, body_bytes = header.record_count, header.size_bytes - HEADER_BYTES
+    if header.attributes & CODEC_MASK:  # a smaller count that is implausible makes the batch suspect
+        is_possible = count <= READ_RECORDS_MAX or count <= body_bytes * _RECORDS_PER_BYTE_MAX
+    else:
+        is_possible = count * _RECORD_BYTES_MIN <= body_bytes
+    if not is_possible:
         raise RecordsError(
-            ErrorCode.unsupported_compression_type,
-            f"Compression codec {codec} is not accepted with Produce version {api_version}.",
+            ErrorCode.invalid_record, f"A batch of {header.size_bytes} bytes cannot hold {count} records."
         )

@@ -146,7 +146,9 @@ def is_suspect(batch: Buffer, header: BatchHeader, now_ms: int, *, keeps_times: 
         return True
     at, end = header.position + HEADER_BYTES, header.end
     if attributes & CODEC_MASK:
-        return not may_be_compressed(attributes & CODEC_MASK, memoryview(batch)[at:end])
+        return header.record_count > end - at or not may_be_compressed(
+            attributes & CODEC_MASK, memoryview(batch)[at:end]
+        )
     place = 0
     try:
         while at < end and place < _FIRST_RECORDS:

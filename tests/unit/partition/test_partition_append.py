@@ -193,6 +193,16 @@ class TestCompactedTopic:
         assert outcome.record_faults == (RecordFault(1, outcome.message), RecordFault(3, outcome.message))
         assert partition.log_end_offset == 0
 
+    def test_a_bad_timestamp_decides_the_error_and_records_without_a_key_are_named_too(self, lab, partition):
+        times = [lab.now_ms, lab.now_ms + 10**8, lab.now_ms]
+        outcome = lab.append(partition, lab.batch(times, keys=[None, b"a", b"b"]))
+        assert outcome.error_code == ErrorCode.invalid_timestamp
+        assert [(fault.batch_index, "key" in fault.message) for fault in outcome.record_faults] == [
+            (0, True),
+            (1, False),
+        ]
+        assert lab.append(partition, lab.batch(times, keys=[b"a", None, b"b"])).error_code == ErrorCode.invalid_record
+
     def test_keyed_records_are_taken_an_empty_key_included(self, lab, partition):
         assert isinstance(lab.append(partition, lab.batch(2, keys=[b"a", b""])), Appended)
 

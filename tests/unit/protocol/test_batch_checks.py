@@ -12,7 +12,7 @@ from kio.schema.errors import ErrorCode
 from raylog.protocol.batch import LOG_APPEND_TIME, BatchHeader, has_valid_crc, read_header
 from raylog.protocol.batch_checks import RecordsError, accept, validate
 from raylog.protocol.compression import CODEC_NAMES, NONE, SNAPPY, compress
-from raylog.protocol.records import Record, decode_records, encode_batch
+from raylog.protocol.records import Record, compressed, decode_records, encode_batch
 
 MAX_BYTES = 1_048_588
 
@@ -90,6 +90,14 @@ def test_a_batch_at_the_size_limit_is_accepted_and_a_larger_one_is_not() -> None
     good = batch()
     assert validate(good, max_batch_bytes=len(good))
     assert refusal(good, max_batch_bytes=len(good) - 1) is ErrorCode.message_too_large
+
+
+def test_a_batch_with_several_faults_gets_the_error_that_kafka_finds_first() -> None:
+    assert refusal(changed(batch(), 21, "h", 0x24), api_version=6) is ErrorCode.unsupported_compression_type
+    assert refusal(changed(batch(), 0, "q", 1), max_batch_bytes=70) is ErrorCode.invalid_record
+    damaged_count = changed(batch(), 57, "i", 9, new_crc=False)
+    assert refusal(damaged_count, max_batch_bytes=70) is ErrorCode.message_too_large
+    assert refusal(damaged_count) is ErrorCode.corrupt_message
 
 
 def test_zstd_needs_produce_version_7() -> None:
@@ -202,6 +210,21 @@ def test_more_or_fewer_records_than_the_header_says_are_refused(codec: int, coun
 def test_a_small_recent_batch_with_a_wrong_record_count_is_refused(counted: int) -> None:
     with pytest.raises(RecordsError):
         accepted(sent(0, 0, record_count=counted, last_offset_delta=counted - 1))
+
+
+@pytest.mark.parametrize("codec", CODEC_NAMES)
+@pytest.mark.parametrize("counted", [500, 1_000_000, 1_000_001, 2**31 - 1])
+def test_a_count_that_the_batch_is_too_small_for_is_refused(codec: int, counted: int) -> None:
+    with pytest.raises(RecordsError) as refused:
+        accepted(sent(0, 0, 0, codec=codec, record_count=counted, last_offset_delta=counted - 1))
+    assert refused.value.error_code is ErrorCode.invalid_record
+
+
+@pytest.mark.parametrize("codec", CODEC_NAMES)
+@pytest.mark.parametrize("count", [1, 5000])
+def test_a_batch_of_the_smallest_records_is_accepted(codec: int, count: int) -> None:
+    batch = compressed(encode_batch([Record(timestamp_ms=NOW_MS)] * count), codec)
+    assert accepted(batch)[0] is batch
 
 
 @pytest.mark.parametrize("codec", [NONE, 1])
