@@ -136,6 +136,9 @@ class _Intake:
         except RecordsError as error:
             batch.result = batch.refusal(error.error_code, str(error))
             return None
+        if header.transactional and self._delivery.transactional_id is None:  # it would bypass that id's ACLs
+            batch.result = batch.refusal(ErrorCode.transactional_id_authorization_failed)
+            return None
         if accepted is not batch.records:
             batch.records, self._delivery.is_unchanged = accepted, False
         return header

@@ -73,6 +73,7 @@ def test_a_valid_batch_is_accepted() -> None:
         (lambda b: changed(b, 21, "h", 0x20), ErrorCode.invalid_record),
         (lambda b: changed(b, 21, "h", 0x10), ErrorCode.invalid_record),
         (lambda b: changed(b, 43, "q", 5), ErrorCode.invalid_record),
+        (lambda b: batch(producer_id=5, producer_epoch=0), ErrorCode.invalid_record),
         (lambda b: changed(b, 21, "h", 5), ErrorCode.unsupported_compression_type),
     ],
 )

@@ -42,6 +42,7 @@ def test_what_stays_is_what_it_was(
     made = batch_of(header, plain, list(compress(spans, stays)), delete_horizon_ms=delete_horizon_ms)
     found = read_header(made)
     assert has_valid_crc(made, found) and found.size_bytes == len(made)
+    assert found.codec == codec
     for name in ("base_offset", "leader_epoch", "last_offset", "producer_id", "producer_epoch", "base_sequence"):
         assert getattr(found, name) == getattr(header, name)
     expected = list(compress(decode_records(batch, replace(header, attributes=header.attributes & ~7)), stays))

@@ -8,7 +8,7 @@ from kio.schema.errors import ErrorCode
 
 from raylog.model.ids import LeaderId
 from raylog.model.runtime.clock import SystemClock
-from raylog.protocol.batch import headers, read_header, write_header
+from raylog.protocol.batch import TRANSACTIONAL, headers, read_header, write_header
 from raylog.protocol.messages import make, request_types, response_types
 from raylog.protocol.records import Record, decode_records, encode_batch
 from raylog.protocol.values import NO_THROTTLE, ms
@@ -86,6 +86,17 @@ async def test_every_version_is_forwarded_unchanged_to_a_single_leader(world, ve
     (request,) = leader.requests
     assert [part.records for part in request.topic_data[0].partition_data] == [BATCH, BATCH]
     assert leader.heads[0].client_id == "tester"
+
+
+async def test_a_transactional_batch_needs_a_transactional_id(world):
+    leader = await world.leader(1, log(7))
+    await world.topic("t", [1])
+    batch = encode_batch([Record()], producer_id=5, producer_epoch=0, base_sequence=0, attributes=TRANSACTIONAL)
+    client, request = await world.client(), produce({("t", 0): batch})
+    for _ in range(2):  # the second takes the fast path
+        assert results(await client.ask(request)) == {("t", 0): (ErrorCode.transactional_id_authorization_failed, -1)}
+    assert not leader.requests
+    assert results(await client.ask(replace(request, transactional_id="a"))) == {("t", 0): (ErrorCode.none, 7)}
 
 
 async def test_partitions_of_several_leaders_are_split_and_joined(world):
