@@ -80,7 +80,7 @@ def compress(codec: int, data: Buffer, level: int | None = None) -> Buffer:
         effort = 0 if level == _DEFAULT_LEVELS[LZ4] else max(level, lz4.frame.COMPRESSIONLEVEL_MINHC)
         # Java clients reject frames with linked blocks, which are the only kind that pyarrow writes.
         return bytes(lz4.frame.compress(data, compression_level=effort, block_linked=False))
-    # Unlike a stream, this records the uncompressed size, without which kafka-python reads at most 1 MiB.
+    # Unlike a stream, this takes a level, and records the uncompressed size for consumers to allocate.
     return bytes(pa.Codec("zstd", compression_level=level).compress(pa.py_buffer(data)))
 
 
