@@ -28,7 +28,7 @@ IDENTITIES = [
         read=type(record).decode,
         value=record,
         write=record.encode,
-        newer={"record": lambda data: data.replace(b'"version":1', b'"version":2')},
+        newer={"record": lambda data: data.replace(b'"version":', b'"version":9')},
     )
     for file, record in _RECORDS.items()
 ]

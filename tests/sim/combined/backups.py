@@ -2,14 +2,17 @@
 
 import asyncio
 from contextlib import suppress
+from dataclasses import replace
 from random import Random
 
 from raylog.backup import first_start
 from raylog.backup.copy import CheckedCopy, copy_and_check
+from raylog.storage.identity import read_copy_record
 from tests.sim.combined.branches import no_progress
 from tests.sim.combined.environment import Environment, Violation
 from tests.sim.combined.estate import Estate
-from tests.sim.combined.lineage import Transaction
+from tests.sim.combined.features import Feature
+from tests.sim.combined.lineage import Fork, Transaction
 from tests.sim.combined.past import fork_since
 from tests.sim.combined.places import Place
 from tests.sim.combined.site import Site
@@ -60,9 +63,31 @@ async def create(estate: Estate, source: Site) -> Site:
         copied = await copy(env, source.bucket, site.bucket, waits_for_wals=env.chance(0.5))
         if copied.report.problems:
             raise Violation(f"the backup of {source} is incomplete: {copied.report.problems[0]}")
-    site.inherit(source.topics, fork_since(source, began_s, copied.unsure))
+    fork = fork_since(source, began_s, copied.unsure)
+    if Feature.ABANDONED_COMMANDS in env.features:
+        fork = await _abandon_update(env, source, site.bucket, fork)
+    site.inherit(source.topics, fork)
     env.trace.event("backed-up", f"{site} from {source}: {site.fork}")
     return site
+
+
+async def _abandon_update(env: Environment, source: Site, backup: Place, previous: Fork) -> Fork:
+    """Leave an update of the backup interrupted, and return what the backup guarantees then."""
+    await source.serve()
+    await asyncio.sleep(env.rng.uniform(2.0, 10.0))
+    options = {"until_ms": None, "verify": False, "waits_for_wals": False, "step": no_progress}
+    await env.abandon(
+        lambda *stores: copy_and_check(*stores, clock=backup.clock, rng=env.rng, **options),
+        source.bucket,
+        backup,
+        writes_max=1 + len((await source.bucket.items()).keys() - (await backup.items()).keys()),
+    )
+    await env.check_whole(backup, f"the backup of {source}, whose update was abandoned,")
+    record = await env.command(read_copy_record, backup)
+    if record.complete is not None:
+        return previous
+    # The update has either finished, or not reached the logs.
+    return replace(previous, sent_before_s=env.now_s, is_atomic=previous.is_atomic and not record.unflushed)
 
 
 async def copy(env: Environment, source: Place, target: Place, *, waits_for_wals: bool = False) -> CheckedCopy:

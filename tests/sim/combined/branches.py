@@ -7,9 +7,11 @@ from raylog.branches.create import create_branch
 from raylog.branches.detach import detach_branch
 from raylog.branches.manage import delete_branch, release_branch
 from raylog.model.errors import InvalidError
+from raylog.storage.keys import METADATA_PREFIX
 from raylog.storage.stores.branch_store import BranchStore
 from tests.sim.combined.environment import Environment, Violation
 from tests.sim.combined.estate import Estate
+from tests.sim.combined.features import Feature
 from tests.sim.combined.past import choose_moment, fork_at, fork_since, is_kept
 from tests.sim.combined.places import Place
 from tests.sim.combined.site import Bond, Moment, Site
@@ -75,10 +77,41 @@ async def detach(estate: Estate, site: Site) -> None:
     env.trace.event("detached", site)
 
 
+async def abandon_creation(estate: Estate, parent: Site) -> None:
+    """The parent must stay whole, and so must the branch if it counts as a cluster."""
+    env, bucket = estate.env, estate.env.new_bucket()
+    options = {"limits": env.limits, "waits_for_wals": False}
+    await parent.mirror_topics()
+    await env.abandon(
+        lambda *stores: create_branch(*stores, **env.tools, **options), parent.bucket, bucket, writes_max=10
+    )
+    await parent.audit()
+    if any(key.startswith(METADATA_PREFIX) for key in await bucket.items()):
+        await env.check_whole(bucket, f"an abandoned branch of {parent}")
+    await _discard(env, parent, bucket)
+    parent.start_clients()
+
+
+async def abandon_detach(estate: Estate, site: Site) -> None:
+    """The branch must still start, with all of its records."""
+    env = estate.env
+    link = await env.command(BranchStore.link, site.bucket)
+    writes_max = env.rng.randint(0, len(link.keys)) + 7
+    await env.abandon(
+        lambda store: detach_branch(store, **env.tools, step=no_progress), site.bucket, writes_max=writes_max
+    )
+    await site.stop(in_order=env.chance(0.5))
+    await site.audit()
+    site.start_clients()
+
+
 async def delete(estate: Estate, site: Site) -> None:
     env = estate.env
     await site.audit()
     await site.stop(in_order=env.chance(0.5))
+    if Feature.ABANDONED_COMMANDS in env.features:
+        await env.abandon(delete_branch, site.bucket, writes_max=3)
+        await site.parent.audit()
     await env.command(_while_a_branch(delete_branch), site.bucket)
     estate.sites.remove(site)
     env.trace.event("unbranched", site)

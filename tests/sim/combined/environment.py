@@ -3,14 +3,15 @@
 import asyncio
 import itertools
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from random import Random
 from typing import Any, TypeVar
 
+from raylog.backup.check import Report, check_bucket
 from raylog.lab.history.history import History
 from raylog.model.errors import RetryError
 from raylog.storage.stores.branch_store import BranchStore
-from raylog.storage.stores.store_url import open_store
+from raylog.storage.stores.store_url import open_store, opened
 from tests.harness.clocks import LoopClock
 from tests.sim.combined.configuration import common_limits
 from tests.sim.combined.deployment import Deployment
@@ -92,6 +93,25 @@ class Environment:
                 self.heal()
                 await asyncio.sleep(3.0)
         raise Violation(f"a command keeps failing without any fault: {last}")
+
+    async def abandon(self, run: Callable[..., Awaitable[object]], *buckets: Place, writes_max: int) -> None:
+        """Run a command that stays interrupted, unless it needs fewer writes than the terminal allows it."""
+
+        async def attempt() -> None:
+            with suppress(RetryError):
+                await run(*[await self.open(bucket) for bucket in buckets])
+
+        await self.terminal.abandon(attempt, writes_max)
+
+    async def check_whole(self, bucket: Place, what: str) -> None:
+        """Run ``raylog store check``. Raises Violation."""
+
+        async def check() -> Report:
+            async with opened(bucket.url, "--store", **self.tools) as shown:
+                return await check_bucket(shown, verify=False, step=lambda *_: None, limits=self.limits, **self.tools)
+
+        if problems := (await self.command(check)).problems:
+            raise Violation(f"'store check' of {what} finds {problems[0]}")
 
     @asynccontextmanager
     async def within(self, seconds: float, otherwise: str) -> AsyncIterator[None]:

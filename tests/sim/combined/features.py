@@ -36,6 +36,7 @@ class Feature(StrEnum):
     RECREATION = auto()
     PAGES = auto()
     ERASURE = auto()
+    ABANDONED_COMMANDS = auto()
 
 
 _CHANCES = dict.fromkeys(Feature, 0.5) | {
@@ -67,7 +68,11 @@ class Features:
     def drawn(cls, rng: Random, required: frozenset[Feature]) -> "Features":
         """Draw a seed's features. If some are ``required``, the others are enabled less often."""
         share = 0.4 if required else 1.0
-        first = [feature for feature in Feature if feature not in (Feature.PAGES, Feature.ERASURE)]
+        first = [
+            feature
+            for feature in Feature
+            if feature not in (Feature.PAGES, Feature.ERASURE, Feature.ABANDONED_COMMANDS)
+        ]
         enabled = required | {feature for feature in first if rng.random() < share * _CHANCES[feature]}
         skew_s = rng.choice((-1, -1, 1)) * _STORE_SKEW_S if Feature.STORE_CLOCK in enabled else 0
         grace_s, clocks_agree = rng.choice((12.0, 20.0)), rng.random() < 0.6
@@ -75,4 +80,6 @@ class Features:
         enabled |= {Feature.PAGES} if rng.random() < share * _CHANCES[Feature.PAGES] else set()
         # A copy of the generator leaves the following draws as they were.
         enabled |= {Feature.ERASURE} if not required and Random(copy(rng).random()).random() < 0.3 else set()
+        if not required and rng.random() < _CHANCES[Feature.ABANDONED_COMMANDS]:
+            enabled |= {Feature.ABANDONED_COMMANDS}
         return cls(enabled=enabled, grace_s=grace_s, clocks_agree=clocks_agree, store_skew_s=skew_s)

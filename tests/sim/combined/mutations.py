@@ -5,7 +5,7 @@ from contextlib import ExitStack, suppress
 from typing import Any
 from unittest.mock import patch
 
-from raylog.backup import copy, first_start
+from raylog.backup import copy, first_start, objects
 from raylog.backup.target import Target
 from raylog.branches import deleted_topic, detach, manage, unflushed
 from raylog.bucket import parent_link
@@ -123,6 +123,12 @@ def a_copy_refuses_another_cluster() -> Iterator[None]:
 @mutation(anomaly="is not refused", combined=True, directed="combined/wrong_source")
 def a_copy_needs_a_source() -> Iterator[None]:
     yield from _patched((copy, "require_cluster", _resolves_to(None)))
+
+
+@mutation(anomaly=f"whose update was abandoned|{_DAMAGE}", combined=True, directed="combined/abandoned_update")
+def an_unfinished_update_keeps_the_previous_backup() -> Iterator[None]:
+    """Objects are copied in key order, and take effect immediately."""
+    yield from _patched((Target, "keep_previous", _resolves_to(None)), (objects, "_is_of_log", _returns(True)))
 
 
 @mutation(anomaly="has released", combined=True, directed="combined/released_branch")

@@ -3,10 +3,8 @@ all."""
 
 import asyncio
 
-from raylog.backup.check import check_bucket
 from raylog.model.errors import RaylogError
 from tests.sim.combined import steps
-from tests.sim.combined.branches import no_progress
 from tests.sim.combined.environment import Environment, Violation
 from tests.sim.combined.estate import Estate
 from tests.sim.combined.faults import SiteNemesis
@@ -85,6 +83,8 @@ async def _take(estate: Estate, step: steps.Step, site: Site) -> None:
             SiteNemesis(running, has_faults=has_faults)
     await asyncio.sleep(env.rng.uniform(0.5, 6.0))
     env.trace.event("step", f"{step.name} {site}")
+    if Feature.ABANDONED_COMMANDS in env.features and step.abandon is not None:
+        await step.abandon(estate, site)
     await step.take(estate, site)
     env.heal()
 
@@ -94,8 +94,4 @@ async def _check_and_stop(site: Site) -> None:
     await site.audit()
     await check_collected(site)
     await site.stop(in_order=True)
-    report = await env.command(
-        lambda store: check_bucket(store, verify=False, step=no_progress, limits=env.limits, **env.tools), site.bucket
-    )
-    if report.problems:
-        raise Violation(f"'store check' of {site} finds {report.problems[0]}")
+    await env.check_whole(site.bucket, str(site))

@@ -23,6 +23,8 @@ SCRIPTS = {
     "everything": _script(set(F) - {F.MISTAKES, F.STORE_CLOCK, F.BUCKET_PATH}),
     "everything_in_zones": _script(set(F) - {F.MISTAKES, F.STORE_CLOCK}),
     "crashed_backup": _script({F.TRANSACTIONS, F.FAULTS, F.MOVES}, backups.back_up, steps.work),
+    "abandoned_update": _script({F.ABANDONED_COMMANDS}, backups.back_up),
+    "abandoned_branch": _script({F.ABANDONED_COMMANDS}, branches.branch, branches.detach),
     "backup_after_a_crash": _script({F.TRANSACTIONS, F.MOVES}, backups.back_up_after_a_crash),
     "cleaned_follower": _script({F.CLEANING, F.TRANSACTIONS}, *_AGE, copies.follow, copies.fail_over),
     "standby_defaults": _script({F.TOPIC_DEFAULTS}, copies.follow, copies.fail_over),

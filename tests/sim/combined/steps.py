@@ -22,6 +22,8 @@ class Step(NamedTuple):
     weight: float = 1.0
     after: Take | None = None
     """The step that creates the kind of site that this one needs."""
+    abandon: Take | None = None
+    """Leaves the step's command interrupted, and checks what existed before. The step itself follows."""
 
     @property
     def name(self) -> str:
@@ -77,14 +79,14 @@ STEPS = (
     Step(restart, set(), _always, 0.4),
     Step(work, set(), _always, 0.3),
     Step(audit, set(), _always, 0.2),
-    Step(branches.branch, {F.BRANCHES}, _can_fork),
+    Step(branches.branch, {F.BRANCHES}, _can_fork, abandon=branches.abandon_creation),
     Step(
         branches.branch_from_the_past,
         {F.BRANCHES},
         lambda estate, site: can_name_moments(site) and _can_fork(estate, site),
         1.5,
     ),
-    Step(branches.detach, {F.DETACH}, _is(Bond.BRANCH), 0.8, branches.branch),
+    Step(branches.detach, {F.DETACH}, _is(Bond.BRANCH), 0.8, branches.branch, branches.abandon_detach),
     Step(branches.delete, {F.BRANCHES}, _is_childless_branch, 0.2, branches.branch),
     Step(backups.back_up, {F.BACKUPS}, _can_be_copied),
     Step(backups.back_up_after_a_crash, {F.BACKUPS, F.TRANSACTIONS}, _can_be_copied),

@@ -1,4 +1,5 @@
-"""Runs each of the operator's commands as a process, which may be interrupted at a random point and started again."""
+"""Runs each of the operator's commands as a process, which may be interrupted at a random point and started again,
+or abandoned."""
 
 import asyncio
 import itertools
@@ -51,13 +52,26 @@ class Terminal:
                 await recover()
         return await task
 
+    async def abandon(self, command: Callable[[], Coroutine[Any, Any, T]], writes_max: int) -> None:
+        """Interrupt ``command`` at one of its first writes, and do not repeat it. It may finish or fail before that."""
+        process = Process(self._loop, f"command.{next(self._numbers)}", "clients")
+        task = process.run(command())
+        await self._reach_write(process, task, self._rng.randint(1, writes_max))
+        if task.done():
+            task.result()
+        else:
+            await self._interrupt(process, task)
+            self._trace.event("abandoned", process.name)
+
     async def _reach_a_random_point(self, process: Process, task: asyncio.Task[T]) -> None:
         """Wait for a random time, or for a random write: writes come in bursts, which a random time seldom hits."""
         if self._rng.random() < 0.4:
             await asyncio.wait((task,), timeout=10 ** self._rng.uniform(-2.0, 0.8))
             return
+        await self._reach_write(process, task, int(2 ** self._rng.uniform(0.0, 4.5)))
+
+    async def _reach_write(self, process: Process, task: asyncio.Task[T], last_write: int) -> None:
         reached, writes = self._loop.create_future(), itertools.count(1)
-        last_write = int(2 ** self._rng.uniform(0.0, 4.5))
 
         def count_write() -> None:
             if next(writes) == last_write:

@@ -12,6 +12,7 @@ SCRIPTED = {
     "cleaned_follower": {"failed-over", "tx-ended"},
     "cleaned_link": {"promoted"},
     "crashed_backup": {"backed-up"},
+    "abandoned_update": {"abandoned"},
     "stale_wal": {"refused"},
     "detach_and_restore": {"branched", "detached", "restored"},
     "early_failover": {"failed-over", "commit", "committed"},
