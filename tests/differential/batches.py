@@ -21,6 +21,7 @@ class Batch:
     codec: int = 0
     header: tuple[tuple[str, int], ...] = ()
     """Wrong values for fields of the header."""
+    is_damaged: bool = False
 
     def encoded(self, producer_id: int) -> bytes:
         batch = encode_batch(
@@ -31,7 +32,8 @@ class Batch:
             attributes=self.attributes,
         )
         batch = compressed(batch, self.codec)
-        return with_records(replace(read_header(batch), **dict(self.header)), batch[HEADER_BYTES:])[0]
+        batch = with_records(replace(read_header(batch), **dict(self.header)), batch[HEADER_BYTES:])[0]
+        return batch[:-1] + bytes([batch[-1] ^ self.is_damaged])
 
 
 def decode_batches(data: bytes) -> list[Message]:

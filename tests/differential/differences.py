@@ -4,13 +4,13 @@ docs/concepts/differences-from-kafka.md has the same sentences, which a test che
 that is intended and harms no client.
 """
 
-from collections.abc import Callable, Set
-from dataclasses import dataclass
+from collections.abc import Callable
+from dataclasses import dataclass, field
 from typing import Any
 
 from raylog.protocol.batch import LOG_APPEND_TIME
 from tests.differential.client import NOW
-from tests.differential.messages import Api, Message, errors, first
+from tests.differential.messages import Api, Message, errors, first, leaves
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -21,7 +21,11 @@ class Exchange:
     """Besides its fields, it may state facts that the step knows, such as ``is_retry``. These are not sent."""
     response: Message
     """Kafka's response."""
-    raylog_errors: Set[str] = frozenset()
+    raylog_response: Message = field(default_factory=dict)
+
+    @property
+    def raylog_errors(self) -> set[str]:
+        return errors(self.raylog_response)
 
     def failed_with(self, *codes: str) -> bool:
         return not errors(self.response).isdisjoint(codes)
@@ -51,7 +55,6 @@ class Difference:
 _OUT_OF_ORDER = "OUT_OF_ORDER_SEQUENCE_NUMBER"
 _INVALID_BATCH = ("MESSAGE_TOO_LARGE", "INVALID_TIMESTAMP", "INVALID_RECORD")
 _BEFORE_VALIDATION = (
-    "UNSUPPORTED_COMPRESSION_TYPE",
     "INVALID_PRODUCER_EPOCH",
     "INVALID_TXN_STATE",
     "TRANSACTION_ABORTABLE",
@@ -61,10 +64,14 @@ _LATEST = -1
 
 def _is_stable_offset(exchange: Exchange, mismatch: Mismatch) -> bool:
     is_latest = mismatch.field == "offset" and first(exchange.request, "timestamp") == _LATEST
-    return mismatch.field == "last_stable_offset" or (is_latest and exchange.request["isolation_level"] == 1)
+    return mismatch.field == "last_stable_offset" or (is_latest and exchange.request.get("isolation_level") == 1)
 
 
-def _has_two_faults(exchange: Exchange) -> bool:
+def _codes(response: Message) -> list[str]:
+    return sorted(value for name, value in leaves(response) if name == "error_code")
+
+
+def _has_two_faults(exchange: Exchange, mismatch: Mismatch) -> bool:
     """Return whether Raylog has named a fault that Kafka would check only after the one that it has named."""
     if exchange.api is Api.LIST_OFFSETS:
         return (
@@ -72,9 +79,15 @@ def _has_two_faults(exchange: Exchange) -> bool:
             and exchange.request["start"] < 0
             and bool(exchange.raylog_errors)
         )
-    if exchange.raylog_errors == {"MESSAGE_TOO_LARGE"} and exchange.failed_with(*_INVALID_BATCH):
+    if mismatch.field == "record_errors":
+        return not (mismatch.kafka and mismatch.raylog) and _codes(exchange.response) != _codes(
+            exchange.raylog_response
+        )
+    if mismatch.raylog == "MESSAGE_TOO_LARGE" and mismatch.kafka in _INVALID_BATCH:
         return True
-    return exchange.failed_with(*_BEFORE_VALIDATION) and not exchange.raylog_errors.isdisjoint(_INVALID_BATCH)
+    if mismatch.raylog == "INVALID_REQUIRED_ACKS":
+        return mismatch.kafka != "NONE"
+    return mismatch.kafka in _BEFORE_VALIDATION and mismatch.raylog in _INVALID_BATCH
 
 
 DIFFERENCES = (
@@ -161,7 +174,7 @@ DIFFERENCES = (
     ),
     Difference(
         "A request with two faults, such as an invalid batch from a fenced producer, may get the other error.",
-        lambda e, _: _has_two_faults(e),
+        _has_two_faults,
     ),
     Difference(  # ``Transactions`` sends no such request
         "InitProducerId with a stale epoch is fenced without aborting the open transaction.",
@@ -173,8 +186,20 @@ DIFFERENCES = (
         "A CreateTime topic ignores a producer's LogAppendTime flag. Kafka may reject or redate such a batch.",
         withholds=lambda e: (
             e.failed_with("INVALID_TIMESTAMP")
-            and e.request["has_create_time"]
+            and e.request.get("has_create_time")
             and first(e.request, "records").attributes & LOG_APPEND_TIME
+        ),
+    ),
+    Difference(
+        "ListOffsets may name a partition twice.",
+        withholds=lambda e: e.api is Api.LIST_OFFSETS and e.failed_with("INVALID_REQUEST"),
+    ),
+    Difference(
+        "A group coordinator ignores a marker with a stale producer epoch, and does not report that epoch as an error.",
+        lambda e, m: (
+            e.api is Api.WRITE_TXN_MARKERS
+            and first(e.request, "name") == "__consumer_offsets"
+            and m.kafka == "INVALID_PRODUCER_EPOCH"
         ),
     ),
 )

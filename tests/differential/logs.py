@@ -39,7 +39,8 @@ class Logs:
         rng, (topic, partition) = self._rng, self._topics.place()
         spec = rng.choice((rng.randint(-7, -1), rng.randint(-3, -1), self._producers.timestamp_ms("odd")))
         spec = _LATEST if self._topics.current(topic).removal else spec
-        isolation = rng.randrange(2)
+        version = self._pair.version(Api.LIST_OFFSETS)
+        isolation = rng.randrange(2) if version > 1 else UNCOMMITTED
         request = _list_request(topic, partition, spec, isolation, self._leader_epoch())
         request |= self._facts(topic, partition)
 
@@ -49,7 +50,7 @@ class Logs:
 
         if spec >= 0 or spec == _MAX_TIMESTAMP:
             request["scan"] = cache(lambda: untied(self._scan(self._topics.current(topic), partition, spec, isolation)))
-        self._pair.read(Api.LIST_OFFSETS, request, view=lambda response: untied(response["topics"][0]["partitions"][0]))
+        self._pair.read(Api.LIST_OFFSETS, request, version, lambda found: untied(found["topics"][0]["partitions"][0]))
 
     def delete_records(self) -> None:
         topic, partition = self._topics.place()

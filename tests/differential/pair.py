@@ -120,7 +120,7 @@ class Pair:
         raylog = self.raylog.ask(api, request, version)
         if raylog != kafka:
             self.trace(f"    Raylog: {raylog}")
-        self.compare(replace(exchange, raylog_errors=errors(raylog)), view(kafka), view(raylog))
+        self.compare(replace(exchange, raylog_response=raylog), view(kafka), view(raylog))
         return kafka, raylog
 
 

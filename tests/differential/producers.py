@@ -52,9 +52,11 @@ class Producers:
 
     def produce_plain(self) -> None:
         rng, (topic, partition) = self._rng, self._topics.place()
-        batch = self._batch(topic)
+        batch = self.batch(topic)
         if rng.random() < 0.1:
             batch = replace(batch, header=(rng.choice(_HEADER_FAULTS),))
+        elif rng.random() < 0.02:
+            batch = replace(batch, is_damaged=True)
         elif rng.random() < 0.02:
             batch = replace(batch, records=batch.records[:1], attributes=rng.choice((CONTROL, LOG_APPEND_TIME)))
         elif rng.random() < 0.03 and not self._topics.current(topic).can_remove:  # Kafka's cleaner would fail on it
@@ -78,7 +80,7 @@ class Producers:
             sequence = rng.choice((sequence + 1, sequence - 1, 0, INT_MAX - 2, INT_MAX))
         is_transactional = producer.transactional_id is not None and rng.random() < 0.98
         batch = replace(
-            self._batch(topic),
+            self.batch(topic),
             producer_id=producer.id,
             epoch=epoch,
             sequence=sequence % 2**31,
@@ -130,8 +132,7 @@ class Producers:
         response = self._pair.write(Api.PRODUCE, request, version, view)
         if errors(response) or first(response, "base_offset") < current.ends[partition]:
             return False
-        current.was_recompressed |= "compression.type" in current.settings
-        current.ends[partition] = first(response, "base_offset") + len(batch.records)
+        current.appended(partition, first(response, "base_offset"), batch)
         return True
 
     def timestamp_ms(self, times: str) -> int:
@@ -141,7 +142,7 @@ class Producers:
         ages_ms = [age_ms for age_ms in _AGES_MS if age_ms > HOUR_MS or times != "backfill"]
         return -1 if times == "none" else began_ms - rng.choice(ages_ms) - rng.randrange(3)
 
-    def _batch(self, topic: Topic) -> Batch:
+    def batch(self, topic: Topic) -> Batch:
         rng, times = self._rng, self._topics.current(topic).times
         if times == "backfill" and self._topics.current(topic).ends.total() > _BACKFILL_RECORDS:
             times = "ordinary"

@@ -15,6 +15,7 @@ from tests.differential.removal import Removal
 from tests.differential.subject import running_subject
 from tests.differential.topics import Topics
 from tests.differential.transactions import Transactions
+from tests.differential.wide import WideRequests
 
 _STEPS = 300
 
@@ -57,6 +58,7 @@ def _run_steps(pair: Pair) -> None:
     rng, topics = pair.rng, Topics(pair)
     producers, groups = Producers(pair, topics), Groups(pair, topics)
     transactions, logs = Transactions(pair, topics, producers, groups), Logs(pair, topics, producers)
+    wide = WideRequests(pair, topics, producers, groups)
     removal = Removal(pair, topics, producers, logs)
 
     def delete_topic() -> None:
@@ -82,6 +84,10 @@ def _run_steps(pair: Pair) -> None:
         logs.list_offset: 8,
         logs.delete_records: 1,
         logs.describe_producers: 2,
+        wide.produce: 4,
+        wide.list_offsets: 1,
+        wide.commit: 1,
+        topics.try_creation: 1,
         topics.create: 0.5,
         topics.add_partitions: 0.5,
         topics.alter: 1.5,
@@ -90,7 +96,9 @@ def _run_steps(pair: Pair) -> None:
         removal.remove: 0.7,
         pair.disturb: 4,
     }
-    weights = [weight * rng.choice((0, 1, 1, 1, 3)) for weight in steps.values()]  # each seed has its own emphasis
+    weights = [
+        weight * rng.choice((0, 0.3, 1, 1, 1, 2, 6)) for weight in steps.values()
+    ]  # each seed has its own emphasis
     for step in rng.choices(list(steps), weights, k=_STEPS):
         step()
     pair.disturb()

@@ -5,6 +5,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from uuid import UUID
 
+from tests.differential.batches import Batch
 from tests.differential.client import TIMEOUT_MS
 from tests.differential.messages import Api, Message, errors, first
 from tests.differential.pair import TOPIC_RESOURCE, Pair
@@ -40,6 +41,10 @@ class Topic:
     def key(self) -> Message:
         """The fields that identify it in any request."""
         return {"name": self.name, "topic": self.name, "topic_id": self.id}
+
+    def appended(self, partition: int, base_offset: int, batch: Batch) -> None:
+        self.ends[partition] = base_offset + len(batch.records)
+        self.was_recompressed |= "compression.type" in self.settings
 
 
 class Topics:
@@ -117,6 +122,21 @@ class Topics:
         change = {"name": name, "value": value, "config_operation": operation}
         if self._alter(Api.INCREMENTAL_ALTER_CONFIGS, self._empty, [change]):
             self._pair.read(Api.DESCRIBE_CONFIGS, _resource(self._empty, []), view=_settings_by_name)
+
+    def try_creation(self) -> None:
+        """Validate a topic of which one property is unusual."""
+        rng = self._rng
+        unusual = (
+            {"name": rng.choice(("", ".", "..", "a b", "é", "x" * 249, "x" * 250, self._empty.replace(".", "_")))},
+            {"num_partitions": rng.choice((-2, -1, 0))},
+            {"replication_factor": rng.choice((-2, -1, 0))},
+            {"configs": _entries(dict(rng.sample(_BOUNDARIES, 2)))},
+            {"configs": [{"name": rng.choice(("retention.ms", "unknown")), "value": rng.choice((None, "1"))}]},
+        )
+        topic = {"name": "trial", "num_partitions": 1, "replication_factor": 1} | rng.choice(unusual)
+        request = {"topics": [topic], "timeout": TIMEOUT_MS, "validate_only": True}
+        version = self._pair.version(Api.CREATE_TOPICS, high=6)  # later ones have a made-up topic id
+        self._pair.read(Api.CREATE_TOPICS, request, version, _settings_by_name)
 
     def _alter(self, api: Api, name: str, changes: list[Message]) -> bool:
         if errors(self._pair.write(api, _resource(name, changes))):

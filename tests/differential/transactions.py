@@ -90,7 +90,7 @@ class Transactions:
         rng, (topic, partition) = self._rng, self._topics.place()
         producer = rng.choice((*self._all, *self._producers.idempotent))
         target = {"name": topic.name, "partition_indexes": [partition]}
-        if rng.random() < 0.3:
+        if producer.transactional_id and rng.random() < 0.5:
             target = {"name": "__consumer_offsets", "partition_indexes": [rng.randrange(OFFSETS_PARTITIONS)]}
         marker = (
             producer.id,

@@ -4,7 +4,7 @@ import pytest
 
 from tests.ci.tree import ROOT
 from tests.differential.differences import DIFFERENCES, Exchange
-from tests.differential.messages import Api, errors
+from tests.differential.messages import Api
 from tests.differential.pair import mismatches
 
 
@@ -35,7 +35,8 @@ def test_the_order_of_records_matters_but_not_that_of_partitions():
 )
 def test_no_allowed_difference_covers_a_wrong_result(api, field, kafka, raylog):
     facts = {"start": 2, "had_removal": True, "is_retry": True, "never_had_member": True}
-    found = errors({field: raylog})
-    exchange = Exchange(api=api, version=api.versions[-1], request=facts, response={field: kafka}, raylog_errors=found)
+    exchange = Exchange(
+        api=api, version=api.versions[-1], request=facts, response={field: kafka}, raylog_response={field: raylog}
+    )
     (mismatch,) = mismatches({field: kafka}, {field: raylog})
     assert not any(difference.allows(exchange, mismatch) for difference in DIFFERENCES)
