@@ -126,7 +126,7 @@ def _configs(context: RequestContext, result: TopicResult) -> tuple[CreatableTop
     return tuple(
         CreatableTopicConfigs(
             name=entry.name,
-            value=entry.value,
+            value=result.configs.get(entry.name, entry.value),  # Kafka echoes overrides unparsed
             read_only=entry.read_only,
             config_source=i8(entry.source),
             is_sensitive=False,
