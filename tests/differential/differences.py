@@ -202,4 +202,8 @@ DIFFERENCES = (
             and m.kafka == "INVALID_PRODUCER_EPOCH"
         ),
     ),
+    Difference(
+        "`remote.storage.enable` is accepted without any broker setting.",
+        withholds=lambda e: "Tiered Storage functionality is disabled" in (first(e.response, "error_message") or ""),
+    ),
 )

@@ -1,6 +1,7 @@
 """Steps that commit, fetch and delete the offsets of groups. A group has at most one member."""
 
 from dataclasses import dataclass
+from typing import Any
 
 from tests.differential.client import wait_for
 from tests.differential.messages import Api, Message, errors, leaves
@@ -59,7 +60,7 @@ class Groups:
         version = self._pair.version(Api.OFFSET_FETCH)
         topics = None if rng.random() < 0.3 and version > 1 else [topic.key | {"partition_indexes": [partition]}]
         request = _fetch_request(rng.choice(self.all), topics) | {"require_stable": rng.random() < 0.5}
-        self._pair.read(Api.OFFSET_FETCH, request, version)
+        self._pair.read(Api.OFFSET_FETCH, request, version, _without_repeats)
 
     def join_or_leave(self) -> None:
         pair, group = self._pair, self._rng.choice(self.all)
@@ -98,12 +99,21 @@ class Groups:
 
     def compare_all(self) -> None:
         for group in self.all:
-            self._pair.read(Api.OFFSET_FETCH, _fetch_request(group, None) | {"require_stable": True}, 9)
+            self._pair.read(
+                Api.OFFSET_FETCH, _fetch_request(group, None) | {"require_stable": True}, 9, _without_repeats
+            )
 
 
 def _fetch_request(group: Group, topics: list[Message] | None) -> Message:
     wanted = {"group_id": group.id, "topics": topics}
     return wanted | {"groups": [wanted]}
+
+
+def _without_repeats(value: Any) -> Any:
+    """Kafka sometimes lists an offset twice."""
+    if isinstance(value, list):
+        return list({str(each): each for each in map(_without_repeats, value)}.values())
+    return {name: _without_repeats(each) for name, each in value.items()} if isinstance(value, dict) else value
 
 
 def _subscription(topic: str) -> bytes:

@@ -14,6 +14,8 @@ from tests.differential.subject import Subject
 
 TOPIC_RESOURCE = 2
 _IDENTIFIERS = ("name", "topic", "topic_id", "partition_index", "index", "producer_id")
+_NOT_IN_TRANSACTION = {"INVALID_TXN_STATE", "TRANSACTION_ABORTABLE"}
+"""The request's version decides between these. But Kafka sometimes gives the other one while seeds run concurrently."""
 
 View = Callable[[Message], Any]
 """Selects the part of a response that timing does not decide."""
@@ -118,6 +120,9 @@ class Pair:
         if any(difference.withholds(exchange) for difference in DIFFERENCES):
             return kafka, kafka
         raylog = self.raylog.ask(api, request, version)
+        for _ in range(3):
+            if errors(kafka) ^ errors(raylog) == _NOT_IN_TRANSACTION:
+                kafka = self.kafka.ask(api, request, version)
         if raylog != kafka:
             self.trace(f"    Raylog: {raylog}")
         self.compare(replace(exchange, raylog_response=raylog), view(kafka), view(raylog))
