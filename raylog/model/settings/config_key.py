@@ -114,8 +114,12 @@ class ConfigKey:
         return value
 
     def normalised(self, text: str) -> str:
-        """Return a valid value as Kafka describes it, such as ``true`` for ``True``."""
-        match value := _PARSERS[self.type](text.strip()):
+        """Return a value as Kafka describes it, such as ``true`` for ``True``. An invalid one stays unchanged."""
+        try:
+            value = self.parse(text)
+        except InvalidError:
+            return text
+        match value:
             case bool():
                 return str(value).lower()
             case float() if 0 < value < _PLAIN_DOUBLE_MIN:

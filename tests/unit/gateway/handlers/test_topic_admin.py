@@ -38,14 +38,14 @@ def codes(results) -> dict[str, ErrorCode]:
 
 @pytest.mark.parametrize("version", range(2, 8))
 async def test_a_topic_is_created_and_shown(desk, version: int) -> None:
-    answer = await create(desk, version, new(version, "fresh", replicas=2, retention_ms="77"))
+    answer = await create(desk, version, new(version, "fresh", replicas=2, retention_ms="077"))
     (result,) = answer.topics
     assert (result.name, result.error_code, result.error_message) == ("fresh", ErrorCode.none, None)
     assert len(desk.routes.table.topics["fresh"].partitions) == 3
     if version >= 5:
         assert (result.num_partitions, result.replication_factor) == (3, 2)
         shown = {config.name: (config.value, config.config_source) for config in result.configs}
-        assert shown["retention.ms"] == ("77", 1)
+        assert shown["retention.ms"] == ("077", 1)
         assert shown["max.message.bytes"] == ("1048588", 5)
     if version >= 7:
         assert result.topic_id == desk.routes.table.topics["fresh"].topic_id
