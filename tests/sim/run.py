@@ -15,6 +15,7 @@ from kio.schema.errors import ErrorCode
 
 from raylog.lab.history.checker import check
 from raylog.lab.history.history import History, Retention
+from raylog.leader.links.unexpected import REPLICATION_FAILED
 from raylog.model.errors import CorruptError
 from tests.harness.clocks import LoopClock
 from tests.sim import access, kafka, share_members, streams_members, transactions
@@ -420,7 +421,9 @@ class _LogToTrace(logging.Handler):
         error = record.exc_info[1] if record.exc_info else None
         text = " ".join(f"{key}={value}" for key, value in values.items())
         self._trace.event("log", f"{record.getMessage()} {text}{f' {error!r}' if error else ''}")
-        if error is not None and Path(record.pathname).parent.name == "maintenance":
+        if error is not None and (
+            Path(record.pathname).parent.name == "maintenance" or record.msg == REPLICATION_FAILED
+        ):
             self._trace.errors.append(f"{record.getMessage()}: {error!r} {text}")
 
 

@@ -19,6 +19,7 @@ from kio.schema.errors import ErrorCode
 from raylog.leader.environment import Environment
 from raylog.leader.links.linked import LinkedPartition
 from raylog.leader.links.partition_copy import PartitionCopy
+from raylog.leader.links.unexpected import unexpected_as_fault
 from raylog.leader.sources import Sources
 from raylog.leader.tasks import Tasks
 from raylog.leader.write.write_path import WritePath
@@ -209,7 +210,10 @@ class BrokerCopier:
 
     async def _take(self, copy: PartitionCopy, fetched: Fetched) -> int:
         try:
-            size_bytes = await copy.take(fetched, lambda: self._last_response_s, partial(self._read_again, copy.place))
+            with unexpected_as_fault():
+                size_bytes = await copy.take(
+                    fetched, lambda: self._last_response_s, partial(self._read_again, copy.place)
+                )
         except (CorruptError, InvalidError, RetryError) as error:
             self._remove(copy, str(error))
             return 0

@@ -18,6 +18,7 @@ from raylog.leader.links.groups.groups import LinkedGroups
 from raylog.leader.links.groups.primary_offsets import PrimaryOffsets
 from raylog.leader.links.linked import LinkedPartition
 from raylog.leader.links.partition_copy import PartitionCopy
+from raylog.leader.links.unexpected import unexpected_as_fault
 from raylog.leader.tasks import Tasks
 from raylog.leader.write.write_path import WritePath
 from raylog.model.errors import CorruptError, FencedError, NotFoundError, RaylogError, RetryError
@@ -242,7 +243,8 @@ class PrimaryCopier:
             copy.place, offset, ErrorCode.none, end_offset, there.log_start_offset, -1, records, stable_offset
         )
         try:
-            size_bytes = await copy.take(fetched, lambda: now_s, partial(_read_again, bucket, there))
+            with unexpected_as_fault():
+                size_bytes = await copy.take(fetched, lambda: now_s, partial(_read_again, bucket, there))
         except (NotFoundError, CorruptError) as error:
             self._fault([copy], error)
             return False

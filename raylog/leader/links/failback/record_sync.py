@@ -29,6 +29,7 @@ from raylog.leader.links.failback.steps import (
     with_synthetic_producer,
 )
 from raylog.leader.links.partition_writes import OwnershipPause
+from raylog.leader.links.unexpected import unexpected_as_fault
 from raylog.leader.partitions.hosted import HostedPartition
 from raylog.leader.read.batch_reader import BatchReader
 from raylog.leader.sources import Sources
@@ -171,12 +172,13 @@ class SyncedPartition:
         retry."""
         began_ms, end_offset = self._clock.wall_ms(), self.hosted.core.last_stable_offset
         try:
-            if not self._is_source_end_known:
-                await self._begin()
-            for _ in range(_TURN_READS):
-                if not self._is_source_end_known or self.source_end_offset >= self.hosted.core.last_stable_offset:
-                    break
-                await self._replicate_next()
+            with unexpected_as_fault():
+                if not self._is_source_end_known:
+                    await self._begin()
+                for _ in range(_TURN_READS):
+                    if not self._is_source_end_known or self.source_end_offset >= self.hosted.core.last_stable_offset:
+                        break
+                    await self._replicate_next()
         except (RetryError, InvalidError, CorruptError, StaleRouteError) as error:
             self._fail(error)
         else:

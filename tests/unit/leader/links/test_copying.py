@@ -7,6 +7,7 @@ import pytest
 from kio.schema.errors import ErrorCode
 
 from raylog.leader.links.copier import Copier
+from raylog.leader.links.partition_copy import PartitionCopy
 from raylog.model.limits import BalanceLimits
 from raylog.model.runtime.clock import SystemClock
 from raylog.protocol.batch import read_header, with_records
@@ -73,6 +74,15 @@ async def test_a_link_starts_at_the_configured_position(linked: Any, kit: Any, s
     await linked.until_copied()
     wanted = [batch for batch in log.batches if read_header(batch).base_offset >= first]
     assert but_epochs(await batches_of(linked, client, kit, offset=first)) == but_epochs(wanted)
+
+
+async def test_an_unexpected_error_stops_only_its_partition(linked: Any, kit: Any, monkeypatch: Any) -> None:
+    await linked.begin(2)
+    monkeypatch.setattr(PartitionCopy, "_check_end", lambda copy, _: 1 / copy.linked.hosted.partition.partition)
+    for log in linked.logs:
+        log.append(kit.batch(b"x"))
+    await linked.until_copied(1)
+    await linked.until(lambda copied: "Replication raised ZeroDivisionError" in copied.fault)
 
 
 async def test_a_corrupt_batch_stops_only_its_partition_until_it_is_fixed(linked: Any, kit: Any) -> None:
