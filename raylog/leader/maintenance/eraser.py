@@ -19,7 +19,7 @@ from raylog.leader.maintenance.head_trim import HeadTrim
 from raylog.leader.maintenance.retention import Retention
 from raylog.leader.maintenance.sealer import Sealer
 from raylog.leader.maintenance.segment_writer import SegmentWriter
-from raylog.leader.maintenance.stopped_work import StoppedWork, Work
+from raylog.leader.maintenance.stopped_work import StoppedWork, Work, culprits
 from raylog.leader.partitions.hosted import HostedPartition, HostedPartitions
 from raylog.leader_log.page_reader import PageReader
 from raylog.leader_log.row_location import object_key
@@ -104,7 +104,8 @@ class Eraser:
         own = [
             hosted
             async for hosted in yielding(list(self._partitions) if self._unfinished else [], self._clock)
-            if hosted.partition in self._unfinished and self._stopped.allows(Work.ERASURE, hosted.partition)
+            if hosted.partition in self._unfinished
+            and all(self._stopped.allows(work, hosted.partition) for work in (Work.ERASURE, Work.SEALING))
         ]
         self.is_busy = bool(own) or self._owes_checkpoint
         if self._owes_checkpoint:
@@ -195,9 +196,18 @@ class Eraser:
                     evacuees.setdefault(cursor.hosted.partition, _evacuee(cursor.hosted)).rows.extend(rows)
                     rows_left, bytes_left = rows_left - len(rows), bytes_left - sum(row.size_bytes for row in rows)
         self._unfinished.update(evacuees)
+        await self._compaction.run_jobs(await self._plan(list(evacuees.values())), self._switch)
+
+    async def _plan(self, evacuees: Sequence[Evacuee]) -> list[CompactionPlan]:
         spread_ms = max(1, int(1000 * self._limits.garbage.erase_after_s))
-        plan = partial(plan_evacuation, evacuees.values(), segment_bytes=segment_bytes, spread_ms=spread_ms)
-        await self._compaction.run_jobs(await asyncio.get_running_loop().run_in_executor(None, plan), self._switch)
+        plan = partial(plan_evacuation, segment_bytes=self._limits.compaction.segment_bytes, spread_ms=spread_ms)
+        run = asyncio.get_running_loop().run_in_executor
+        try:
+            return await run(None, plan, evacuees)
+        except Exception:  # noqa: BLE001  (logged for each partition that causes it)
+            for evacuee, error in await run(None, lambda: culprits(plan, evacuees)):
+                self._stopped.stop(Work.ERASURE, evacuee.partition, error)
+            return []
 
     async def _search(self, cursor: _Cursor) -> tuple[_Cursor, list[IndexEntry]]:
         """Search one page, or some open rows. Return the advanced cursor, and the rows to copy."""

@@ -4,14 +4,18 @@ from dataclasses import replace
 
 import pytest
 
-from raylog.leader.maintenance import compaction, compactor, sealer, segment_writer
+from raylog.leader.maintenance import compaction, compactor, eraser, sealer, segment_writer
 from raylog.leader.maintenance.retention import RecordAges
 from raylog.leader.maintenance.stopped_work import culprits
+from raylog.leader_log.row_location import object_key
 from raylog.model.limits import CompactionLimits, IndexLimits, Limits
 from raylog.model.runtime.clock import SystemClock
 from raylog.partition.offset_index import SEGMENT
 from raylog.partition.partition import Partition
 from raylog.protocol.records import Record, encode_batch
+from raylog.storage.erasure_objects import ErasureOrder, ErasureStatus
+from raylog.storage.key_set import KeySet
+from raylog.storage.keys import ERASURE_ORDER_KEY, ERASURE_STATUS_KEY
 
 MERGING = CompactionLimits(interval_s=3600, sources_max=4)
 NO_MERGING = CompactionLimits(interval_s=3600, run_bytes_min=1, cleaning_bytes=1)
@@ -85,6 +89,20 @@ async def test_sealing_stops_for_the_failing_partition_only(cluster, kit, break_
     await cluster.parts.maintenance.compaction.run_due_jobs()
     assert [core.index.sealed is not None for core in cores] == [True, False, True]
     assert stopped(cluster) == [("1", "index paging", "OverflowError")]
+
+
+@pytest.mark.parametrize("target", [(eraser, "plan_evacuation"), (segment_writer, "arrange")])
+async def test_erasure_stops_for_the_failing_partition_only(cluster, kit, break_partition_1, target):
+    cores = await filled(cluster, kit, NO_MERGING)
+    objects = KeySet.of(object_key(row) for core in cores for row in core.index)
+    order = ErasureOrder(objects=objects, ranges={core.partition: (0, 3) for core in cores})
+    await cluster.store.put(ERASURE_ORDER_KEY, [order.encode()])
+    await cluster.store.put(ERASURE_STATUS_KEY, [ErasureStatus(surveyed_ms=1, oldest_ms=1, leaders=(1,)).encode()])
+    break_partition_1(*target, lambda parts, *_: [one.partition for one in parts])
+    for _ in range(2):
+        await cluster.parts.maintenance.eraser.follow_order()
+    assert [core.index[0].source == SEGMENT for core in cores] == [True, False, True]
+    assert stopped(cluster) == [("1", "erasure", "OverflowError")]
 
 
 async def test_retention_stays_stopped_until_the_settings_change(cluster, kit, break_partition_1, monkeypatch):

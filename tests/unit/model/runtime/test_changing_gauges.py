@@ -36,3 +36,11 @@ def test_of_two_processes_with_the_same_series_the_later_one_counts(tmp_path):
         os.utime(path, (changed_s, changed_s))
     (family,) = GaugeFiles(tmp_path).collect()
     assert [(sample.labels, sample.value) for sample in family.samples] == [({"group": "a"}, 0)]
+
+
+def test_a_process_can_have_several_sets(tmp_path, monkeypatch):
+    monkeypatch.setenv("PROMETHEUS_MULTIPROC_DIR", str(tmp_path))
+    ChangingGauges({"lag": "Lag."}, ("group",), CollectorRegistry()).replace({("a",): (5,)})
+    ChangingGauges({"stops": "Stops."}, ("topic",), CollectorRegistry(), file_tag="stops").replace({("t",): (1,)})
+    shown = [sample[:3] for family in GaugeFiles(tmp_path).collect() for sample in family.samples]
+    assert shown == [("lag", {"group": "a"}, 5), ("stops", {"topic": "t"}, 1)]
