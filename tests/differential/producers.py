@@ -76,7 +76,9 @@ class Producers:
         epoch = self.epoch_of(producer)
         last = next((batch for batch in reversed(sent) if batch.epoch == epoch), None)
         sequence = last.sequence + len(last.records) if last else 0
-        if rng.random() < (0.1 if sent else 0.25):
+        # Kafka checks a first batch by the transaction protocol of the first attempt, even of an earlier epoch.
+        must_start_at_zero = producer.transactional_id and rejected and not sent
+        if rng.random() < (0.1 if sent else 0.25) and not must_start_at_zero:
             sequence = rng.choice((sequence + 1, sequence - 1, 0, INT_MAX - 2, INT_MAX))
         is_transactional = producer.transactional_id is not None and rng.random() < 0.98
         batch = replace(

@@ -75,7 +75,7 @@ class Removal:
             "min.cleanable.dirty.ratio": 0,
             "min.compaction.lag.ms": lag_ms,
             "max.compaction.lag.ms": rng.choice((max(1, lag_ms), LONG_MAX)),
-            "delete.retention.ms": rng.choice((0, 1, DAY_MS, 2**62, LONG_MAX)),
+            "delete.retention.ms": rng.choice((0, 1, DAY_MS, LONG_MAX - 1, LONG_MAX)),
         }
         return {name: str(value) for name, value in rng.choice((by_time, by_size, by_key, by_key, by_key)).items()}
 

@@ -75,7 +75,7 @@ class Topics:
 
     def create(self, name: str = "") -> None:
         rng = self._rng
-        partitions = rng.choice((1, 1, 2) if name else (-2, -1, 0, 1, 2, 2))
+        partitions = rng.choice((1, 1, 2, 3) if name else (-2, -1, 0, 1, 2, 2))
         name = name or rng.choice(self._names)
         settings = KEEP_EVERYTHING | effective_settings(rng) | (SEGMENT_PER_BATCH if rng.random() < 0.6 else {})
         times = rng.choice(("ordinary", "backfill", "backfill", "backfill", "odd", "odd", "none"))
