@@ -11,6 +11,7 @@ from raylog.coordination import internal
 from raylog.coordination.effects import Place
 from raylog.coordination.internal import Api, ClientContext
 from raylog.leader.handlers import served_apis
+from raylog.leader.write.transaction_verifier import TransactionVerifier
 from raylog.model.errors import StaleRouteError
 from raylog.protocol.kafka.streams_groups import StreamsGroupDescribeRequest
 from tests.harness import coordinator_requests as requests
@@ -86,6 +87,7 @@ async def test_a_coordinator_is_asked_in_the_first_step_of_a_handler(api_key: in
     leader = SimpleNamespace(
         coordinators=SimpleNamespace(groups=coordinators, transactions=coordinators),
         links=SimpleNamespace(groups=coordinators),
+        write=SimpleNamespace(transaction_verifier=TransactionVerifier(None, None, None)),
     )
     api_version = internal.INTERNAL_VERSIONS[api_key]
     call: Any = SimpleNamespace(
