@@ -5,7 +5,7 @@ from dataclasses import asdict
 
 import pytest
 
-from raylog.cli.limits_page import _COMMONLY_TUNED, _INTRODUCTION, DOCUMENT, document
+from raylog.cli.limits_page import _COMMONLY_TUNED, _DEPENDENT, _INTRODUCTION, DOCUMENT, document
 from raylog.model.limits import Limits
 from raylog.model.settings.broker_config import BROKER_CONFIGS
 
@@ -18,7 +18,7 @@ def test_the_page_matches_the_source() -> None:
 
 @pytest.mark.long
 def test_every_limit_is_listed_once() -> None:
-    text = document()
+    text = document().partition(_DEPENDENT)[0]
     for name in LIMITS:
         assert len(re.findall(rf"(?:^[|-]|,) `{re.escape(name)}` ", text, re.MULTILINE)) == 1
 
