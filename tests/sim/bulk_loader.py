@@ -6,8 +6,6 @@ them: it keeps sending large requests without waiting for responses. Its topics'
 
 from contextlib import suppress
 
-from kio.schema.errors import ErrorCode
-
 from raylog.protocol.values import ms
 from tests.sim import kafka
 from tests.sim.clients import World
@@ -29,10 +27,7 @@ class BulkLoader:
         wals = self._cluster.shape.wal_classes
         for topic, path in _PATHS.items():
             configs = {"raylog.wal": "object" if "object" in wals else wals[0], "raylog.produce.path": path}
-            error = None
-            while error not in (ErrorCode.none, ErrorCode.topic_already_exists):
-                with suppress(Gone):
-                    error = await kafka.create_topic(self._client, topic, 2, configs | {"retention.bytes": "3000"})
+            await kafka.ensure_topic(self._client, topic, 2, configs | {"retention.bytes": "3000"})
 
     async def run(self) -> None:
         """Send until the last delayed request has arrived."""

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Mapping, Sequence, Set
+from contextlib import suppress
 from functools import partial
 from random import Random
 from typing import Any, NamedTuple, TypeVar
@@ -286,6 +287,14 @@ async def create_topic(client: Client, name: str, partitions: int, configs: Mapp
     response = await client.ask(CREATE_TOPICS, "CreateTopics", topics=(topic,), timeout=ms(3_000), validate_only=False)
     error: ErrorCode = response.topics[0].error_code
     return error
+
+
+async def ensure_topic(client: Client, name: str, partitions: int, configs: Mapping[str, str]) -> None:
+    """Create a topic, and retry until it exists."""
+    error = None
+    while error not in (ErrorCode.none, ErrorCode.topic_already_exists):
+        with suppress(Gone):
+            error = await create_topic(client, name, partitions, configs)
 
 
 async def topic_names(client: Client, names: Sequence[str]) -> dict[UUID, str]:

@@ -25,6 +25,7 @@ from tests.sim.bulk_loader import BulkLoader
 from tests.sim.clients import NOT_NOW, Consumer, Deleter, World
 from tests.sim.cluster import SimCluster
 from tests.sim.consumer_members import ConsumerMember, Uses
+from tests.sim.extreme_topics import ExtremeTopic
 from tests.sim.kafka import Client, Found, Gone, Part
 from tests.sim.lasting.phase import run_phase
 from tests.sim.loop import Deadlock, Process, SimLoop, forgotten
@@ -33,6 +34,7 @@ from tests.sim.nemesis import Nemesis
 from tests.sim.network import simulated_sockets
 from tests.sim.operations import OPERATIONS
 from tests.sim.producer.applications import Producers
+from tests.sim.producer.crowd import Crowd
 from tests.sim.shape import SECOND_TOPIC, Shape
 from tests.sim.trace import Trace
 
@@ -106,6 +108,11 @@ class Run:
         if self.shape.has_streams_groups:
             self.application = streams_members.Application(self.world, wals[0], self.client)
         self._bulk_loader = BulkLoader(self.cluster, self.world, self.client("bulk", gateways=1))
+        self._extremes: list[ExtremeTopic | Crowd] = []
+        if self.shape.has_extreme_topics:
+            self._extremes += [ExtremeTopic(self.shape, self.world, self.client(f"extreme-{i}")) for i in range(3)]
+        if self.shape.has_crowd:
+            self._extremes.append(Crowd(self.shape, self.world, self.client("crowd")))
         self.anomalies: list[str] = []
 
     def execute(self) -> Report:
@@ -209,6 +216,7 @@ class Run:
             clients += self.application.members
         if self.shape.has_bulk_loader:
             clients.append(self._bulk_loader)
+        clients += self._extremes
         return clients + access.clients(self.cluster, world, self.client)
 
     async def _create_topics(self) -> None:
@@ -225,6 +233,8 @@ class Run:
             await self.sharing.prepare(client, self.shape.wal_classes[0])
         if self.shape.has_bulk_loader:
             await self._bulk_loader.prepare()
+        for extreme in self._extremes:
+            await extreme.prepare()
 
     async def _create_more(self) -> None:
         """Create further topics during the faults, and possibly delete them again."""

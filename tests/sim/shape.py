@@ -28,6 +28,8 @@ SPILLING_BYTES = 4 * 1024
 """A leader's write buffer in runs that exercise reading back from the WAL. It holds a few batches."""
 SWITCHING_PRICES = {"raylog.price.writes.1000": "0.000002", "raylog.price.reads.1000": "0"}
 """Prices at which an upload costs as much as 107 bytes between zones. Gateways then change their produce path often."""
+SKEW_MS_MAX = 1_000
+"""The largest difference between two nodes' clocks, without ``clock_offsets_s``."""
 SECOND_TOPIC = "second-topic"
 PRODUCE_PATHS = ("bucket", "auto", "leader")
 EAGER_BALANCE = BalanceLimits(
@@ -142,6 +144,10 @@ class Shape:
     """Topics change their WAL class during the faults."""
     is_compacted: bool = False
     """The initial topics use log compaction, unless they have retention by time or size."""
+    has_extreme_topics: bool = False
+    """Further topics have boundary values in their settings, and records with odd timestamps."""
+    has_crowd: bool = False
+    """There are more idempotent producers than ``leader.producers_max``."""
     has_branch: bool = False
     """A branch is created during the faults, and checked at the end."""
     has_bulk_loader: bool = False
@@ -211,6 +217,8 @@ class Shape:
         costly = () if is_plain else (_with_lasting_clients, _with_workload, _with_pages, _with_erasure)
         for draw in (_with_features, _with_limits, _with_faults, _with_operations, *costly):
             shape = draw(shape, Random(f"{seed}/{draw.__name__}"))
+        if "/" not in seed:
+            shape = _with_extremes(shape, Random(f"{seed}/extremes"))
         access = AccessShape.drawn(seed)
         return replace(shape, access=access, broker_configs=shape.broker_configs | access.broker_configs)
 
@@ -386,6 +394,17 @@ def _with_workload(shape: Shape, rng: Random) -> Shape:
 
 def _with_lasting_clients(shape: Shape, rng: Random) -> Shape:
     return replace(shape, has_lasting_clients=rng.random() < 0.15)
+
+
+def _with_extremes(shape: Shape, rng: Random) -> Shape:
+    shape = replace(shape, has_extreme_topics=rng.random() < 0.2)
+    needs_idempotence = (
+        shape.has_transactions or shape.has_lasting_clients or shape.has_share_groups or shape.has_streaming_producers
+    )
+    if needs_idempotence or shape.changes_wals or "object" not in shape.wal_classes or rng.random() < 0.7:
+        return shape
+    leader = replace(shape.limits.leader, producers_max=rng.choice((12, 16)))
+    return replace(shape, has_crowd=True, limits=replace(shape.limits, leader=leader))
 
 
 def _with_pages(shape: Shape, rng: Random) -> Shape:

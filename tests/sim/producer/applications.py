@@ -43,7 +43,8 @@ class Producers(Listener):
                 StreamingApplication(self, self._make_client(f"p{index}"), is_idempotent=index < 1, pause_s=0.06)
                 for index in range(4)
             ]
-        return [self.application(f"p{index}", is_idempotent=index < 2) for index in range(4)]
+        idempotent = 0 if self._cluster.shape.has_crowd else 2
+        return [self.application(f"p{index}", is_idempotent=index < idempotent) for index in range(4)]
 
     def application(self, name: str, *, is_idempotent: bool, pause_s: float | None = None) -> "Application":
         client = self._make_client(name)
