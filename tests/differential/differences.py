@@ -169,7 +169,11 @@ DIFFERENCES = (
     Difference(
         "ListOffsets searches exactly the readable records. Deleted, unstable or undated ones can mislead Kafka.",
         lambda e, m: (
-            "scan" in e.request and (m.field == "leader_epoch" or (m.field, m.raylog) in e.request["scan"]().items())
+            "scan" in e.request
+            and (
+                (m.field == "leader_epoch" and -1 in (m.kafka, m.raylog))
+                or (m.field, m.raylog) in e.request["scan"]().items()
+            )
         ),
     ),
     Difference(

@@ -42,7 +42,8 @@ class Removal:
             self._remove_from(topic)
 
     def _remove_from(self, topic: Topic) -> None:
-        if not topic.can_remove:
+        sizes_may_differ = topic.was_recompressed or "compression.type" in topic.settings
+        if not topic.can_remove or (sizes_may_differ and "retention.bytes" in topic.removal):
             return
         self._logs.compare(topic)
         self._topics.configure(topic, _ACCEPT_EVERYTHING)
@@ -52,8 +53,7 @@ class Removal:
             key = b"last-%d" % topic.ends[partition]
             record = Record(key=key, value=b"", timestamp_ms=-1 if topic.times == "none" else 1)
             self._producers.send(topic, partition, Batch(records=(record,)))
-        if not topic.removal or ("retention.bytes" in topic.removal and topic.was_recompressed):
-            topic.removal = self._draw_settings(topic)
+        topic.removal = topic.removal or self._draw_settings(topic)
         self._topics.configure(topic, topic.removal)
         self._pair.subject.maintain()
         if self._rng.random() < 0.5:
