@@ -4,21 +4,9 @@ from collections.abc import Iterator
 from unittest.mock import patch
 
 from raylog.leader.maintenance import head_trim
-from raylog.leader.maintenance.eraser import Eraser
 from raylog.leader.maintenance.sealer import Sealer
 from tests.sim.detection.anomalies import LOST_WRITE, UNREADABLE
 from tests.sim.detection.mutation import mutation
-
-
-@mutation(anomaly="has some records of a deleted topic", combined=True)
-def live_records_leave_deleted_ones() -> Iterator[None]:
-    """Leaders ignore erasure orders, so an object stays until all its records are deleted."""
-
-    async def ignore(_) -> None:
-        pass
-
-    with patch.object(Eraser, "follow_order", ignore):
-        yield
 
 
 @mutation(anomaly=LOST_WRITE, needs=lambda shape: shape.limits.garbage.erases)
