@@ -22,6 +22,7 @@ from raylog.leader.links.failback.steps import (
     JOINED_BYTES_MAX,
     Hidden,
     Visible,
+    is_same_but_cut,
     is_same_end,
     joined,
     runs,
@@ -272,6 +273,8 @@ class SyncedPartition:
         theirs = batch_before(response[0].records, end_offset)
         if own is None or theirs is None:
             return True  # one cluster has deleted the batch
+        if is_same_but_cut(own, theirs, core.log_start_offset, response[0].log_start_offset):
+            return True
         aborted, _ = await self._reader.aborted(self.hosted, own.base_offset, end_offset)  # one batch is in one page
         return is_same_end(own, theirs, aborted)
 

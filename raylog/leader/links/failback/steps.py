@@ -153,6 +153,17 @@ def is_same_end(own: BatchHeader, theirs: BatchHeader, aborted: Collection[Abort
     return has_same_size and _extent(own) == _extent(theirs)
 
 
+def is_same_but_cut(own: BatchHeader, theirs: BatchHeader, own_start: int, their_start: int) -> bool:
+    """Return whether two batches differ only because erasure has cut one of them at its cluster's log start offset."""
+    if own.last_offset != theirs.last_offset:
+        return False
+    if theirs.producer_id >= _IDS and 0 < theirs.base_offset <= their_start:
+        return True  # it was sent from here, and may have been merged before it was cut
+    cut, whole, start = (own, theirs, own_start) if own.base_offset > theirs.base_offset else (theirs, own, their_start)
+    is_alike = cut.producer_id == whole.producer_id and cut.base_timestamp_ms == whole.base_timestamp_ms
+    return is_alike and whole.base_offset < cut.base_offset <= start
+
+
 def _extent(header: BatchHeader) -> tuple[int, int, int]:
     return header.base_offset, header.last_offset, header.max_timestamp_ms
 

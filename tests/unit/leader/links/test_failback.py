@@ -5,6 +5,9 @@ from dataclasses import replace
 import pytest
 from kio.schema.errors import ErrorCode
 
+from raylog.leader.maintenance.head_trim import first_batch_from
+from raylog.storage.erasure_objects import ErasureOrder, ErasureStatus
+from raylog.storage.keys import ERASURE_ORDER_KEY, ERASURE_STATUS_KEY
 from tests.unit.leader.kit import TOPIC_ID
 from tests.unit.leader.links.reading import batches_of, but_epochs
 
@@ -80,6 +83,25 @@ async def test_a_batch_is_replicated_even_if_the_source_rejects_its_producer_sta
     known.epoch = 7  # as if another producer had used the id in the source
     await append(b"second", producer_id=5, epoch=1, sequence=1)
     await until_followed(linked, 5)
+
+
+@pytest.mark.parametrize("is_here", [True, False], ids=["here", "in the source"])
+async def test_a_last_batch_that_erasure_has_cut_is_no_divergence(linked, kit, kept, is_here):
+    client, append = kept
+    if is_here:
+        await client.ask(kit.delete_records_request(0, 1))
+        store, order = linked.cluster.parts.environment.store, ErasureOrder(ranges={linked.hosted().partition: (0, 2)})
+        await store.put(ERASURE_ORDER_KEY, [order.encode()])
+        await store.put(ERASURE_STATUS_KEY, [ErasureStatus(surveyed_ms=1, oldest_ms=1, leaders=(2,)).encode()])
+        await linked.cluster.parts.maintenance.eraser.follow_order()
+        assert linked.hosted().core.index[0].first_offset == 1
+    else:
+        linked.logs[0].delete_to(1)
+        linked.logs[0].batches[0], _ = first_batch_from(linked.logs[0].batches[0], 1)
+    linked.logs[0].refusals.append(ErrorCode.not_enough_replicas)  # the last batches are compared after any failure
+    await append(b"later")
+    copied = await linked.until(lambda copied: copied.source_end_offset == 4 or "directly" in copied.fault)
+    assert copied.source_end_offset == 4, copied.fault
 
 
 async def test_a_direct_write_to_the_source_is_detected(linked, kit, kept):

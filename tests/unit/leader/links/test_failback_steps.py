@@ -5,7 +5,14 @@ from random import Random
 
 import pytest
 
-from raylog.leader.links.failback.steps import Hidden, is_same_end, joined, steps, with_synthetic_producer
+from raylog.leader.links.failback.steps import (
+    Hidden,
+    is_same_but_cut,
+    is_same_end,
+    joined,
+    steps,
+    with_synthetic_producer,
+)
 from raylog.partition.outcomes import AbortedTransaction
 from raylog.protocol.batch import TRANSACTIONAL, has_valid_crc, patched, read_header
 from raylog.protocol.gaps import empty_batches
@@ -109,3 +116,13 @@ def test_what_somebody_else_has_written_is_not_taken_for_ones_own():
         assert not is_same_end(own, replace(own, **other), ())
     aborted = replace(own, attributes=TRANSACTIONAL, producer_id=1)
     assert is_same_end(aborted, marker, [AbortedTransaction(1, 7, 8, 9)])
+
+
+def test_only_the_rest_of_the_same_batch_counts_as_cut():
+    whole = read_header(at(7, encode_batch([Record(value=b"a", timestamp_ms=5)] * 3)))
+    cut = replace(whole, base_offset=8, last_offset_delta=1)
+    assert is_same_but_cut(cut, whole, 8, 0) and is_same_but_cut(whole, cut, 0, 8)
+    assert is_same_but_cut(whole, replace(cut, producer_id=1 << 62, base_timestamp_ms=1), 0, 8)
+    assert not is_same_but_cut(cut, whole, 7, 8) and not is_same_but_cut(whole, cut, 8, 7)
+    for other in ({"producer_id": 5}, {"base_timestamp_ms": 6}, {"last_offset_delta": 0}):
+        assert not is_same_but_cut(whole, replace(cut, **other), 0, 8)
