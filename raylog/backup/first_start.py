@@ -18,7 +18,7 @@ from raylog.model.limits import LogLimits
 from raylog.model.runtime.clock import Clock, Random
 from raylog.storage.identity import CopyRecord, read_copy_record, read_identity, write_copy_record
 from raylog.storage.keys import LEADERS_PREFIX, METADATA_PREFIX
-from raylog.storage.stores.backup_view import is_beyond, unfinished_copy_error
+from raylog.storage.stores.backup_view import is_beyond, is_unfinished, unfinished_copy_error
 from raylog.storage.stores.object_store import ObjectStore
 
 
@@ -33,7 +33,10 @@ async def repair_backup(store: ObjectStore, *, clock: Clock, rng: Random, limits
     """
     record = await read_copy_record(store)
     while record is not None and record.complete is not None:
-        await _undo_update(store, record)
+        if await is_unfinished(store, record):
+            await _undo_update(store, record)
+        else:
+            await write_copy_record(store, replace(record, is_opened=True, complete=None))
         record = await read_copy_record(store)
     # A bucket with an id has been served, or has adopted the original's WALs, which hold what the copy lacks.
     if record is None or not record.unflushed or (await read_identity(store)).bucket_id:

@@ -157,8 +157,12 @@ class Target:
 
     async def keep_previous(self, there: Listing) -> None:
         """Record where the logs of the previous copy end, so that new slots and checkpoints have no effect until
-        ``commit``. Call this before copying any of them."""
+        ``commit``. Call this before copying any of them. Raises InvalidError if a cluster has started on the target
+        since it was listed."""
         assert self._record is not None, "begin() must be called first"
+        for _, key in _log_objects([found.key async for found in self.store.list(METADATA_PREFIX)]):
+            if key not in there:
+                raise opened_copy_error(self.store, key)
         if self._record.complete is None:
             await self._write(replace(self._record, complete=_log_ends(there)))
 

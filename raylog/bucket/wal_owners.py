@@ -7,6 +7,7 @@ machine can reach before the cluster starts, so that a command fails within seco
 import contextlib
 import shutil
 from collections.abc import AsyncIterator, Callable, Collection, Mapping
+from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple, TypeVar
 
@@ -17,10 +18,17 @@ from raylog.model.ids import LeaderId, LogEpoch
 from raylog.model.limits import LogLimits
 from raylog.model.runtime.clock import Clock, Random
 from raylog.model.runtime.logs import role_logger
-from raylog.storage.identity import BucketRef, Identity, ensure_identity, read_identity
+from raylog.storage.identity import (
+    BucketRef,
+    Identity,
+    ensure_identity,
+    read_copy_record,
+    read_identity,
+    write_copy_record,
+)
 from raylog.storage.in_parallel import in_parallel
 from raylog.storage.keys import slot_key
-from raylog.storage.stores.backup_view import BackupView
+from raylog.storage.stores.backup_view import BackupView, is_unfinished
 from raylog.storage.stores.object_store import ObjectStore
 from raylog.storage.stores.store_url import local_folder
 from raylog.storage.wals.wal_class import (
@@ -151,9 +159,16 @@ async def adopt_wal(store: ObjectStore, wal_class: WalClass, *, clock: Clock, rn
 
         for ownership in ownerships(await read_identity(store)):
             await ownership.check_not_ahead()
+        await _open_unfinished_backup(store)
         for ownership in ownerships(await ensure_identity(store, rng)):
             await ownership.transfer()
     return {owner.bucket for owner in map(_owner_in, records) if owner is not None}
+
+
+async def _open_unfinished_backup(store: ObjectStore) -> None:
+    """Make sure that the first start undoes an unfinished update, although the bucket has an id by then."""
+    if (record := await read_copy_record(store)) is not None and await is_unfinished(store, record):
+        await write_copy_record(store, replace(record, is_opened=True))
 
 
 def _owner_in(record: bytes | None) -> WalOwner | None:

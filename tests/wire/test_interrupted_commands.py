@@ -14,6 +14,7 @@ from raylog.backup.first_start import repair_backup
 from raylog.branches.create import create_branch
 from raylog.branches.detach import detach_branch
 from raylog.branches.manage import delete_branch
+from raylog.bucket.wal_owners import adopt_wal
 from raylog.cli.main import run
 from raylog.model.errors import InvalidError
 from raylog.model.limits import CompactionLimits, IndexLimits, LeaderLimits, Limits, LogLimits
@@ -22,6 +23,8 @@ from raylog.storage.keys import COPY_RECORD_KEY, ObjectKind, object_name
 from raylog.storage.stores.backup_view import BackupView
 from raylog.storage.stores.branch_store import BranchStore
 from raylog.storage.stores.memory_store import MemoryStore
+from raylog.storage.wals.wal_class import leader_folder, parse_wal_class
+from raylog.storage.wals.wal_disk import FENCE_NAME
 from tests.harness import transactions
 from tests.harness.clocks import ManualClock
 from tests.harness.cluster import PATIENCE_S, running
@@ -180,6 +183,43 @@ def test_the_previous_snapshot_is_checked_copied_and_served(source, make_cluster
         transactions.expect(cluster.bootstrap, "deleted", EARLIER)
         write_and_maintain(cluster, [b"new"])
         transactions.expect(cluster.bootstrap, "ledger", [*EARLIER, b"new"])
+
+
+@pytest.fixture(scope="module")
+def restored(source, tmp_path_factory):
+    """The backup after a cluster has written to it."""
+    folder = tmp_path_factory.mktemp("restored")
+    save(source.backup, folder / "bucket")
+    with running(folder, seed=3, **OPTIONS) as cluster:
+        write_and_maintain(cluster, [b"new"])
+    return load(folder / "bucket")
+
+
+async def test_an_update_leaves_the_logs_of_a_cluster_that_has_started_meanwhile(source, restored):
+    class Restored(Bucket):
+        async def put(self, key, body, **options):
+            for own in restored.keys() - self.content.keys():
+                await super().put(own, [restored[own]])
+            await super().put(key, body, **options)
+
+    with pytest.raises(InvalidError, match="A cluster has written"):
+        await copy(source.later, target := Restored(source.backup))
+    assert logs((await first_start(Bucket(target.content))).content) == logs(restored)
+
+
+async def test_a_restart_keeps_the_logs_if_an_update_began_during_the_first_start(source, restored):
+    await copy(source.later, target := Bucket(source.backup))
+    bucket = Bucket(restored | {COPY_RECORD_KEY: target.states[-2][COPY_RECORD_KEY]})
+    assert logs([found.key async for found in BackupView(bucket).list("")]) == logs(restored)
+    assert logs((await first_start(bucket)).content) == logs(restored)
+
+
+async def test_an_update_is_undone_after_the_backup_has_adopted_a_wal(source, tmp_path):
+    await copy(source.later, target := Bucket(source.backup))
+    save({f"{leader_folder(1)}/{FENCE_NAME}": b""}, tmp_path)
+    bucket, wal = Bucket(target.states[-2]), parse_wal_class("wal", tmp_path.as_uri())
+    await adopt_wal(BackupView(bucket), wal, clock=SystemClock(), rng=Random(1))
+    assert logs((await first_start(bucket)).content) == logs(source.backup)
 
 
 async def test_no_cluster_starts_on_an_unfinished_first_backup(source):

@@ -11,7 +11,7 @@ from contextlib import aclosing
 from typing import TypeVar
 
 from raylog.model.errors import CorruptError, InvalidError, NewerFormatError, NotFoundError
-from raylog.storage.identity import LogEnd, read_copy_record
+from raylog.storage.identity import CopyRecord, LogEnd, read_copy_record, read_identity
 from raylog.storage.keys import ObjectKind, object_name
 from raylog.storage.stores.object_store import ObjectMeta, ObjectStore, Request, Send, StoreWrapper
 
@@ -25,6 +25,17 @@ def is_beyond(ends: Mapping[str, LogEnd], key: str) -> bool:
     if name.kind is ObjectKind.CHECKPOINT:
         return name.number > end.checkpoint
     return name.kind is ObjectKind.SLOT and name.number > end.slot
+
+
+async def is_unfinished(store: ObjectStore, record: CopyRecord) -> bool:
+    """Return whether the slots and checkpoints beyond ``record.complete`` are those of an unfinished copy.
+
+    They are a cluster's own if it has given the bucket an id without opening the record. The copy then began while that
+    cluster was starting. Raises CorruptError and RetryError.
+    """
+    if record.complete is None:
+        return False
+    return record.is_opened or (await read_identity(store)).bucket_id in ("", record.source.bucket_id)
 
 
 def unfinished_copy_error(store: ObjectStore) -> InvalidError:
@@ -59,13 +70,14 @@ class BackupView(StoreWrapper):
             return None
         try:
             record = await read_copy_record(self._inner)
+            ends = record.complete if record is not None and await is_unfinished(self._inner, record) else None
         except NewerFormatError:
             raise
         except CorruptError:
-            record = None  # 'raylog store check' must be able to read a damaged bucket
-        if record is None or record.complete is None:
+            ends = None  # 'raylog store check' must be able to read a damaged bucket
+        if ends is None:
             self._is_complete = True
             return None
-        if not record.complete:
+        if not ends:
             raise unfinished_copy_error(self)
-        return record.complete
+        return ends
