@@ -5,7 +5,9 @@ import threading
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 
+from raylog.protocol.compression import ZSTD
 from tests.harness.steady_producer import SteadyProducer
+from tests.wire.test_compression_type import stored
 
 pytestmark = pytest.mark.long
 
@@ -70,6 +72,23 @@ def test_records_produced_to_the_target_reach_both_clusters(source, target, new_
     found = {number: records(target, topic, number) for number in range(2)}
     assert found == {number: records(source, topic, number) for number in range(2)}
     check(load, found)
+
+
+@pytest.mark.parametrize("settings", [{}, PLAIN])
+def test_both_clusters_store_a_linked_topics_codec(source, target, new_source_topic, link, settings):
+    topic = new_source_topic(compression_type="zstd")
+    link(topic)
+    with SteadyProducer(target.bootstrap, topic, range(1), **settings) as load:
+        load.advance(200)
+    check(load, {0: records(target, topic)})
+    copies, originals = (
+        [(each.base_offset, each.codec, each.crc) for each in stored(cluster, topic)] for cluster in (target, source)
+    )
+    assert copies == originals
+    assert {codec for _, codec, _ in copies} == {ZSTD}
+    recompressor = target.gateway()._recompressor
+    assert recompressor._made_bytes._value.get() > 0  # the source would convert the batches too
+    assert {owner: budget.taken_bytes for owner, budget in recompressor._copies.items()} == {None: 0}
 
 
 @pytest.mark.parametrize("settings", [{}, PLAIN])
