@@ -76,9 +76,13 @@ class Presence:
         because the delay may be why it left."""
         self._has_left_while_held = self._connection.has_disconnected
 
-    def _is_grace_over(self) -> bool:
+    def observe(self) -> float:
+        """Check the socket, and return the seconds since the client is last known to have been connected."""
         now_s = self._clock.monotonic()
         if now_s - self._seen_s > _RECHECK_S:
             absent_s = self._connection.silent_s if self._connection.has_disconnected else 0.0
             self._seen_s = max(self._seen_s, now_s - absent_s)
-        return self._has_left_while_held or now_s - self._seen_s > GRACE_S
+        return now_s - self._seen_s
+
+    def _is_grace_over(self) -> bool:
+        return self.observe() > GRACE_S or self._has_left_while_held

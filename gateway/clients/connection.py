@@ -40,7 +40,7 @@ from raylog.gateway.leaders.backlog import Backlog
 from raylog.gateway.leaders.budget import Budget, BudgetShare
 from raylog.gateway.leaders.zone_traffic import Link, ZoneTraffic
 from raylog.gateway.metrics import GatewayMetrics
-from raylog.gateway.presence import Presence
+from raylog.gateway.presence import LATE_AFTER_GRACE, Presence
 from raylog.gateway.producers.pipeline import Pipeline
 from raylog.gateway.producers.sender import ProduceSender
 from raylog.gateway.registry import Api, ApiTable, CloseConnection, Response
@@ -131,6 +131,7 @@ class ClientConnection(FrameProtocol):
         limits = services.broker.limits
         turns = Turns(shared.turn_queue)
         super().__init__(max_frame_bytes=limits.request_bytes_max, turns=turns)
+        self.reads_to_end = True
         self.memory = services.leaders.channels.memory
         self.fetch_lock = asyncio.Lock()
         self.next_fetch = NextFetch()
@@ -368,10 +369,19 @@ class ClientConnection(FrameProtocol):
         else:
             self._request_received(frame)
 
-    def frame_left(self, frame: bytes) -> None:
-        # A producer with acks=0 may disconnect after its last request.
-        if int.from_bytes(frame[:2], "big") == PRODUCE and self.closing_since_s is None:
-            self.frame_received(frame)
+    def frame_left(self, frame: bytes | memoryview) -> bool:
+        self.arriving.give_back()
+        is_serving = self.closing_since_s is None and self.login is None and not self._reading.is_finishing
+        if not is_serving or int.from_bytes(frame[:2], "big") not in LATE_AFTER_GRACE:
+            return False
+        if not self.is_reading:
+            self.presence.hold_ended()
+        self.frame_received(frame)
+        return True
+
+    def turn_ended(self) -> None:
+        if self.is_encrypted:  # a TLS transport may close the socket before the next turn
+            self.presence.observe()
 
     def resume_writing(self) -> None:
         self.unsent_responses.give_back()
@@ -617,6 +627,8 @@ class ClientConnection(FrameProtocol):
             self.resume_reading()
         else:
             self.pause_reading()
+            if not is_authenticating:
+                self.limit_read_ahead()
             if self._pipeline is not None:
                 self._pipeline.window.was_held = True
 

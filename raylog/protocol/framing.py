@@ -93,7 +93,12 @@ class FrameProtocol(asyncio.BufferedProtocol):
         self._turns = turns
         self._is_awaiting_turn = False
         self._tls: Any = None
-        """The ``ssl.SSLObject`` of an encrypted connection that has had to wait for a turn."""
+        """The ``ssl.SSLObject`` of an encrypted connection whose read-ahead is limited."""
+        self.reads_to_end = False
+        """Whether a backlog is still read after the peer has reset the connection. Writes are then dropped, because a
+        failed write makes the transport discard what is unread."""
+        self._has_backlog = False
+        self._is_reset = False
         self._is_transport_paused = False
         self._is_cutting = False
         self.is_closed = False
@@ -127,8 +132,12 @@ class FrameProtocol(asyncio.BufferedProtocol):
     def frame_refused(self, error: InvalidError) -> None:
         """Handle an invalid frame, such as one with an illegal size. The connection is closed afterwards."""
 
-    def frame_left(self, frame: bytes) -> None:
-        """Handle a frame that was still waiting for its turn when the peer disconnected. By default, it is dropped."""
+    def frame_left(self, frame: bytes | memoryview) -> bool:
+        """Handle a frame that was still waiting when the peer disconnected, or return False to drop it."""
+        return False
+
+    def turn_ended(self) -> None:
+        """Note that the next frame must wait for another turn."""
 
     def connection_opened(self) -> None:
         """Handle the opening of the connection. The transport is now available."""
@@ -199,6 +208,14 @@ class FrameProtocol(asyncio.BufferedProtocol):
         if self._transport is not None:
             # Linux doubles this value to allow for its own overhead.
             self._transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, size_bytes)
+
+    def limit_read_ahead(self) -> None:
+        """Keep a paused TLS transport from reading ahead, because it discards that data at the end of the stream."""
+        if self.is_encrypted and self._tls is None and not self.is_closed:
+            transport: Any = self._transport
+            self._tls = transport.get_extra_info("ssl_object")
+            if not transport.is_closing():
+                transport.set_read_buffer_limits(high=1, low=0)
 
     def keep_alive(self, idle_s: int) -> None:
         """Enable TCP keepalive after ``idle_s`` without traffic, so that the connection is closed if the peer stops
@@ -292,8 +309,7 @@ class FrameProtocol(asyncio.BufferedProtocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         was_open, self.is_closed = not self.is_closed, True
-        if was_open and (self._is_awaiting_turn or self._tls is not None):
-            self._hand_out_left()
+        has_handled = was_open and (self._is_awaiting_turn or self._tls is not None) and self._hand_out_left()
         self._large = self._block = None
         self._unsent.clear()
         self._close_files()
@@ -301,7 +317,10 @@ class FrameProtocol(asyncio.BufferedProtocol):
         for waiter in waiters:
             if not waiter.done():
                 waiter.set_exception(ConnectionResetError("The connection was closed while a write was pending."))
-        self.connection_closed(exc)
+        if has_handled:
+            self._loop.call_soon(self.connection_closed, exc)  # after the first step of the last frames' tasks
+        else:
+            self.connection_closed(exc)
 
     def pause_writing(self) -> None:
         self.is_writable = False
@@ -350,6 +369,11 @@ class FrameProtocol(asyncio.BufferedProtocol):
         size_bytes, self._unsent_bytes = self._unsent_bytes, 0
         transport = self._transport
         if unsent and transport is not None and not self.is_closed:
+            if self._has_backlog and self.reads_to_end and not self._is_reset:
+                connection = transport.get_extra_info("socket")
+                self._is_reset = connection is not None and system.is_reset(connection)
+            if self._is_reset:
+                return
             self.traffic.sent_bytes += size_bytes
             if self.is_encrypted:
                 self._send_encrypted(transport, unsent)
@@ -405,6 +429,7 @@ class FrameProtocol(asyncio.BufferedProtocol):
     def _caught_up(self) -> None:
         """Start a new turn after a read that emptied the socket. After any other, uvloop reads again immediately."""
         if self._turns is not None:
+            self._has_backlog = False
             self._turns.start_first()
 
     def _may_deliver(self) -> bool:
@@ -413,13 +438,10 @@ class FrameProtocol(asyncio.BufferedProtocol):
             return False
         if self._turns is None or not self._turns.is_over:
             return True
-        self._is_awaiting_turn = True
+        self._is_awaiting_turn = self._has_backlog = True
         self._update_transport_pause()
-        if self.is_encrypted and self._tls is None:
-            # A paused TLS transport reads ahead, and discards that data when it reaches the end of the stream.
-            transport: Any = self._transport
-            transport.set_read_buffer_limits(high=1, low=0)
-            self._tls = transport.get_extra_info("ssl_object")
+        self.limit_read_ahead()
+        self.turn_ended()
         self._turns.wait(self._take_turn)
         return False
 
@@ -440,27 +462,33 @@ class FrameProtocol(asyncio.BufferedProtocol):
             self.frame_received(frame)
         else:
             turns.begin_frame()
-            self.frame_received(frame)
+            if self._is_reset:
+                self.frame_left(frame)
+            else:
+                self.frame_received(frame)
             turns.end_frame()
 
     def _charge_task(self) -> None:
         if self._turns is not None:
             self._turns.charge_task()
 
-    def _hand_out_left(self) -> None:
+    def _hand_out_left(self) -> bool:
+        """Pass the complete frames that are still in memory to ``frame_left``, and return whether it handled any."""
         left = self._small_view[: self._end].tobytes()
         if self._large is not None:
             left = _SIZE.pack(self._large_bytes) + self._large[: self._large_filled].tobytes()
         if self._tls is not None and self._tls.pending():
             with suppress(OSError):
                 left += self._tls.read(self._tls.pending())
-        end = 0
-        while end + SIZE_BYTES <= len(left) and self.is_reading:
+        end, has_handled = 0, False
+        while end + SIZE_BYTES <= len(left):
             size = _SIZE.unpack_from(left, end)[0]
             end += SIZE_BYTES + size
             if not 0 <= size <= self._max_frame_bytes or end > len(left):
-                return
-            self.frame_left(left[end - size : end])
+                break
+            if self.frame_left(left[end - size : end]):
+                has_handled = True
+        return has_handled
 
     # Receiving
 

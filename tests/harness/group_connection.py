@@ -2,6 +2,7 @@
 
 import itertools
 import socket
+import ssl
 import uuid
 from typing import Any
 
@@ -25,10 +26,12 @@ ON_ITS_WAY = (
 class Connection:
     """A blocking Kafka connection. Each shorthand method has a default API version, which a test can override."""
 
-    def __init__(self, address: str, client_id: str = "tester") -> None:
+    def __init__(self, address: str, client_id: str = "tester", tls: ssl.SSLContext | None = None) -> None:
         self._client_id = client_id
         host, port = address.rsplit(":", 1)
         self._socket = socket.create_connection((host, int(port)), 20)
+        if tls is not None:
+            self._socket = tls.wrap_socket(self._socket, server_hostname=host)
         self._file = self._socket.makefile("rb")
         self._ids = itertools.count(1)
 

@@ -232,6 +232,15 @@ def has_peer_closed(connection: socket.socket) -> bool:
     return bool(watch.poll(0))
 
 
+def is_reset(connection: socket.socket) -> bool:
+    """Return whether a write to the open socket would fail, because the peer no longer reads."""
+    if connection.fileno() < 0:
+        return False
+    watch = select.poll()
+    watch.register(connection.fileno(), select.POLLHUP)
+    return bool(watch.poll(0))
+
+
 def silent_s(connection: socket.socket) -> float:
     """Return the time since the socket last received data, even if that data is still unread. The result is 0 unless
     it is a TCP socket on Linux."""

@@ -32,7 +32,9 @@ class Worker(FrameProtocol):
         self.clock.now_s += self.cost_s
         self.numbers.append(int.from_bytes(frame[:4]))
 
-    frame_left = work
+    def frame_left(self, frame):
+        self.work(frame)
+        return True
 
     def connection_closed(self, error):
         self.closed.set()
