@@ -22,4 +22,4 @@ def test_each_rule_has_a_test_or_a_reason(component):
     assert listed["sources"] and listed["rule"]
     assert [rule["says"] for rule in listed["rule"] if not (rule.get("test") or rule.get("differs"))] == []
     named = [rule["test"].partition("[")[0].split("::") for rule in listed["rule"] if "test" in rule]
-    assert [(file, name) for file, name in named if name not in names_in(file)] == []
+    assert [(file, name) for file, *_, name in named if name not in names_in(file)] == []
