@@ -12,6 +12,7 @@ from tests.ci.steps import Step
 from tests.ci.tree import hash_of
 
 TARGETS_BY_FOLDER = {
+    "bench/": {"test-hosts"},
     "deploy/helm/": {"test-containers", "test-kubernetes"},
     "tests/chaos/": {"chaos"},
     "tests/compiled/": {"test-compiled"},

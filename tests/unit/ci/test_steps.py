@@ -93,7 +93,9 @@ def test_an_edit_discards_only_the_results_that_depend_on_it(tmp_path, edited, r
 @pytest.mark.parametrize("folder", TARGETS_BY_FOLDER)
 def test_a_suites_code_is_an_input_of_every_target_that_imports_it(folder):
     pattern = rf"^ *(from|import) {folder.rstrip('/').replace('/', '[.]')}[ .]"
-    command = ["git", "grep", "-lE", pattern, "--", "*.py", ":!tests/unit", ":!tests/deploy", ":!tests/ci"]
+    # Only the steps that read the whole tree run these.
+    exempt = ("unit", "deploy", "ci", "sim/test_floods.py", "wire/test_failing_alone.py")
+    command = ["git", "grep", "-lE", pattern, "--", "*.py", *(f":!tests/{path}" for path in exempt)]
     for path in subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False).stdout.split():
         owners = [targets for other, targets in TARGETS_BY_FOLDER.items() if path.startswith(other)]
         assert owners and owners[0] <= TARGETS_BY_FOLDER[folder], path
