@@ -167,6 +167,10 @@ DIFFERENCES = (
         ),
     ),
     Difference(
+        "The search for the highest timestamp can miss a record behind 60 batches, or 2 MiB, without timestamps.",
+        lambda e, m: "count_undated" in e.request and m.field != "error_code" and e.request["count_undated"]() >= 60,
+    ),
+    Difference(
         "ListOffsets searches exactly the readable records. Deleted, unstable or undated ones can mislead Kafka.",
         lambda e, m: (
             "scan" in e.request

@@ -50,6 +50,8 @@ class Logs:
 
         if spec >= 0 or spec == _MAX_TIMESTAMP:
             request["scan"] = cache(lambda: untied(self._scan(self._topics.current(topic), partition, spec, isolation)))
+        if spec == _MAX_TIMESTAMP:
+            request["count_undated"] = cache(lambda: self._count_undated(self._topics.current(topic), partition))
         self._pair.read(Api.LIST_OFFSETS, request, version, lambda found: untied(found["topics"][0]["partitions"][0]))
 
     def delete_records(self) -> None:
@@ -90,6 +92,10 @@ class Logs:
         records = [record for batch in batches for record in batch["contents"] if record["offset"] < end]
         wanted_ms = max([0, *map(time_ms, records)]) if spec == _MAX_TIMESTAMP else spec
         return next((record for record in records if time_ms(record) >= wanted_ms), {"offset": -1, "timestamp": -1})
+
+    def _count_undated(self, topic: Topic, partition: int) -> int:
+        batches = read_log(self._pair.kafka, topic, partition, UNCOMMITTED)
+        return sum({record["timestamp"] for record in batch["contents"]} == {-1} for batch in batches)
 
     def _facts(self, topic: Topic, partition: int) -> Message:
         start, _ = _bounds(self._pair.kafka, topic, partition, UNCOMMITTED)
