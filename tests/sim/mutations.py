@@ -190,7 +190,7 @@ def answer_lost_check() -> Iterator[None]:
         yield
 
 
-@mutation(anomaly=f"{LOST_WRITE}|{TWO_WRITERS}")
+@mutation(anomaly=f"{LOST_WRITE}|{TWO_WRITERS}", directed="orphans")
 def orphan_rule_of_the_writer() -> Iterator[None]:
     """A new writer immediately writes slots concurrently, although orphans may occupy their numbers."""
     right = FencedLog.open

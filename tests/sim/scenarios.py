@@ -15,6 +15,7 @@ from tests.sim.control import ControllerClient
 from tests.sim.cut_scenarios import CUT_OFF_SHAPE, CUT_OFF_ZONES_SHAPE, cut_off, without_bucket
 from tests.sim.disk_scenarios import FULL_DISK_SHAPE, full_disk
 from tests.sim.garbage import ROLE
+from tests.sim.lasting.scenarios import RECREATED_SHAPE, recreated
 from tests.sim.log_scenarios import ORPHANS_SHAPE, TRIMMED_SHAPE, orphans, trimmed_while_compacting
 from tests.sim.loop import Process
 from tests.sim.nemesis import Nemesis
@@ -389,6 +390,7 @@ SCENARIOS = {
     "transactions": (TRANSACTIONS_SHAPE, random_trouble),
     "undecided": (UNDECIDED_SHAPE, undecided),
     "abandoned_commits": (TRANSACTIONS_SHAPE, abandoned_commits),
+    "recreated": (RECREATED_SHAPE, recreated),
     "compacted": (COMPACTED_SHAPE, compacted),
     "balanced": (BALANCED_SHAPE, balanced),
     "drained": (DRAINED_SHAPE, drained),

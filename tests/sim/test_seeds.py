@@ -56,6 +56,7 @@ HAPPENED = {
     "trimmed_while_sealing": {"sealed": 6},
     "slow_handovers": {"sealed": 20, "move": 6},
     "orphans": {"fenced": 3},
+    "recreated": {"delay": 3},
     "pipelined": {"move": 6, "failure": 6},
     "zone_wals": {"outage": 4, "fenced": 4},
     "zone_takeovers": {"outage": 4, "fenced": 4},

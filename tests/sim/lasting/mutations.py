@@ -53,7 +53,11 @@ def markers_skip_missing_partitions() -> Iterator[None]:
         yield
 
 
-@mutation(anomaly="^the re-created .* (shows an aborted record|has a hanging transaction)", needs=_has_remote_markers)
+@mutation(
+    anomaly="^the re-created .* (shows an aborted record|has a hanging transaction)",
+    directed="recreated",
+    needs=_has_remote_markers,
+)
 def markers_reach_the_recreated_topic() -> Iterator[None]:
     """A coordinator confirms a write to a new topic while its own leader still knows the deleted one."""
     with patch.object(TransactionVerifier, "knows_other_topic", AsyncMock(return_value=False)):

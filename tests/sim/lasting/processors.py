@@ -28,7 +28,7 @@ from tests.sim.transactions import (
     fetch_committed,
 )
 
-_OUTPUT = [Part("recreated", index) for index in range(3)]
+OUTPUT = [Part("recreated", index) for index in range(3)]
 """The partitions that the output topic may have."""
 _SETTLING_S_MAX = 40.0
 _NOT_EXECUTED = {ErrorCode.concurrent_transactions}
@@ -93,7 +93,7 @@ class Processor:
         fields = commit_fields(dialect.commit, "TxnOffsetCommit", client.name, self._number)
         await self._ask(dialect.commit, "TxnOffsetCommit", **fields)
         for _ in range(2 * self._writes):
-            await self._write(client.rng.choice(_OUTPUT), "committed" if is_commit else "aborted")
+            await self._write(client.rng.choice(OUTPUT), "committed" if is_commit else "aborted")
             await client.rest(0.5)
         await client.rest(1.0)
         await self._check_offset()
@@ -154,9 +154,9 @@ class Recreator:
         self._wals = wals
 
     async def run(self) -> None:
-        client, name = self._client, _OUTPUT[0].topic
+        client, name = self._client, OUTPUT[0].topic
         while True:
-            partitions = client.rng.randint(1, len(_OUTPUT))
+            partitions = client.rng.randint(1, len(OUTPUT))
             await create(client, name, partitions, client.rng.choice(self._wals))
             self._world.trace.event("recreated", f"{partitions} partitions")
             await client.rest(6.0)
@@ -167,7 +167,7 @@ class Recreator:
 
     async def check_records(self) -> None:
         """Check that the topic has no open transaction, and shows no aborted record."""
-        positions = dict.fromkeys(_OUTPUT, 0)
+        positions = dict.fromkeys(OUTPUT, 0)
         deadline_s = self._world.clock.monotonic() + _SETTLING_S_MAX
         while positions and self._world.clock.monotonic() < deadline_s:
             with suppress(Gone):
