@@ -18,6 +18,10 @@ def _streams(shape: Shape) -> bool:
     return shape.has_streaming_producers
 
 
+def _has_stragglers(shape: Shape) -> bool:
+    return shape.delay_s_max > shape.limits.gateway.straggler_s_max
+
+
 def _returns(owner: type, method: str, result: bool):
     return patch.object(owner, method, lambda *_: result)
 
@@ -40,7 +44,11 @@ def a_first_batch_is_not_skipped() -> Iterator[None]:
         yield
 
 
-@mutation(anomaly=r"is torn|^(lost write|sequence gap):.*transactional id")
+@mutation(
+    anomaly=r"is torn|^(lost write|sequence gap):.*transactional id",
+    directed="failed_verifications",
+    needs=lambda shape: shape.has_transactions,
+)
 def a_transactions_first_batch_is_not_skipped() -> Iterator[None]:
     """A transaction's second batch is accepted although its first has failed."""
     with _second_batches_are_accepted():
@@ -96,7 +104,7 @@ def a_gateway_awaits_the_retry() -> Iterator[None]:
         yield
 
 
-@mutation(anomaly="^needless duplicate:")
+@mutation(anomaly="^needless duplicate:", directed="slow_leaders", needs=_has_stragglers)
 def a_slow_leader_gets_the_whole_timeout() -> Iterator[None]:
     """A gateway gives up on every request that holds up another response."""
 

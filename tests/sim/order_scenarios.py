@@ -1,12 +1,18 @@
-"""A directed scenario for the order of a producer's batches (docs/design/produce-order.md)."""
+"""Directed scenarios for the order of a producer's batches (docs/design/produce-order.md)."""
 
 import asyncio
+from contextlib import suppress
 from dataclasses import replace
 
+from raylog.leader.leader import Leader
+from tests.sim.kafka import Part
+from tests.sim.loop import Process
 from tests.sim.nemesis import Nemesis
+from tests.sim.producer.profiles import LIBRDKAFKA, PROFILES, Settings
 from tests.sim.request_faults import Fault, Trap
 from tests.sim.run import Run
 from tests.sim.shape import Shape, limits
+from tests.sim.transactions import OLD, Lost, Transaction, Transactor
 
 _LIMITS = limits(checkpoint_slots=40, trim_grace_s=60.0)
 PIPELINED_SHAPE = Shape(
@@ -17,6 +23,10 @@ PIPELINED_SHAPE = Shape(
 )
 """A leader holds only one request for an arriving partition, so it rejects some and would accept the next."""
 _DELAYED = ("bucket leader put-new leaders/log", "bucket gateway put-new uploads", "response leader gateway")
+SLOW_LEADERS_SHAPE = Shape(limits=replace(_LIMITS, gateway=replace(_LIMITS.gateway, straggler_s_max=0.5)))
+_STALL_S = 3.0
+"""Long enough for a gateway to find a request overdue, and far shorter than the request's timeout."""
+_PRODUCE_TIMEOUT_S = 1.0
 
 
 async def pipelined(run: Run) -> None:
@@ -34,3 +44,69 @@ async def pipelined(run: Run) -> None:
                 cluster.faults.arm(Trap(prefix="call gateway leader 0", fault=Fault(fails=True)))
         await asyncio.sleep(rng.uniform(0.3, 0.7))
     nemesis.heal()
+
+
+async def slow_leaders(run: Run) -> None:
+    """Stall the leaders' writes to the bucket, so that responses from an object WAL hold up those from a file WAL.
+
+    The leaders stay reachable. The producer is not idempotent, so each retry would be a duplicate.
+    """
+    await Process(run.loop, "patient", "clients").run(_write_during_stall(run))
+
+
+async def _write_during_stall(run: Run) -> None:
+    client, faults = run.client("patient"), run.cluster.faults
+    site, stall = "bucket leader put-new leaders/log", Fault(delay_s=_STALL_S)
+    for leader in run.cluster.leaders.values():
+        faults.arm(Trap(prefix=site, process=leader.name, fault=stall, stalls="site"))
+    with run.producers.start(client, Settings(profile=client.rng.choice(PROFILES), is_idempotent=False)) as producer:
+        for _ in range(6):
+            run.producers.send(producer, client, [Part("object-topic", 0), Part("file-topic", 0)])
+            await producer.flush()
+    faults.disarm()
+
+
+async def failed_verifications(run: Run) -> None:
+    """Pause the coordinators, so that the verification of a transaction's first batch times out, but not the second's.
+
+    Each transaction has a new producer id, because a partition that knows the producer would notice the gap.
+    """
+    process = Process(run.loop, "newcomers", "clients")
+    for number in range(2):
+        await process.run(_Newcomer(run, f"newcomer-{number}").run())
+
+
+class _Newcomer(Transactor):
+    """Commits one transaction of two batches on the object WAL. The coordinators are on the file WAL."""
+
+    def __init__(self, run: Run, name: str) -> None:
+        assert run.transactions is not None
+        super().__init__(run.world, run.client(name), run.transactions._transactions, name, OLD)
+        self._cluster = run.cluster
+
+    def _settings(self) -> Settings:
+        return replace(super()._settings(), profile=LIBRDKAFKA, timeout_s=_PRODUCE_TIMEOUT_S)
+
+    async def run(self) -> None:
+        with suppress(Lost):
+            await self._init()
+            await self._finish(await self._begin(), is_commit=True)
+        self._close_producer()
+
+    async def _begin(self) -> Transaction:
+        assert self._producer is not None
+        part, first, second = Part("tx-object", 0), f"{self._id}:first", f"{self._id}:second"
+        transaction = Transaction(producer=self._id, number=len(self._ledger), values={part: [first, second]})
+        self._ledger.append(transaction)
+        await self._announce([part], transaction)
+        for process in filter(_coordinates_transactions, self._cluster.leaders.values()):
+            self._cluster.pause(process, 1.2 * _PRODUCE_TIMEOUT_S)
+        self._producer.send(part, [first])
+        await asyncio.sleep(0.8 * _PRODUCE_TIMEOUT_S)
+        await self._write({part: [second]})
+        return transaction
+
+
+def _coordinates_transactions(process: Process) -> bool:
+    parts = process.role._parts if isinstance(process.role, Leader) else None
+    return parts is not None and bool(parts.coordinators.transactions._runtimes)

@@ -19,7 +19,7 @@ from tests.sim.lasting.scenarios import RECREATED_SHAPE, recreated
 from tests.sim.log_scenarios import ORPHANS_SHAPE, TRIMMED_SHAPE, orphans, trimmed_while_compacting
 from tests.sim.loop import Process
 from tests.sim.nemesis import Nemesis
-from tests.sim.order_scenarios import PIPELINED_SHAPE, pipelined
+from tests.sim.order_scenarios import PIPELINED_SHAPE, SLOW_LEADERS_SHAPE, failed_verifications, pipelined, slow_leaders
 from tests.sim.past_scenarios import COLLECTED_PAST_SHAPE, UNKEPT_SHAPE, collected_past, overslept, unkept
 from tests.sim.run import RECOVERY_S_MAX, Run, amid_random_trouble, random_trouble
 from tests.sim.shape import EAGER_BALANCE, EAGER_BALANCE_CONFIGS, SPILLING_BYTES, Shape, limits
@@ -374,6 +374,8 @@ SCENARIOS = {
     "interrupted_take_over": (MOVES_SHAPE, interrupted_take_over),
     "returning": (MOVES_SHAPE, returning),
     "pipelined": (PIPELINED_SHAPE, pipelined),
+    "slow_leaders": (SLOW_LEADERS_SHAPE, slow_leaders),
+    "failed_verifications": (TRANSACTIONS_SHAPE, failed_verifications),
     "orphans": (ORPHANS_SHAPE, orphans),
     "trimmed_while_compacting": (TRIMMED_SHAPE, trimmed_while_compacting),
     "paged": (page_scenarios.paged_transactions_shape, random_trouble),

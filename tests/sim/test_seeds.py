@@ -58,6 +58,8 @@ HAPPENED = {
     "orphans": {"fenced": 3},
     "recreated": {"delay": 3},
     "pipelined": {"move": 6, "failure": 6},
+    "slow_leaders": {"delay": 3},
+    "failed_verifications": {"pause": 6, "tx-ended": 6},
     "zone_wals": {"outage": 4, "fenced": 4},
     "zone_takeovers": {"outage": 4, "fenced": 4},
     "skewed_uploads": {"pause": 2},

@@ -106,11 +106,13 @@ class Transactor(Listener):
             producer_id=-1,
             producer_epoch=-1,
         )
+        self._producer = Producer(self._world, self._client, self._settings(), self)
+        self._adopt_identity(answer)
+
+    def _settings(self) -> Settings:
         drawn = Settings.drawn(self._client.rng, is_idempotent=True)
         profile = JAVA if self._dialect.raises_epoch else drawn.profile
-        settings = replace(drawn, profile=profile, transactional_id=self._id, api=self._dialect.produce)
-        self._producer = Producer(self._world, self._client, settings, self)
-        self._adopt_identity(answer)
+        return replace(drawn, profile=profile, transactional_id=self._id, api=self._dialect.produce)
 
     def _adopt_identity(self, response: Any) -> None:
         assert self._producer is not None
