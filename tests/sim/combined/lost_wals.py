@@ -33,13 +33,35 @@ def can_lose_wals(estate: Estate, site: Site) -> bool:
 
 async def give_up(estate: Estate, site: Site) -> None:
     """Some leaders lose their machines and their WALs. The rest of the cluster crashes too, or keeps running."""
-    env, deployment = estate.env, site.deployment
+    env = estate.env
     survivor = _Survivor(site) if Feature.TRANSACTIONS in env.features and env.chance(0.85) else None
     if survivor is not None:
         await survivor.end_a_long_transaction()
-    state = await deployment.metadata()
+    state = await site.deployment.metadata()
     if not (lost := _choose_leaders(site, state)):
         return
+    await _lose_wals(site, state, lost)
+    if env.chance(0.3):  # before a producer's next transaction can end one that hangs
+        await site.audit()
+    site.start_clients()
+    if survivor is not None:
+        await survivor.resume(abort_chance=0.2)
+    await asyncio.sleep(env.rng.uniform(1.0, 4.0))
+
+
+async def lose_abort_markers(estate: Estate, site: Site) -> None:
+    """A WAL is lost with the markers of an aborted transaction, whose producer then commits in the same epoch."""
+    estate.env.heal()
+    survivor = _Survivor(site)
+    await survivor.abort_a_flushed_transaction()
+    state = await site.deployment.metadata()
+    await _lose_wals(site, state, _leaders_of_last_class(site, state))
+    site.start_clients()
+    await survivor.resume(abort_chance=0.0)
+
+
+async def _lose_wals(site: Site, state: MetadataState, lost: list[LeaderId]) -> None:
+    env, deployment = site.env, site.deployment
     flushed_before_s = site.flushed_before_s(env.now_s)
     env.trace.event("wal-lost", f"by the leaders {lost} of {site}")
     with deployment.without_leaders(lost):
@@ -67,12 +89,6 @@ async def give_up(estate: Estate, site: Site) -> None:
     if site.deployment is not None:
         site.calm_begins()
     await site.serve()
-    if env.chance(0.3):  # before a producer's next transaction can end one that hangs
-        await site.audit()
-    site.start_clients()
-    if survivor is not None:
-        await survivor.resume()
-    await asyncio.sleep(env.rng.uniform(1.0, 4.0))
 
 
 class _Survivor:
@@ -99,9 +115,13 @@ class _Survivor:
             await self._writer.write_to(self._parts)
         await asyncio.sleep(env.rng.uniform(0.0, 0.3))
 
-    async def resume(self) -> None:
+    async def abort_a_flushed_transaction(self) -> None:
+        await self._writer.abort_in_the_same_epoch(self._parts, after_s=1.5)
+        await asyncio.sleep(0.05)  # the markers follow the response
+
+    async def resume(self, *, abort_chance: float) -> None:
         self._topics.update(self._site.topics)
-        self._writer.linger_chance, self._writer.abort_chance = 0.0, 0.2
+        self._writer.linger_chance, self._writer.abort_chance = 0.0, abort_chance
         for _ in range(2):
             await self._writer.write_to(self._parts)
 
@@ -110,8 +130,13 @@ def _choose_leaders(site: Site, state: MetadataState) -> list[LeaderId]:
     """Choose the leaders of one WAL class, as if its volume had failed, or any of those that have used a WAL."""
     used = [each for each in sorted(site.wals.disks) if state.leaders[each].wal_class != "object"]
     if site.env.chance(0.5):
-        return [each for each in used if state.leaders[each].wal_class == site.shape.wal_classes[-1]] or used
+        return _leaders_of_last_class(site, state) or used
     return [each for each in used if site.env.chance(0.7)] or used
+
+
+def _leaders_of_last_class(site: Site, state: MetadataState) -> list[LeaderId]:
+    wal_class = site.shape.wal_classes[-1]
+    return [each for each in sorted(site.wals.disks) if state.leaders[each].wal_class == wal_class != "object"]
 
 
 def _is_affected(site: Site, state: MetadataState, name: str, lost: list[LeaderId]) -> bool:

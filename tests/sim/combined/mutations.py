@@ -217,6 +217,6 @@ def a_repeated_promotion_has_the_last_offsets() -> Iterator[None]:
     yield from _patched((standby.Standby, "_defers_offsets", _returns(False)))
 
 
-@mutation(anomaly="is aborted", combined=True, directed="combined/lost_wal")
+@mutation(anomaly="is aborted", combined=True, directed="combined/lost_abort")
 def a_lost_wal_commits_no_aborted_record() -> Iterator[None]:
     yield from _patched((LostWalRepair, "run", _resolves_to([])))

@@ -41,7 +41,7 @@ def candidate_seeds(script_name: str, first: int = 0) -> Iterator[str]:
     A search for a known fault can skip all other seeds without running them.
     """
     script = SCRIPTS[script_name]
-    wanted = [step for step in map(step_of, script.steps) if step.features]
+    wanted = [step_of(step.case_of or step.take) for step in map(step_of, script.steps) if step.features]
     for number in itertools.count(first):
         plan = Plan.of(seed := f"combined/{number}")
         remaining = iter(plan.steps)

@@ -31,6 +31,7 @@ SCRIPTS = {
     "branch_defaults": _script({F.TOPIC_DEFAULTS}, branches.branch, steps.work),
     "early_failover": _script({F.GROUPS}, copies.follow, copies.fail_over_too_early),
     "lost_wal": _script({F.TRANSACTIONS, F.LOST_WALS}, lost_wals.give_up),
+    "lost_abort": _script({F.TRANSACTIONS, F.LOST_WALS}, lost_wals.lose_abort_markers),
     "recreated_topic": _script({F.GROUPS, F.INTERRUPTIONS}, topics.recreate),
     "cleaned_link": _script({F.CLEANING, F.TRANSACTIONS}, *_AGE, copies.link, copies.promote),
     "backup_of_transactions": _script({F.TRANSACTIONS, F.CLASS_CHANGES}, backups.back_up, steps.work),

@@ -24,6 +24,8 @@ class Step(NamedTuple):
     """The step that creates the kind of site that this one needs."""
     abandon: Take | None = None
     """Leaves the step's command interrupted, and checks what existed before. The step itself follows."""
+    case_of: Take | None = None
+    """For a step that only scripts take: the step that can do the same by chance."""
 
     @property
     def name(self) -> str:
@@ -97,6 +99,7 @@ STEPS = (
     Step(copies.link, {F.LINKS}, _can_be_copied, 0.3),
     Step(copies.promote, {F.LINKS}, _is(Bond.LINK), 0.8, copies.link),
     Step(lost_wals.give_up, {F.LOST_WALS}, lost_wals.can_lose_wals, 1.5),
+    Step(lost_wals.lose_abort_markers, {F.LOST_WALS}, lost_wals.can_lose_wals, 0, case_of=lost_wals.give_up),
     Step(topics.recreate, {F.RECREATION}, _owns_topics),
     Step(topics.delete, {F.RESTORE}, _owns_topics, 0.8),
     Step(topics.delete_and_restore, {F.RESTORE}, _owns_topics, 1.5),

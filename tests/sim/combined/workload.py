@@ -78,6 +78,17 @@ class Writer(transactions.Transactor):
         self._close_producer()
         self._client.hang_up()
 
+    async def abort_in_the_same_epoch(self, parts: list[Part], *, after_s: float) -> None:
+        """Write to each partition and abort, as a client without KIP-890. Call this before any other write."""
+        self._dialect = transactions.OLD
+        try:
+            await self._init()
+            await self._begin_transaction(parts)
+            await asyncio.sleep(after_s)
+            await self._end(is_commit=False)
+        except transactions.Lost:
+            self._close_producer()
+
     def needs_keys(self, part: Part) -> bool:
         return True
 
