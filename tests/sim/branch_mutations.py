@@ -98,7 +98,7 @@ def the_past_has_adoptions_that_only_wals_had() -> Iterator[None]:
         yield
 
 
-@mutation(anomaly=f"{_ENDS_EARLY}|{_ENDS_LATE}", directed="unflushed")
+@mutation(anomaly=f"{_ENDS_EARLY}|{_ENDS_LATE}", directed="recovered_seconds")
 def a_successor_keeps_the_seconds() -> Iterator[None]:
     """Recovery ignores the time marks in the WAL."""
     with patch.object(recovery, "second_of", lambda _: recovery.AS_BEFORE):

@@ -37,7 +37,7 @@ def _second_batches_are_accepted() -> Iterator[None]:
         yield
 
 
-@mutation(anomaly="^lost write:", directed="pipelined", needs=_streams)
+@mutation(anomaly="^lost write:", directed="expired_uploads", needs=_streams)
 def a_first_batch_is_not_skipped() -> Iterator[None]:
     """A new producer's second batch is accepted although its first has failed."""
     with _second_batches_are_accepted():

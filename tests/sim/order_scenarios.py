@@ -27,6 +27,7 @@ SLOW_LEADERS_SHAPE = Shape(limits=replace(_LIMITS, gateway=replace(_LIMITS.gatew
 _STALL_S = 3.0
 """Long enough for a gateway to find a request overdue, and far shorter than the request's timeout."""
 _PRODUCE_TIMEOUT_S = 1.0
+EXPIRED_UPLOADS_SHAPE = Shape(has_zones=True, limits=_LIMITS)
 
 
 async def pipelined(run: Run) -> None:
@@ -64,6 +65,32 @@ async def _write_during_stall(run: Run) -> None:
             run.producers.send(producer, client, [Part("object-topic", 0), Part("file-topic", 0)])
             await producer.flush()
     faults.disarm()
+
+
+async def expired_uploads(run: Run) -> None:
+    """Let a producer's first batch for a partition time out during its upload, and then send the second.
+
+    The producer has not seen the error by then, because its gateway is paused.
+    """
+    process = Process(run.loop, "hasty", "clients")
+    for number in range(6):
+        await process.run(_write_behind_expired_upload(run, f"hasty-{number}"))
+
+
+async def _write_behind_expired_upload(run: Run, name: str) -> None:
+    client, cluster = run.client(name), run.cluster
+    part, stall = Part("object-topic", 0), Fault(delay_s=1.3 * _PRODUCE_TIMEOUT_S)
+    for _ in range(run.shape.gateways):
+        cluster.faults.arm(Trap(prefix="bucket gateway put-new uploads", fault=stall, stalls="site"))
+    with run.producers.start(client, Settings(profile=LIBRDKAFKA, timeout_s=_PRODUCE_TIMEOUT_S)) as producer:
+        run.producers.send(producer, client, [part])
+        await asyncio.sleep(0.9 * _PRODUCE_TIMEOUT_S)
+        cluster.faults.disarm()
+        for gateway in cluster.gateways:
+            cluster.pause(gateway, 0.3 * _PRODUCE_TIMEOUT_S)
+        await asyncio.sleep(0.2 * _PRODUCE_TIMEOUT_S)
+        run.producers.send(producer, client, [part])
+        await producer.flush()
 
 
 async def failed_verifications(run: Run) -> None:

@@ -19,12 +19,20 @@ from tests.sim.lasting.scenarios import RECREATED_SHAPE, recreated
 from tests.sim.log_scenarios import ORPHANS_SHAPE, TRIMMED_SHAPE, orphans, trimmed_while_compacting
 from tests.sim.loop import Process
 from tests.sim.nemesis import Nemesis
-from tests.sim.order_scenarios import PIPELINED_SHAPE, SLOW_LEADERS_SHAPE, failed_verifications, pipelined, slow_leaders
+from tests.sim.order_scenarios import (
+    EXPIRED_UPLOADS_SHAPE,
+    PIPELINED_SHAPE,
+    SLOW_LEADERS_SHAPE,
+    expired_uploads,
+    failed_verifications,
+    pipelined,
+    slow_leaders,
+)
 from tests.sim.past_scenarios import COLLECTED_PAST_SHAPE, UNKEPT_SHAPE, collected_past, overslept, unkept
 from tests.sim.run import RECOVERY_S_MAX, Run, amid_random_trouble, random_trouble
 from tests.sim.shape import EAGER_BALANCE, EAGER_BALANCE_CONFIGS, SPILLING_BYTES, Shape, limits
 from tests.sim.transaction_scenarios import TRANSACTIONS_SHAPE, UNDECIDED_SHAPE, abandoned_commits, undecided
-from tests.sim.unflushed_scenarios import UNFLUSHED_SHAPE, unflushed
+from tests.sim.unflushed_scenarios import RECOVERED_SECONDS_SHAPE, UNFLUSHED_SHAPE, recovered_seconds, unflushed
 from tests.sim.upload_scenarios import (
     LATE_REFERENCES_SHAPE,
     SKEWED_UPLOADS_SHAPE,
@@ -375,6 +383,7 @@ SCENARIOS = {
     "returning": (MOVES_SHAPE, returning),
     "pipelined": (PIPELINED_SHAPE, pipelined),
     "slow_leaders": (SLOW_LEADERS_SHAPE, slow_leaders),
+    "expired_uploads": (EXPIRED_UPLOADS_SHAPE, expired_uploads),
     "failed_verifications": (TRANSACTIONS_SHAPE, failed_verifications),
     "orphans": (ORPHANS_SHAPE, orphans),
     "trimmed_while_compacting": (TRIMMED_SHAPE, trimmed_while_compacting),
@@ -406,6 +415,7 @@ SCENARIOS = {
     "branched_file_wals": (FLUSHED_SHAPE, branched_file_wals),
     "sleeping_creator": (BRANCHED_SHAPE, sleeping_creator),
     "unflushed": (UNFLUSHED_SHAPE, unflushed),
+    "recovered_seconds": (RECOVERED_SECONDS_SHAPE, recovered_seconds),
     "unkept": (UNKEPT_SHAPE, unkept),
     "collected_past": (COLLECTED_PAST_SHAPE, collected_past),
     "overslept": (UNKEPT_SHAPE, overslept),

@@ -1,4 +1,4 @@
-"""A directed scenario for past points in time at which file WALs held unflushed records, while leaders crashed and
+"""Directed scenarios for past points in time at which file WALs held unflushed records, while leaders crashed and
 partitions moved."""
 
 import asyncio
@@ -26,6 +26,7 @@ from tests.sim.run import Run
 from tests.sim.shape import Shape, limits
 
 UNFLUSHED_SHAPE = Shape(has_transactions=True, clocks_agree=True, limits=limits(trim_grace_s=60.0))
+RECOVERED_SECONDS_SHAPE = Shape(wal_classes=("file",), clocks_agree=True, limits=UNFLUSHED_SHAPE.limits)
 _SECONDS = 6
 _TOPIC = "tx-file"
 
@@ -67,6 +68,27 @@ async def unflushed(run: Run) -> None:
     for second in seconds:
         await _branch(run, second)
         await Process(run.loop, "finder", "clients").run(_restore(run, second))
+
+
+async def recovered_seconds(run: Run) -> None:
+    """Kill the leaders just after the first writes of a second, and then create a branch at the start of that second.
+
+    The successors flush those writes, so only the WALs can tell them that the branch must not have them.
+    """
+    writer = Process(run.loop, "punctual", "clients")
+    seconds: list[_Second] = []
+    for number in range(3):
+        await run.expect_service("before the leaders are killed")
+        ends = acknowledged_ends(run)
+        await asyncio.sleep((1001 - run.clock.wall_ms() % 1000) / 1000)
+        seconds.append(_Second(run.clock.wall_ms() // 1000 * 1000, ends, set(), set()))
+        await writer.run(run.producers.write_once(f"punctual-{number}", [Part("file-topic", 0)]))
+        for leader in list(run.cluster.leaders.values()):
+            run.cluster.kill(leader)
+    run.world.is_over = True
+    await asyncio.sleep(4.0)
+    for second in seconds:
+        await _branch(run, second)
 
 
 def _move_into_an_outage(run: Run, nemesis: Nemesis) -> None:
