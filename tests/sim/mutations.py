@@ -166,7 +166,7 @@ def in_order_acknowledgement() -> Iterator[None]:
         yield
 
 
-@mutation(anomaly=f"{LOST_WRITE}|{TWO_WRITERS}")
+@mutation(anomaly=f"{LOST_WRITE}|{TWO_WRITERS}", directed="crossed_takeovers")
 def writer_id_check() -> Iterator[None]:
     """A writer assumes that every slot with its epoch is its own."""
     right = LogStore.claim
