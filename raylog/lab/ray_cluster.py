@@ -34,6 +34,7 @@ _PATH_VARIABLES = ("PYTHONPATH", "PYTHONSAFEPATH")
 StartRaylog = Callable[..., None]
 """A function that starts Raylog, given additional ``raylog start`` options."""
 _HEAD_ID = "f" * 51 + "00000"
+_HEAD_TYPE = "ray.head.default"
 _PROVIDER = "ray.autoscaler._private.fake_multi_node.node_provider.FakeMultiNodeProvider"
 _NODE = {"CPU": 1, "object_store_memory": 80_000_000}
 _EMPTY_LISTS = (
@@ -285,6 +286,8 @@ class AutoscalingRay(RayCluster):
             self._env.update(
                 RAY_enable_autoscaler_v2="1", RAY_CLOUD_INSTANCE_ID=_HEAD_ID, RAY_OVERRIDE_NODE_ID_FOR_TESTING=_HEAD_ID
             )
+            # Otherwise the autoscaler fails for ever if the head registers before its first round.
+            self._env["RAY_NODE_TYPE_NAME"] = _HEAD_TYPE
         config = self._folder / "autoscaling.json"
         config.write_text(json.dumps(self._config({name: labels[name] for name in names}, idle_s)))
         self._start_head(labels[head], f"--autoscaling-config={config}")
@@ -296,12 +299,12 @@ class AutoscalingRay(RayCluster):
             name: {"resources": _NODE, "labels": labels, "node_config": {}, "max_workers": 1}
             for name, labels in nodes.items()
         }
-        types["ray.head.default"] = {"resources": {"CPU": 1}, "node_config": {}, "max_workers": 0}
+        types[_HEAD_TYPE] = {"resources": {"CPU": 1}, "node_config": {}, "max_workers": 0}
         return {
             "cluster_name": "fake",
             "max_workers": len(nodes),
             "idle_timeout_minutes": idle_s / 60,
-            "head_node_type": "ray.head.default",
+            "head_node_type": _HEAD_TYPE,
             "available_node_types": types,
             "provider": {
                 # Load the provider by module, because its built-in type needs the template that Ray's wheel lacks.
