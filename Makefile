@@ -86,7 +86,8 @@ $(OLDEST_RAY_DIR)/constraints.txt: constraints.txt pyproject.toml
 PYTEST = $(BIN)/python -m pytest -n $$(($$(getconf _NPROCESSORS_ONLN) + 1)) --dist loadfile --no-loadscope-reorder
 
 # If compiling fails, Raylog runs interpreted and reports the reason.
-TRY_TO_COMPILE = [ "$$RAYLOG_COMPILED" = 0 ] || $(MAKE) --no-print-directory compile || true
+COMPILE_FLAGS :=
+TRY_TO_COMPILE = [ "$$RAYLOG_COMPILED" = 0 ] || $(MAKE) --no-print-directory compile COMPILE_FLAGS=$(1) || true
 
 # These tests cover the data path, and patch no compiled code.
 COMPILED_TESTS := tests/cluster/test_serve.py $(patsubst %,tests/wire/test_%.py,transactions confluent kafka_python aiokafka \
@@ -102,11 +103,11 @@ OLDEST_RAY_TESTS := tests/unit/actors/test_ray_internals.py tests/cluster/test_s
 ##@ Run
 
 serve: $(if $(filter --registry,$(ARGS)),$(SCHEMA),$(SERVE)) ## Serve Kafka on 127.0.0.1:9092, with ./raylog-data as the bucket
-	@$(TRY_TO_COMPILE)
+	@$(call TRY_TO_COMPILE,$(if $(filter required,$(RAYLOG_COMPILED)),,--background))
 	$(BIN)/raylog serve $(ARGS)
 
 compile: $(MYPYC) ## Compile the modules on the path of record batches, if they changed (needs a C compiler)
-	@RAYLOG_COMPILED=0 $(BIN)/python compile_modules.py
+	@RAYLOG_COMPILED=0 $(BIN)/python compile_modules.py $(COMPILE_FLAGS)
 
 setup: $(READY) ## Create the virtual environment with the locked versions
 

@@ -46,17 +46,22 @@ _C_FLAGS = ("-O1", "-w", "-DNDEBUG", "-fPIC", "-fno-strict-overflow", "-fvisibil
 _LINK_FLAGS = ("-bundle", "-undefined", "dynamic_lookup") if sys.platform == "darwin" else ("-shared",)
 _JOBS_MAX = 8
 """Bounds the compilers' memory in a container that sees all CPUs of a large host."""
+_UNFINISHED = "the modules are not compiled yet; they are used from the next start, and 'make compile' waits for them"
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description="Compile the modules that pyproject.toml lists.")
     parser.add_argument("--wheel", type=Path, metavar="FOLDER", help="build the files of a wheel into this folder")
-    wheel = parser.parse_args().wheel
-    folder = wheel.resolve() / WHEEL_FOLDER if wheel else ROOT / CHECKOUT_FOLDER
+    parser.add_argument("--background", action="store_true", help="return at once, and build at the lowest priority")
+    options = parser.parse_args()
+    folder = options.wheel.resolve() / WHEEL_FOLDER if options.wheel else ROOT / CHECKOUT_FOLDER
     folder.mkdir(parents=True, exist_ok=True)
-    fcntl.flock(os.open(folder, os.O_RDONLY), fcntl.LOCK_EX)  # one build at a time; released on exit
+    try:  # one build at a time; the lock is released on exit
+        fcntl.flock(os.open(folder, os.O_RDONLY), fcntl.LOCK_EX | (fcntl.LOCK_NB if options.background else 0))
+    except BlockingIOError:
+        return 0
     try:
-        _update(folder)
+        _update(folder, in_background=options.background)
     except UnavailableError as error:
         _write_manifest(folder, {"failure": str(error)})
         print(f"Raylog's modules were not compiled: {error}.", file=sys.stderr)
@@ -64,7 +69,7 @@ def main() -> int:
     return 0
 
 
-def _update(folder: Path) -> None:
+def _update(folder: Path, *, in_background: bool) -> None:
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())
     paths = project["tool"]["hatch"]["build"]["targets"]["wheel"]["hooks"]["custom"]["modules"]
     recipe = _recipe(paths)
@@ -75,9 +80,37 @@ def _update(folder: Path) -> None:
         raise UnavailableError(f"the C compiler '{_COMPILER[0]}' was not found; install gcc or clang, or set CC")
     if not (_HEADERS / "Python.h").exists():
         raise UnavailableError(f"Python's headers are not in {_HEADERS}; install them (python3-dev on Debian)")
-    print(f"Compiling {len(paths)} modules, which takes a minute or two.", file=sys.stderr)
+    where = " in the background" if in_background else ""
+    print(f"Compiling {len(paths)} modules{where}, which takes a few minutes.", file=sys.stderr)
+    if in_background:
+        _mark_unfinished(folder)
+        _detach()
+    for abandoned in folder.glob("work-*"):
+        shutil.rmtree(abandoned, ignore_errors=True)
     with TemporaryDirectory(prefix="work-", dir=folder) as work, contextlib.chdir(work):
         _publish(folder, _build(paths, recipe))
+
+
+def _mark_unfinished(folder: Path) -> None:
+    """Tell starting processes why they run interpreted. This replaces the last build's failure, so print that."""
+    with contextlib.suppress(OSError, ValueError, KeyError):
+        if (failure := json.loads((folder / MANIFEST).read_bytes())["failure"]) != _UNFINISHED:
+            print(f"The last build failed: {failure}.", file=sys.stderr)
+    _write_manifest(folder, {"failure": _UNFINISHED})
+
+
+def _detach() -> None:
+    """Exit, and continue in a child that keeps the lock. Ctrl-C does not reach it, so a short run gets its build too.
+
+    The child stays in the session, because Linux applies niceness only among the processes of one session.
+    """
+    if os.fork():
+        sys.exit(0)
+    os.setpgid(0, 0)
+    os.nice(19)
+    nowhere = os.open(os.devnull, os.O_RDWR)
+    for descriptor in range(3):
+        os.dup2(nowhere, descriptor)
 
 
 def _recipe(paths: list[str]) -> str:

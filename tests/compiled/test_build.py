@@ -1,6 +1,8 @@
 """Builds a miniature checkout with compile_modules.py, and checks when its binaries run."""
 
+import fcntl
 import os
+import shlex
 import shutil
 import subprocess
 import sys
@@ -19,6 +21,9 @@ _FILES = {
     "raylog/unrelated.py": "UNUSED = 1\n",
 }
 _REPORT = "from raylog import FINDER; from raylog.gateway.hot import value; print(value(), FINDER.describe())"
+_GATED_COMPILER = (
+    "import fcntl, os, sys; fcntl.flock(open(sys.argv[1]), fcntl.LOCK_SH); os.execvp('cc', ['cc', *sys.argv[2:]])"
+)
 
 
 def python(checkout: Path, *arguments: str, mode: str = "", **variables: str) -> tuple[int, str]:
@@ -28,8 +33,8 @@ def python(checkout: Path, *arguments: str, mode: str = "", **variables: str) ->
     return done.returncode, done.stdout + done.stderr
 
 
-def build(checkout: Path, **variables: str) -> tuple[int, str]:
-    return python(checkout, "compile_modules.py", mode="0", **variables)
+def build(checkout: Path, *flags: str, **variables: str) -> tuple[int, str]:
+    return python(checkout, "compile_modules.py", *flags, mode="0", **variables)
 
 
 def report(checkout: Path, mode: str = "") -> str:
@@ -75,6 +80,29 @@ def test_an_edited_module_or_inlined_constant_never_runs_stale(checkout, file, v
     assert report(checkout).startswith(f"{value} interpreted")
     status, output = python(checkout, "-c", _REPORT, mode="required")
     assert status == 1 and f"{file} has changed" in output and output.count("\n") == 1
+
+
+def test_a_background_build_returns_first_and_serves_the_next_start(checkout, tmp_path):
+    edit(checkout / "raylog/limits.py")
+    with (tmp_path / "gate").open("w") as gate:
+        fcntl.flock(gate, fcntl.LOCK_EX)
+        compiler = shlex.join([sys.executable, "-c", _GATED_COMPILER, gate.name])
+        assert "in the background" in build(checkout, "--background", CC=compiler)[1]
+        assert report(checkout).startswith("12 interpreted: the modules are not compiled yet")
+        assert build(checkout, "--background") == (0, "")
+    assert build(checkout) == (0, "")  # it waits for the lock, and finds nothing to do
+    assert report(checkout).startswith("12 compiled")
+
+
+def test_the_next_start_reports_a_failed_background_build(checkout):
+    edit(checkout / "raylog/limits.py")
+    outputs = []
+    for _ in range(2):
+        outputs.append(build(checkout, "--background", CC="false")[1])
+        folder = os.open(checkout / CHECKOUT_FOLDER, os.O_RDONLY)
+        fcntl.flock(folder, fcntl.LOCK_EX)
+        os.close(folder)
+    assert ["The last build failed: the C compiler failed" in output for output in outputs] == [False, True]
 
 
 def test_a_running_process_keeps_its_build_and_a_new_one_gets_the_next(checkout):
