@@ -33,7 +33,7 @@ INSTALL = install() { \
   $(BIN)/uv pip install --quiet --python $(BIN)/python --constraint $(CONSTRAINTS) --editable "$$1" \
   || $(BIN)/python -m pip install --quiet --disable-pip-version-check --constraint $(CONSTRAINTS) --editable "$$1"; }; install
 
-.PHONY: FORCE help serve compile quick test test-compiled test-conda test-oldest-ray test-long check release-check test-cluster test-hosts test-emulators model sim differential mutations mutation-seeds lint docs format test-package test-containers test-kubernetes test-examples test-console picture bench chaos interop schemas minio emulators setup clean
+.PHONY: FORCE help serve compile quick test test-compiled test-conda test-oldest-ray test-long check release-check ci-steps test-cluster test-hosts test-emulators model sim differential mutations mutation-seeds lint docs format test-package test-containers test-kubernetes test-examples test-console picture bench chaos interop schemas minio emulators setup clean
 .DEFAULT_GOAL := help
 
 $(VENV)/pyvenv.cfg: FORCE
@@ -149,7 +149,11 @@ docs: $(DOCS) ## Build the manual into build/site and check its links; ARGS=serv
 
 ##@ Slower test suites
 
-release-check: $(DEPLOY) $(NODE) ## Run every test in resumable steps; ARGS=--list shows them, and ARGS="'interop/*'" selects some
+release-check: $(DEPLOY) $(NODE) ## Run the release gate, in at most 100 minutes; ARGS=--list shows its steps
+	.ci/install-tools
+	PATH="$$PATH:$(abspath .cache/conda/bin)" $(BIN)/python -m tests.ci.gate $(ARGS)
+
+ci-steps: $(DEPLOY) $(NODE) ## Run steps of continuous integration, which .ci/run --list shows: ARGS="'interop/*'"
 	.ci/install-tools
 	PATH="$$PATH:$(abspath .cache/conda/bin)" $(BIN)/python -m tests.ci $(ARGS)
 

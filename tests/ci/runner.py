@@ -1,15 +1,14 @@
-"""Runs steps, retries the tests that only timed out, and records each step's result so that a run can be resumed."""
+"""Runs steps, and retries the tests that only timed out."""
 
-import json
 import os
 import shlex
 import shutil
 import subprocess
 import threading
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import asdict, dataclass, replace
+from dataclasses import dataclass, replace
 from enum import StrEnum
 from pathlib import Path
 
@@ -23,8 +22,6 @@ _LOG_LINES_OF_A_PASS = 3
 class Status(StrEnum):
     PASSED = "passed"
     FAILED = "FAILED"
-    FLAKY = "FLAKY"
-    """It passed, but one of its tests failed in an earlier run with the same inputs, and not by a time-out."""
     NOT_RUN = "NOT RUN"
     """As a whole, or some of its tests were skipped."""
 
@@ -36,66 +33,50 @@ class Result:
     reason: str = ""
     passed_count: int = 0
     failed: Sequence[str] = ()
-    """The tests that failed other than by a time-out, in any run with these inputs."""
+    """The tests that failed other than by a time-out."""
     retried: Sequence[str] = ()
 
 
-NOT_STARTED = Result(status=Status.NOT_RUN)
-
-
 class Runner:
-    """Calls make in ``root``, and keeps each step's log and result in ``folder``, under the hash of its inputs."""
+    """Calls make in ``root``, and keeps the logs of each step's last run in ``folder``."""
 
-    def __init__(self, root: Path, folder: Path, hashes: Mapping[str, str]) -> None:
+    def __init__(self, root: Path, folder: Path) -> None:
         self._root = root
         self._folder = folder
-        self._hashes = hashes
         self._began_s = time.monotonic()
         self._interrupted = threading.Event()
 
-    def result(self, step: Step) -> Result:
-        path = self._file(step, "result.json")
-        if not path.exists():
-            return NOT_STARTED
-        recorded = json.loads(path.read_text())
-        return Result(**recorded | {"status": Status(recorded["status"])})
-
-    def discard(self, step: Step) -> None:
-        shutil.rmtree(self._folder_of(step), ignore_errors=True)
-
-    def run(self, steps: Sequence[Step], may_start: Callable[[Step], bool] = lambda _: True) -> None:
-        """Run the steps that have not passed yet, if ``may_start`` allows it at their turn. A failure stops nothing."""
-        left = [step for step in steps if self.result(step).status not in (Status.PASSED, Status.FLAKY)]
-        lanes = {lane: [step for step in left if step.lane is lane] for lane in Lane}
-        self._run_lane(lanes.pop(Lane.ALONE), may_start)
+    def run(self, steps: Sequence[Step], may_start: Callable[[Step], bool] = lambda _: True) -> dict[Step, Result]:
+        """Run the steps that ``may_start`` allows at their turn, and return their results. A failure stops nothing."""
+        lanes = {lane: [step for step in steps if step.lane is lane] for lane in Lane}
+        results = self._run_lane(lanes.pop(Lane.ALONE), may_start)
         with ThreadPoolExecutor(len(lanes)) as pool:
             try:
-                list(pool.map(lambda lane: self._run_lane(lane, may_start), lanes.values()))
+                for of_lane in pool.map(lambda lane: self._run_lane(lane, may_start), lanes.values()):
+                    results |= of_lane
             finally:
                 self._interrupted.set()  # after Ctrl-C, the lanes must start no further step
         self._interrupted.clear()
+        return results
 
-    def _run_lane(self, steps: Sequence[Step], may_start: Callable[[Step], bool]) -> None:
+    def _run_lane(self, steps: Sequence[Step], may_start: Callable[[Step], bool]) -> dict[Step, Result]:
+        results = {}
         for step in filter(may_start, steps):
             if self._interrupted.is_set():
-                return
-            self._folder_of(step).mkdir(parents=True, exist_ok=True)
+                break
+            shutil.rmtree(self._folder_of(step), ignore_errors=True)
+            self._folder_of(step).mkdir(parents=True)
             began_s = time.monotonic()
-            result = _with_earlier_failures(self._run_step(step), self.result(step))
-            result = replace(result, seconds=time.monotonic() - began_s)
-            self._file(step, "result.json").write_text(json.dumps(asdict(result)))
+            results[step] = result = replace(self._run_step(step), seconds=time.monotonic() - began_s)
             self._say(f"{step.name}: {result.status} {result.reason}")
+        return results
 
     def _run_step(self, step: Step) -> Result:
         if reason := _missing_tools(step):
             return Result(status=Status.NOT_RUN, reason=reason)
         if step.is_pytest:
             return self._run_tests(step)
-        if self._make(step, "log"):
-            return Result(status=Status.PASSED)
-        # A chaos run depends on timing, so a later pass does not disprove its failure.
-        is_lasting = step.target == "chaos" and not self._interrupted.is_set()
-        return Result(status=Status.FAILED, failed=[step.name] if is_lasting else [])
+        return Result(status=Status.PASSED if self._make(step, "log") else Status.FAILED)
 
     def _run_tests(self, step: Step) -> Result:
         succeeded, first = self._pytest(step, "first")
@@ -112,7 +93,6 @@ class Runner:
 
     def _pytest(self, step: Step, attempt: str, *arguments: str) -> tuple[bool, Outcomes]:
         path = self._file(step, f"{attempt}.json")
-        path.unlink(missing_ok=True)
         return self._make(step, f"{attempt}.log", f"--outcomes={path}", *arguments), Outcomes.read(path)
 
     def _make(self, step: Step, log_name: str, *arguments: str) -> bool:
@@ -121,8 +101,7 @@ class Runner:
         priority = ["nice", "-n", "19"] if step.lane is Lane.BACKGROUND else []
         environment = {name: value for name, value in os.environ.items() if name != "PYTEST_ADDOPTS"}
         path = self._file(step, log_name)
-        with path.open("ab") as log:
-            start = log.tell()
+        with path.open("wb") as log:
             done = subprocess.run(
                 [*priority, *command(step, *arguments), "--no-print-directory"],
                 cwd=self._root,
@@ -132,12 +111,12 @@ class Runner:
                 stderr=log,
                 check=False,
             )
-        lines = path.read_bytes()[start:].decode(errors="replace").splitlines()
+        lines = path.read_text(errors="replace").splitlines()
         print("\n".join(lines if done.returncode else lines[-_LOG_LINES_OF_A_PASS:]), flush=True)
         return done.returncode == 0
 
     def _folder_of(self, step: Step) -> Path:
-        return self._folder / step.name.replace("/", ".") / self._hashes[step.name][:16]
+        return self._folder / step.name.replace("/", ".")
 
     def _file(self, step: Step, name: str) -> Path:
         return self._folder_of(step) / name
@@ -156,11 +135,3 @@ def _missing_tools(step: Step) -> str:
         return reason
     missing = [tool for tool in step.tools if shutil.which(tool, path=enclosure.search_path()) is None]
     return f"install {' and '.join(missing)} first" if missing else ""
-
-
-def _with_earlier_failures(result: Result, earlier: Result) -> Result:
-    """Resuming a run until a failed assertion passes must not make the tree pass."""
-    failed = list(dict.fromkeys([*earlier.failed, *result.failed]))
-    if failed and result.status is Status.PASSED:
-        result = replace(result, status=Status.FLAKY, reason=f"failed earlier: {', '.join(failed)}")
-    return replace(result, failed=failed)

@@ -1,4 +1,4 @@
-"""The checks of a release, as small steps, and the order in which continuous integration takes them for a tree.
+"""The test suites as small steps, and the order in which continuous integration takes them for a tree.
 
 A step is one call of ``make``, and its name begins with the target. The slow suites are found by their files, so a new
 file is a new step.
@@ -10,6 +10,7 @@ import sys
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from enum import Enum
+from fnmatch import fnmatchcase
 from itertools import zip_longest
 from random import Random
 
@@ -17,55 +18,27 @@ from tests.ci.tree import ROOT, first_seed
 
 RELEASES = ("e163bbd", "3734e0ec", "a3b1765c", "64f3411d", "ecb4b499")
 """The released commits, from which a cluster can be upgraded, oldest first. ``.ci/run`` reads this line."""
+SLOWDOWN = 2
+"""A step takes up to this multiple of its expected duration on two 2 GHz cores."""
 
 _SEED = "{seed}"
 """Stands for the run's first seed in a step's arguments."""
 _NEW_SEEDS = 32
-"""Continuous integration always runs this many unscripted seeds. A release continues with the following ones."""
-_MORE_SEEDS = 1920
-_MORE_SEEDS_PER_STEP = 160
+"""Continuous integration always runs this many unscripted seeds."""
 _DIRECTED_SEEDS = 220
 """About three for each scenario and script."""
 _DIRECTED_SEEDS_PER_STEP = 20
-_SPARE_SEEDS_IN_CI = 50
-"""The seeds that each process may search in place of outdated recorded ones."""
+_SPARE_SEEDS = 50
+"""The seeds that each process may search in place of the mutations' outdated recorded ones."""
 _LONG_SHARES = 10
 _SMOKE_TESTS = ("tests/cluster/test_serve.py", "tests/wire/test_confluent.py", "tests/unit/model")
 """For the versions of Python between the oldest and the newest."""
 _FREQUENT = ("test-long/", "test-compiled", "test-containers", "test-package/wheel", "test-hosts/one-fault")
 """Every second rotating step is one of these."""
-_RELEASE_ONLY = (
-    "test/",
-    "test-conda/",
-    "test-examples/",
-    "test-kubernetes/",
-    "test-hosts/",
-    "sim/more/",
-    "differential/new/",
-)
-_READS = {
-    "lint": ("",),
-    "docs": ("",),
-    "test": ("",),
-    "test-conda": ("",),
-    "test-oldest-ray": ("tests/unit/actors/", "tests/cluster/"),
-    "test-long": ("",),
-    "test-compiled": ("tests/",),
-    "test-emulators": ("tests/unit/storage/", "tests/wire/"),
-    "test-containers": ("tests/containers/", "docs/", "README.md"),
-    "test-kubernetes": ("tests/kubernetes/",),
-    "test-examples": ("tests/examples/",),
-    "test-console": ("tests/browser/",),
-    "test-package": ("docs/", "README.md"),
-    "test-package/compiled_modules": ("README.md", "tests/unit/"),
-    "test-cluster/tutorial": ("docs/",),
-    "mutations": ("tests/sim/",),
-    "model": ("tests/models/",),
-}
-"""The pages and test files that a step reads besides its FILES, as path prefixes, by the step's name or target."""
-_HOST_SHARES = 5
+_SHORT_TESTS = ("test", "test-conda")
+"""``.ci/run`` always takes one of these, so the other does not rotate."""
 _HOST_PATIENCE = "--patience=4"
-"""Other steps share the machine, so writes may wait longer than docs/guides/failures.md says."""
+"""A CI machine's speed is unknown, so writes may wait longer than docs/guides/failures.md says."""
 _LANGUAGE_TOOLS = {"java": ("java", "javac", "mvn"), "go": ("go",), "node": ("node", "npm"), "librdkafka": ()}
 _SECONDS = {
     "lint": 60,
@@ -74,16 +47,14 @@ _SECONDS = {
     "test-conda": 130,
     "test-oldest-ray": 150,
     "test-long": 130,
+    "test-long/all": 1300,
     "test-compiled": 120,
     "test-containers": 70,
-    "test-kubernetes": 2400,
-    "test-examples": 200,
     "mutations": 540,
     "model": 300,
     "sim": 80,
-    "sim/more": 400,
+    "sim/combined": 240,
     "differential": 60,
-    "differential/new": 360,
     "chaos": 240,
     "chaos/kills": 90,
     "chaos/every-fault": 420,
@@ -94,10 +65,6 @@ _SECONDS = {
     "test-cluster/schema_registry": 120,
     "test-cluster/independence": 180,
     "test-cluster/upgrade": 120,
-    "test-hosts": 400,
-    "test-hosts/ray_up": 150,
-    "test-hosts/zone_loss": 180,
-    "test-hosts/load_balancer": 180,
     "test-hosts/one-fault": 120,
     "test-emulators": 60,
     "test-package": 60,
@@ -115,9 +82,9 @@ class Lane(Enum):
     ALONE = "alone"
     """Uses every core, and has tests with time-outs."""
     BACKGROUND = "background"
-    """Only computes, so it runs at the lowest priority while the other lanes wait."""
+    """Only computes, so it runs at the lowest priority while a cluster waits."""
     CLUSTERS = "clusters"
-    CLIENTS = "clients"
+    """Runs a real cluster, which often waits."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -136,12 +103,6 @@ class Step:
     def target(self) -> str:
         return self.name.partition("/")[0]
 
-    @property
-    def reads(self) -> tuple[str, ...]:
-        """The prefixes of the pages and test files that its result depends on (see ``tests.ci.inputs``)."""
-        files = (variable.removeprefix("FILES=") for variable in self.variables if variable.startswith("FILES="))
-        return (*files, *_READS.get(self.name, _READS.get(self.target, ())))
-
     def seeded(self, digest: str) -> "Step":
         """Return the step with the seeds that belong to a hash."""
         return replace(self, arguments=tuple(word.replace(_SEED, str(first_seed(digest))) for word in self.arguments))
@@ -151,36 +112,28 @@ class Step:
         return _SECONDS[max((name for name in _SECONDS if f"{self.name}/".startswith(f"{name}/")), key=len)]
 
 
-def release_steps() -> list[Step]:
-    examples = Step(name="test-examples", lane=Lane.ALONE)
-    kubernetes = Step(name="test-kubernetes", lane=Lane.ALONE, tools=("go", "micromamba", "apt-get", "python3.11"))
-    slow = [*_computing_steps(), *_cluster_steps(), *_client_steps(), *_chaos_steps(), *_host_steps()]
-    return [*_fast_steps(), examples, kubernetes, *slow]
+def ci_steps() -> list[Step]:
+    return [*_fast_steps(), *_computing_steps(), *_cluster_steps(), *_client_steps(), *_chaos_steps()]
+
+
+def select(steps: Sequence[Step], patterns: Sequence[str]) -> list[Step]:
+    """All steps if there is no pattern. Raises LookupError for a pattern that matches nothing."""
+    for pattern in patterns:
+        if not any(fnmatchcase(step.name, pattern) for step in steps):
+            raise LookupError(f"No step matches '{pattern}': --list shows their names.")
+    return [step for step in steps if any(fnmatchcase(step.name, pattern) for pattern in patterns or ["*"])]
 
 
 def rotating_steps(tree: str, always: Sequence[Step]) -> list[Step]:
     """Return the steps that follow ``always`` for as long as there is time, in an order that the tree's hash picks."""
     rng, done = Random(tree), {step.name for step in always}
     arguments = (f"--turn={rng.randrange(10**6)}", _HOST_PATIENCE)
-    steps = [
-        step for step in release_steps() if step.name not in done and not f"{step.name}/".startswith(_RELEASE_ONLY)
-    ]
-    steps.append(Step(name="test-hosts/one-fault", lane=Lane.CLIENTS, arguments=arguments))
+    steps = [step for step in ci_steps() if step.name not in {*done, *_SHORT_TESTS}]
+    steps.append(Step(name="test-hosts/one-fault", lane=Lane.CLUSTERS, arguments=arguments))
     rng.shuffle(steps)
     frequent = [step for step in steps if step.name.startswith(_FREQUENT)]
     pairs = zip_longest(frequent, (step for step in steps if step not in frequent))
     return [replace(step, lane=Lane.ALONE) for pair in pairs for step in pair if step]
-
-
-def with_short_search(steps: Sequence[Step]) -> list[Step]:
-    """For continuous integration, which has no time to replace many outdated seeds of the mutations."""
-    arguments = (f"--spare-seeds={_SPARE_SEEDS_IN_CI}",)
-    return [replace(step, arguments=arguments) if step.name == "mutations" else step for step in steps]
-
-
-def without_concurrent_clusters(steps: Sequence[Step]) -> list[Step]:
-    """For a slow machine, on which two clusters would make each other time out."""
-    return [replace(step, lane=Lane.CLUSTERS) if step.lane is Lane.CLIENTS else step for step in steps]
 
 
 def supported_pythons() -> list[str]:
@@ -200,23 +153,21 @@ def _fast_steps() -> Iterator[Step]:
     yield Step(name="test-containers", lane=Lane.ALONE, tools=("helm", "docker-compose", "weed", "wget"))
     yield (newest := Step(name="test-conda", lane=Lane.ALONE, tools=("micromamba",)))
     for index, version in enumerate(supported_pythons()[:-1]):
-        if version != f"{sys.version_info.major}.{sys.version_info.minor}":  # the step "test" has this one
+        if version != f"{sys.version_info.major}.{sys.version_info.minor}":  # the other steps run on this one
             variables, tests = (f"CONDA_PYTHON={version}",), _SMOKE_TESTS if index else ()
             yield replace(newest, name=f"test-conda/{version}", variables=variables, arguments=tests)
 
 
 def _computing_steps() -> Iterator[Step]:
-    yield _simulation("new", "unscripted", 0, _NEW_SEEDS)
-    yield Step(name="mutations", lane=Lane.BACKGROUND)
+    yield simulation("new", "unscripted", 0, _NEW_SEEDS)
+    yield Step(name="mutations", lane=Lane.BACKGROUND, arguments=(f"--spare-seeds={_SPARE_SEEDS}",))
     # The models get only the CPU time that the other lanes leave.
     yield Step(name="model", lane=Lane.BACKGROUND, arguments=("--timeout=3600",))
     for number, skip in enumerate(range(0, _DIRECTED_SEEDS, _DIRECTED_SEEDS_PER_STEP), 1):
-        yield _simulation(f"directed/{number}", "directed", skip, _DIRECTED_SEEDS_PER_STEP)
-    for number, skip in enumerate(range(0, _MORE_SEEDS, _MORE_SEEDS_PER_STEP), 1):
-        yield _simulation(f"more/{number}", "unscripted", _NEW_SEEDS + skip, _MORE_SEEDS_PER_STEP)
+        yield simulation(f"directed/{number}", "directed", skip, _DIRECTED_SEEDS_PER_STEP)
 
 
-def _simulation(name: str, scenario: str, skip: int, seeds: int) -> Step:
+def simulation(name: str, scenario: str, skip: int, seeds: int) -> Step:
     arguments = (f"--scenario={scenario}", f"--first={_SEED}", f"--skip={skip}", f"--seeds={seeds}")
     return Step(name=f"sim/{name}", lane=Lane.BACKGROUND, arguments=arguments, is_pytest=False)
 
@@ -232,49 +183,35 @@ def _chaos_steps() -> Iterator[Step]:
 
 
 def _chaos(name: str, variables: tuple[str, ...], *arguments: str) -> Step:
-    """These steps share the Java build with the other clients, so they run in the same lane."""
     seeded = (*arguments, f"--seed={_SEED}")
-    return Step(name=f"chaos/{name}", lane=Lane.CLIENTS, variables=variables, arguments=seeded, is_pytest=False)
+    return Step(name=f"chaos/{name}", lane=Lane.CLUSTERS, variables=variables, arguments=seeded, is_pytest=False)
 
 
 def _cluster_steps() -> Iterator[Step]:
-    for step in _step_per_file("test-cluster", "tests/cluster", Lane.CLUSTERS):
+    for step in _step_per_file("test-cluster", "tests/cluster"):
         if step.name == "test-cluster/upgrade":
             yield from (replace(step, name=f"{step.name}/{commit}", arguments=("-k", commit)) for commit in RELEASES)
         elif step.name != "test-cluster/serve":  # make test has it
             yield step
     yield Step(name="test-oldest-ray", lane=Lane.CLUSTERS)
-    yield from _step_per_file("test-package", "tests/package", Lane.CLUSTERS)
+    yield from _step_per_file("test-package", "tests/package")
 
 
 def _client_steps() -> Iterator[Step]:
-    differential = Step(name="differential", lane=Lane.CLIENTS, tools=("java", "mvn"), is_pytest=False)
-    yield replace(differential, name="differential/fixed", arguments=("--first=1", "--seeds=12"))
-    yield replace(differential, name="differential/new", arguments=(f"--first={_SEED}", "--seeds=100"))
-    yield Step(name="test-emulators", lane=Lane.CLIENTS, tools=("go", "npm"))
-    yield Step(name="test-console", lane=Lane.CLIENTS, tools=("chromium",))
-    for step in _step_per_file("interop", "tests/interop", Lane.CLIENTS):
+    seeds = ("--first=1", "--seeds=12")
+    yield Step(name="differential/fixed", lane=Lane.CLUSTERS, arguments=seeds, tools=("java", "mvn"), is_pytest=False)
+    yield Step(name="test-emulators", lane=Lane.CLUSTERS, tools=("go", "npm"))
+    yield Step(name="test-console", lane=Lane.CLUSTERS, tools=("chromium",))
+    for step in _step_per_file("interop", "tests/interop"):
         language = step.name.removeprefix("interop/").partition("_")[0]
         yield replace(step, arguments=(f"--languages={language}",), tools=_LANGUAGE_TOOLS[language])
 
 
-def _host_steps() -> Iterator[Step]:
-    for step in _step_per_file("test-hosts", "tests/hosts", Lane.CLIENTS):
-        if step.name == "test-hosts/faults":
-            for share in range(1, _HOST_SHARES + 1):
-                arguments = (f"--share={share}/{_HOST_SHARES}", _HOST_PATIENCE)
-                yield replace(step, name=f"{step.name}/{share}", arguments=arguments)
-        elif step.name == "test-hosts/load_balancer":
-            yield replace(step, tools=("haproxy", *_LANGUAGE_TOOLS["java"], *_LANGUAGE_TOOLS["go"]))
-        else:
-            yield replace(step, arguments=(_HOST_PATIENCE,))
-
-
 @functools.cache
-def _step_per_file(target: str, folder: str, lane: Lane) -> tuple[Step, ...]:
+def _step_per_file(target: str, folder: str) -> tuple[Step, ...]:
     files = (file.relative_to(ROOT) for file in sorted((ROOT / folder).rglob("test_*.py")))
     return tuple(
-        Step(name=f"{target}/{file.stem.removeprefix('test_')}", lane=lane, variables=(f"FILES={file}",))
+        Step(name=f"{target}/{file.stem.removeprefix('test_')}", lane=Lane.CLUSTERS, variables=(f"FILES={file}",))
         for file in files
         if "node_modules" not in file.parts
     )

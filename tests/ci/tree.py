@@ -1,4 +1,4 @@
-"""Hashes of the working tree, which choose simulation seeds and identify recorded results."""
+"""Hashes of the working tree, which choose simulation seeds."""
 
 import hashlib
 import os

@@ -37,7 +37,7 @@ def go_program(package: str) -> str:
 
 
 def _build(folder: Path, sources: list[Path], *command: str) -> None:
-    """Fill the folder, unless it was built from the same sources: ``make release-check`` starts pytest once for each
+    """Fill the folder, unless it was built from the same sources: continuous integration starts pytest once for each
     file."""
     digest = hashlib.sha256(b"".join(source.read_bytes() for source in sources)).hexdigest()
     if not (stamp := folder / f"built-from-{digest}").exists():

@@ -2,12 +2,11 @@
 second."""
 
 import sys
-from collections import defaultdict
 from dataclasses import replace
 
 import pytest
 
-from tests.ci.__main__ import summary
+from tests.ci.report import summary
 from tests.ci.runner import Runner, Status
 from tests.ci.steps import ROOT, Lane, Step
 
@@ -20,8 +19,6 @@ test:
 \t{sys.executable} -m pytest --disable-plugin-autoload {PLUGINS} $(ARGS)
 passes:
 \techo >> passes.runs
-chaos:
-\t! mkdir chaos.once
 fails:
 \tfalse
 """
@@ -76,7 +73,7 @@ def runner(tmp_path):
     (tmp_path / "Makefile").write_text(MAKEFILE)
     (tmp_path / "pytest.ini").write_text("[pytest]")
     (tmp_path / "test_it.py").write_text(TESTS)
-    return Runner(tmp_path, tmp_path / "results", defaultdict(lambda: "abc"))
+    return Runner(tmp_path, tmp_path / "results")
 
 
 def step_of(*tests, options=()):
@@ -84,8 +81,7 @@ def step_of(*tests, options=()):
 
 
 def result_of(runner, step):
-    runner.run([step])
-    return runner.result(step)
+    return runner.run([step])[step]
 
 
 def runs(folder, name):
@@ -119,17 +115,6 @@ def test_nothing_is_retried_after_a_failed_assertion_or_a_crash(runner, tmp_path
     assert (result.status, result.retried, runs(tmp_path, "slow")) == (Status.FAILED, [], 1)
 
 
-def test_resuming_does_not_erase_a_failed_assertion(runner):
-    step = step_of("loses")
-    assert [result_of(runner, step).status for _ in range(3)] == [Status.FAILED, Status.FLAKY, Status.FLAKY]
-    assert runner.result(step).reason == "failed earlier: test_it.py::test_loses"
-
-
-def test_resuming_does_not_erase_a_failed_chaos_run(runner):
-    step = Step(name="chaos", lane=Lane.CLIENTS, is_pytest=False)
-    assert [result_of(runner, step).status for _ in range(2)] == [Status.FAILED, Status.FLAKY]
-
-
 def test_a_skipped_test_is_reported(runner):
     result = result_of(runner, step_of("sound", "omitted"))
     assert (result.status, result.reason) == (Status.NOT_RUN, "skipped: test_it.py::test_omitted")
@@ -155,29 +140,19 @@ def test_shares_can_keep_files_together(runner, tmp_path):
     assert sum(counts) == 24 and all(count and count % 3 == 0 for count in counts)
 
 
-def test_a_run_continues_after_a_failure_and_skips_passed_steps_on_resuming(runner, tmp_path):
+def test_a_run_continues_after_a_failure_and_the_next_run_repeats_every_step(runner, tmp_path):
     steps = [
         Step(name="fails", lane=Lane.ALONE, is_pytest=False),
         Step(name="passes/with-a-tool", lane=Lane.BACKGROUND, tools=("no-such-tool",), is_pytest=False),
         Step(name="passes", lane=Lane.BACKGROUND, is_pytest=False),
     ]
     runner.run(steps)
-    resumed = Runner(tmp_path, tmp_path / "results", defaultdict(lambda: "abc"))
-    resumed.run(steps)
-    assert [resumed.result(step).status for step in steps] == [Status.FAILED, Status.NOT_RUN, Status.PASSED]
-    assert resumed.result(steps[1]).reason == "install no-such-tool first"
-    assert runs(tmp_path, "passes") == 1
-
-
-def test_a_step_runs_again_only_with_new_inputs(runner, tmp_path):
-    for inputs in ("abc", "def", "abc"):
-        Runner(tmp_path, tmp_path / "results", {"passes": inputs}).run(
-            [Step(name="passes", lane=Lane.ALONE, is_pytest=False)]
-        )
+    results = runner.run(steps)
+    assert [results[step].status for step in steps] == [Status.FAILED, Status.NOT_RUN, Status.PASSED]
+    assert results[steps[1]].reason == "install no-such-tool first"
     assert runs(tmp_path, "passes") == 2
 
 
 def test_a_step_that_may_not_start_does_not_hold_up_the_next(runner):
     steps = [Step(name=name, lane=Lane.ALONE, is_pytest=False) for name in ("passes/long", "passes/short")]
-    runner.run(steps, lambda step: step.name == "passes/short")
-    assert [runner.result(step).status for step in steps] == [Status.NOT_RUN, Status.PASSED]
+    assert list(runner.run(steps, lambda step: step.name == "passes/short")) == [steps[1]]

@@ -1,4 +1,4 @@
-"""The steps cover every test, and the tree's hash alone selects the steps for continuous integration."""
+"""The steps cover every test, the tree's hash alone selects those of continuous integration, and the gate is fixed."""
 
 import re
 import subprocess
@@ -7,30 +7,31 @@ import tomllib
 
 import pytest
 
-from tests.ci.__main__ import has_passed, select
-from tests.ci.inputs import TARGETS_BY_FOLDER, input_hashes
+from tests.ci.gate import MINUTES_MAX, gate_steps
+from tests.ci.report import has_passed
 from tests.ci.runner import Result, Status
-from tests.ci.steps import RELEASES, ROOT, release_steps, rotating_steps, supported_pythons
+from tests.ci.steps import RELEASES, ROOT, SLOWDOWN, Lane, ci_steps, rotating_steps, select, supported_pythons
 from tests.ci.tree import git, working_tree
 
-STEPS = release_steps()
+STEPS = ci_steps()
 NAMED_IN_CI = re.findall(r'^always="(.+)"', (ROOT / ".ci/run").read_text(), re.M)[0].split()
 ALWAYS = select(STEPS, [*NAMED_IN_CI, "test-conda", f"test-cluster/upgrade/{RELEASES[-1]}"])
-
-SAMPLE = ("test", "test-cluster/tutorial", "mutations", "sim/new", "chaos/kills", "test-kubernetes")
+BY_HAND = {"test-hosts": "tests/hosts", "test-kubernetes": "tests/kubernetes", "test-examples": "tests/examples"}
+SET_UP_S = 180
 
 
 def rotation(number):
     return rotating_steps(f"{number:040x}", ALWAYS)
 
 
-def test_every_make_target_that_tests_is_a_step():
+def test_every_make_target_that_tests_is_a_step_or_is_assigned_to_changes():
     targets = re.findall(
         r"^(test[a-z-]*|lint|docs|interop|model|mutations|sim|differential|chaos):",
         (ROOT / "Makefile").read_text(),
         re.M,
     )
-    assert {step.target for step in STEPS} == set(targets)
+    assert {step.target for step in STEPS} == set(targets) - set(BY_HAND)
+    assert all(re.search(rf"^\|.*`make {target}", (ROOT / "CONTRIBUTING.md").read_text(), re.M) for target in BY_HAND)
     assert len({step.name for step in STEPS}) == len(STEPS)
 
 
@@ -40,7 +41,9 @@ def test_every_test_file_is_run_by_a_step():
     settings = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["pytest"]["ini_options"]
     recipes = re.findall(r"^\t.*(?:-m pytest|\(PYTEST\)) (?!.*FILES)(.*)", (ROOT / "Makefile").read_text(), re.M)
     variables = [variable.removeprefix("FILES=") for step in STEPS for variable in step.variables]
-    paths = [ROOT / path for path in (*settings["testpaths"], *" ".join(recipes).split(), *variables)]
+    paths = [
+        ROOT / path for path in (*settings["testpaths"], *" ".join(recipes).split(), *variables, *BY_HAND.values())
+    ]
     files = (file for file in (ROOT / "tests").rglob("test_*.py") if "node_modules" not in file.parts)
     assert [file for file in files if {file, *file.parents}.isdisjoint(paths)] == []
 
@@ -64,41 +67,21 @@ def test_each_tree_has_its_own_seeds():
         assert step.seeded("a" * 40).arguments != step.seeded("b" * 40).arguments
 
 
-@pytest.mark.parametrize(
-    ("edited", "repeated"),
-    [
-        ("CHANGELOG.md", {"test"}),
-        ("bench/results/traffic.csv", {"test"}),
-        ("docs/getting-started/tutorial.md", {"test", "test-cluster/tutorial"}),
-        ("tests/cluster/test_tutorial.py", {"test", "test-cluster/tutorial"}),
-        ("tests/sim/detection/seeds.json", {"test", "mutations"}),
-        ("tests/sim/network.py", {"test", "mutations", "sim/new"}),
-        ("tests/interop/builds.py", {"test", "chaos/kills"}),
-        ("deploy/helm/raylog/values.yaml", {"test", "test-kubernetes"}),
-        ("tests/wire/test_imported.py", set(SAMPLE)),
-        ("gateway/gateway.py", set(SAMPLE)),
-        ("constraints.txt", set(SAMPLE)),
-    ],
-)
-def test_an_edit_discards_only_the_results_that_depend_on_it(tmp_path, edited, repeated):
-    files = {"tests/helper.py": "from tests.wire import test_imported", edited: "before"}
-    for path, text in files.items():
-        (tmp_path / path).parent.mkdir(parents=True, exist_ok=True)
-        (tmp_path / path).write_text(text)
-    steps = select(STEPS, SAMPLE)
-    before, after = (input_hashes(tmp_path, tree, steps) for tree in (files, files | {edited: "after"}))
-    assert {name for name in before if before[name] != after[name]} == repeated
+def test_the_version_picks_the_gates_seeds():
+    changed = set(gate_steps("1.0.0")) - set(gate_steps("1.1.0"))
+    assert {step.name for step in changed} == {"sim/combined", "chaos/kills", "chaos/zones-object"}
 
 
-@pytest.mark.parametrize("folder", TARGETS_BY_FOLDER)
-def test_a_suites_code_is_an_input_of_every_target_that_imports_it(folder):
-    pattern = rf"^ *(from|import) {folder.rstrip('/').replace('/', '[.]')}[ .]"
-    # Only the steps that read the whole tree run these.
-    exempt = ("unit", "deploy", "ci", "sim/test_floods.py", "wire/test_failing_alone.py")
-    command = ["git", "grep", "-lE", pattern, "--", "*.py", *(f":!tests/{path}" for path in exempt)]
-    for path in subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False).stdout.split():
-        owners = [targets for other, targets in TARGETS_BY_FOLDER.items() if path.startswith(other)]
-        assert owners and owners[0] <= TARGETS_BY_FOLDER[folder], path
+def test_the_gate_fits_its_time():
+    """If this fails, move a step out of the gate. Background steps use the CPU time that the clusters leave."""
+    seconds = {lane: sum(step.expected_s for step in gate_steps() if step.lane is lane) for lane in Lane}
+    assert seconds[Lane.BACKGROUND] < seconds[Lane.CLUSTERS] / 2
+    assert SET_UP_S + SLOWDOWN * (seconds[Lane.ALONE] + seconds[Lane.CLUSTERS]) <= MINUTES_MAX * 60
+
+
+def test_the_gates_host_fault_runs_alone_with_its_real_bound():
+    (step,) = select(gate_steps(), ["test-hosts/*"])
+    assert step.lane is Lane.ALONE and not any("patience" in word for word in step.arguments)
 
 
 def test_a_pattern_that_selects_nothing_is_refused():
@@ -112,10 +95,9 @@ def test_a_pattern_that_selects_nothing_is_refused():
         (Status.PASSED, True, True),
         (Status.NOT_RUN, False, True),
         (Status.FAILED, False, False),
-        (Status.FLAKY, False, False),
     ],
 )
-def test_a_run_passes_only_if_required_steps_passed_and_no_step_failed_or_was_flaky(status, if_required, if_rotating):
+def test_a_run_passes_only_if_required_steps_passed_and_no_step_failed(status, if_required, if_rotating):
     results = {STEPS[0]: Result(status=Status.PASSED), STEPS[1]: Result(status=status)}
     assert (has_passed(results, STEPS[:2]), has_passed(results, STEPS[:1])) == (if_required, if_rotating)
 

@@ -1,0 +1,76 @@
+"""``make release-check``: the fixed list of steps that a release must pass.
+
+The version number picks the seeds, so a fix is checked with the seeds that found its fault. The search on new seeds is
+a separate task (``make sim``).
+"""
+
+import argparse
+import hashlib
+import sys
+import time
+from collections.abc import Sequence
+
+from raylog.version import RELEASE
+from tests.ci.report import has_passed, listing, summary
+from tests.ci.runner import Runner
+from tests.ci.steps import RELEASES, Lane, Step, ci_steps, select, simulation
+from tests.ci.tree import ROOT, git, working_tree
+
+MINUTES_MAX = 100
+"""On two 2 GHz cores, from a fresh clone. A test compares the steps' expected durations with this."""
+_SHARED_WITH_CI = (
+    "lint",
+    "docs",
+    "test",
+    "test-compiled",
+    "test-containers",
+    "test-package/wheel",
+    "test-cluster/nodes",
+    f"test-cluster/upgrade/{RELEASES[-1]}",
+    "chaos/kills",
+    "chaos/zones-object",
+    "interop/java_clients",
+    "interop/go_clients",
+    "interop/node_clients",
+)
+_HOST_FAULT = "tests/hosts/test_faults.py::test_clients_continue_through_a_fault[node-from-all]"
+_COMBINED_SEEDS = 40
+
+
+def gate_steps(release: str = RELEASE) -> list[Step]:
+    steps = [
+        *select(ci_steps(), _SHARED_WITH_CI),
+        # It runs alone, because it checks how long clients wait.
+        Step(name="test-hosts/one-fault", lane=Lane.ALONE, arguments=(_HOST_FAULT,)),
+        Step(name="test-long/all", lane=Lane.ALONE),
+        simulation("combined", "combined", 0, _COMBINED_SEEDS),
+    ]
+    return [step.seeded(hashlib.sha256(release.encode()).hexdigest()) for step in steps]
+
+
+def main(arguments: Sequence[str]) -> int:
+    parser = argparse.ArgumentParser(prog="python -m tests.ci.gate", description="Run the checks of a release.")
+    parser.add_argument("steps", nargs="*", metavar="STEP", help="only these: names, or patterns such as 'interop/*'")
+    parser.add_argument("--list", action="store_true", help="show the steps, and run nothing")
+    options = parser.parse_args(arguments)
+    try:
+        steps = select(gate_steps(), options.steps)
+    except LookupError as error:
+        parser.error(str(error))
+    if options.list:
+        print(listing(steps))
+        return 0
+    began_s, tree, commit = time.monotonic(), working_tree(ROOT), git(ROOT, "describe", "--always", "--dirty")
+    results = Runner(ROOT, ROOT / ".cache/release-check").run(steps)
+    print(
+        f"\n{len(steps)} of {len(gate_steps())} steps on {commit}, in {(time.monotonic() - began_s) / 60:.0f} minutes."
+    )
+    print(f"Results, with logs in .cache/release-check:\n{summary(results)}")
+    if working_tree(ROOT) != tree:
+        print("Files changed during the run, so its results belong to no commit: run it again in a separate clone.")
+        return 1
+    return 0 if has_passed(results, steps) else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))
