@@ -49,6 +49,7 @@ nav:
       - guides/single-machine.md
       - guides/cloud-vms.md
       - guides/kubernetes.md
+      - guides/anyscale.md
       - guides/own-ray-cluster.md
       - guides/security.md
       - guides/audit-log.md

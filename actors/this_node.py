@@ -3,7 +3,8 @@
 All labels are optional:
 
 - ``raylog.io/node``: the node's permanent name. Defaults to ``--node-name``, which defaults to the node's address.
-- ``raylog.io/zone``: the node's zone, which is also its broker's rack. Defaults to ``ray.io/availability-zone``.
+- ``raylog.io/zone``: the node's zone, which is also its broker's rack. Defaults to ``ray.io/availability-zone``,
+  then to the ``rack`` setting, then to Anyscale's label.
 - ``raylog.io/host`` and ``raylog.io/port``: the address advertised to clients. Defaults to the node's address and the
   port of the first listener. If the label changes that port, the other listeners' ports shift by the same amount
   (``raylog.model.settings.listeners``).
@@ -22,7 +23,8 @@ from raylog.model.settings.listeners import WILDCARDS
 
 NODE_LABEL = "raylog.io/node"
 RAY_ZONE_LABEL = "ray.io/availability-zone"
-ZONE_LABELS = ("raylog.io/zone", RAY_ZONE_LABEL)
+_ANYSCALE_ZONE_LABEL = "anyscale.com/availability_zone"
+ZONE_LABELS = ("raylog.io/zone", RAY_ZONE_LABEL, _ANYSCALE_ZONE_LABEL)
 GROUP_LABEL = "ray.io/node-group"
 """Ray's own label for the node's type (``ray up``) or worker group (KubeRay)."""
 HOST_LABEL = "raylog.io/host"
@@ -75,7 +77,10 @@ def zone_label_of(labels: Mapping[str, str]) -> str:
 
 
 def zone_of(labels: Mapping[str, str], config: ClusterConfig) -> str | None:
-    return labels.get(zone_label_of(labels)) or config.rack or None
+    key = zone_label_of(labels)
+    if key == _ANYSCALE_ZONE_LABEL and config.rack:
+        return config.rack  # the user's choice outranks a label that the platform sets
+    return labels.get(key) or config.rack or None
 
 
 def interface_addresses() -> tuple[str, ...]:

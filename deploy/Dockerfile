@@ -18,7 +18,7 @@ COPY actors actors
 COPY gateway gateway
 COPY controller controller
 RUN python -m venv /opt/raylog \
-    && HATCH_BUILD_HOOKS_ENABLE=1 \
+    && HATCH_BUILD_HOOKS_ENABLE=1 RAYLOG_COMPILED=required \
     /opt/raylog/bin/python -m pip install --no-cache-dir --constraint constraints.txt '.[azure,cluster,gcp,registry,tables]' \
     && /opt/raylog/bin/python -m pip uninstall --yes pip
 

@@ -51,12 +51,13 @@ def test_hadolint_would_find_something(tmp_path: Path) -> None:
 @pytest.mark.parametrize("path", _IMAGES, ids=lambda path: path.name)
 def test_what_is_copied_is_there_and_installed_by_the_constraints(path: Path) -> None:
     copied = [words for words in map(shlex.split, of(path, "COPY")) if not words[0].startswith("--from")]
-    sources = {source for words in copied for source in words[:-1]}
+    sources = {source for words in copied for source in words[:-1] if not source.startswith("--")}
     assert all((REPOSITORY / source).exists() for source in sources)
     assert sources >= {"pyproject.toml", "README.md", "LICENSE", "constraints.txt", *_packages()}
     (install,) = [run for run in of(path, "RUN") if "pip install" in run]
     assert re.search(r"\[azure,(cluster,)?gcp,registry,tables\]'", install), "for a bucket of any cloud"
     assert "HATCH_BUILD_HOOKS_ENABLE=1" in install and sources >= {"hatch_build.py", "compile_modules.py"}
+    assert "RAYLOG_COMPILED=required" in install, "a compiler error must fail the build"
     assert re.search(r"--constraint \S*constraints\.txt", install)
     assert not [word for word in ("--index-url", "--trusted-host", "http:", "https:") if word in install]
 

@@ -23,7 +23,7 @@ def test_the_package_declares_the_versions_that_make_accepts():
     assert RANGE in (ROOT / "CONTRIBUTING.md").read_text()
 
 
-@pytest.mark.parametrize("page", ["getting-started/installation", "guides/own-ray-cluster", "guides/cloud-vms"])
+@pytest.mark.parametrize("page", ["getting-started/installation", "guides/own-ray-cluster", "guides/anyscale"])
 def test_the_manual_states_the_declared_range_of_ray(page):
     oldest, too_new = re.search(r'"ray>=2\.(\d+)\.\d+,<2\.(\d+)"', (ROOT / "pyproject.toml").read_text()).groups()
     assert f"Ray 2.{oldest} to 2.{int(too_new) - 1}" in (ROOT / "docs" / f"{page}.md").read_text()
