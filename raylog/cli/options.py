@@ -119,6 +119,7 @@ def with_options(
             own.append(Parameter(name, Parameter.KEYWORD_ONLY, annotation=type_, default=default))
         own.sort(key=lambda each: each.name == "json")  # help shows it last
         vars(run)["__signature__"] = Signature(own)
+        run.__annotations__ = {each.name: each.annotation for each in own}  # Typer reads both
         return run
 
     return add

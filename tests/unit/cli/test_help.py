@@ -1,7 +1,8 @@
 """Help is complete and grouped, and docs/commands.md matches it."""
 
 from collections.abc import Iterator
-from typing import Any
+from inspect import signature
+from typing import Any, get_type_hints
 
 import pytest
 from typer.main import get_command
@@ -9,6 +10,7 @@ from typer.main import get_command
 from raylog.cli.commands_page import DOCUMENT, document
 from raylog.cli.help_layout import SECTIONS
 from raylog.cli.main import app
+from raylog.cli.options import with_options
 from raylog.version import source_version
 
 
@@ -27,6 +29,14 @@ def help_text(cli: Any, command: str) -> str:
 def test_version(cli: Any) -> None:
     outcome = cli("--version")
     assert (outcome.code, outcome.out, outcome.err) == (0, f"raylog {source_version()}\n", "")
+
+
+def test_a_shared_option_keeps_its_type_if_the_commands_first_parameter_has_its_name() -> None:
+    @with_options({"size": (str, "1")}, lambda size: int(size))
+    def command(size: int, json: bool = False) -> None: ...
+
+    declared = {name: parameter.annotation for name, parameter in signature(command).parameters.items()}
+    assert get_type_hints(command) == declared == {"size": str, "json": bool}
 
 
 def test_every_command_is_in_one_section(cli: Any) -> None:
