@@ -16,6 +16,7 @@ DOCS   := $(VENV)/.docs-ready
 MODELS := $(VENV)/.examples-ready
 SCHEMA := $(VENV)/.registry-ready
 MYPYC  := $(VENV)/.mypyc-ready
+WHEELS := $(VENV)/.package-ready
 
 CONDA_PYTHON := $(lastword $(PYTHONS))
 CONDA        := .cache/conda-python-$(CONDA_PYTHON)
@@ -67,6 +68,10 @@ $(MODELS): $(READY)
 
 $(SCHEMA): $(SERVE)
 	@$(INSTALL) '.[registry]'
+	@touch $@
+
+$(WHEELS): $(READY)
+	@$(INSTALL) '.[package]'
 	@touch $@
 
 $(MYPYC): $(SERVE)
@@ -173,7 +178,7 @@ test-hosts: $(NODE) ## Test network faults between hosts in Linux namespaces (ne
 test-emulators: emulators ## Test buckets and tables on emulators of Google Cloud Storage and Azure
 	$(BIN)/python -m pytest tests/unit/storage/stores tests/wire/test_tables.py -k 'gcs or azurite' $(ARGS)
 
-test-package: $(READY) ## Build the wheel, install it into an empty environment, and serve from there
+test-package: $(WHEELS) ## Build the wheel, install it with the newest dependencies, and run every command from it
 	$(BIN)/python -m pytest $(or $(FILES),tests/package) $(ARGS)
 
 test-containers: $(DEPLOY) ## Test the Helm chart and the Compose file, with the programs from .ci/install-tools

@@ -2,7 +2,7 @@
 
 The only other package that imports Ray is raylog/data.
 
-Some modules here are also installed as ``actors.…``, their name in Raylog 0.1 (pyproject.toml lists them). They use
+Some modules here can also be imported as ``actors.…``, their name in Raylog 0.1 (raylog/old_names.py). They use
 relative imports among themselves, so a role starts other roles under the package name that it was loaded with, and
 nodes of either version can load them (docs/decisions/0037-two-versions-of-raylog-can-run-in-one-cluster.md).
 """

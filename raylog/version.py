@@ -13,22 +13,31 @@ _ROOT: Final = Path(__file__).resolve().parents[1]
 _PACKAGES: Final = ("raylog", "actors", "gateway", "controller")
 
 
+def is_checkout() -> bool:
+    """Return whether the running code is in a source folder, rather than installed from a wheel."""
+    return (_ROOT / "hatch_build.py").exists()
+
+
 def installed_version() -> str:
     """Return the version of the running code, such as ``0.4.0+1798591592.gb1ef75c4``."""
     from importlib.metadata import version
 
-    is_checkout = (_ROOT / "hatch_build.py").exists()  # its metadata is as old as its virtual environment
-    return source_version() if is_checkout else version("raylog")
+    # A checkout's metadata is as old as its virtual environment.
+    return source_version() if is_checkout() else version("raylog")
 
 
 def source_version(root: Path = _ROOT) -> str:
     """Return the release number, followed by the Unix time and hash of the commit.
 
-    A hash of the source files follows if they differ from the commit, and replaces it if the commit is unknown.
+    A hash of the source files follows if they differ from the commit, and replaces it if the commit is unknown. An
+    unmodified commit with the release's tag has the number alone, as PyPI requires. A wheel that is built from a source
+    archive takes the archive's version instead.
     """
     commit = _git(root, "log", "-1", "--no-show-signature", "--abbrev=8", "--format=%ct.g%h")
     if commit and not _git(root, "status", "--porcelain", "--", *_PACKAGES):
-        return f"{RELEASE}+{commit}"
+        is_tagged = _git(root, "tag", "--points-at=HEAD", "--list", f"v{RELEASE}")
+        is_release = is_tagged and not _git(root, "status", "--porcelain", "--untracked-files=no")
+        return RELEASE if is_release else f"{RELEASE}+{commit}"
     digest = hashlib.sha256()
     for file in sorted(file for package in _PACKAGES for file in (root / package).rglob("*")):
         if file.is_file() and "__pycache__" not in file.parts:

@@ -31,6 +31,26 @@ def test_a_later_commit_has_a_higher_version_that_names_it(tmp_path):
     assert Version("0.2.0") < Version(first) < Version(source_version(tmp_path))
 
 
+def test_only_the_unmodified_commit_with_the_releases_tag_has_the_plain_version(tmp_path):
+    def tag(name):
+        subprocess.run(["git", "tag", "--no-sign", name], cwd=tmp_path, check=True)
+
+    (tmp_path / "pyproject.toml").write_text("a")
+    commit(tmp_path, "a", 1_800_000_000)
+    tag(f"v{RELEASE}1")
+    assert Version(source_version(tmp_path)).local
+    tag(f"v{RELEASE}")
+    (tmp_path / "build.log").touch()
+    assert source_version(tmp_path) == RELEASE
+    (tmp_path / "gateway/new.py").touch()
+    assert Version(source_version(tmp_path)).local
+    (tmp_path / "gateway/new.py").unlink()
+    (tmp_path / "pyproject.toml").write_text("b")
+    assert Version(source_version(tmp_path)).local
+    commit(tmp_path, "b", 1_800_000_001)
+    assert Version(source_version(tmp_path)) > Version(RELEASE)
+
+
 def test_uncommitted_changes_alter_the_version(tmp_path):
     commit(tmp_path, "a", 1_800_000_000)
     versions = {Version(source_version(tmp_path))}
