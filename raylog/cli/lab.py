@@ -15,6 +15,7 @@ from raylog.cli.options import Json
 from raylog.cli.output import note, print_json, print_table
 from raylog.model.errors import InvalidError, RaylogError
 from raylog.model.runtime.clock import SystemClock
+from raylog.model.runtime.extras import require_extra
 
 if TYPE_CHECKING:
     from raylog.lab.experiment import Experiment
@@ -88,12 +89,15 @@ def run(
     Exits with status 1 if a record was lost, duplicated or reordered, or if one of the experiment's scheduled actions
     could not be carried out.
     """
+    from raylog.lab.experiment import Kind
     from raylog.lab.facts import facts
     from raylog.lab.report.page import report as page_of
     from raylog.lab.report.page import verdict
     from raylog.lab.shipped import find
 
     chosen = find(experiment)
+    if any(event.kind is Kind.DATA_JOB for event in chosen.events):
+        require_extra("data", f"The event '{Kind.DATA_JOB.value}'")
     target = report or Path(f"{chosen.name}.html")
     if not target.parent.is_dir():
         raise InvalidError(

@@ -10,7 +10,7 @@ from raylog.client.connection import Servers
 from raylog.client.decoding import Part
 from raylog.client.schemas import SchemasTopic
 from raylog.model.errors import InvalidError
-from raylog.model.runtime.extras import require_registry
+from raylog.model.runtime.extras import require_avro, require_extra
 from raylog.protocol.varints import append_varint
 from raylog.registry.parser import SHARED_PARSER
 from raylog.registry.schema import AVRO, LATEST, PROTOBUF, Resolved
@@ -25,7 +25,7 @@ class SubjectEncoder:
 
     def __init__(self, servers: Servers, topic: str, part: Part, subject: str) -> None:
         """Look the schema up with the user's credentials. Raises InvalidError if it cannot be used, and RetryError."""
-        require_registry("Producing with a schema needs")
+        require_extra("registry", "Producing with a schema")
         schemas = SchemasTopic(servers)
         with schemas.open_state() as state:
             self.version = version = state.version(without_alias(state, qualified(subject)), LATEST)
@@ -66,6 +66,7 @@ class SubjectEncoder:
 
     def _payload(self, text: str, value: object, message: str) -> bytes:
         if self._schema.type == AVRO:
+            require_avro()
             from raylog.console.avro_encoder import encode_avro
 
             return encode_avro(self._schema, value)

@@ -7,6 +7,8 @@ function.
 from importlib import import_module
 from typing import TYPE_CHECKING
 
+from raylog.model.runtime.extras import require_extra
+
 if TYPE_CHECKING:
     from raylog.data.model_stream import map_stream
     from raylog.data.read import offsets_of, read_topic
@@ -26,6 +28,7 @@ _MODULES = {
 def __getattr__(name: str) -> object:
     if name not in _MODULES:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    require_extra("data", f"{__name__}.{name}")
     return getattr(import_module(f"{__name__}.{_MODULES[name]}"), name)
 
 

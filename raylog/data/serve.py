@@ -19,6 +19,7 @@ from raylog.data.completion import complete, run_to_completion
 from raylog.data.login import cluster_of
 from raylog.data.replica_consumer import ONE_AT_A_TIME, QueueOptions, ReplicaConsumer
 from raylog.model.errors import InvalidError, RaylogError
+from raylog.model.runtime.extras import require_extra
 
 if TYPE_CHECKING:
     from ray.serve import Deployment
@@ -74,6 +75,7 @@ def topic_deployment(
     scaling = {"min_replicas": min_replicas, "max_replicas": max_replicas, "policy": policy}
 
     def decorate(handler: Callable[..., Any]) -> "Deployment":
+        require_extra("serve", __name__)
         from ray import serve
 
         replica = replica_class(handler, topic, group, login, queue)

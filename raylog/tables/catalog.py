@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 from urllib.parse import parse_qsl, urlsplit
 
 from raylog.model.errors import InvalidError
-from raylog.model.runtime.extras import require_tables
+from raylog.model.runtime.extras import require_extra
 from raylog.storage.keys import TABLES_PREFIX
 from raylog.storage.stores.clouds.azure_account import AzureAccount, find_account
 from raylog.storage.stores.clouds.cloud_bucket import google_emulator
@@ -43,7 +43,7 @@ def open_catalog(store: str, properties: Mapping[str, str]) -> tuple["Catalog", 
 
     Raises InvalidError if the catalog is missing or misconfigured.
     """
-    require_tables()
+    require_extra("tables", "An Iceberg table")
     from pyiceberg.catalog import load_catalog
     from pyiceberg.utils.config import Config
 

@@ -24,7 +24,7 @@ from prometheus_client import CollectorRegistry
 from raylog.gateway.gateway import ClientAddress
 from raylog.model.config import ClusterConfig, HostPort
 from raylog.model.errors import InvalidError
-from raylog.model.runtime.extras import require_registry
+from raylog.model.runtime.extras import require_extra
 from raylog.model.runtime.tasks import start_background, wait_for_cancelled
 from raylog.model.settings.listener_keys import LISTENERS
 from raylog.model.settings.listener_settings import named_listeners
@@ -91,7 +91,7 @@ class _Host:
     def start(self, cluster_id: str, settings: dict[str, str], registry: bool, directory: str) -> dict[str, str | None]:
         """Start a cluster, and return its addresses. Relative paths in the settings are based on ``directory``."""
         if registry:
-            require_registry("The schema registry needs")
+            require_extra("registry", "The schema registry")
         os.chdir(directory)
         security = ClusterConfig(broker=settings).security
         listeners = named_listeners(settings, security)

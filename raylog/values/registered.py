@@ -9,7 +9,7 @@ from typing import Any, Protocol
 import pyarrow as pa
 
 from raylog.model.errors import InvalidError
-from raylog.model.runtime.extras import require_avro, require_registry
+from raylog.model.runtime.extras import require_avro, require_extra
 from raylog.registry.formats.avro_text import without_comments
 from raylog.registry.parser import SHARED_PARSER
 from raylog.registry.schema import AVRO, JSON, PROTOBUF, Resolved
@@ -53,7 +53,7 @@ def registered_schema(schema: Resolved) -> RegisteredSchema:
     if schema.type == AVRO:
         require_avro()
     else:
-        require_registry("Protobuf and JSON Schema values need")
+        require_extra("registry", "Decoding Protobuf and JSON Schema values")
     try:
         if schema.type == PROTOBUF:
             from raylog.values.protobuf_schema import RegisteredProtobuf

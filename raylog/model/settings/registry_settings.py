@@ -2,7 +2,7 @@
 
 from raylog.model.config import ClusterConfig, HostPort
 from raylog.model.errors import InvalidError
-from raylog.model.runtime.extras import require_registry
+from raylog.model.runtime.extras import require_extra
 from raylog.model.settings.listener_settings import listeners_of
 from raylog.model.settings.listeners import Listener
 from raylog.model.text.hosts import is_loopback
@@ -39,7 +39,7 @@ def check_registry(config: ClusterConfig) -> None:
     is invalid, or clients would send passwords unencrypted."""
     if not config.registry:
         return
-    require_registry("The schema registry needs")
+    require_extra("registry", "The schema registry")
     if not 0 < config.registry_port <= 65535 or config.registry_port in (one.bind.port for one in listeners_of(config)):
         raise InvalidError(f"The registry cannot use port {config.registry_port}: choose another --registry-port.")
     listener = registry_listener(config)

@@ -13,7 +13,7 @@ from typing import Any, Final, Literal, cast
 from raylog.model.admin import ConfigChange
 from raylog.model.errors import InvalidError
 from raylog.model.links import LINK
-from raylog.model.runtime.extras import require_tables
+from raylog.model.runtime.extras import require_extra
 from raylog.model.settings.config_key import (
     UNLIMITED,
     ConfigEntry,
@@ -333,7 +333,7 @@ def validate(configs: Mapping[str, str | None]) -> dict[str, str]:
     for name, value in checked.items():
         known(name).check_stored(value)
     if has_table(checked):
-        require_tables()
+        require_extra("tables", "An Iceberg table")
     settings = effective(checked)
     if settings.min_compaction_lag_ms > settings.max_compaction_lag_ms:
         raise InvalidError(

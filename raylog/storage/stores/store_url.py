@@ -31,7 +31,7 @@ from urllib.parse import parse_qsl, unquote, urlsplit
 from raylog.model.errors import InvalidError
 from raylog.model.limits import Limits, StoreLimits
 from raylog.model.runtime.clock import Clock, Random
-from raylog.model.runtime.extras import require_obstore
+from raylog.model.runtime.extras import require_extra
 from raylog.model.text.paths import expand_home
 from raylog.model.text.urls import redact
 from raylog.storage.stores.branch_store import BranchStore
@@ -177,7 +177,7 @@ async def _open_backend(
         return await LocalStore.open(Path(place), threads=limits.local_threads, is_direct=is_direct)
     if scheme == "s3":
         return await _open_s3(place, options, limits)
-    require_obstore("gcp" if scheme == "gs" else "azure")
+    require_extra("gcp" if scheme == "gs" else "azure", f"A bucket with {scheme}://")
     from raylog.storage.stores.clouds.cloud_store import CloudStore
 
     return CloudStore.open(_google_bucket(place, options) if scheme == "gs" else _azure_bucket(place, options))

@@ -92,7 +92,7 @@ async def test_the_error_for_missing_cloud_packages_says_how_to_install_them(
     url: str, extra: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("raylog.model.runtime.extras.find_spec", lambda _: None)
-    with pytest.raises(InvalidError, match=rf"on every node, run pip install .* '\.\[{extra}\]' in Raylog's checkout"):
+    with pytest.raises(InvalidError, match=rf"every node, run .*pip install .* '\.\[{extra}\]' in Raylog's checkout"):
         await opened(url)
 
 
