@@ -204,7 +204,8 @@ _TIMES_IN_OTHER_UNITS = (
          "The default retention time in hours. It applies if neither log.retention.ms nor log.retention.minutes is "
          "set.",
          check=_retention_error),
-    _key("log.roll.hours", _I, 168, _NO_SEGMENT_FILES, _NONE, at_least(1)),
+    _key("log.roll.hours", _I, 168, "The default for segment.ms in hours. It applies if log.roll.ms is not set.",
+         check=at_least(1)),
     _key("log.roll.jitter.hours", _I, 0, _NO_SEGMENT_FILES, _NONE, at_least(0)),
     _key("log.flush.scheduler.interval.ms", _L, UNLIMITED, _SYNCED, _NONE),
 )  # fmt: skip

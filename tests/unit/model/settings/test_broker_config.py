@@ -81,3 +81,8 @@ def test_describe_shows_static_values_overrides_and_defaults() -> None:
 
 def test_the_cluster_defaults_list_only_settings_that_were_set() -> None:
     assert [entry.name for entry in describe_cluster_defaults({"num.partitions": "6"})] == ["num.partitions"]
+
+
+def test_a_broker_default_is_reported_with_the_effect_of_its_topic_setting():
+    pairs = [(key, BROKER_CONFIGS[name]) for key in TOPIC_CONFIGS.values() for name in key.synonyms]
+    assert [default.name for key, default in pairs if default.effect is not key.effect] == []
