@@ -50,7 +50,8 @@ def check(
     if json:
         print_json(report.to_json())
     else:
-        _print(report)
+        _print_objects(report)
+        _print_verdict(report)
     if report.problems:
         raise typer.Exit(1)
 
@@ -129,7 +130,7 @@ def copy(
         f"present; the copy is a snapshot as of {time_text(outcome.cut_ms)}."
     )
     warn_unflushed(outcome.unsure)
-    _print(outcome.report)
+    _print_verdict(outcome.report)
     if outcome.is_rejected:
         note(
             f"The update has not taken effect, so {outcome.report.url} still restores to its previous snapshot: to "
@@ -224,7 +225,7 @@ async def _adopt_wal(url: str, wal: str) -> list[str]:
         return sorted(map(str, await wal_owners.adopt_wal(bucket, wal_class, clock=clock, rng=rng)))
 
 
-def _print(report: "Report") -> None:
+def _print_objects(report: "Report") -> None:
     print_table(
         ("what", "state", "objects", "bytes"),
         sorted(
@@ -245,6 +246,9 @@ def _print(report: "Report") -> None:
             f"At {time_text(erasure.surveyed_ms)}, {erasure.pending_bytes:,} bytes of deleted records awaited erasure "
             f"in {count(erasure.pending_objects, 'object')}{since}.{pinned}"
         )
+
+
+def _print_verdict(report: "Report") -> None:
     for problem in report.problems:
         say(f"{problem.key}: {problem.message}")
     verified = "every checksum was verified" if report.verified else "record checksums were not verified (use --verify)"

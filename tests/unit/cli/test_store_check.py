@@ -128,3 +128,9 @@ def test_a_bucket_passes_after_a_partition_move(tmp_path: Path, capsys: pytest.C
     code, report = check(tmp_path / "bucket", capsys, "--verify")
     assert (code, report["problems"]) == (0, [])
     assert [found["state"] for found in report["objects"] if found["kind"] == "handover"] == ["data"]
+
+
+def test_a_copy_prints_a_summary_and_the_verdict(bucket, tmp_path, capsys):
+    assert run(["store", "copy", "--from", str(bucket), "--to", str(tmp_path / "copy"), "--at-once"]) == 0
+    printed = capsys.readouterr()
+    assert printed.err.startswith("Copied ") and printed.out.startswith("nothing is missing")
