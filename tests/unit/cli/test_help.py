@@ -32,7 +32,7 @@ def test_version(cli: Any) -> None:
 
 
 def test_a_shared_option_keeps_its_type_if_the_commands_first_parameter_has_its_name() -> None:
-    @with_options({"size": (str, "1")}, lambda size: int(size))
+    @with_options({"size": (str, "1")}, lambda size: 1024 * int(size))
     def command(size: int, json: bool = False) -> None: ...
 
     declared = {name: parameter.annotation for name, parameter in signature(command).parameters.items()}
