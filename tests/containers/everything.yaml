@@ -2,9 +2,11 @@
 image: {tag: "7", pullSecrets: [registry]}
 envSecrets: [store]
 head:
+  podAnnotations: {karpenter.sh/do-not-disrupt: "true"}
   nodeSelector: {pool: system}
   tolerations: [{key: kafka, operator: Exists}]
 brokers:
+  podAnnotations: {example.com/note: "a: {{ b }}"}
   minPerZone: 2
   drainTimeoutSeconds: 300
   tolerations: [{key: kafka, operator: Exists}]

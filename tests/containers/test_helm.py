@@ -6,13 +6,14 @@ import subprocess
 import tomllib
 from ipaddress import ip_network
 from pathlib import Path
+from unittest.mock import ANY
 
 import jsonpatch
 import pytest
 import trustme
 
 from deploy.helm.raylog.files import reconciler
-from deploy.helm.raylog.files.reconciler import REVISION, budget_patch, groups_of
+from deploy.helm.raylog.files.reconciler import EVICTABLE, REVISION, budget_patch, groups_of
 from raylog.cli.cluster_options import cluster_config, with_admin
 from raylog.model.config import ClusterConfig
 from raylog.model.settings.listener_settings import listeners_of
@@ -64,10 +65,16 @@ def render_all(*values: str, release: str = "raylog") -> list[Document]:
 
 
 def render(*values: str) -> list[Document]:
-    """Return the objects that the overlays have too, with the budget that the reconciler gives a new cluster."""
+    """Return the objects that the overlays have too, with the brokers' share of a new cluster's budget."""
     documents = [each for each in render_all(*values) if each["metadata"].get("labels") != _RECONCILER]
     (cluster,), (budget,) = of_kind(documents, "RayCluster"), of_kind(documents, "PodDisruptionBudget")
-    budget["spec"] = jsonpatch.apply_patch(budget, budget_patch(budget, groups_of(cluster, []), {}))["spec"]
+    budget["spec"] = jsonpatch.apply_patch(budget, budget_patch(budget, groups_of(cluster, [], {})))["spec"]
+    assert budget["spec"]["selector"].pop("matchExpressions") == [
+        {"key": "app.kubernetes.io/name", "operator": "In", "values": ["raylog-broker", "raylog-head"]},
+        {"key": EVICTABLE, "operator": "DoesNotExist"},
+    ]
+    budget["spec"]["selector"]["matchLabels"] = {"app.kubernetes.io/name": "raylog-broker"}
+    budget["spec"]["minAvailable"] -= 1
     for group in groups(documents):
         del group["template"]["metadata"]["annotations"]
     return documents
@@ -193,6 +200,12 @@ def test_every_pod_has_the_secrets_and_placement() -> None:
         ("serviceAccount.annotations.role=other", {"headgroup", "a", "b", "c"}),
         ("brokers.resources.requests.cpu=8", {"a", "b", "c"}),
         ("config.leaders=2", {"headgroup"}),
+        ("redis.address=other:6379", {"headgroup"}),
+        ("redis.secretName=other", {"headgroup"}),
+        ("image.rayVersion=2.61.0", {"headgroup", "a", "b", "c"}),
+        ("head.podAnnotations.team=data", {"headgroup"}),
+        ("brokers.podAnnotations.team=data", {"a", "b", "c"}),
+        ("head.podAnnotations=null,brokers.podAnnotations=null", set()),  # as with --reuse-values from an older chart
     ],
 )
 def test_a_change_replaces_only_the_pods_that_it_concerns(setting: str, replaced: set[str]) -> None:
@@ -201,6 +214,26 @@ def test_a_change_replaces_only_the_pods_that_it_concerns(setting: str, replaced
         for documents in (render_all("eks"), render_all("eks", f"--set={setting}"))
     )
     assert {name for name, _ in after - before} == replaced
+
+
+def test_pods_get_their_annotations() -> None:
+    head, *brokers = (
+        group["template"]["metadata"]["annotations"] for group in groups(render_all(*_VARIANTS["everything"]))
+    )
+    assert head == {"karpenter.sh/do-not-disrupt": "true", REVISION: ANY}
+    assert brokers == [{"example.com/note": "a: {{ b }}", REVISION: ANY}] * 5
+
+
+def test_each_hook_has_its_own_account_as_argo_cd_needs() -> None:
+    documents = render_all("eks")
+    events = {
+        key: each["metadata"].get("annotations", {}).get("helm.sh/hook") for key, each in by_name(documents).items()
+    }
+    assert events["Job", "raylog-delete"] == "pre-delete"
+    for job in of_kind(documents, "Job"):
+        account = job["spec"]["template"]["spec"]["serviceAccountName"]
+        for kind in ("ServiceAccount", "Role", "RoleBinding"):
+            assert events[kind, account] == events["Job", job["metadata"]["name"]]
 
 
 def test_the_reconciler_runs_unchanged_and_can_be_scheduled_like_the_head() -> None:

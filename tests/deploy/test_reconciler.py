@@ -7,34 +7,63 @@ import jsonpatch
 import pytest
 
 from deploy.helm.raylog.files import reconciler
-from deploy.helm.raylog.files.reconciler import REVISION, Release, ownership_patch, probe_command, reconcile, unsettled
+from deploy.helm.raylog.files.reconciler import (
+    EVICTABLE,
+    REVISION,
+    Release,
+    ownership_patch,
+    probe_command,
+    reconcile,
+    unsettled,
+)
 from tests.deploy import commands
 
 
+def status(*, is_ready, was_ready=True):
+    """The status of a running pod, whose init container finished at 00:01."""
+    ready = {"type": "Ready", "status": str(is_ready), "lastTransitionTime": f"2026-01-01T00:0{2 * was_ready}:00Z"}
+    return {
+        "conditions": [ready, {"type": "Initialized", "status": "True", "lastTransitionTime": "2026-01-01T00:01:00Z"}]
+    }
+
+
 class Kubernetes(Release):
-    def __init__(self, minimum=1):
+    """Pods of most revisions work. These do not:
+
+    pending  fits on no node
+    broken   never becomes ready
+    denied   has wrong credentials: such a head is ready but does not run Raylog, so no further broker becomes ready
+    """
+
+    def __init__(self, minimum=1, revision="old", zones="abc"):
+        self.zones, self.capacity, self.quota, self.unresponsive = zones, 8, 8, set()
         self.name, self.cluster, self.budget, self.pods = "raylog", "cluster", "budget", "pods"
         metadata = {"resourceVersion": "1"}
         self.objects = {"cluster": {"metadata": metadata}, "budget": {"metadata": dict(metadata), "spec": {}}}
         self.running, self.deleted, self._numbers = {}, [], itertools.count()
-        self.deploy("old", minimum)
+        self.deploy(revision, minimum)
         self.settle()
 
     @property
     def groups(self):
         return self.objects["cluster"]["spec"]["workerGroupSpecs"]
 
-    def deploy(self, revision, minimum=1):
-        template = {"metadata": {"annotations": {REVISION: revision}}}
+    def deploy(self, revision, minimum=1, **revisions):
+        """``revisions`` has the exceptions, by group."""
+
+        def group(name):
+            return {"template": {"metadata": {"annotations": {REVISION: revisions.get(name, revision)}}}}
+
         sizes = {"replicas": minimum, "minReplicas": minimum, "maxReplicas": 8}
-        groups = [{"groupName": name, "template": template, **sizes} for name in "abc"]
-        self.objects["cluster"]["spec"] = {"headGroupSpec": {"template": template}, "workerGroupSpecs": groups}
+        groups = [{"groupName": name, **group(name), **sizes} for name in self.zones]
+        self.objects["cluster"]["spec"] = {"headGroupSpec": group("head"), "workerGroupSpecs": groups}
 
     def call(self, method, path, patch=None):
         if method == "DELETE":
             return self.evict(path.removeprefix("pods/"))
         if method == "PATCH":
-            self.objects[path] = jsonpatch.apply_patch(self.objects[path], patch)
+            objects, name = self.objects if path in self.objects else self.running, path.removeprefix("pods/")
+            objects[name] = jsonpatch.apply_patch(objects[name], patch)
         return self.objects.get(path) or {"items": list(self.running.values())}
 
     def evict(self, name):
@@ -46,17 +75,36 @@ class Kubernetes(Release):
         for name, pod in list(self.running.items()):
             if rng.random() < 0.5 and "deletionTimestamp" in pod["metadata"]:
                 del self.running[name]
-            elif rng.random() < 0.5 and pod["metadata"]["annotations"][REVISION] != "broken":
-                pod["status"] = {"conditions": [{"type": "Ready", "status": "True"}]}
+            elif rng.random() < 0.5:
+                self.run(name)
         head = self.objects["cluster"]["spec"]["headGroupSpec"] | {"groupName": "headgroup", "replicas": 1}
         for group in (head, *self.groups):
             listed = set(group.get("scaleStrategy", {}).get("workersToDelete", ()))
             for name in (listed & self.running.keys()) - set(self.deleted):
                 self.evict(name)
-            for _ in range(group["replicas"] - len(set(self.names(group["groupName"])) - listed)):
+            for _ in range(min(group["replicas"], self.quota) - len(set(self.names(group["groupName"])) - listed)):
                 name, kind = f"{group['groupName']}-{next(self._numbers)}", "head" if group is head else "worker"
                 labels = {"ray.io/group": group["groupName"], "ray.io/node-type": kind}
                 self.running[name] = {"metadata": {"name": name, "labels": labels, **group["template"]["metadata"]}}
+
+    def run(self, name):
+        pod, group = self.running[name], name.partition("-")[0]
+        if self.revision(name) == "pending" or self.names(group).index(name) >= self.capacity:
+            return
+        has_controller = any(map(self.has_gateway, self.names("headgroup")))
+        if self.has_started(name) or (self.revision(name) != "broken" and (group == "headgroup" or has_controller)):
+            pod["status"] = status(is_ready=name not in self.unresponsive)
+        else:
+            pod["status"] = status(is_ready=False, was_ready=False)
+
+    def revision(self, name):
+        return self.running[name]["metadata"]["annotations"][REVISION]
+
+    def has_started(self, name):
+        return self.running[name].get("status") in (status(is_ready=True), status(is_ready=False))
+
+    def has_gateway(self, name):
+        return self.has_started(name) and not (name.startswith("head") and self.revision(name) == "denied")
 
     def settle(self, seed=0):
         """Return the most pods that were terminating at a time."""
@@ -71,20 +119,33 @@ class Kubernetes(Release):
         return [name for name in self.running if name.startswith(f"{group}-")]
 
     def state(self):
-        revisions = {pod["metadata"]["annotations"][REVISION] for pod in self.running.values()}
+        revisions = set(map(self.revision, self.running))
         return [len(self.names(group)) for group in "abc"], revisions, self.objects["budget"]["spec"]["minAvailable"]
 
 
-@pytest.mark.parametrize("seed", range(5))
-def test_an_upgrade_replaces_one_pod_at_a_time_and_keeps_the_size(seed):
-    kubernetes = Kubernetes()
+class Reachable(Kubernetes):
+    """The reconciler can connect to the pods, as it can unless a network policy forbids it."""
+
+    def runs_raylog(self, pod):
+        return self.has_gateway(pod.name) if "status" in self.running[pod.name] else None
+
+
+class Refusing(Kubernetes):
+    def runs_raylog(self, pod):
+        return False
+
+
+@pytest.mark.parametrize("network", [Reachable, Kubernetes, Refusing])
+@pytest.mark.parametrize("seed", range(3))
+def test_an_upgrade_replaces_one_pod_at_a_time_and_keeps_the_size(seed, network):
+    kubernetes = network()
     kubernetes.groups[1]["replicas"] = 3
     kubernetes.settle()
-    assert kubernetes.state() == ([1, 3, 1], {"old"}, 4)
+    assert kubernetes.state() == ([1, 3, 1], {"old"}, 5)
     kubernetes.deploy("new")
     assert unsettled(kubernetes)
     assert kubernetes.settle(seed) == 1
-    assert kubernetes.state() == ([1, 3, 1], {"new"}, 4)
+    assert kubernetes.state() == ([1, 3, 1], {"new"}, 5)
     assert (len(kubernetes.deleted), kubernetes.deleted[-1], unsettled(kubernetes)) == (6, "headgroup-0", "")
 
 
@@ -95,7 +156,101 @@ def test_a_version_that_cannot_start_costs_one_broker_until_the_rollback():
     assert len(kubernetes.deleted) == 1 and "is not ready" in unsettled(kubernetes)
     kubernetes.deploy("old")
     kubernetes.settle()
-    assert (kubernetes.state(), len(kubernetes.deleted)) == (([1, 1, 1], {"old"}, 2), 2)
+    assert (kubernetes.state(), len(kubernetes.deleted)) == (([1, 1, 1], {"old"}, 3), 2)
+
+
+@pytest.mark.parametrize("zones", ["a", "abc"])
+def test_a_stalled_rollout_keeps_the_head_and_brokers_that_fail_their_probes(zones):
+    kubernetes = Reachable(zones=zones)
+    kubernetes.deploy("broken")
+    kubernetes.settle()
+    kubernetes.unresponsive = set(kubernetes.running)
+    kubernetes.settle()
+    assert kubernetes.deleted == ["a-1"]
+
+
+@pytest.mark.parametrize("network", [Reachable, Kubernetes, Refusing])
+@pytest.mark.parametrize("wrong", ["pending", "broken", "denied"])
+def test_an_installation_starts_once_it_is_corrected(wrong, network):
+    kubernetes = network(revision=wrong)
+    assert unsettled(kubernetes)
+    kubernetes.deploy("new")
+    kubernetes.settle()
+    assert (kubernetes.state(), len(kubernetes.deleted), unsettled(kubernetes)) == (([1, 1, 1], {"new"}, 3), 4, "")
+
+
+def test_a_head_without_raylog_is_replaced_before_any_working_broker():
+    kubernetes = Reachable()
+    kubernetes.deploy("denied")
+    kubernetes.settle()
+    kubernetes.deleted.clear()
+    kubernetes.deploy("old", head="denied")
+    assert (kubernetes.settle(), "Raylog is not running" in reconcile(kubernetes)) == (0, True)
+    kubernetes.deploy("old")
+    assert (kubernetes.settle(), unsettled(kubernetes)) == (1, "")
+    assert kubernetes.deleted[0].startswith("head")
+
+
+@pytest.mark.parametrize("limit", ["capacity", "quota"])
+@pytest.mark.parametrize("replicas", [3, 4])
+def test_a_minimum_that_does_not_fit_is_taken_back(limit, replicas):
+    """Ray's autoscaler may add a pod of its own, and Argo CD does not reset ``replicas``."""
+    kubernetes = Reachable()
+    before = set(kubernetes.running)
+    setattr(kubernetes, limit, 1)
+    for minimum in (3, 1):
+        kubernetes.deploy("old", minimum)
+        kubernetes.groups[0]["replicas"] = replicas
+        kubernetes.settle()
+    assert (set(kubernetes.running), kubernetes.state()[2], unsettled(kubernetes)) == (before, 3, "")
+
+
+def test_the_brokers_of_a_removed_zone_leave_once_the_others_are_ready():
+    kubernetes = Reachable(minimum=2, zones="ab")
+    kubernetes.zones = "ac"
+    kubernetes.deploy("old", 2, c="pending")
+    assert kubernetes.settle() == 0
+    kubernetes.zones = "a"
+    kubernetes.deploy("old", 2)
+    reconcile(kubernetes)
+    assert kubernetes.deleted == kubernetes.names("c")
+    kubernetes.settle()
+    assert kubernetes.state() == ([2, 0, 0], {"old"}, 2)
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_right_values_repair_any_history_of_wrong_ones(seed):
+    rng, revisions = Random(seed), ["old", "new", "pending", "broken", "denied"]
+    kubernetes = Reachable(revision=rng.choice(revisions))
+    for _ in range(6):
+        kubernetes.zones = rng.sample("abcd", rng.randint(1, 4))
+        exception = {rng.choice(["head", "a"]): rng.choice(revisions)}
+        kubernetes.deploy(rng.choice(revisions), rng.randint(1, 3), **exception)
+        for _ in range(rng.randint(1, 40)):
+            kubernetes.operate(rng)
+            reconcile(kubernetes)
+        kubernetes.evict(rng.choice(list(kubernetes.running)))
+    kubernetes.zones = "abc"
+    kubernetes.deploy("new")
+    kubernetes.settle(seed)
+    assert (kubernetes.state()[1], kubernetes.names("d"), unsettled(kubernetes)) == ({"new"}, [], "")
+
+
+def test_the_head_is_exempt_from_the_budget_only_between_a_brokers_exit_and_its_replacement():
+    kubernetes = Reachable()
+
+    def is_exempt():
+        reconcile(kubernetes)
+        return EVICTABLE in kubernetes.running["headgroup-0"]["metadata"]["labels"]
+
+    assert not is_exempt()
+    kubernetes.evict("a-1")
+    kubernetes.running["a-1"]["status"] = status(is_ready=False)
+    assert not is_exempt()
+    del kubernetes.running["a-1"]
+    assert is_exempt()
+    kubernetes.settle()
+    assert not is_exempt()
 
 
 def test_a_lower_minimum_shrinks_only_the_groups_that_were_at_the_earlier_one():
@@ -104,17 +259,17 @@ def test_a_lower_minimum_shrinks_only_the_groups_that_were_at_the_earlier_one():
     kubernetes.settle()
     kubernetes.deploy("old", minimum=1)
     assert kubernetes.settle() == 1
-    assert kubernetes.state() == ([1, 1, 4], {"old"}, 5)
+    assert kubernetes.state() == ([1, 1, 4], {"old"}, 6)
     kubernetes.groups[0]["replicas"] = 2
     kubernetes.settle()
-    assert kubernetes.state() == ([2, 1, 4], {"old"}, 6), "the autoscaler can add brokers again"
+    assert kubernetes.state() == ([2, 1, 4], {"old"}, 7), "the autoscaler can add brokers again"
 
 
 def test_an_evicted_broker_still_counts_for_the_budget():
     kubernetes = Kubernetes(minimum=2)
     kubernetes.evict(kubernetes.names("a")[0])
     reconcile(kubernetes)
-    assert kubernetes.objects["budget"]["spec"]["minAvailable"] == 5
+    assert kubernetes.objects["budget"]["spec"]["minAvailable"] == 6
 
 
 def test_only_helm_keeps_its_fields():

@@ -38,6 +38,8 @@ head:
     limits: {memory: 4Gi}
   nodeSelector: {}
   tolerations: []
+  # As in {karpenter.sh/do-not-disrupt: "true"}. A change replaces the pod.
+  podAnnotations: {}
 
 brokers:
   minPerZone: 1
@@ -47,6 +49,7 @@ brokers:
     limits: {memory: 8Gi}
   nodeSelector: {}
   tolerations: []
+  podAnnotations: {}
   # How long a terminating broker may take to move its partitions. The remaining partitions fail over.
   drainTimeoutSeconds: 90
 

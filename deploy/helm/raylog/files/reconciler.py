@@ -1,6 +1,6 @@
 """Keeps a RayCluster in line with its Helm release, where KubeRay does not. Usage: reconciler.py COMMAND
 
-run      Replace outdated pods one at a time, apply a lowered minimum size, and keep the disruption budget current.
+run      Replace outdated pods, remove surplus ones, and keep the disruption budget current.
 prepare  Before an upgrade or a rollback, let Helm change the fields that other programs have written.
 delete   Before an uninstall, stop Raylog and delete the RayCluster, while KubeRay still has its service account.
 test     Wait until all pods are current and ready, and then write and read records.
@@ -16,9 +16,9 @@ import subprocess
 import sys
 import time  # noqa: TID251  (this program cannot import Raylog)
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import suppress
+from contextlib import closing, suppress
 from dataclasses import dataclass
-from http.client import HTTPException
+from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 from typing import Any, Final
 from urllib.error import HTTPError
@@ -31,8 +31,12 @@ REVISION: Final = "raylog.io/revision"
 """A pod template's annotation, which changes when its pods must be replaced."""
 MINIMUMS: Final = "raylog.io/minimums"
 """The disruption budget's annotation with each group's minimum size, as far as it has been applied."""
+EVICTABLE: Final = "raylog.io/evictable"
+"""The label that exempts the head from the disruption budget."""
+_GROUP: Final = "ray.io/group"
 _NODE_TYPE: Final = "ray.io/node-type"
 _ACCOUNT: Final = Path("/var/run/secrets/kubernetes.io/serviceaccount")
+_METRICS_PORT: Final = 9404
 _POLL_S: Final = 2
 _STOP_S_MAX: Final = 90
 _STOPPED_GRACE_S: Final = 5
@@ -42,10 +46,13 @@ _PROBES_MAX: Final = 8
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Pod:
     name: str
+    address: str
     is_head: bool
     is_current: bool
     is_ready: bool
+    was_ever_ready: bool
     is_leaving: bool
+    is_evictable: bool
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -56,6 +63,7 @@ class Group:
     index: int | None
     """Its position among the worker groups."""
     minimum: int
+    earlier_minimum: int
     maximum: int
     replicas: int
     pods: list[Pod]
@@ -65,9 +73,28 @@ class Group:
         return [pod for pod in self.pods if not pod.is_leaving]
 
     @property
+    def is_shrinking(self) -> bool:
+        """A group that had outgrown its earlier minimum does not shrink, because the autoscaler has chosen its size."""
+        started = sum(pod.was_ever_ready for pod in self.staying)
+        return self.minimum < self.earlier_minimum and started <= self.earlier_minimum
+
+    @property
+    def surplus(self) -> list[Pod]:
+        best_first = sorted(
+            self.staying, key=lambda pod: (pod.is_ready, pod.was_ever_ready, pod.is_current, pod.name), reverse=True
+        )
+        return best_first[self.minimum :] if self.is_shrinking else []
+
+    @property
     def size(self) -> int:
         """The number of pods that it should have. Helm resets ``replicas`` to the minimum, which removes no pod."""
-        return min(max(self.replicas, self.minimum, len(self.staying)), self.maximum)
+        needed = max(self.minimum, len(self.staying))
+        return needed if self.is_shrinking else min(max(self.replicas, needed), self.maximum)
+
+    @property
+    def applied_minimum(self) -> int:
+        """Its minimum, or a higher one while it still has to shrink."""
+        return min(max(self.size, self.replicas), self.earlier_minimum) if self.is_shrinking else self.minimum
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -77,33 +104,47 @@ class Removal:
     is_replaced: bool
 
 
-def groups_of(cluster: Object, pods: list[Object]) -> list[Group]:
-    """Return the worker groups, and then the head's."""
+def groups_of(cluster: Object, pods: list[Object], earlier_minimums: Mapping[str, int]) -> list[Group]:
+    """Return the worker groups, the head's, and those that the RayCluster no longer has. KubeRay keeps their pods."""
+    workers = cluster["spec"]["workerGroupSpecs"]
     head = {**cluster["spec"]["headGroupSpec"], "groupName": "headgroup", "minReplicas": 1, "maxReplicas": 1}
-    return [
-        Group(
-            name=spec["groupName"],
-            index=None if spec is head else index,
+    specs = {spec["groupName"]: spec for spec in (*workers, head)}
+    members: dict[str, list[Object]] = {name: [] for name in specs}
+    for pod in pods:
+        if (labels := pod["metadata"]["labels"]).get(_NODE_TYPE) in {"head", "worker"}:
+            members.setdefault(labels[_GROUP], []).append(pod)
+    groups = []
+    for index, (name, own) in enumerate(members.items()):
+        spec = specs.get(name, {"minReplicas": 0, "maxReplicas": 0, "template": {"metadata": {}}})
+        group = Group(
+            name=name,
+            index=index if index < len(workers) else None,
             minimum=spec["minReplicas"],
+            earlier_minimum=earlier_minimums.get(name, 0) if name in specs else len(own),
             maximum=spec["maxReplicas"],
-            replicas=spec.get("replicas", 1),
-            pods=[
-                _pod(pod, spec) for pod in pods if pod["metadata"]["labels"].get("ray.io/group") == spec["groupName"]
-            ],
+            replicas=spec.get("replicas", 0),
+            pods=[_pod(pod, spec) for pod in own],
         )
-        for index, spec in enumerate([*cluster["spec"]["workerGroupSpecs"], head])
-    ]
+        groups.append(group)
+    return groups
 
 
 def _pod(pod: Object, group: Object) -> Pod:
-    metadata, conditions = pod["metadata"], pod.get("status", {}).get("conditions", ())
+    metadata, status = pod["metadata"], pod.get("status", {})
+    conditions = status.get("conditions", ())
+    changed_at = {each["type"]: each.get("lastTransitionTime") or "" for each in conditions}
+    is_ready = any(each["type"] == "Ready" and each["status"] == "True" for each in conditions)
     listed = group.get("scaleStrategy", {}).get("workersToDelete", ())
     return Pod(
         name=metadata["name"],
+        address=status.get("podIP", ""),
         is_head=metadata["labels"][_NODE_TYPE] == "head",
         is_current=_annotation(pod, REVISION) == _annotation(group["template"], REVISION),
-        is_ready=any(each["type"] == "Ready" and each["status"] == "True" for each in conditions),
+        is_ready=is_ready,
+        # Ready is False from the start, so any change since the pod's initialisation means that it was True.
+        was_ever_ready=is_ready or changed_at.get("Ready", "") > changed_at.get("Initialized", ""),
         is_leaving="deletionTimestamp" in metadata or metadata["name"] in listed,
+        is_evictable=EVICTABLE in metadata["labels"],
     )
 
 
@@ -111,45 +152,65 @@ def _annotation(owner: Object, key: str) -> str:
     return str(owner["metadata"].get("annotations", {}).get(key, ""))
 
 
-def obstacles(groups: list[Group]) -> Iterator[str]:
-    """Describe what must finish before another pod may be removed. So a version that cannot start costs one broker."""
+def _head(groups: list[Group]) -> Pod | None:
+    return next((pod for group in groups for pod in group.staying if pod.is_head), None)
+
+
+def _brokers(groups: list[Group]) -> list[Pod]:
+    return [pod for group in groups for pod in group.pods if not pod.is_head]
+
+
+def failed_head(groups: list[Group], runs_raylog: Callable[[Pod], bool | None]) -> Pod | None:
+    """Return the head if Raylog does not run on it, so that no broker can start or drain. Its probe checks only Ray."""
+    head = _head(groups)
+    if head is None or (is_running := runs_raylog(head)):
+        return None
+    ready = next((pod for pod in _brokers(groups) if pod.is_ready), None)
+    # A network policy may refuse connections too, but then it would also refuse those to a broker.
+    return head if ready is None or (is_running is False and runs_raylog(ready)) else None
+
+
+def obstacles(groups: list[Group], failed: Pod | None) -> Iterator[str]:
+    """Describe what must finish before a working pod is removed. So a version that cannot start costs one broker."""
+    if failed is not None:
+        yield f"Raylog is not running on {failed.name}"
     for group in groups:
         if len(group.staying) < group.size:
             yield f"the group {group.name} lacks a pod"
         for pod in group.pods:
             if pod.is_leaving:
                 yield f"{pod.name} is terminating"
-            elif pod.is_current and not pod.is_ready:
+            elif pod.is_current and not pod.is_ready and pod not in group.surplus:
                 yield f"{pod.name} is not ready"
 
 
-def applied_minimums(groups: list[Group], earlier: Mapping[str, int]) -> dict[str, int]:
-    """Return each group's minimum, or its earlier and higher one while it still has to shrink.
-
-    A group that had outgrown its earlier minimum does not shrink, because the autoscaler has chosen its size.
-    """
-    return {
-        group.name: group.size if group.minimum < group.size <= earlier.get(group.name, 0) else group.minimum
-        for group in groups
-    }
-
-
-def removals(groups: list[Group], minimums: Mapping[str, int]) -> list[Removal]:
+def removals(groups: list[Group]) -> list[Removal]:
     """Return the pending removals in their order: pods that are not ready, surplus brokers, other brokers, the head.
 
     A head that is not ready comes first of all, because no broker can start without it.
     """
-    found = []
-    for group in groups:
-        surplus = minimums[group.name] - group.minimum
-        for place, pod in enumerate(sorted(group.staying, key=lambda pod: (pod.is_ready, pod.is_current, pod.name))):
-            if place < surplus or not pod.is_current:
-                found.append(Removal(group=group, pod=pod, is_replaced=place >= surplus))
+    found = [
+        Removal(group=group, pod=pod, is_replaced=pod not in group.surplus)
+        for group in groups
+        for pod in group.staying
+        if pod in group.surplus or not pod.is_current
+    ]
     return sorted(found, key=lambda each: (each.pod.is_ready, each.is_replaced, each.pod.is_head == each.pod.is_ready))
 
 
-def cluster_patch(groups: list[Group], removal: Removal | None) -> Patch:
-    """Restore the groups' sizes, and list a broker for deletion.
+def due_removals(groups: list[Group], failed: Pod | None) -> list[Removal]:
+    """Return the removals to start now.
+
+    Pods that have never been ready and a failed head go immediately, because they serve no client and may be the cause
+    of every obstacle. All others go one at a time, even if they are not ready, because they may recover.
+    """
+    pending = removals(groups)
+    immediate = [each for each in pending if not each.pod.was_ever_ready or each.pod is failed]
+    return immediate if immediate or any(obstacles(groups, failed)) else pending[:1]
+
+
+def cluster_patch(groups: list[Group], due: list[Removal]) -> Patch:
+    """Restore the groups' sizes, and list brokers for deletion.
 
     If a broker were deleted directly, KubeRay and Ray's autoscaler would each start a replacement.
     """
@@ -157,22 +218,38 @@ def cluster_patch(groups: list[Group], removal: Removal | None) -> Patch:
     for group in groups:
         if group.index is None:
             continue
-        path, replicas = f"/spec/workerGroupSpecs/{group.index}", group.size
-        if removal is not None and removal.group is group:
-            replicas -= not removal.is_replaced
-            patch.append(_set(f"{path}/scaleStrategy", {"workersToDelete": [removal.pod.name]}))
+        path, own = f"/spec/workerGroupSpecs/{group.index}", [each for each in due if each.group is group]
+        if own:
+            names = [pod.name for pod in group.pods if pod.is_leaving] + [each.pod.name for each in own]
+            patch.append(_set(f"{path}/scaleStrategy", {"workersToDelete": names}))
+        replicas = min(group.size - sum(not each.is_replaced for each in own), group.maximum)
         if replicas != group.replicas:
             patch.append(_set(f"{path}/replicas", replicas))
     return patch
 
 
-def budget_patch(budget: Object, groups: list[Group], minimums: Mapping[str, int]) -> Patch:
+def budget_patch(budget: Object, groups: list[Group]) -> Patch:
     """Allow one eviction at a time. Kubernetes does not support ``maxUnavailable`` for the pods of a RayCluster."""
-    available = max(0, sum(group.size for group in groups if group.index is not None) - 1)
+    available = sum(group.size for group in groups) - 1
+    minimums = {group.name: group.applied_minimum for group in groups if group.index is not None}
     annotations = budget["metadata"].get("annotations", {}) | {MINIMUMS: json.dumps(minimums)}
     if (available, annotations) == (budget["spec"].get("minAvailable"), budget["metadata"].get("annotations")):
         return []
     return [_set("/spec/minAvailable", available), _set("/metadata/annotations", annotations)]
+
+
+def head_patch(head: Pod, groups: list[Group]) -> Patch:
+    """Exempt the head from the budget while a broker is unavailable and none is terminating.
+
+    Otherwise, a node with the head and a broker that fits on no other node could never be drained.
+    """
+    brokers = _brokers(groups)
+    is_budget_spent = sum(pod.is_ready for pod in brokers) < sum(group.size for group in groups) - 1
+    is_evictable = is_budget_spent and not any(pod.is_leaving for pod in brokers)
+    if is_evictable == head.is_evictable:
+        return []
+    path = f"/metadata/labels/{EVICTABLE.replace('/', '~1')}"
+    return [_set(path, "true") if is_evictable else {"op": "remove", "path": path}]
 
 
 def ownership_patch(owned: Object) -> Patch:
@@ -230,28 +307,42 @@ class Release:
     def list_pods(self) -> list[Object]:
         return list(self.call("GET", f"{self.pods}?labelSelector=ray.io/cluster={self.name}")["items"])
 
-    def observe(self) -> tuple[Object, Object, list[Group], dict[str, int]]:
-        """Return the RayCluster, the disruption budget, the groups and their applied minimums."""
+    def observe(self) -> tuple[Object, Object, list[Group]]:
+        """Return the RayCluster, the disruption budget and the groups."""
         cluster, budget = self.call("GET", self.cluster), self.call("GET", self.budget)
-        groups = groups_of(cluster, self.list_pods())
-        return cluster, budget, groups, applied_minimums(groups, json.loads(_annotation(budget, MINIMUMS) or "{}"))
+        return cluster, budget, groups_of(cluster, self.list_pods(), json.loads(_annotation(budget, MINIMUMS) or "{}"))
+
+    def runs_raylog(self, pod: Pod) -> bool | None:
+        """Ask the pod's gateway, whose port opens once it has joined the cluster. Return None if that is unclear."""
+        if not pod.address:
+            return None
+        try:
+            with closing(HTTPConnection(pod.address, _METRICS_PORT, timeout=5)) as connection:
+                connection.request("GET", "/ready")
+                return connection.getresponse().status == 200 or None
+        except (OSError, HTTPException) as error:
+            return False if isinstance(error, ConnectionRefusedError) else None
 
 
 def reconcile(release: Release) -> str:
     """Take one step, and return what the release is doing."""
-    cluster, budget, groups, minimums = release.observe()
+    cluster, budget, groups = release.observe()
     if "deletionTimestamp" in cluster["metadata"]:
         return "The RayCluster is being deleted."
-    budget = release.patch(release.budget, budget, budget_patch(budget, groups, minimums))
-    obstacle, pending = next(obstacles(groups), None), removals(groups, minimums)
-    removal = pending[0] if pending and not obstacle else None
-    cluster = release.patch(release.cluster, cluster, cluster_patch(groups, removal))
-    if removal is not None and removal.pod.is_head:
-        release.call("DELETE", f"{release.pods}/{removal.pod.name}")
+    failed = failed_head(groups, release.runs_raylog) if removals(groups) else None
+    due = due_removals(groups, failed)
+    budget = release.patch(release.budget, budget, budget_patch(budget, groups))
+    if (head := _head(groups)) and (patch := head_patch(head, groups)):
+        release.call("PATCH", f"{release.pods}/{head.name}", patch)
+    cluster = release.patch(release.cluster, cluster, cluster_patch(groups, due))
+    for removal in due:
+        if removal.group.index is None:
+            release.call("DELETE", f"{release.pods}/{removal.pod.name}")
     release.patch(release.cluster, cluster, ownership_patch(cluster))
     release.patch(release.budget, budget, ownership_patch(budget))
-    if removal is not None:
-        return f"{'Replacing' if removal.is_replaced else 'Removing'} {removal.pod.name}."
+    if due:
+        return " ".join(f"{'Replacing' if each.is_replaced else 'Removing'} {each.pod.name}." for each in due)
+    obstacle = next(obstacles(groups, failed), None)
     return f"Waiting, because {obstacle}." if obstacle else "All pods are current and ready."
 
 
@@ -281,9 +372,9 @@ def delete(release: Release) -> str:
 
 
 def unsettled(release: Release) -> str:
-    _, _, groups, minimums = release.observe()
-    pending = (f"{removal.pod.name} is outdated" for removal in removals(groups, minimums))
-    reason = next(obstacles(groups), None) or next(pending, None)
+    _, _, groups = release.observe()
+    pending = (f"{removal.pod.name} is outdated" for removal in removals(groups))
+    reason = next(obstacles(groups, None), None) or next(pending, None)
     return f"Waiting, because {reason}." if reason else ""
 
 

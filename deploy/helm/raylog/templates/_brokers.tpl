@@ -35,6 +35,7 @@ resources:
 {{- end }}
 template:
   metadata:
+    annotations: {{ $values.brokers.podAnnotations | default dict | toJson }}
     labels:
       {{- include "raylog.podLabels" (list .root "broker") | nindent 6 }}
   spec:

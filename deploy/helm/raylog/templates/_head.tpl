@@ -9,6 +9,7 @@ labels:
   raylog.io/node: head
 template:
   metadata:
+    annotations: {{ .Values.head.podAnnotations | default dict | toJson }}
     labels:
       {{- include "raylog.podLabels" (list . "head") | nindent 6 }}
   spec:

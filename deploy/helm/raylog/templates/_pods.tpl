@@ -39,7 +39,7 @@ and anything else that its pods read only when they start. The group's size is n
 {{- define "raylog.withRevision" -}}
 {{- $group := first . | fromYaml }}
 {{- $hash := list (omit $group "replicas" "minReplicas" "maxReplicas") (rest .) | toJson | sha256sum | trunc 16 }}
-{{- $_ := set $group.template.metadata "annotations" (dict "raylog.io/revision" $hash) }}
+{{- $_ := set $group.template.metadata.annotations "raylog.io/revision" $hash }}
 {{- toYaml $group }}
 {{- end }}
 

@@ -1,21 +1,23 @@
-{{- /* The hooks have an account of their own, because a release of an earlier chart has no reconciler. */}}
+{{- /*
+Each hook has an account of its own. A release of an earlier chart has no reconciler, and Argo CD before 3.3.5 recognises
+pre-delete only if it is the annotation's whole value.
+*/}}
 {{- $cleanup := "before-hook-creation,hook-succeeded" }}
-{{- $annotations := dict
-      "helm.sh/hook" "pre-upgrade,pre-rollback,pre-delete"
-      "helm.sh/hook-weight" "-1"
-      "helm.sh/hook-delete-policy" $cleanup }}
-{{- include "raylog.reconcilerAccess" (dict "root" . "suffix" "-hooks" "annotations" $annotations) }}
 {{- $token := dict "name" .Release.Name "key" "auth_token" "optional" true }}
 {{- $rayAccess := list
       (dict "name" "RAY_AUTH_MODE" "value" "token")
       (dict "name" "RAY_AUTH_TOKEN" "valueFrom" (dict "secretKeyRef" $token)) }}
 {{- range $command, $events := dict "prepare" "pre-upgrade,pre-rollback" "delete" "pre-delete" }}
 {{- $env := ternary $rayAccess list (eq $command "delete") }}
+{{- $suffix := print "-" $command }}
+{{- $annotations := dict "helm.sh/hook" $events "helm.sh/hook-weight" "-1" "helm.sh/hook-delete-policy" $cleanup }}
+---
+{{- include "raylog.reconcilerAccess" (dict "root" $ "suffix" $suffix "annotations" $annotations) }}
 ---
 apiVersion: batch/v1
 kind: Job
 metadata:
-  {{- include "raylog.reconcilerMetadata" (list $ (print "-" $command)) | nindent 2 }}
+  {{- include "raylog.reconcilerMetadata" (list $ $suffix) | nindent 2 }}
   annotations:
     helm.sh/hook: {{ $events }}
     helm.sh/hook-delete-policy: {{ $cleanup }}
@@ -28,5 +30,5 @@ spec:
         app.kubernetes.io/name: {{ $.Release.Name }}-{{ $command }}
     spec:
       restartPolicy: Never
-      {{- include "raylog.reconcilerPod" (dict "root" $ "suffix" "-hooks" "command" $command "env" $env) | nindent 6 }}
+      {{- include "raylog.reconcilerPod" (dict "root" $ "suffix" $suffix "command" $command "env" $env) | nindent 6 }}
 {{- end }}

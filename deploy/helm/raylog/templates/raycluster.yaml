@@ -1,28 +1,35 @@
 {{- /* deploy/kuberay/base/raycluster.yaml gives the reasons for these settings. A test keeps the two in agreement. */}}
+{{- define "raylog.raySettings" -}}
+rayVersion: {{ quote .Values.image.rayVersion }}
+authOptions: {mode: token}
+gcsFaultToleranceOptions:
+  redisAddress: {{ quote .Values.redis.address }}
+  redisPassword:
+    valueFrom:
+      secretKeyRef: {name: {{ quote .Values.redis.secretName }}, key: password}
+enableInTreeAutoscaling: true
+autoscalerOptions:
+  version: v2
+  upscalingMode: Default
+  idleTimeoutSeconds: 900
+  securityContext: {{ include "raylog.unprivileged" . }}
+  volumeMounts:
+    - {name: kubernetes, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true}
+{{- end }}
+
+{{- /* KubeRay copies these settings into the pods that it creates, so they are part of the revisions. */}}
+{{- $ray := include "raylog.raySettings" . | fromYaml }}
+{{- $brokerRay := pick $ray "rayVersion" "authOptions" }}
 {{- $identity := .Values.serviceAccount.annotations }}
 apiVersion: ray.io/v1
 kind: RayCluster
 metadata:
   {{- include "raylog.metadata" (list . "") | nindent 2 }}
 spec:
-  rayVersion: {{ quote .Values.image.rayVersion }}
-  authOptions: {mode: token}
-  gcsFaultToleranceOptions:
-    redisAddress: {{ quote .Values.redis.address }}
-    redisPassword:
-      valueFrom:
-        secretKeyRef: {name: {{ quote .Values.redis.secretName }}, key: password}
-  enableInTreeAutoscaling: true
-  autoscalerOptions:
-    version: v2
-    upscalingMode: Default
-    idleTimeoutSeconds: 900
-    securityContext: {{ include "raylog.unprivileged" . }}
-    volumeMounts:
-      - {name: kubernetes, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true}
+  {{- toYaml $ray | nindent 2 }}
   headGroupSpec:
     {{- $config := include (print .Template.BasePath "/config.yaml") . }}
-    {{- include "raylog.withRevision" (list (include "raylog.headGroup" .) $identity $config) | nindent 4 }}
+    {{- include "raylog.withRevision" (list (include "raylog.headGroup" .) $identity $ray $config) | nindent 4 }}
   workerGroupSpecs:
     {{- $groups := list }}
     {{- range keys .Values.zones | sortAlpha }}
@@ -32,5 +39,5 @@ spec:
     {{- $groups = append $groups (dict "root" $ "zoneKey" $zoneKey "disk" $disk) }}
     {{- end }}
     {{- range $groups }}
-    - {{ include "raylog.withRevision" (list (include "raylog.brokerGroup" .) $identity) | indent 6 | trim }}
+    - {{ include "raylog.withRevision" (list (include "raylog.brokerGroup" .) $identity $brokerRay) | indent 6 | trim }}
     {{- end }}
