@@ -98,6 +98,14 @@ def has_ready_head():
     return [is_ready(pod) for pod in items("pods", f"--selector={HEAD}")] == [True]
 
 
+def pod_names(selector):
+    return {pod["metadata"]["name"] for pod in items("pods", f"--selector={selector}")}
+
+
+def unscheduled(selector):
+    return items("pods", f"--selector={selector}", "--field-selector=spec.nodeName=")
+
+
 def image_tags():
     pods = items("pods", "--selector=ray.io/cluster=raylog")
     return {pod["spec"]["containers"][0]["image"].rpartition(":")[2] for pod in pods}
@@ -129,6 +137,7 @@ def prepare_namespace():
             "AWS_ACCESS_KEY_ID=raylog",
             "AWS_SECRET_ACCESS_KEY=raylog-secret",
         ],
+        "wrong-s3": ["AWS_EC2_METADATA_DISABLED=true", "AWS_ACCESS_KEY_ID=raylog", "AWS_SECRET_ACCESS_KEY=wrong"],
     }
     for name, pairs in secrets.items():
         kubectl("create", "secret", "generic", name, *(f"--from-literal={pair}" for pair in pairs))

@@ -1,6 +1,7 @@
 """The life of a Helm release on a real Kubernetes, under a producer whose every record is audited.
 
-The tests are the steps of one story, so they run in order and stop at the first failure.
+The tests are the steps of one story, so they run in order and stop at the first failure. It begins with a trial
+installation whose values are wrong. ``-k trial`` and ``-k "not trial"`` select the two parts.
 """
 
 import json
@@ -27,8 +28,10 @@ from tests.kubernetes.cluster import (
     items,
     kubectl,
     output_of,
+    pod_names,
     run,
     start_client,
+    unscheduled,
     until,
 )
 
@@ -37,6 +40,8 @@ pytestmark = pytest.mark.timeout(1800, func_only=True)
 ONE_EACH, TWO_EACH = {"a": 1, "b": 1}, {"a": 2, "b": 2}
 SCALING = '--set-json=config.broker={"raylog.scaling.nodes.min": 3, "raylog.scaling.nodes.max": 5}'
 SECURE = "--set=listeners.internal.protocol=SASL_SSL,tls.secretName=raylog-tls,sasl.adminSecretName=raylog-admin"
+WRONG_CREDENTIALS = "--set=envSecrets={wrong-s3}"
+TRIAL = "--set=brokers.nodeSelector.pool=trial,store=s3://raylog/trial?endpoint=http://10.98.0.1:9000&region=us-east-1"
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -84,6 +89,36 @@ def uninstall(**options):
     assert run("redis-cli", "-h", "10.98.0.1", "--no-auth-warning", "-a", "raylog-redis", "dbsize").strip() == "0"
 
 
+def start_log():
+    return kubectl("logs", f"--selector={HEAD}", "--container=raylog-start", "--tail=-1")
+
+
+def test_the_trials_head_fits_on_no_node_until_it_is_corrected():
+    kubectl("label", "nodes", "--all", "pool=trial")
+    deploy(TRIAL, WRONG_CREDENTIALS, "--set=head.resources.requests.memory=100Ti")
+    until(lambda: unscheduled(HEAD), "the head is pending")
+    deploy(TRIAL, WRONG_CREDENTIALS)
+    until(has_ready_head, "the head is replaced")
+
+
+def test_the_trial_starts_once_its_credentials_are_corrected():
+    until(lambda: "the secret key is wrong" in start_log(), "the bucket has rejected the key")
+    deploy(TRIAL)
+    helm_test()
+    assert brokers() == ONE_EACH
+
+
+def test_a_rollback_removes_the_trials_brokers_that_fit_on_no_node():
+    working = pod_names(BROKERS)
+    kubectl("label", "nodes", "--all", "pool-")
+    deploy(TRIAL, "--set=brokers.minPerZone=2,zones.c=missing")
+    until(lambda: len(unscheduled(BROKERS)) == 4 and evictions_allowed() == 0, "the new brokers are pending")
+    helm("rollback", "raylog")
+    helm_test()
+    assert (pod_names(BROKERS), evictions_allowed()) == (working, 1)
+    uninstall()
+
+
 def test_the_last_release_is_installed(writer):
     writes_continue()
 
@@ -97,8 +132,6 @@ def test_one_upgrade_replaces_every_pod(writer):
 
 def test_a_rollback_to_the_last_release_and_another_upgrade(writer):
     helm("rollback", "raylog")
-    run("sh", "deploy/kuberay/brokers.sh", "replace")
-    kubectl("delete", "pod", f"--selector={HEAD}")
     rolled_to(cluster.LAST_VERSION)
     writes_continue()
     deploy()
@@ -120,6 +153,45 @@ def test_a_version_that_cannot_start_costs_one_broker_until_the_rollback(writer)
     helm("rollback", "raylog")
     helm_test()
     assert brokers() == ONE_EACH
+
+
+def test_a_wrong_redis_address_costs_the_head_until_the_rollback(writer):
+    head, working = pod_names(HEAD), pod_names(BROKERS)
+    deploy("--set=redis.address=10.98.0.1:1")
+    until(lambda: pod_names(HEAD) - head, "the head is replaced")
+    writes_continue()
+    helm("rollback", "raylog")
+    helm_test()
+    assert pod_names(BROKERS) == working
+
+
+def test_a_rollback_repairs_wrong_credentials_that_have_reached_the_head(writer):
+    deploy(WRONG_CREDENTIALS)
+    kubectl("delete", "pod", f"--selector={HEAD}")
+    until(has_ready_head, "the head is replaced")
+    helm("rollback", "raylog")
+    helm_test()
+    assert brokers() == ONE_EACH
+
+
+def test_the_head_is_lost(writer):
+    kubectl("cordon", "node-a")
+    kubectl("delete", "pod", f"--selector={HEAD}", "--now")
+    writes_continue()
+    helm_test()
+    kubectl("uncordon", "node-a")
+
+
+def test_a_node_with_the_head_and_its_zones_only_broker_is_drained(writer):
+    (head,), (budget,) = items("pods", f"--selector={HEAD}"), items("poddisruptionbudgets")
+    assert (head["spec"]["nodeName"], budget["status"]["currentHealthy"], evictions_allowed()) == ("node-b", 3, 1)
+    drain = ("drain", "node-b", "--ignore-daemonsets", "--delete-emptydir-data", "--force", "--timeout=10m")
+    kubectl(*drain, f"--pod-selector={BROKERS}")  # the harder order, because this spends the budget
+    kubectl(*drain)
+    writes_continue()
+    assert evictions_allowed() == 0
+    kubectl("uncordon", "node-b")
+    helm_test()
 
 
 def test_the_upgrade_is_finished_separately(writer):
@@ -147,19 +219,6 @@ def test_the_brokers_leave_when_the_load_ends(writer):
     until(lambda: evictions_allowed() == 1, "the disruption budget follows")
 
 
-def test_a_node_is_drained(writer):
-    kubectl("drain", "node-b", "--ignore-daemonsets", "--delete-emptydir-data", "--force")
-    writes_continue()
-    kubectl("uncordon", "node-b")
-    helm_test()
-
-
-def test_the_head_is_lost(writer):
-    kubectl("delete", "pod", f"--selector={HEAD}", "--now")
-    writes_continue()
-    helm_test()
-
-
 def test_no_record_was_lost(writer):
     kubectl("exec", "client", "--", "touch", "stop")
     print(output_of(writer))
@@ -175,7 +234,7 @@ def test_a_plain_uninstall_removes_the_cluster():
 def test_helm_3_installs_again_with_tls_and_sasl():
     deploy(SECURE, program=HELM_3)
     helm_test(HELM_3)
-    assert "Traceback" not in kubectl("logs", f"--selector={HEAD}", "--container=raylog-start", "--tail=-1")
+    assert "Traceback" not in start_log()
     login = ("sasl.mechanism=SCRAM-SHA-512", "sasl.username=admin", "sasl.password=admin-secret")
     output_of(start_client("audit", "security.protocol=SASL_SSL", "enable.ssl.certificate.verification=false", *login))
 
@@ -194,6 +253,9 @@ def test_the_kustomize_files_serve_the_same_bucket(tmp_path):
     adapt(folder)
     kubectl("apply", "--kustomize", folder)
     until(lambda: brokers() == ONE_EACH, "the brokers are ready")
+    replaced = min(pod_names(BROKERS))
+    run("sh", "deploy/kuberay/brokers.sh", "replace", replaced)
+    assert brokers() == ONE_EACH and replaced not in pod_names(BROKERS)
     output_of(start_client("audit"))
     kubectl("exec", "svc/raylog-head-svc", "--container=ray-head", "--", "raylog", "stop")
     kubectl("delete", "raycluster", "raylog")
