@@ -34,7 +34,7 @@ INSTALL = install() { \
   $(BIN)/uv pip install --quiet --python $(BIN)/python --constraint $(CONSTRAINTS) --editable "$$1" \
   || $(BIN)/python -m pip install --quiet --disable-pip-version-check --constraint $(CONSTRAINTS) --editable "$$1"; }; install
 
-.PHONY: FORCE help serve compile quick test test-compiled test-conda test-oldest-ray test-long check release-check ci-steps test-cluster test-hosts test-emulators model sim differential mutations mutation-seeds lint docs format test-package test-containers test-kubernetes test-examples test-console picture bench chaos interop schemas minio emulators setup clean
+.PHONY: FORCE help serve compile quick test test-compiled test-conda test-oldest-ray test-long check release-check ci-steps test-cluster test-hosts test-emulators model sim differential mutations mutation-seeds lint docs format test-package test-containers test-kubernetes test-examples test-console picture bench chaos interop schemas minio emulators sdist wheels image setup clean
 .DEFAULT_GOAL := help
 
 $(VENV)/pyvenv.cfg: FORCE
@@ -181,7 +181,7 @@ test-emulators: emulators ## Test buckets and tables on emulators of Google Clou
 test-package: $(WHEELS) ## Build the wheel, install it with the newest dependencies, and run every command from it
 	$(BIN)/python -m pytest $(or $(FILES),tests/package) $(ARGS)
 
-test-containers: $(DEPLOY) ## Test the Helm chart and the Compose file, with the programs from .ci/install-tools
+test-containers: $(DEPLOY) ## Test the Helm chart, the Compose file and GitHub's workflows, with the programs from .ci/install-tools
 	PATH="$$PATH:$(abspath .cache/conda/bin)" $(BIN)/python -m pytest tests/containers $(ARGS)
 
 test-kubernetes: $(DEPLOY) ## Install, upgrade, scale and remove the chart on a local Kubernetes (needs root, Debian, Go)
@@ -213,6 +213,28 @@ model: $(READY) ## Model-check the protocols, and verify simulated runs against 
 
 chaos: $(READY) ## Kill processes under load and check the history: STORE=folder|moto|minio|gcs|azure MINUTES=30 SEED=17
 	$(BIN)/python -m tests.chaos --store $(or $(STORE),folder) --minutes $(or $(MINUTES),5) $(if $(SEED),--seed $(SEED)) $(ARGS)
+
+##@ Build a release
+
+DIST  := build/dist
+IMAGE := raylog
+TAG   :=
+# Runs a locked tool without the tests' dependencies, which a machine that only builds does not need.
+TOOL = $(BIN)/uv tool run --quiet --python $(BIN)/python --constraints $(CONSTRAINTS)
+
+sdist: $(SERVE) ## Build the source archive into build/dist; TAG=v1.2.3 also checks its version
+	rm -f $(DIST)/raylog-*.tar.gz $(DIST)/raylog-*.whl
+	$(BIN)/uv build --quiet --python $(BIN)/python --sdist --out-dir $(DIST)
+	@[ -z '$(TAG)' ] || [ -f '$(DIST)/raylog-$(TAG:v%=%).tar.gz' ] || { echo "The archive does not have the version of $(TAG): build an unmodified checkout of that tag, whose number must match raylog/version.py." >&2; exit 1; }
+	$(TOOL) twine check --strict $(DIST)/*.tar.gz
+
+wheels: sdist ## Build compiled wheels for PyPI from that archive, for each supported Python (needs Docker on Linux)
+	$(TOOL) cibuildwheel --config-file '$(CURDIR)/.ci/cibuildwheel.toml' --output-dir $(DIST) $(ARGS) $(DIST)/*.tar.gz
+	$(TOOL) twine check --strict $(DIST)/*.whl
+
+image: ## Build the image, and check that it loads its compiled modules; IMAGE=... names it (needs Docker)
+	docker build --file deploy/Dockerfile --tag $(IMAGE) .
+	docker run --rm --network none --env RAYLOG_COMPILED=required $(IMAGE) raylog --version
 
 ##@ Benchmarks
 

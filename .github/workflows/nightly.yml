@@ -1,0 +1,43 @@
+# Searches for faults. The run's number picks the seeds, so they are new each night even if the tree has not changed.
+# The log has a replay command for each failed seed.
+name: Nightly search
+
+on:
+  schedule:
+    - cron: "23 2 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  sim:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 150
+    steps:
+      - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@a309ff8b426b58ec0e2a45f0f869d46889d02405 # v6.2.0
+        with:
+          python-version: "3.11"
+      - run: make sim MINUTES=120 ARGS="--first=${GITHUB_RUN_NUMBER}000000"
+
+  differential:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@a309ff8b426b58ec0e2a45f0f869d46889d02405 # v6.2.0
+        with:
+          python-version: "3.11"
+      # The runner has Java 17 and Maven.
+      - run: make differential MINUTES=60 ARGS="--jobs=2 --first=${GITHUB_RUN_NUMBER}000000"
+      - uses: actions/upload-artifact@043fb46d1a93c77aae656e7c1c64a875d1fc6a0a # v7.0.1
+        if: failure()
+        with:
+          name: traces
+          path: .cache/differential
+          include-hidden-files: true
