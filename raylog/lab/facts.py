@@ -9,6 +9,13 @@ from raylog.lab.outcome import ANOMALY_KINDS, MOVE, Outcome, percentile
 
 _GIB = 1 << 30
 _HOUR_S = 3600
+_RECORDS = {
+    "sent": "sent",
+    "acknowledged": "acknowledged",
+    "aborted": "in aborted transactions",
+    "failed": "failed",
+    "read": "read by groups",
+}
 _COPY = {
     "behind_records": ("copy behind its source, at most", "records"),
     "behind_s": ("the same in time", "s"),
@@ -41,8 +48,9 @@ def facts(outcome: Outcome) -> Iterator[Fact]:
     """Yield the run's summary figures, most important first, omitting unknown ones."""
     for kind in ANOMALY_KINDS:
         yield Fact("history", "other anomalies" if kind == "other" else kind, outcome.counts[kind])
-    for kind, name in (("sent", "sent"), ("acknowledged", "acknowledged"), ("read", "read by groups")):
-        yield Fact("history", f"records {name}", outcome.counts[kind], better=Better.NEITHER)
+    for kind, name in _RECORDS.items():
+        if kind in outcome.counts:
+            yield Fact("history", f"records {name}", outcome.counts[kind], better=Better.NEITHER)
     for name, unit in (("acknowledged", "records/s"), ("mib", "MiB/s")):
         known = [value for value in outcome.series[name] if value is not None]
         yield Fact("load", f"throughput, {unit}", sum(known) / max(len(known), 1), better=Better.MORE)

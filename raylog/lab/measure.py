@@ -59,6 +59,7 @@ class _Lines:
     """When each record was due, and its size in bytes, by the record's value."""
     topic: dict[str, str] = field(default_factory=dict)
     """Each record's topic, by the record's value."""
+    sent: dict[str, float] = field(default_factory=dict)
     acknowledged: dict[str, float] = field(default_factory=dict)
     reads: list[float] = field(default_factory=list)
     """The time at which each record was consumed by a group."""
@@ -77,7 +78,9 @@ def measure(lines: Sequence[Event], experiment: Experiment, machine: Mapping[str
     history = history_of(iter(lines))
     anomalies = check(history)
     count = max(round(seen.seconds / WINDOW_S), 1)
-    times = {value: Times(due, seen.acknowledged.get(value)) for value, (due, _) in seen.due.items()}
+    times = {
+        value: Times(due, seen.acknowledged.get(value), seen.sent[value] - due) for value, (due, _) in seen.due.items()
+    }
     found = [one for one in leaderless_periods(history.logs, times, seen.blows) if one.end >= 0]
     latencies = _latencies(times.values(), count * WINDOW_S)
     by_load = _latencies_by_load(times, seen.topic, experiment, count * WINDOW_S)
@@ -116,6 +119,8 @@ def measure(lines: Sequence[Event], experiment: Experiment, machine: Mapping[str
         counts={
             "sent": len(seen.due),
             "acknowledged": len(seen.acknowledged),
+            "aborted": sum(one.is_aborted for one in history.batches),
+            "failed": sum(not (one.is_acknowledged or one.is_aborted) for one in history.batches),
             "read": len(seen.reads),
             **count_anomalies(anomalies),
         },
@@ -149,6 +154,7 @@ def _sort(lines: Sequence[Event]) -> _Lines:
             case "send":
                 values[line["producer"], line["number"]] = line["value"]
                 seen.due[line["value"]] = line["due"] - began, line["size"]
+                seen.sent[line["value"]] = at
                 seen.topic[line["value"]] = line["topic"]
             case "ack":
                 seen.acknowledged[values[line["producer"], line["number"]]] = at

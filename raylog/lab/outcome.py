@@ -6,7 +6,8 @@ acknowledgement, so it includes outages. It is attributed to the second in which
 An *absence* is a period in which a partition had no leader, as seen by producers. It is detected from the records'
 leader epoch, which rises at each failover and partition move. It ends when the new epoch's first record is
 acknowledged. It starts at that record's scheduled time or the old epoch's last acknowledgement, whichever is later. It
-therefore includes normal produce latency, and excludes time in which no record was waiting.
+therefore includes normal produce latency, and excludes time in which no record was waiting. The old epoch's last record
+may itself wait through a failover, for its transaction's commit or for a retry. The longer wait then counts.
 
 Bucket requests are priced at S3's list prices for us-east-1 (``raylog/costs/prices.toml``). Storage and S3 Express's
 per-byte charges are omitted, because an experiment is too short for them to matter.
@@ -30,6 +31,8 @@ _BEGINS_LATE_S: Final = 2.0
 """The first record affected by a leader failure may be scheduled up to this long after the failure."""
 _BEGINS_EARLY_S: Final = 1.0
 """A record in flight during a leader failure may have been scheduled up to this long before the failure."""
+_TAKES_EFFECT_S: Final = 1.0
+"""A leader may still write records for this long after the injection of a fault has begun."""
 _FILE: Final = load()
 _REGION: Final = _FILE.region("aws", "us-east-1")
 
@@ -86,6 +89,12 @@ class Times(NamedTuple):
 
     due: float
     acknowledged: float | None
+    late_s: float = 0.0
+    """How far the producer was behind its schedule, as when it had to wait for a transaction's commit."""
+
+    @property
+    def sent(self) -> float:
+        return self.due + self.late_s
 
 
 class Disruption(NamedTuple):
@@ -120,33 +129,36 @@ def leaderless_periods(
     attributed.
     """
     known = sorted(faults)
-    found = [
-        Absence(partition=str(part), begin=begin, end=end, cause=_cause(begin, end, known))
-        for part, log in logs.items()
-        for begin, end in _spans(log, times)
-    ]
+    found = [absence for part, log in logs.items() for absence in _absences(str(part), log, times, known)]
     return sorted(found, key=lambda absence: (absence.end, absence.partition))
 
 
-def _spans(log: Sequence[Found], times: Mapping[str, Times]) -> Iterator[tuple[float, float]]:
-    last_acknowledged = 0.0
+def _absences(
+    partition: str, log: Sequence[Found], times: Mapping[str, Times], faults: Sequence[Disruption]
+) -> Iterator[Absence]:
+    """Yield one period for each leader change in a partition's log.
+
+    Its cause is the latest fault near its start, or since the old leader last showed that it was alive. Only a record's
+    send time shows that, because its acknowledgement may come after the failover.
+    """
+    last_acknowledged = last_sent = 0.0
+    last_change = -math.inf
     for before, after in pairwise(log):
         old, new = times.get(before.value), times.get(after.value)
         if old is not None and old.acknowledged is not None:
-            last_acknowledged = max(last_acknowledged, old.acknowledged)
-        if after.leader_epoch > before.leader_epoch and new is not None and new.acknowledged is not None:
-            yield min(max(last_acknowledged, new.due), new.acknowledged), new.acknowledged
-
-
-def _cause(begin: float, end: float, faults: Sequence[Disruption]) -> str:
-    """Return the label of the latest injected fault in ``faults`` that could have left a partition leaderless at
-    ``begin``.
-
-    If there is none, return ``MOVE``, which stands for an ordinary partition move.
-    """
-    earliest, latest = begin - _BEGINS_LATE_S, min(begin + _BEGINS_EARLY_S, end)
-    hits = [one.label for one in faults if earliest <= one.at <= latest]
-    return hits[-1] if hits else MOVE
+            last_acknowledged, last_sent = max(last_acknowledged, old.acknowledged), max(last_sent, old.sent)
+        if after.leader_epoch <= before.leader_epoch or new is None or new.acknowledged is None:
+            continue
+        begin, end = min(max(last_acknowledged, new.due), new.acknowledged), new.acknowledged
+        earliest = min(begin - _BEGINS_LATE_S, max(last_sent - _TAKES_EFFECT_S, last_change))
+        latest = min(max(begin, new.sent) + _BEGINS_EARLY_S, end)
+        fault = next((one for one in reversed(faults) if earliest <= one.at <= latest), None)
+        if fault is not None:
+            waiting_since = max(fault.at, last_sent, last_change)
+            if last_acknowledged - waiting_since > end - begin:
+                begin, end = waiting_since, last_acknowledged
+        last_change = new.acknowledged
+        yield Absence(partition=partition, begin=begin, end=end, cause=MOVE if fault is None else fault.label)
 
 
 def without_leader(found: Iterable[Absence], count: int, window_s: float) -> list[int]:
@@ -203,7 +215,8 @@ class Outcome:
     latency_ms_of: Mapping[str, Mapping[str, float]]
     """Latency percentiles of each load, by topic name. Empty when there is only one load."""
     counts: Mapping[str, int]
-    """Numbers of records and anomalies: sent, acknowledged, read, lost, doubled, reordered, other."""
+    """Numbers of records and anomalies: sent, acknowledged, aborted, failed, read, lost, doubled, reordered, other.
+    Reports from before 0.4.0 lack aborted and failed."""
     anomalies: Sequence[str]
     """The history checker's messages, truncated to the number that a report shows."""
     bytes_acknowledged: int

@@ -63,13 +63,17 @@ def _body(outcome: Outcome) -> Iterator[str]:
 
 
 _EXPLANATIONS = (
+    "Each record sent is acknowledged, aborted or failed. Transactional producers deliberately abort every fifth "
+    "transaction, to check that consumers never see its records. A failed record got an error or no response, and may "
+    "have been written.",
     "Latency runs from a record's scheduled send time to its acknowledgement, including any outage, and is plotted "
     "at the scheduled time. It excludes the warm-up. The checks for lost, duplicated and reordered records include "
     "the warm-up.",
     "Time without a leader is measured by producers, per partition and leader change. It runs from the last "
     "acknowledgement before the change (or the next record's scheduled time, if later) to the first one after it, so "
     "it includes normal produce latency. Moves are leader changes caused by a drain, a new node or the balancer, "
-    "rather than by a kill, preemption or pause.",
+    "rather than by a kill, preemption or pause. A change is seen only in a partition with records before and after "
+    "it, and is attributed to such a fault if one happened between those records.",
     "The longest time without an acknowledgement is the longest stall of any partition with waiting records around "
     "the event. Events may overlap. Topics with transactions are excluded.",
     "Costs are estimated from list prices for requests ({prices}), regardless of which bucket the run used.",

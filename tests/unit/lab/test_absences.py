@@ -57,6 +57,30 @@ def test_a_move_that_was_under_way_before_a_blow_is_a_move() -> None:
     assert found.cause == MOVE
 
 
+@pytest.mark.parametrize(
+    ("old", "new", "period"),
+    [
+        pytest.param((9.9, 14.0), (10.1, 14.1, 3.9), (10.0, 14.0), id="a commit waited through the failover"),
+        pytest.param((2.0, 2.1), (13.0, 14.0), (13.0, 14.0), id="the partition was idle"),
+        pytest.param((2.0, 8.0, 5.0), (3.0, 14.0, 6.9), (8.0, 14.0), id="the producer was behind its schedule"),
+    ],
+)
+def test_a_kill_between_the_records_of_two_leaders_is_no_move(old, new, period) -> None:
+    found = _one(leaderless_periods(_log(1, 2), _times(old, new), [Disruption(10.0, "kill")]))
+    assert (found.cause, found.begin, found.end) == ("kill", *period)
+
+
+def test_a_kill_that_the_leader_outlived_does_not_explain_a_later_move() -> None:
+    times = _times((12.0, 12.1), (30.0, 30.1))
+    assert _one(leaderless_periods(_log(1, 2), times, [Disruption(10.0, "kill")])).cause == MOVE
+
+
+def test_a_kill_does_not_also_explain_the_move_after_its_failover() -> None:
+    times = _times((9.0, 9.1), (10.0, 14.0), (30.0, 30.1))
+    found = leaderless_periods(_log(1, 2, 3), times, [Disruption(10.0, "kill")])
+    assert [absence.cause for absence in found] == ["kill", MOVE]
+
+
 def test_the_last_of_several_blows_is_the_cause() -> None:
     blows = [Disruption(1.5, "kill b"), Disruption(1.0, "pause a")]
     assert _one(leaderless_periods(_log(1, 2), _times((0, 1.0), (0.5, 4.0)), blows)).cause == "kill b"

@@ -3,6 +3,7 @@
 import pytest
 
 from raylog.lab.experiment_file import parse
+from raylog.lab.facts import facts
 from raylog.lab.history.history import Part
 from raylog.lab.measure import longest_waits, measure
 from raylog.lab.outcome import Mark, Outcome, Times
@@ -14,6 +15,8 @@ def test_records_are_counted_and_nothing_is_wrong(outcome: Outcome) -> None:
     assert dict(outcome.counts) == {
         "sent": 40,
         "acknowledged": 40,
+        "aborted": 0,
+        "failed": 0,
         "read": 1,
         "lost": 0,
         "doubled": 0,
@@ -22,6 +25,22 @@ def test_records_are_counted_and_nothing_is_wrong(outcome: Outcome) -> None:
     }
     assert outcome.is_sound
     assert outcome.bytes_acknowledged == 40 * 1024
+
+
+def test_aborted_and_failed_records_explain_those_that_were_not_acknowledged(journal, experiment) -> None:
+    send = next(line for line in journal if line["event"] == "send") | {"producer": "t", "idempotent": False}
+    journal += [send | {"number": number, "value": f"t-{number}"} for number in range(5)]
+    journal += [{"t": 101, "event": "fail", "producer": "t", "number": number, "error": "x"} for number in (2, 3)]
+    journal += [{"t": 101, "event": "abort", "producer": "t", "numbers": [0, 1, 2]}]
+    shown = {fact.name: fact.value for fact in facts(measure(journal, experiment, {}))}
+    kinds = ("sent", "acknowledged", "in aborted transactions", "failed")
+    assert [shown[f"records {kind}"] for kind in kinds] == [45, 40, 3, 2]
+
+
+def test_a_report_of_an_earlier_release_shows_no_count_that_it_lacks(outcome: Outcome) -> None:
+    values = outcome.to_json()
+    del values["counts"]["aborted"], values["counts"]["failed"]
+    assert "records failed" not in {fact.name for fact in facts(Outcome.from_json(values))}
 
 
 def test_a_latency_belongs_to_the_second_in_which_its_record_was_due(outcome: Outcome) -> None:
