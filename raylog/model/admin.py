@@ -8,7 +8,7 @@ can forward them to clients.
 
 from array import array
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, fields
 from enum import Enum, auto
 from itertools import count, groupby
 from typing import Any, Final, NamedTuple, Protocol, TypeVar
@@ -39,6 +39,10 @@ PAST_RESOURCE: Final = 106
 restores a topic from that history."""
 BRANCH_RESOURCE: Final = 107
 """A Raylog-specific resource type, for which DescribeConfigs returns the bucket's branches and its parent."""
+
+_FIELDS_SENT_BY_POSITION: Final = 8
+"""The number of fields of ``LeaderAssignments`` for which ``_assignments_from`` has parameters."""
+_NO_PARTITION: Final = -1
 
 
 @sent()
@@ -184,18 +188,23 @@ class LeaderAssignments:
             numbers = array("i", [part.partition.partition for part in parts])
             topics.append((*head, bytes(part.adopted for part in parts), numbers))
         taken = [(index, part.taken_from) for index, part in enumerate(self.partitions) if part.taken_from is not None]
+        by_name = _NO_PARTITION, {name: getattr(self, name) for name in _fields_sent_by_name()}
         rest = self.handing_over, self.broker_configs
         # Earlier releases lack these fields, which the controller leaves unset until an upgrade is finished.
         later = [self.links, self.next_producer_id, self.seals_rows, self.handover_configs]
         while later and not later[-1]:
             later.pop()
-        return _assignments_from, (self.version, topics, taken, *rest, *later)
+        return _assignments_from, (self.version, topics, [*taken, by_name], *rest, *later)
+
+
+def _fields_sent_by_name() -> list[str]:
+    return [each.name for each in fields(LeaderAssignments)[_FIELDS_SENT_BY_POSITION:]]
 
 
 def _assignments_from(
     version: int,
     topics: Sequence[tuple[TopicId, str, dict[str, str], bytes, Sequence[int]]],
-    taken: Sequence[tuple[int, TakenFrom]],
+    taken: Sequence[tuple[int, TakenFrom | dict[str, Any]]],
     handing_over: tuple[TopicPartition, ...],
     broker_configs: dict[str, str],
     links: tuple[Link, ...] = (),
@@ -203,7 +212,13 @@ def _assignments_from(
     seals_rows: bool = False,
     handover_configs: dict[TopicId, dict[str, str]] | None = None,
 ) -> LeaderAssignments:
-    sources, index = dict(taken), count()
+    """Unpickle assignments. ``taken`` has the handovers by their index in ``partitions``.
+
+    Its final item maps the names of all further fields to their values, and unknown names are ignored. That mapping is
+    not a parameter, because releases up to 0.3 would reject another argument, whereas they ignore an unused index.
+    """
+    sources: dict[int, Any] = dict(taken)
+    by_name, index = sources.get(_NO_PARTITION, {}), count()
     partitions = [
         Assignment(
             partition=TopicPartition(topic_id, number),
@@ -224,6 +239,7 @@ def _assignments_from(
         next_producer_id=next_producer_id,
         seals_rows=seals_rows,
         handover_configs=handover_configs or {},
+        **{name: by_name[name] for name in _fields_sent_by_name() if name in by_name},
     )
 
 

@@ -1,12 +1,28 @@
-"""Pickling for the values that roles exchange through Ray, which must stay compatible between versions during an
-upgrade.
+"""Pickling for the values that roles exchange through Ray. During an upgrade or a rollback, either side may run any
+earlier release.
 
-Python pickles a frozen, slotted dataclass as the list of its field values. These rules follow:
+``make test`` checks these rules against the layouts of every release (tests/golden/messages):
 
-- Never change such a class's module, name or field order.
-- Add new fields at the end, where earlier versions ignore them, with a default for values that earlier versions send.
-- Do not send an instance of a new class until all roles know it. Give its field a None or empty default.
-- Never change a named tuple.
+- A class, controller call, actor method or task keeps its module and name. A task is called ``*_in_task``.
+- A frozen, slotted dataclass is pickled as the list of its values, so its fields keep their order. Append a new field,
+  give it a default, and mark the class with ``@sent()``. Earlier releases ignore the field.
+- Parameters keep their names and order, and a new one has a default.
+- A type may gain alternatives, and an enum members. Neither may change otherwise.
+- Named tuples, the errors in actors/calls.py, and the parameters of a function that ``__reduce__`` returns never
+  change. ``LeaderAssignments`` can still grow, because it sends appended fields by name. It packs each ``Assignment``
+  by hand, so add per-partition data to ``LeaderAssignments`` instead.
+
+Layouts cannot show when a value is sent, or what it means, so these rules need tests of their own:
+
+- An earlier release fails on an unknown class or enum member, even inside a field that it ignores, and on an unknown
+  call or argument. Send them only in response to a request for them, or from a new metadata version on (features.py).
+  ``RayControllerClient`` omits keyword arguments that are None.
+- The same applies to a field that changes the meaning of others. A leader that ignored a flag for "only the changes"
+  would release all its other partitions. So send a delta only to a receiver that is known to understand it, and always
+  accept a complete value in its place.
+- A plain dictionary, such as the result of ``status``, keeps its keys. Its readers tolerate the absence of newer ones.
+
+The console's search tasks are not covered: a search may fail while versions are mixed.
 """
 
 from collections.abc import Callable, Sequence
