@@ -44,7 +44,7 @@ def page_samples(url: str, timeout_s: float) -> "list[Sample]":
         reason = getattr(error, "reason", error)
         why = getattr(reason, "strerror", None) or reason
         raise RetryError(
-            f"Cannot read metrics from {url} ({why}): specify the node's metrics URL with --metrics."
+            f"Cannot read metrics from {url} ({why}): check that node, or give another URL with --metrics."
         ) from error
 
 

@@ -18,6 +18,7 @@ from raylog.client.node_metrics import STORE_REQUESTS, folder_samples, read_samp
 from raylog.console.history import History, Reading
 from raylog.model.errors import RaylogError
 from raylog.model.runtime.clock import Clock
+from raylog.model.text.urls import redact
 
 if TYPE_CHECKING:
     from prometheus_client.samples import Sample
@@ -35,6 +36,8 @@ class Sampler:
     def __init__(self, sources: Sequence[Source], history: History, clock: Clock) -> None:
         """``sources`` are alternative ways to read the cluster's counters. Each sample uses the first one that
         succeeds."""
+        self.failure = ""
+        """Why the preferred source failed in the latest sample. Empty if it succeeded."""
         self._sources = sources
         self._history = history
         self._clock = clock
@@ -63,10 +66,14 @@ class Sampler:
                 await asyncio.wait_for(self._activity.wait(), IDLE_INTERVAL_S)
 
     async def _read(self) -> None:
+        failure = ""
         for source in self._sources:
-            with suppress(RaylogError):
+            try:
                 self._history.add(await asyncio.get_running_loop().run_in_executor(self._thread, source))
-                return
+                break
+            except RaylogError as error:
+                failure = failure or redact(str(error))
+        self.failure = failure
 
 
 def of_folder(folder: Path, clock: Clock) -> Source:

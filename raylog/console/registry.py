@@ -83,6 +83,8 @@ class ApiRequest:
     body: Mapping[str, Any]
     metrics: Sequence[str] = ()
     """The URLs of the nodes' metrics endpoints."""
+    metrics_failure: str = ""
+    """Why the latest attempt to read the metrics failed. Empty if it succeeded."""
     bucket: Bucket | None = None
     """The cluster's bucket, or None if the console was not given it."""
 

@@ -213,6 +213,7 @@ class ConsoleServer:
                 query=dict(request.query),
                 body={} if route.method == "GET" else await _body(request),
                 metrics=self._served.metrics,
+                metrics_failure=self._sampler.failure,
                 bucket=self._served.bucket,
             )
             if route.is_stream:

@@ -91,6 +91,22 @@ async def test_all_pages(address: str, tmp_path: Path, request: pytest.FixtureRe
                 await page.close()
 
 
+async def test_a_topic_shows_its_default_retention_cleanup_policy_and_wal_class(address: str, tmp_path: Path) -> None:
+    values = """Object.fromEntries([...document.querySelectorAll(".whole tbody tr")].map(
+      (row) => [row.querySelector("code")?.textContent, row.cells[1]?.querySelector("code")?.textContent]))"""
+    async with started(tmp_path / "browser") as browser:
+        page = await browser.open(f"{address}/topics/letters")
+        await page.wait_for(f"![undefined, '(empty)'].includes({values}['raylog.wal'])")
+        assert await page.run(values) == {
+            "cleanup.policy": "delete",
+            "raylog.wal": "file",
+            "retention.bytes": "-1",
+            "retention.ms": "604800000",
+        }
+        assert "retention 7 d" in await page.run("document.querySelector('main').textContent")
+        assert page.errors == []
+
+
 async def test_a_search_and_a_new_record(address: str, tmp_path: Path) -> None:
     async with started(tmp_path / "browser") as browser:
         page = await browser.open(f"{address}/records/orders")

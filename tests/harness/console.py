@@ -7,7 +7,7 @@ import pickle
 import threading
 import urllib.error
 import urllib.request
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from http.cookies import SimpleCookie
 from pathlib import Path
@@ -29,7 +29,13 @@ from raylog.storage.stores.store_url import opened
 
 @contextmanager
 def running_console(
-    bootstrap: str, *, needs_login: bool = False, certificate: str = "", store: str = "", **properties: str
+    bootstrap: str,
+    *,
+    needs_login: bool = False,
+    certificate: str = "",
+    store: str = "",
+    metrics: Sequence[str] = (),
+    **properties: str,
 ) -> Iterator[str]:
     """Run a console and yield its URL. With ``store``, it can read the bucket, but has no Ray for long searches."""
     bound = reserve("127.0.0.1:0")
@@ -37,7 +43,9 @@ def running_console(
     cluster = Cluster(bootstrap=bootstrap, timeout_s=20, properties=properties)
     loop, stopped = asyncio.new_event_loop(), asyncio.Event()
     bucket = Bucket(store=store, ray="") if store else None
-    served = ConsoleConfig(cluster=cluster, needs_login=needs_login, certificate=certificate, bucket=bucket)
+    served = ConsoleConfig(
+        cluster=cluster, needs_login=needs_login, certificate=certificate, bucket=bucket, metrics=metrics
+    )
     running = serve(served, bound, stopped.wait)
     thread = threading.Thread(target=loop.run_until_complete, args=(running,), name="console")
     thread.start()

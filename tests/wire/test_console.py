@@ -1,6 +1,7 @@
 """The console of an in-process cluster, as browsers use it."""
 
 import signal
+import socket
 import ssl
 import subprocess
 import sys
@@ -24,6 +25,7 @@ from raylog.model.runtime.clock import SystemClock
 from raylog.model.security import ListenerSecurity
 from tests.harness.console import Browser, running_console
 from tests.harness.console_groups import share_group_with_letters
+from tests.harness.load import until
 
 pytestmark = pytest.mark.long
 
@@ -48,6 +50,22 @@ def test_the_overview_shows_the_clusters_components(shared_cluster: Any, browser
     assert {leader["leader"] for leader in seen["leaders"]} >= set(shared_cluster.leaders_of(topic))
     assert seen["partitions"] >= 3
     assert seen["attention"] == []
+
+
+def test_the_cost_panel_says_why_the_given_metrics_cannot_be_read(shared_cluster: Any) -> None:
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        url = f"http://127.0.0.1:{closed.getsockname()[1]}/metrics"
+        with running_console(shared_cluster.bootstrap, metrics=[f"{url}?token=hidden"]) as address:
+            browser = Browser(address)
+            browser.session()
+            until(lambda: "30 seconds" not in browser.ask("GET", "/cost")["reason"], "the first sample")
+            assert f"from {url}?token=*** (Connection refused)" in browser.ask("GET", "/cost")["reason"]
+
+
+def test_the_cost_panel_asks_for_metrics_if_none_were_given(browser: Browser) -> None:
+    until(lambda: "30 seconds" not in browser.ask("GET", "/cost")["reason"], "the first sample")
+    assert "use 'raylog console --metrics URL'" in browser.ask("GET", "/cost")["reason"]
 
 
 def test_topic_lifecycle(browser: Browser) -> None:

@@ -62,7 +62,9 @@ def cost(request: ApiRequest) -> Any:
     region = region_of(request.bucket)
     machines = {machine.name: machine for machine in region.machines}
     readings = _last_hour(request)
-    if readings and not readings[-1].store_requests:
+    if request.metrics_failure and not (readings and readings[-1].store_requests):
+        return {"reason": request.metrics_failure}
+    if not request.metrics and readings and not readings[-1].store_requests:
         return {"reason": "A cost estimate needs the nodes' metrics: use 'raylog console --metrics URL'."}
     machine = machines.get(request.query.get("machine", ""))
     brokers = broker_count(request.cluster, request.metadata)

@@ -1,6 +1,7 @@
 """The API of the topic pages: the topic list, and each topic's partitions, consumer groups and settings."""
 
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any, Final
 
 from raylog.client.balance_text import explain_placement
@@ -18,7 +19,7 @@ from raylog.client.topics import (
 )
 from raylog.console.api.cost import NO_SIZES, costs_of_topics, sizes_of
 from raylog.console.registry import ApiRequest, Page, handles
-from raylog.model.errors import InvalidError
+from raylog.model.errors import InvalidError, RetryError
 
 PAGE = Page(name="topics", title="Topics", order=20)
 
@@ -104,6 +105,18 @@ def reason(request: ApiRequest) -> Any:
             balance_of(request.cluster, f"{request.names['topic']}:{request.names['partition']}")
         )
     }
+
+
+@handles("GET", "/topics/{topic}/wal")
+def wal(request: ApiRequest) -> Any:
+    """Return the WAL class that the topic uses, or None if it is unknown.
+
+    The settings do not tell: without ``raylog.wal``, a topic keeps the class that was the default at its creation.
+    """
+    placement = None
+    with suppress(InvalidError, RetryError):  # the user is not authorised, or the controller is unavailable
+        placement = balance_of(request.cluster, f"{request.names['topic']}:0")["explanation"]
+    return {"wal": None if placement is None else placement["wal"]}
 
 
 @handles("GET", "/topics/{topic}/groups")

@@ -11,6 +11,8 @@ const SHOWN = {
   "raylog.wal": (value) => `WAL ${value}`,
 };
 
+export const isCommon = (name) => name in SHOWN;
+
 /** Create one tag for each common setting, and a single tag for all other overrides. */
 export function settingTags(settings) {
   const names = Object.keys(settings);

@@ -10,7 +10,7 @@ const CHOICE = "machine";
 export function showCost(view, card) {
   const refresh = view.live(REFRESH_S, async () => {
     const found = await view.request("GET", "/cost", { query: { machine: localStorage.getItem(CHOICE) } });
-    fill(card, found.reason ? [head("Cost"), h("p", { class: "empty" }, found.reason)] : causes(found, refresh));
+    fill(card, found.reason ? [head("Cost"), h("p", { class: "empty breaks" }, found.reason)] : causes(found, refresh));
   });
 }
 
