@@ -108,6 +108,10 @@ class Parts:
     def _broker_zones(self) -> set[str | None]:
         return {broker.endpoint.rack for broker in self.metadata.durable.brokers.values() if not broker.retired}
 
+    def _show_health(self) -> None:
+        context = self._context
+        context.metrics.show_health(self.metadata.durable, self.leader_keeper.down(), context.clock.wall_ms())
+
     def loops(self) -> list[Coroutine[Any, Any, None]]:
         """Return the components' background loops, excluding those of the metadata log. Each runs as a separate task,
         so a slow call does not block the others."""
@@ -115,7 +119,7 @@ class Parts:
         return [
             self.leader_keeper.run(),
             self.leader_keeper.run_shutdowns(),
-            self.leader_keeper.watch.run(),
+            self.leader_keeper.watch.run(self._show_health),
             self.nodes.run(),
             self.nodes.run_evacuation(),
             *watch,

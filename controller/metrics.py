@@ -1,8 +1,12 @@
 """The controller's metrics."""
 
+from collections import defaultdict
+from collections.abc import Mapping, Set
+
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
 
 from raylog.controller.metadata.state import MetadataState
+from raylog.model.ids import LeaderId
 from raylog.model.limits import GarbageLimits
 from raylog.storage.erasure_objects import ErasureStatus
 
@@ -14,14 +18,23 @@ class ControllerMetrics:
         def gauge(name: str, text: str) -> Gauge:
             return Gauge(f"raylog_controller_{name}", text, registry=registry, multiprocess_mode="livemostrecent")
 
+        self._unadopted: Mapping[LeaderId, Set[tuple[str, int]]] = {}
+        """The partitions that each leader has yet to adopt, as topic name and partition number."""
+        self._unadopted_at_last_check = self._unadopted
         self._topics = gauge("topics", "Number of topics.")
         self._partitions = gauge("partitions", "Number of partitions.")
-        self._unadopted = gauge(
-            "unadopted_partitions", "Number of partitions that their leader process has not adopted yet."
+        self._offline = gauge(
+            "unadopted_partitions",
+            "Number of offline partitions: their leader process is down, or has not adopted them for several seconds.",
         )
         self._leaders = gauge("leaders", "Number of leader processes in the metadata, whether or not they are running.")
         self._leaders_up = gauge(
-            "leaders_up", "Number of leader processes that have opened their log since the whole cluster last started."
+            "leaders_up",
+            "Number of leader processes that send heartbeats, or need not run because they are idle or have no "
+            "partitions.",
+        )
+        self._health_time = gauge(
+            "health_check_time_seconds", "Unix time at which the controller last checked the leaders' heartbeats."
         )
         self._brokers = gauge("brokers", "Number of registered brokers, one per node.")
         self.nodes = gauge("nodes", "Number of nodes that are not draining.")
@@ -98,10 +111,29 @@ class ControllerMetrics:
 
     def show(self, state: MetadataState) -> None:
         """Update the gauges from the metadata."""
-        partitions = [partition for topic in state.topics.values() for partition in topic.partitions]
         self._topics.set(len(state.topics))
-        self._partitions.set(len(partitions))
-        self._unadopted.set(sum(partition.epoch_base is None for partition in partitions))
-        self._leaders.set(len(state.leaders))
-        self._leaders_up.set(sum(leader.endpoint is not None for leader in state.leaders.values()))
+        self._partitions.set(sum(len(topic.partitions) for topic in state.topics.values()))
         self._brokers.set(sum(not broker.retired for broker in state.brokers.values()))
+        unadopted = defaultdict(set)
+        for topic in state.topics.values():
+            for number, partition in enumerate(topic.partitions):
+                if partition.epoch_base is None:
+                    unadopted[partition.leader_id].add((topic.name, number))
+        self._unadopted = unadopted
+
+    def show_health(self, state: MetadataState, down: Set[LeaderId], now_ms: int) -> None:
+        """Publish the result of a periodic check of the leaders' heartbeats, without visiting every partition.
+
+        An adoption counts only if it was already pending at the previous check. Otherwise a steady series of moves or
+        new topics would look like a lasting outage.
+        """
+        overdue = sum(
+            len(pending & self._unadopted_at_last_check.get(leader_id, frozenset()))
+            for leader_id, pending in self._unadopted.items()
+            if leader_id not in down
+        )
+        self._unadopted_at_last_check = self._unadopted
+        self._offline.set(overdue + sum(map(state.partition_count, down)))
+        self._leaders.set(len(state.leaders))
+        self._leaders_up.set(len(state.leaders) - len(down))
+        self._health_time.set(now_ms / 1000)

@@ -76,6 +76,12 @@ class LeaderKeeper:
         """Return whether the leader is stopped for being idle, although it has partitions."""
         return leader_id in self._suspended
 
+    def down(self) -> set[LeaderId]:
+        """Return the leaders that have current or incoming partitions but send no heartbeats, except idle ones."""
+        state = self._metadata.durable
+        expected = (id_ for id_ in state.leaders if state.is_needed(id_) and id_ not in self._suspended)
+        return set(filter(self.watch.is_silent, expected))
+
     def startable_sites(self) -> dict[LeaderId, LeaderSite]:
         """Return the node and WAL with which to start each leader that should be running. Leaders whose WAL is on an
         unavailable node are excluded, because they cannot start anywhere."""

@@ -44,6 +44,8 @@ class _Leader:
     """The time without a heartbeat after which the leader is considered unavailable."""
     patience_s: float
     """The time without a heartbeat after which the leader is replaced."""
+    heartbeat_at_s: float = -inf
+    """The time of the last heartbeat. ``heard_at_s`` also advances whenever the leader is given a new timeout."""
     starting_since_s: float | None = None
     """When the leader's process was first seen starting, or None if it is not starting."""
     is_unchecked: bool = False
@@ -123,7 +125,8 @@ class LeaderWatch:
     def record_heartbeat(self, leader_id: LeaderId) -> None:
         """Record a heartbeat: the leader has registered or started a poll."""
         silence_s_max = self._silence_s_max * self.stretch
-        self._leaders[leader_id] = _Leader(self._clock.monotonic(), silence_s_max, patience_s=silence_s_max)
+        now_s = self._clock.monotonic()
+        self._leaders[leader_id] = _Leader(now_s, silence_s_max, patience_s=silence_s_max, heartbeat_at_s=now_s)
         self._expected.pop(leader_id, None)
 
     def forget(self, leader_id: LeaderId) -> None:
@@ -160,9 +163,19 @@ class LeaderWatch:
             and self._clock.monotonic() - leader.heard_at_s <= leader.silence_s_max
         )
 
-    async def run(self) -> None:
+    def is_silent(self, leader_id: LeaderId) -> bool:
+        """Return whether the leader's heartbeat is missing. Unlike with ``is_live``, the start of a new process does
+        not count as one, so a leader that never completes its recovery stays silent."""
+        leader = self._leaders.get(leader_id)
+        return (
+            leader is None
+            or leader.needs_heartbeat
+            or self._clock.monotonic() - leader.heartbeat_at_s > leader.silence_s_max
+        )
+
+    async def run(self, on_check: Callable[[], None]) -> None:
         """Periodically check the leaders' heartbeats and replace unresponsive leaders, until cancelled. If starting a
-        replacement fails with an error other than RetryError, the controller stops."""
+        replacement fails with an error other than RetryError, the controller stops. Each check calls ``on_check``."""
         interval_s = self._silence_s_max / _CHECKS_PER_TIMEOUT
         while True:
             slept_at_s = self._clock.monotonic()
@@ -178,6 +191,7 @@ class LeaderWatch:
                 for leader in self._leaders.values():
                     leader.heard_at_s = now_s
             self._monitor_overdue(now_s)
+            on_check()
             await self._check_leaders(now_s)
 
     def _monitor_overdue(self, now_s: float) -> None:

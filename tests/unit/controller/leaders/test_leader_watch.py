@@ -26,7 +26,7 @@ async def watch(cluster, clock):
     needed = {1: LeaderSite(wal_class="file"), 2: LeaderSite(wal_class="object")}
     made = LeaderWatch(cluster.launcher, lambda: needed, clock, SILENCE_S, role_logger("test"))
     made.needed = needed
-    running = asyncio.ensure_future(made.run())
+    running = asyncio.ensure_future(made.run(lambda: None))
     await asyncio.sleep(0)
     yield made
     running.cancel()
