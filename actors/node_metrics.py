@@ -11,10 +11,14 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from prometheus_client import CollectorRegistry, make_wsgi_app
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
+from prometheus_client.multiprocess import MultiProcessCollector
 
 from raylog import __version__
+from raylog.actors.role import delete_stale_gauges
 from raylog.model.config import HostPort
+from raylog.model.runtime.buffered_metrics import GaugeFiles
 from raylog.model.runtime.clock import Clock
 from raylog.model.runtime.logs import RoleLogger, fields
 from raylog.model.runtime.unexpected import CLASSES_MAX, COUNT_METRIC, OTHER, TIME_METRIC, exception_counts
@@ -118,6 +122,23 @@ class ExceptionMetrics:
         return [counts, times]
 
 
+class RoleMetrics:
+    """A Prometheus collector that merges the files in a node's metrics directory, omitting the gauges of processes that
+    have exited."""
+
+    def __init__(self, folder: Path) -> None:
+        self._folder = folder
+        self._files = CollectorRegistry()
+        MultiProcessCollector(self._files, path=str(folder))
+        self._files.register(GaugeFiles(folder))
+        self._files.register(ExceptionMetrics(folder))
+
+    def collect(self) -> Iterable[Metric]:
+        with suppress(OSError):  # a read-only or missing directory must not fail the scrape
+            delete_stale_gauges(self._folder)
+        return self._files.collect()
+
+
 async def serve_metrics(
     address: HostPort, folder: Path, node: NodeMetrics, clock: Clock, log: RoleLogger, state: "Callable[[], ReadyState]"
 ) -> None:
@@ -126,16 +147,10 @@ async def serve_metrics(
 
     If the address is in use, keep retrying rather than fail, so that Kafka clients are not affected.
     """
-    from prometheus_client import CollectorRegistry, make_wsgi_app
-    from prometheus_client.multiprocess import MultiProcessCollector
-
     from raylog.actors.node_http import start_server
-    from raylog.model.runtime.buffered_metrics import GaugeFiles
 
     registry = CollectorRegistry()
-    MultiProcessCollector(registry, path=str(folder))
-    registry.register(GaugeFiles(folder))
-    registry.register(ExceptionMetrics(folder))
+    registry.register(RoleMetrics(folder))
     registry.register(node)
     has_warned = False
     while True:

@@ -107,7 +107,7 @@ def set_up_role(config: ClusterConfig, role: str, node_id: str, **context: objec
 
     if values.ValueClass is values.MutexValue:
         values.ValueClass = values.get_value_class()
-    _forget_gauges_of_the_dead(folder)
+    delete_stale_gauges(folder)
     setup = RoleSetup(
         config=config,
         node_id=node_id,
@@ -144,7 +144,7 @@ def make_private(folder: Path) -> None:
     folder.chmod(0o700)
 
 
-def _forget_gauges_of_the_dead(folder: Path) -> None:
+def delete_stale_gauges(folder: Path) -> None:
     """Delete the gauge files of exited processes, because gauges describe current state. Their counters are kept."""
     # prometheus-client's ``mark_process_dead`` fails if two processes clean up after the same dead one concurrently.
     for path in folder.iterdir():

@@ -75,25 +75,29 @@ class LeaderMetrics:
             "outcome",
         )
         self._copied = self._counters("copied_bytes", "Bytes of batches copied from the source of a link.", "link")
-        self._behind_records = self._gauges(
-            "link_behind_records",
-            "Total lag, in offsets, of this leader's linked partitions behind their source.",
-            "link",
+        self.link_lags = ChangingGauges(
+            {
+                "raylog_leader_link_behind_records": "Total lag, in offsets, of this leader's linked partitions behind "
+                "their source.",
+                "raylog_leader_link_behind_seconds": "The age of the oldest record that a link has yet to copy to this "
+                "leader.",
+                "raylog_leader_link_faults": "Partitions of a link that currently cannot be copied.",
+            },
+            ("leader", "link"),
+            registry,
+            file_tag="links",
         )
-        self._behind_seconds = self._gauges(
-            "link_behind_seconds", "The age of the oldest record that a link has yet to copy to this leader.", "link"
+        self.source_lags = ChangingGauges(
+            {
+                "raylog_leader_link_source_behind_records": "Total lag, in offsets, of a source cluster behind the "
+                "promoted partitions replicated back to it.",
+                "raylog_leader_link_source_behind_seconds": "The age of the oldest record not yet replicated back to a "
+                "link's source cluster.",
+            },
+            ("leader", "link"),
+            registry,
+            file_tag="sources",
         )
-        self._source_behind_records = self._gauges(
-            "link_source_behind_records",
-            "Total lag, in offsets, of a source cluster behind the promoted partitions replicated back to it.",
-            "link",
-        )
-        self._source_behind_seconds = self._gauges(
-            "link_source_behind_seconds",
-            "The age of the oldest record not yet replicated back to a link's source cluster.",
-            "link",
-        )
-        self._faults = self._gauges("link_faults", "Partitions of a link that currently cannot be copied.", "link")
         self.group_lags = ChangingGauges(
             {
                 "raylog_group_lag_records": "Records of a topic that the group has not committed yet.",
@@ -142,31 +146,10 @@ class LeaderMetrics:
         """
         self._dead_letters.labels(self._leader, outcome).inc(count)
 
-    def link(self, name: str, *, behind_records: int, behind_s: float, faults: int) -> None:
-        """Set the lag and fault gauges for this leader's partitions of a link."""
-        self._behind_records.labels(self._leader, name).set(behind_records)
-        self._behind_seconds.labels(self._leader, name).set(behind_s)
-        self._faults.labels(self._leader, name).set(faults)
-
-    def forget_link(self, name: str) -> None:
-        """Remove a link's lag and fault gauges once this leader copies none of its partitions."""
-        for family in (self._behind_records, self._behind_seconds, self._faults):
-            family.remove(self._leader, name)
-
-    def source(self, link: str, *, behind_records: int, behind_s: float) -> None:
-        """Set the lag gauges for replication from this leader back to a link's source."""
-        self._source_behind_records.labels(self._leader, link).set(behind_records)
-        self._source_behind_seconds.labels(self._leader, link).set(behind_s)
-
     def wal_buckets(self, silences_s: Mapping[str, float]) -> None:
         """Set how long each of the WAL's buckets, keyed by URL, has been unresponsive."""
         for url, silent_s in silences_s.items():
             self._silences.labels(self._leader, url).set(silent_s)
-
-    def forget_source(self, link: str) -> None:
-        """Remove a link's reverse replication gauges once this leader replicates nothing back to its source."""
-        for family in (self._source_behind_records, self._source_behind_seconds):
-            family.remove(self._leader, link)
 
     def publish(self) -> None:
         """Pass the counts accumulated since the last call to prometheus-client."""

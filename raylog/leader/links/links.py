@@ -58,8 +58,7 @@ class Links:
         self._log_epoch = log_epoch
         self._report_due = asyncio.Event()
         """Triggers an immediate report when a partition becomes ready or is newly linked."""
-        self._measured: set[_Copies] = set()
-        """The links and directions that currently have metric series."""
+        self._has_lag_series = False
         self.sources = sources
         self.partitions: dict[TopicPartition, LinkedPartition] = {}
         self.transactions = LinkedTransactions(peers)
@@ -139,7 +138,7 @@ class Links:
         environment = self._environment
         while True:
             with suppress(TimeoutError):
-                has_any = self.has_work or self._measured
+                has_any = self.has_work or self._has_lag_series
                 async with asyncio.timeout(environment.limits.links.report_s if has_any else None):
                     await self._report_due.wait()
             self._report_due.clear()
@@ -157,18 +156,19 @@ class Links:
 
     def _measure(self, found: Mapping[_Copies, Sequence[Copied]]) -> None:
         """Update the lag metrics, aggregated into one series per link."""
-        metrics = self._environment.metrics
+        metrics, leader = self._environment.metrics, str(self._environment.leader_id)
+        link_lags: dict[tuple[str, ...], Sequence[float]] = {}
+        source_lags: dict[tuple[str, ...], Sequence[float]] = {}
         for (link, is_followed), reports in found.items():
             behind_records = sum(each.records_behind for each in reports)
             behind_s = max(each.behind_ms for each in reports) / 1000
             if is_followed:
-                metrics.source(link, behind_records=behind_records, behind_s=behind_s)
+                source_lags[leader, link] = behind_records, behind_s
             else:
-                faults = sum(bool(each.fault) for each in reports)
-                metrics.link(link, behind_records=behind_records, behind_s=behind_s, faults=faults)
-        for link, is_followed in self._measured - found.keys():
-            (metrics.forget_source if is_followed else metrics.forget_link)(link)
-        self._measured = set(found)
+                link_lags[leader, link] = behind_records, behind_s, sum(bool(each.fault) for each in reports)
+        metrics.link_lags.replace(link_lags)
+        metrics.source_lags.replace(source_lags)
+        self._has_lag_series = bool(found)
 
     def _follow(self, hosted: HostedPartition) -> None:
         """Start or stop copying, forwarding and reverse replication for a partition, to match its current link

@@ -99,19 +99,21 @@ class ChangingGauges:
         self._texts = texts
         self._labelnames = tuple(labels)  # named as in prometheus-client's metrics
         self._series: Series = {}
+        self._written: Series = {}
         folder = os.environ.get(_FOLDER)
         self._path = Path(folder) / f"gauge_live{file_tag}_{os.getpid()}.json" if folder else None
         registry.register(self)
 
     def replace(self, series: Series) -> None:
         self._series = series
-        if self._path is None:
+        if self._path is None or series == self._written:
             return
         rows = [[*labels, *values] for labels, values in series.items()]
         new = self._path.with_suffix(".new")
         with suppress(OSError):  # on a full disk, keep the previous values and continue
             new.write_text(json.dumps([self._texts, self._labelnames, rows]), encoding="utf-8")
             new.replace(self._path)
+            self._written = dict(series)
 
     def describe(self) -> Iterator[GaugeMetricFamily]:
         return _families(self._texts, self._labelnames, {})

@@ -34,7 +34,7 @@ def test_gauges_of_exited_processes_are_deleted_and_their_counters_kept(tmp_path
     kept = {f"gauge_livesum_{os.getpid()}.db", f"counter_{dead}.db"}
     for name in (*kept, f"gauge_livesum_{dead}.db", f"gauge_livemostrecent_{dead}.db"):
         (tmp_path / name).touch()
-    role._forget_gauges_of_the_dead(tmp_path)
+    role.delete_stale_gauges(tmp_path)
     assert {path.name for path in tmp_path.iterdir()} == kept
 
 
@@ -51,7 +51,7 @@ def test_concurrently_starting_roles_can_delete_the_same_gauges(
         unlink(path, missing_ok=missing_ok)
 
     monkeypatch.setattr(Path, "unlink", unlink_late)
-    role._forget_gauges_of_the_dead(tmp_path)
+    role.delete_stale_gauges(tmp_path)
     assert list(tmp_path.iterdir()) == []
 
 
