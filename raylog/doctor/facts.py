@@ -278,6 +278,8 @@ class ClusterFacts:
     """The open transactions."""
     balance: Mapping[str, Any] | None = None
     """The load on each leader process and the planned partition moves, as ``raylog balance --json`` shows them."""
+    down_leaders: Mapping[int, int] = field(default_factory=dict)
+    """The number of partitions of each leader process that was unresponsive for several seconds."""
     links: Sequence[Mapping[str, Any]] = ()
     """The status of each link, as ``raylog link status --json`` shows it."""
     tables: Sequence[Mapping[str, Any]] = ()

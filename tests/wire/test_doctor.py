@@ -11,6 +11,7 @@ from pathlib import Path
 from threading import Event
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 import trustme
@@ -60,6 +61,18 @@ def ill(tmp_path_factory: pytest.TempPathFactory) -> Iterator[InProcessCluster]:
 def test_a_new_cluster_has_no_findings(doctor: Doctor, tmp_path: Path) -> None:
     with running(tmp_path) as cluster:
         assert doctor(*at(cluster), "--strict", code=0) == {}
+
+
+def test_a_leader_process_that_does_not_return(doctor: Doctor, tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr("raylog.client.facts.cluster._LEADERLESS_S_MAX", 0.0)
+    with running(tmp_path, broker_configs={"offsets.topic.num.partitions": "2"}) as cluster:
+        cluster.create_topic("events", 4, {})
+        cluster.run(cluster._running.end_leader(1))
+        monkeypatch.setattr(cluster._running, "ensure_leader", AsyncMock())
+        cluster.restart_controller()  # which need not wait for the last heartbeat to expire
+        until(lambda: cluster.run(cluster._running.controller.status())["leaders"][1]["up"], "leader 2 reconnects")
+        found = doctor(*at(cluster), "--timeout", "2", code=1)["leader-processes-down"]
+    assert found["what"].startswith("3 partitions") and found["evidence"].endswith("leaders: 1.")
 
 
 def test_a_consumer_that_waits_for_each_commit(doctor: Doctor, tmp_path: Path) -> None:

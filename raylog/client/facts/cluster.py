@@ -68,6 +68,8 @@ _CONNECT_S_MAX: Final = 3.5
 """The timeout for connecting to an advertised address. It allows for two lost packets, resent after 1 s and 3 s."""
 _METADATA: Final = 3
 _PAUSE_S: Final = 0.2
+_BALANCE_PAUSE_S: Final = 1.0
+"""Longer, because the controller computes a plan for each report."""
 _NO_MEMBERS: Final = frozenset(("empty", "dead"))
 
 
@@ -270,6 +272,7 @@ def _sample_cluster(cluster: Cluster, metrics: Sequence[str] | None, seconds: fl
         "metrics": lambda: second_sample(first.found.get("nodes", ())),
     }
     if "load" in first.found:  # only Raylog reports its load and supports the following queries
+        queries["leader processes"] = lambda: _still_down(cluster, _down(first.found["load"]), began)
         queries["links"] = lambda: links_of(cluster)
         queries["tables"] = lambda: tables_of(cluster)
         queries["branches"] = lambda: branches_of(cluster)[1]
@@ -298,6 +301,7 @@ def _sample_cluster(cluster: Cluster, metrics: Sequence[str] | None, seconds: fl
         groups=second.found.get("groups", ()),
         transactions=first.found.get("transactions", ()),
         balance=first.found.get("load"),
+        down_leaders=second.found.get("leader processes", {}),
         links=second.found.get("links", ()),
         tables=second.found.get("tables", ()),
         producers=second.found.get("producers", ()),
@@ -327,6 +331,21 @@ def _still_leaderless(cluster: Cluster, left: set[Partition], began: float) -> s
         if time.monotonic() > began + _LEADERLESS_S_MAX:
             break
         time.sleep(_PAUSE_S)
+    return left
+
+
+def _down(balance: Mapping[str, Any]) -> dict[int, int]:
+    rows = balance["leaders"]
+    return {row["leader"]: row["partitions"] for row in rows if row["standing"] == "away" and row["partitions"]}
+
+
+def _still_down(cluster: Cluster, left: dict[int, int], began: float) -> dict[int, int]:
+    """Wait for the leader processes in ``left`` like ``_still_leaderless``, and return those that stay unresponsive."""
+    while left:
+        time.sleep(_BALANCE_PAUSE_S)
+        left = {leader: partitions for leader, partitions in _down(balance_of(cluster)).items() if leader in left}
+        if time.monotonic() > began + _LEADERLESS_S_MAX:
+            break
     return left
 
 

@@ -34,6 +34,20 @@ def partitions_without_leader(cluster: ClusterFacts) -> Iterator[Finding]:
 
 
 @checks(ClusterFacts)
+def leader_processes_down(cluster: ClusterFacts) -> Iterator[Finding]:
+    """Report leaders that stay unresponsive. Kafka's metadata does not show this, because it names a gateway as the
+    leader of their partitions."""
+    if down := cluster.down_leaders:
+        yield Finding(
+            what=f"{count(sum(down.values()), 'partition')} without a running leader process: clients cannot produce "
+            "there or read the newest records.",
+            evidence=f"The controller receives no heartbeats from these leaders: {', '.join(map(str, down))}.",
+            advice="To see what each leader is waiting for, run this on a node of the cluster:",
+            command="raylog status --address auto",
+        )
+
+
+@checks(ClusterFacts)
 def hot_partitions(cluster: ClusterFacts) -> Iterator[Finding]:
     """Report partitions that nearly saturate a leader. A partition has only one leader, so moving it cannot help."""
     for row in _leaders(cluster):

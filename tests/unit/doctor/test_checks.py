@@ -207,6 +207,7 @@ UNSPOILED = {"partition": 0, "copied_to": 5, "source_end": 5}
 
 CASES: list[tuple[str, Any, str, Any]] = [
     # check, facts on which it fires, what the finding says, similar facts on which it is silent
+    ("leader-processes-down", ClusterFacts(down_leaders={1: 3, 2: 4}), "7 partitions", balance()),
     ("partitions-without-leader", ClusterFacts(topics={"t": Topic(leaderless=[2])}), "'t:2'", balance()),
     ("hot-partitions", leader(use=0.95, hottest=HOT), "raylog topics partitions --count 8 events", leader(use=0.95)),
     ("hot-partitions", leader(use=1.2, hottest=HOT), "at 120 %", leader(use=0.95, hottest={**HOT, "load": 30})),
