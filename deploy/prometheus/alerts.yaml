@@ -1,0 +1,100 @@
+# Prometheus alerting rules for Raylog. docs/guides/monitoring.md explains how to load them.
+# The labels job and namespace identify a cluster. Scrape its nodes at least every 30 seconds.
+groups:
+  - name: raylog
+    interval: 15s
+    rules:
+      # In this rule and the next, last_over_time keeps the alert firing while the controller restarts or moves.
+      - alert: RaylogOfflinePartitions
+        expr: last_over_time(max by (job, namespace) (raylog_controller_unadopted_partitions)[1m:15s]) > 0
+        for: 90s
+        labels:
+          severity: critical
+        annotations:
+          summary: "Partitions without a running leader: {{ $value }}"
+          description: Clients cannot write to these partitions or read their newest records. Run 'raylog doctor'.
+
+      - alert: RaylogLeaderProcessesDown
+        expr: >-
+          last_over_time(max by (job, namespace) (raylog_controller_leaders - raylog_controller_leaders_up)[1m:15s]) > 0
+        for: 90s
+        labels:
+          severity: warning
+        annotations:
+          summary: "Leader processes that send no heartbeats: {{ $value }}"
+          description: Run 'raylog status --address auto' on a node to see whether they are waiting for a volume.
+
+      # A hung controller's gauges are still served, so the rule tests their age, by the clock of the same node. They
+      # are updated five times per controller.leader_silence_s_max. A cluster that has vanished is remembered for a day.
+      - alert: RaylogControllerMissing
+        expr: >-
+          (group by (job, namespace) (last_over_time(raylog_node_info[1d])) or absent_over_time(raylog_node_info[1d]))
+          unless on (job, namespace) (raylog_node_time_seconds - raylog_controller_health_check_time_seconds < 60)
+        for: 90s
+        labels:
+          severity: critical
+        annotations:
+          summary: The controller is down, hangs or is not being scraped
+          description: >-
+            Without it, topics cannot be changed, and failed leaders are neither replaced nor reported. Check
+            Prometheus's targets, 'ray status' and the controller's log.
+
+      - alert: RaylogUnexpectedException
+        expr: time() - raylog_unexpected_exception_time_seconds < 900
+        labels:
+          severity: warning
+        annotations:
+          summary: "Unexpected {{ $labels.exception }} in a {{ $labels.role }} process on {{ $labels.instance }}"
+          description: "The traceback is in {{ $labels.log }} on that node. Report it as a bug in Raylog."
+
+      # The threshold for the mean event loop lag is the same as in 'raylog doctor'.
+      - alert: RaylogLeaderOverloaded
+        expr: >-
+          rate(raylog_leader_event_loop_lag_seconds_sum[2m])
+          / rate(raylog_leader_event_loop_lag_seconds_count[2m]) > 0.1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Leader {{ $labels.leader }} on {{ $labels.instance }} is overloaded"
+          description: >-
+            Its event loop lags by {{ $value | humanizeDuration }}. Run 'raylog balance' to see its load, and add
+            leader processes or nodes.
+
+      - alert: RaylogGatewaysOverloaded
+        expr: rate(raylog_gateway_loop_lag_seconds_sum[2m]) / rate(raylog_gateway_loop_lag_seconds_count[2m]) > 0.1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The gateways on {{ $labels.instance }} are overloaded"
+          description: "Their event loops lag by {{ $value | humanizeDuration }}. Add gateways or nodes."
+
+      - alert: RaylogGroupLagging
+        expr: max by (job, namespace, group, topic) (raylog_group_lag_seconds) > 600
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Group {{ $labels.group }} is {{ $value | humanizeDuration }} behind on topic {{ $labels.topic }}"
+          description: Its consumers are slow or have stopped. Delete the group if it is no longer in use.
+
+      - alert: RaylogTablesFailing
+        expr: max by (job, namespace) (raylog_controller_tables_failing) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Iceberg tables that cannot be written: {{ $value }}"
+          description: Run 'raylog doctor' to list them with the reasons.
+
+      - alert: RaylogStandbyStalled
+        expr: >-
+          max by (job, namespace)
+          (raylog_controller_source_unseen_seconds > 60 or raylog_controller_source_offsets_age_seconds > 60)
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The standby cluster's view of its primary is {{ $value | humanizeDuration }} old"
+          description: Run 'raylog standby status' to see why it cannot read the primary's bucket.

@@ -1,0 +1,159 @@
+"""A simulated cluster whose nodes are scraped in virtual time.
+
+As in production, each process writes its metrics to files in its node's directory, and the collectors of ``/metrics``
+merge them.
+"""
+
+import asyncio
+import logging
+import traceback
+from collections import defaultdict
+from contextlib import contextmanager
+from functools import cache
+from pathlib import Path
+from random import Random
+from unittest.mock import patch
+
+from prometheus_client import values
+
+from raylog.actors.node_metrics import NodeMetrics, RoleMetrics
+from raylog.model.limits import Limits
+from raylog.model.runtime import buffered_metrics
+from raylog.model.runtime.unexpected import ExceptionFilter
+from tests.harness.clocks import LoopClock
+from tests.sim import kafka
+from tests.sim.append_times import AppendTimes
+from tests.sim.cluster import Infrastructure
+from tests.sim.combined.deployment import Deployment
+from tests.sim.combined.places import Places
+from tests.sim.loop import Process, SimLoop, forgotten, this_process
+from tests.sim.network import SimNetwork
+from tests.sim.roles import Settings
+from tests.sim.shape import Shape
+from tests.sim.trace import Trace
+
+SCRAPE_S = 15
+
+
+def simulate(scenario, folder):
+    """Run a scenario, and return its ``Site.series`` and ``Site.expected``."""
+    with forgotten():
+        try:
+            return Site(folder).run(scenario)
+        except Exception:  # noqa: BLE001  (its traceback would keep the roles' unfinished tasks alive)
+            failure = traceback.format_exc()
+    raise AssertionError(failure)
+
+
+class Site:
+    """The clusters of one scenario, their scraped series, and the alerts that the scenario expects."""
+
+    def __init__(self, folder):
+        self.folder = folder
+        self.series = defaultdict(dict)
+        """Maps a metric's name and labels to its value in each scrape."""
+        self.expected = []
+        """For each scrape, the alerts that must be firing, or None while they may change."""
+        self._trace = Trace()
+        self._loop = SimLoop(Random(1), self._trace)
+        self._network = SimNetwork(self._loop, Random(1), self._trace)
+        self._places = Places(self._loop, "1", self._trace, skew_s=0)
+        self._clusters = {}
+        self._expecting = ()
+        self.clock = LoopClock(self._loop)
+        self._promtool_clock = LoopClock(self._loop, wall_skew_ms=-self.clock.wall_ms())  # which starts in 1970
+
+    def run(self, scenario):
+        with self._places.mounted(), self._metrics_in_files(), patch("tests.sim.cluster._MEMORY_CHECK_S", 3600):
+            try:
+                self._loop.later(0, self._scrape)
+                self._loop.run_until_complete(Process(self._loop, "clients", "clients").run(scenario(self)))
+            finally:
+                self._loop.end()
+        assert not self._loop.errors
+        return self.series, self.expected
+
+    async def start(self, job="raylog", *, follow="", configs=()):
+        """Start a cluster of two nodes with default limits, and return it with a client."""
+        shape = Shape(
+            wal_classes=("object",),
+            leaders_rest=True,
+            limits=Limits(),
+            broker_configs={"offsets.topic.num.partitions": "2", **dict(configs)},
+        )
+        parts = Infrastructure(network=self._network, bucket=self._places.bucket(job), wal_buckets=())
+        settings = Settings(deployment_id=job, run_dir=Path(job), follow=follow)
+        cluster = self._clusters[job] = Deployment(self._loop, job, shape, self._trace, parts, settings)
+        for node in shape.nodes:
+            (self.folder / job / node).mkdir(parents=True)
+        await cluster.start()
+        await asyncio.sleep(5)
+        return cluster, kafka.Client("client", [cluster.gateway_address(1)], Random(1), AppendTimes())
+
+    async def expect(self, *alerts, within_s=0, for_s=30):
+        """Expect exactly these alerts after ``within_s``, and from then on until the next call."""
+        self._expecting = None
+        await asyncio.sleep(within_s)
+        self._expecting = alerts
+        await asyncio.sleep(for_s)
+
+    def latest(self, name):
+        """Return the values of a metric's series in the last scrape."""
+        last = len(self.expected) - 1
+        return [samples[last] for (found, _), samples in self.series.items() if found == name and last in samples]
+
+    def _scrape(self):
+        for job, cluster in self._clusters.items():
+            for gateway in (each for each in cluster.gateways if not each.is_dead):
+                collectors = RoleMetrics(self._folder_of(gateway)), NodeMetrics(cluster._roles.clock(gateway))
+                for sample in (one for each in collectors for family in each.collect() for one in family.samples):
+                    labels = (("job", job), ("instance", gateway.node), *sample.labels.items())
+                    self.series[sample.name, labels][len(self.expected)] = sample.value
+        self.expected.append(self._expecting)
+        self._loop.later(SCRAPE_S, self._scrape)
+
+    def _folder_of(self, process):
+        (job,) = (job for job, cluster in self._clusters.items() if process in cluster.everyone)
+        return self.folder / job / process.node
+
+    def _is_running(self, pid):
+        return any(one.number == pid and not one.is_dead for each in self._clusters.values() for one in each.everyone)
+
+    @contextmanager
+    def _metrics_in_files(self):
+        """Give each simulated process what ``set_up_role`` gives a real one."""
+        site = self
+
+        class ProcessOs:
+            path = values.os.path
+
+            def getpid(self):
+                return this_process().number
+
+            @property
+            def environ(self):
+                return {"PROMETHEUS_MULTIPROC_DIR": str(site._folder_of(this_process()))}
+
+        class ProcessLog(logging.Handler):
+            def emit(self, record):
+                if record.exc_info:
+                    role, folder = this_process().kind, site._folder_of(this_process())
+                    ExceptionFilter(role, Path(f"{role}.log"), folder, site._promtool_clock).filter(record)
+
+        @cache
+        def value_class(process):
+            return values.MultiProcessValue(lambda: process.number)
+
+        def new_value(*args, **options):
+            return value_class(this_process())(*args, **options)
+
+        with (
+            patch.multiple(values, os=ProcessOs(), ValueClass=new_value),
+            patch.object(buffered_metrics, "os", ProcessOs()),
+            patch("psutil.pid_exists", self._is_running),
+            patch.multiple(logging.getLogger("raylog"), handlers=[ProcessLog()], propagate=False),
+        ):
+            try:
+                yield
+            finally:
+                values.close_all_multiprocess_files()

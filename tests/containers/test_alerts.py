@@ -1,0 +1,295 @@
+"""Each shipped alert fires during a fault of the production roles, and is silent before and after it.
+
+The roles run in virtual time. promtool then evaluates the rules file on the series that were scraped from them.
+"""
+
+import asyncio
+import json
+import re
+import subprocess
+import textwrap
+from contextlib import suppress
+from random import Random
+from unittest.mock import patch
+
+import pytest
+import yaml
+from kio.schema.errors import ErrorCode
+
+from raylog.bucket.source import Source
+from raylog.bucket.split_reader import SplitReader
+from raylog.leader.write.produce import ProduceRequests
+from raylog.model.admin import Move
+from raylog.model.runtime.logs import role_logger
+from raylog.tables.catalog import open_catalog
+from raylog.tables.rounds import TableRound
+from tests.containers.scraped_cluster import SCRAPE_S, simulate
+from tests.deploy.manifests import DEPLOY
+from tests.sim import kafka
+from tests.sim.bucket import BucketClient
+
+_RULES = DEPLOY / "prometheus" / "alerts.yaml"
+_OUTAGE = ("RaylogOfflinePartitions", "RaylogLeaderProcessesDown")
+_OFFLINE = "raylog_controller_unadopted_partitions"
+_SCENARIOS = {}
+
+
+def fires(*alerts):
+    """Register a scenario in which these alerts fire, and no others."""
+
+    def register(scenario):
+        _SCENARIOS[scenario] = alerts
+        return scenario
+
+    return register
+
+
+async def healthy(site, configs=(), topic_configs=()):
+    """Start a cluster with two leaders and six partitions, and write a record."""
+    cluster, client = await site.start(configs=configs)
+    await kafka.ensure_topic(client, "events", 4, dict(topic_configs))
+    assert await write(site, client)
+    await site.expect()
+    return cluster, client
+
+
+async def write(site, client):
+    with suppress(kafka.Gone):
+        connection = await client.connection()
+        sent = kafka.send_batch(connection, kafka.Part("events", 0), kafka.batch_of(["x"], site.clock.wall_ms()))
+        return kafka.produce_outcome(await connection.answer(sent))[0] is ErrorCode.none
+    return False
+
+
+async def commit(client, offset):
+    api = kafka.OFFSET_COMMIT
+    position = {"partition_index": 0, "committed_offset": offset, "committed_metadata": ""}
+    partitions = (kafka.part_of(api, "OffsetCommitRequestPartition", **position),)
+    topics = (kafka.part_of(api, "OffsetCommitRequestTopic", name="events", partitions=partitions),)
+    response = await client.ask(api, "OffsetCommit", group_id="billing", member_id="", topics=topics)
+    assert response.topics[0].partitions[0].error_code is ErrorCode.none
+
+
+async def move(cluster, partition):
+    """Order a partition's move to the other leader."""
+    leader_id = (await cluster.metadata()).topic("events").partitions[partition].leader_id
+    (result,) = await cluster.ask(
+        "move_partitions", [Move(topic="events", partition=partition, to_leader=3 - leader_id)]
+    )
+    assert not result.error_code
+
+
+@fires()
+async def restarts_and_moves(site):
+    cluster, client = await healthy(site)
+    for process in (*cluster.leaders.values(), cluster.controller, *cluster.gateways):
+        cluster.kill(process, restart_s=5)
+        await site.expect()
+    cluster.pause(cluster.leaders[1], 20)
+    await site.expect(for_s=60)
+    for number in range(150):
+        await move(cluster, number % 4)
+        await asyncio.sleep(1)
+        assert site.latest(_OFFLINE) == [0]
+    assert await write(site, client)
+
+
+@fires(*_OUTAGE)
+async def idle_leaders_count_only_once_they_fail_to_wake(site):
+    cluster, client = await healthy(site, {"raylog.leader.idle.ms": "60000"})
+    await site.expect(for_s=120)
+    assert not cluster.leaders
+    await site.expect(for_s=180)
+    assert site.latest("raylog_leader_partitions") == []
+    with cluster.without_leaders([1, 2]):
+        assert not await write(site, client)
+        await site.expect(*_OUTAGE, within_s=120)
+
+
+@fires(*_OUTAGE)
+async def no_leader_starts_and_the_controller_restarts(site):
+    cluster, client = await healthy(site)
+    with cluster.without_leaders([1, 2]):
+        await site.expect(*_OUTAGE, within_s=120)
+        assert not await write(site, client)
+        cluster.kill(cluster.controller, restart_s=30)
+        await site.expect(*_OUTAGE, for_s=150)
+        assert site.latest(_OFFLINE) == [6]
+    await site.expect(within_s=45)
+
+
+@fires(*_OUTAGE)
+async def a_leader_starts_but_cannot_recover(site):
+    cluster, _ = await healthy(site)
+    cluster.bucket.cut_off(cluster.leaders[1].node, 400)
+    cluster.kill(cluster.leaders[1], restart_s=20)
+    await site.expect(*_OUTAGE, within_s=120, for_s=270)
+    assert site.latest(_OFFLINE) == [3]
+    await site.expect(within_s=60)
+
+
+@fires(*_OUTAGE)
+async def a_leader_hangs_while_adopting_a_partition(site):
+    cluster, client = await healthy(site)
+    cluster.bucket.cut_off(cluster.leaders[1].node, 160)
+    await kafka.ensure_topic(client, "new", 2, {})
+    await site.expect(*_OUTAGE, within_s=120)
+    assert site.latest(_OFFLINE) == [4]
+    await site.expect(within_s=60)
+
+
+@fires("RaylogControllerMissing")
+async def the_controller_exits_and_later_hangs(site):
+    cluster, _ = await healthy(site)
+    cluster.kill(cluster.controller, restart_s=150)
+    await site.expect("RaylogControllerMissing", within_s=105)
+    assert site.latest(_OFFLINE) == []
+    await site.expect(within_s=45)
+    cluster.pause(cluster.controller, 200)
+    await site.expect("RaylogControllerMissing", within_s=165)
+    await site.expect(within_s=30)
+
+
+@fires("RaylogControllerMissing")
+async def one_of_two_clusters_vanishes(site):
+    cluster, _ = await healthy(site)
+    await site.start("other")
+    await cluster.stop(in_order=False)
+    await site.expect("RaylogControllerMissing", within_s=105)
+
+
+@fires("RaylogControllerMissing")
+async def no_node_was_ever_scraped(site):
+    await site.expect("RaylogControllerMissing", within_s=105)
+
+
+@fires("RaylogUnexpectedException")
+async def a_bug_crashes_a_leader(site):
+    _, client = await healthy(site)
+    with patch.object(ProduceRequests, "serve", side_effect=AssertionError("an injected bug")):
+        await asyncio.gather(site.expect("RaylogUnexpectedException", within_s=15), write(site, client))
+    await site.expect("RaylogUnexpectedException", for_s=800)
+    await site.expect(within_s=90)
+
+
+async def overload(site, cluster, process, alert):
+    """Let a process run only every 0.7 s, like one whose callbacks take that long."""
+    firing = asyncio.ensure_future(site.expect(alert, within_s=375))
+    while not firing.done():
+        cluster.pause(process, 0.7)
+        await asyncio.sleep(0.71)
+    await site.expect(within_s=120)
+
+
+@fires("RaylogLeaderOverloaded")
+async def a_leader_is_short_of_cpu(site):
+    cluster, _ = await healthy(site)
+    await overload(site, cluster, cluster.leaders[1], "RaylogLeaderOverloaded")
+
+
+@fires("RaylogGatewaysOverloaded")
+async def a_gateway_is_short_of_cpu(site):
+    cluster, _ = await healthy(site)
+    await overload(site, cluster, cluster.gateways[0], "RaylogGatewaysOverloaded")
+
+
+@fires("RaylogGroupLagging")
+async def a_consumer_stops(site):
+    _, client = await healthy(site)
+    await commit(client, 1)
+    assert await write(site, client)
+    await site.expect(for_s=600)
+    await site.expect("RaylogGroupLagging", within_s=180)
+    await commit(client, 2)
+    await site.expect(within_s=45)
+
+
+@fires("RaylogTablesFailing")
+async def the_catalog_is_misconfigured(site):
+    async def write_tables(topics):
+        """Stands in for the Ray task."""
+        catalog, namespace = open_catalog(f"file://{site.folder}", properties)
+        store = BucketClient(cluster.bucket)
+        tools = {"clock": site.clock, "rng": Random(1), "limits": cluster.shape.limits.log}
+        source, reader = Source(store, **tools), SplitReader(store, **tools)
+        with catalog:
+            await source.refresh()
+            tables = TableRound(catalog, namespace, source, reader, clock=site.clock, log=role_logger("tables"))
+            async for topic, outcome in tables.run(topics):
+                if outcome is not None:
+                    yield topic, outcome
+
+    properties = {}
+    cluster, _ = await healthy(site, topic_configs={"raylog.table": "iceberg"})
+    cluster.controller.run(cluster.controller.role.tables.run(write_tables))
+    await site.expect()
+    assert site.latest("raylog_controller_tables_failing") == [0]
+    properties["type"] = "misspelt"
+    await site.expect("RaylogTablesFailing", within_s=375)
+    properties.clear()
+    await site.expect(within_s=30)
+
+
+@fires("RaylogStandbyStalled")
+async def a_standby_loses_its_primarys_bucket(site):
+    primary, _ = await healthy(site)
+    standby, _ = await site.start("standby", follow=primary.bucket.url)
+    await site.expect(for_s=150)
+    primary.bucket.go_away(170)
+    await site.expect("RaylogStandbyStalled", within_s=135)
+    await site.expect(within_s=60)
+    assert site.latest("raylog_leader_link_faults") == [0, 0]
+    for number, partition in enumerate((await standby.metadata()).topic("events").partitions):
+        if partition.leader_id == 1:
+            await move(standby, number)
+    await site.expect()
+    assert site.latest("raylog_leader_link_faults") == [0], "a leader that copies nothing has no series"
+
+
+def promtool(*arguments):
+    done = subprocess.run(["promtool", *arguments], capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+def input_series(scraped, scrapes):
+    """Yield the scraped series that the rules mention. As in Prometheus, one that a scrape lacks becomes stale."""
+    mentioned = set(re.findall(r"raylog_\w+", _RULES.read_text("utf-8")))
+    for (name, labels), samples in scraped.items():
+        if name in mentioned:
+            selector = ",".join(f"{label}={json.dumps(value)}" for label, value in labels)
+            values = (str(samples.get(scrape, "stale")) for scrape in range(scrapes))
+            yield {"series": f"{name}{{{selector}}}", "values": " ".join(values)}
+
+
+def expectation(query, scrape, alerts):
+    return {
+        "expr": f"group by (alertname) ({query})",
+        "eval_time": f"{scrape * SCRAPE_S}s",
+        "exp_samples": [{"labels": f'{{alertname="{alert}"}}', "value": 1} for alert in alerts],
+    }
+
+
+@pytest.mark.parametrize("scenario", _SCENARIOS)
+def test_alerts_follow_the_fault(scenario, tmp_path):
+    scraped, expected = simulate(scenario, tmp_path)
+    series = list(input_series(scraped, len(expected)))
+    firing = 'ALERTS{alertstate="firing"}'
+    checks = [expectation(firing, scrape, alerts) for scrape, alerts in enumerate(expected) if alerts is not None]
+    checks.append(expectation(f"count_over_time({firing}[1d])", len(expected) - 1, _SCENARIOS[scenario]))
+    test = {"interval": f"{SCRAPE_S}s", "input_series": series, "promql_expr_test": checks}
+    path = tmp_path / "test.json"
+    path.write_text(json.dumps({"rule_files": [str(_RULES)], "evaluation_interval": f"{SCRAPE_S}s", "tests": [test]}))
+    promtool("test", "rules", path)
+
+
+def test_every_alert_has_a_fault():
+    promtool("check", "rules", _RULES)
+    shipped = {rule["alert"] for group in yaml.safe_load(_RULES.read_bytes())["groups"] for rule in group["rules"]}
+    assert shipped == {alert for alerts in _SCENARIOS.values() for alert in alerts}
+
+
+def test_the_guides_command_wraps_the_rules_for_the_prometheus_operator():
+    guide = (DEPLOY.parent / "docs" / "guides" / "monitoring.md").read_text("utf-8")
+    command = textwrap.dedent(re.search(r"^ *kubectl apply.*?^ *EOF$", guide, re.DOTALL | re.MULTILINE)[0])
+    applied = subprocess.check_output(["sh", "-c", f"kubectl() {{ cat; }}\n{command}"], cwd=DEPLOY.parent)
+    assert yaml.safe_load(applied)["spec"] == yaml.safe_load(_RULES.read_bytes())
