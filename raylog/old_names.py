@@ -2,6 +2,8 @@
 
 The wheel installs this file as ``_raylog_old_names``, and old_names.pth runs it whenever Python starts. It therefore
 loads no other module until an old name is imported. A user's own module of the same name always takes precedence.
+
+PYTEST_DONT_REWRITE stops pytest from warning that this module was imported before Raylog's plugin.
 """
 
 import os
