@@ -173,9 +173,8 @@ def write_ca_bundle(config: ClusterConfig) -> Path:
 
 def _needs_login(cluster: Cluster) -> bool:
     """Return whether the client properties enable SASL but contain no credentials."""
-    protocol = cluster.properties.get("security.protocol", "")
     named = any(name.startswith(("sasl.username", "sasl.oauthbearer")) for name in cluster.properties)
-    return protocol.lower().startswith("sasl") and not named
+    return cluster.client.uses_sasl and not named
 
 
 def _check_exposure(listen: str, *, needs_login: bool, remedy: str) -> None:

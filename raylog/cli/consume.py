@@ -288,7 +288,7 @@ def _groupless(
 ) -> "Consumer | GrouplessConsumer":
     from raylog.client.groupless_consumer import GrouplessConsumer
 
-    if not cluster.can_connect_directly:
+    if cluster.client.needs_librdkafka:
         return _librdkafka_consumer(cluster, None, level, from_beginning)
     return GrouplessConsumer(
         cluster,

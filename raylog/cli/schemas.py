@@ -10,12 +10,13 @@ import typer
 from raylog.cli.options import Json, client_options, client_settings, seconds_option, with_options
 from raylog.cli.output import print_json, print_rows, say
 from raylog.client.properties import PROPERTIES_VARIABLE
-from raylog.client.tokens import new_token, uses_token
+from raylog.client.tokens import new_token
 from raylog.model.errors import InvalidError, NotFoundError
 from raylog.model.text.text_files import read_text
+from raylog.protocol.client.properties import OAUTHBEARER, ClientProperties
+from raylog.protocol.client.tls import tls_context
 from raylog.registry.http_client import HttpRegistry, basic_authorization, subject_path
 from raylog.registry.schema import AVRO, JSON, PROTOBUF, TYPES, Reference, Schema
-from raylog.source.settings import tls_context
 
 schemas = typer.Typer(help="List, show, register and check the schemas in a schema registry.", no_args_is_help=True)
 
@@ -94,12 +95,12 @@ Normalize = Annotated[
 def _connect(
     context: typer.Context, registry: str, properties: list[str] | None, command_config: Path | None, timeout: float
 ) -> HttpRegistry:
-    _, given = client_settings(context, properties, command_config)
+    given = ClientProperties(client_settings(context, properties, command_config)[1])
     authorization = ""
-    if uses_token(given):
+    if given.mechanism == OAUTHBEARER:
         authorization = f"Bearer {new_token(given)}"
-    elif "sasl.username" in given:
-        authorization = basic_authorization(f"{given['sasl.username']}:{given.get('sasl.password', '')}")
+    elif user := given.text("sasl.username"):
+        authorization = basic_authorization(f"{user}:{given.text('sasl.password')}")
     tls = tls_context(given) if registry.lower().startswith("https:") else None
     return HttpRegistry(registry, timeout_s=timeout, tls=tls, authorization=authorization)
 

@@ -19,7 +19,7 @@ class UncommittedReport:
         from raylog.client.uncommitted import UncommittedTally
 
         self._tally = UncommittedTally(cluster, topic)
-        self._failure = "" if cluster.can_connect_directly else "The check does not support these client properties."
+        self._failure = "The check does not support these client properties." if cluster.client.needs_librdkafka else ""
         self._printed = 0
         self._runs: deque[list[int]] = deque()
         """The printed records that are yet to be counted, as a partition and a range of consecutive offsets."""

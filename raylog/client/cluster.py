@@ -15,13 +15,13 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
 from raylog.client.connection import CLIENT_ID, ClosedError, Servers, check_connection
 from raylog.client.properties import properties_of, without_values
-from raylog.client.tokens import librdkafka_obtains_tokens, token_and_expiry, uses_token
+from raylog.client.tokens import librdkafka_obtains_tokens, token_and_expiry
 from raylog.model.audit import AUDIT_TOPIC
 from raylog.model.config import HostPort
 from raylog.model.errors import InvalidError, RaylogError, RetryError
 from raylog.model.ids import BALANCER_BROKER_ID
 from raylog.model.schemas_topic import SCHEMAS_TOPIC
-from raylog.source.login import TOKEN_URL
+from raylog.protocol.client.properties import MECHANISM, MECHANISMS, OAUTHBEARER, TOKEN_URL, NeedsLibrdkafkaError
 
 if TYPE_CHECKING:
     from confluent_kafka import Consumer, KafkaError, Producer
@@ -57,8 +57,6 @@ _PROTECTIONS: Final = {
 }
 """Explanations that replace the remedy, by resource and Kafka error name. The responses carry only the code."""
 _PAUSE_S: Final = 0.2
-_DIAGNOSIS_S_MAX: Final = 3
-"""The timeout for diagnosing why a client received no response."""
 
 
 class PassingError(RetryError):
@@ -244,7 +242,12 @@ class Cluster(Servers):
         connection to tell them apart.
         """
         try:
-            check_connection(replace(self, timeout_s=min(self.timeout_s, _DIAGNOSIS_S_MAX)))
+            check_connection(self)
+        except NeedsLibrdkafkaError:
+            return RetryError(
+                f"The Kafka broker at {self.bootstrap} is reachable, but the request did not complete within "
+                f"{self.timeout_s:g} s. Check the credentials, and the cluster's logs."
+            )
         except (InvalidError, ClosedError) as error:
             return error
         except RetryError:
@@ -257,10 +260,13 @@ class Cluster(Servers):
 
     def _settings(self, settings: Mapping[str, object]) -> dict[str, object]:
         properties: dict[str, object] = {**self.properties}
-        if uses_token(self.properties) and not librdkafka_obtains_tokens(self.properties):
-            token_and_expiry(self.properties)  # fail early if the token is missing
+        given = self.client  # a callback that captured self would create a reference cycle that keeps the client alive
+        if given.mechanism in MECHANISMS:
+            properties.pop("sasl.mechanism", None)
+            properties[MECHANISM] = given.mechanism  # librdkafka accepts only upper case
+        if given.mechanism == OAUTHBEARER and not librdkafka_obtains_tokens(given):
+            token_and_expiry(given)  # fail early if the token is missing
             properties.pop(TOKEN_URL, None)
-            given = self.properties  # capturing self would create a reference cycle that keeps the client alive
             properties["oauth_cb"] = lambda _: token_and_expiry(given)
         return {
             "bootstrap.servers": self.bootstrap,

@@ -3,46 +3,34 @@
 The connection takes librdkafka's TLS and SASL properties, so users need only one set of settings.
 """
 
-import math
-import os
-import re
 import socket
 import ssl
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import timedelta
 from typing import Any, Final
 
-from raylog.client.tokens import mechanism_of, new_token
+from raylog.client.tokens import new_token
 from raylog.model.config import HostPort
 from raylog.model.errors import InvalidError, RaylogError, RetryError
-from raylog.source.login import EXTENSIONS, OAUTHBEARER, sasl_exchange
-from raylog.source.settings import tls_context
+from raylog.protocol.client.properties import PROTOCOLS, ClientProperties
+from raylog.protocol.client.tls import tls_context
 
 DEFAULT_BOOTSTRAP_SERVER: Final = "127.0.0.1:9092"
 CLIENT_ID: Final = "raylog-cli"
 
 _DEFAULT_PORT = 9092
 _SIZE_BYTES = 4
-_FETCH, _HANDSHAKE, _API_VERSIONS, _DESCRIBE_CONFIGS, _AUTHENTICATE = 1, 17, 18, 32, 36
+_FETCH, _API_VERSIONS, _DESCRIBE_CONFIGS = 1, 18, 32
 
 _START_S_MAX = 3.0
 """How long to keep retrying a broker that refuses connections. This allows another process on the broker's node to take
 over the port."""
 _PAUSE_S = 0.2
-_RENEW_AT_FRACTION = 0.8
-"""The fraction of the SASL session lifetime after which a connection re-authenticates."""
-_OF_THE_CONNECTION: Final = re.compile(
-    r"(enable\.)?(sasl|ssl|https|plugin)\..*|bootstrap\.servers|metadata\.broker\.list"
-)
-_APPLIED: Final = re.compile(
-    r"sasl\.(mechanisms?|username|password|kerberos\..*)|enable\.ssl\.certificate\.verification|https\.ca\.location"
-    r"|sasl\.oauthbearer\.(method|client\.(id|secret)|scope|extensions|token\.endpoint\.url)"
-    r"|ssl\.((ca|certificate|key)\.(location|pem)|key\.password|keystore\..*|endpoint\.identification\.algorithm)"
-)
-"""The properties among those of the connection that a direct connection applies, or has no use for."""
+_DIAGNOSIS_S_MAX = 3
+"""The timeout for diagnosing why a client received no response."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -53,6 +41,8 @@ class Servers:
     timeout_s: float
     properties: Mapping[str, str] = field(default_factory=dict)
     """librdkafka's settings."""
+    properties_hint: str = ""
+    """A sentence on where the properties came from, for errors that suggest that some are missing."""
 
     @property
     def timeout(self) -> timedelta:
@@ -65,15 +55,12 @@ class Servers:
         return addresses_in(self.bootstrap)
 
     @property
-    def can_connect_directly(self) -> bool:
-        """Whether a direct connection can do all that the properties ask for. Only librdkafka has Kerberos, for one."""
-        properties = self.properties
-        uses_sasl = properties.get("security.protocol", "").upper().startswith("SASL")
-        return (
-            all(_APPLIED.fullmatch(name) for name in properties if _OF_THE_CONNECTION.fullmatch(name))
-            and not (uses_sasl and mechanism_of(properties) in ("", "GSSAPI"))
-            and ("ssl.ca.location" not in properties or os.path.isfile(properties["ssl.ca.location"]))
-        )
+    def client(self) -> ClientProperties:
+        """The properties as librdkafka interprets them."""
+        return ClientProperties(self.properties)
+
+    def with_hint(self, message: str) -> str:
+        return f"{message} {self.properties_hint}".rstrip()
 
     def unavailable_error(self) -> RetryError:
         return RetryError(
@@ -151,7 +138,19 @@ def check_connection(servers: Servers) -> None:
 
     Raises RetryError if no broker responds, and InvalidError for invalid settings or credentials.
     """
-    _ask_any(servers, request_of(_API_VERSIONS, 0), 0.0)
+    from raylog.protocol.client.handshake import SASL_PROBE, required_mechanisms
+
+    servers = replace(servers, timeout_s=min(servers.timeout_s, _DIAGNOSIS_S_MAX))
+    if servers.client.uses_sasl:
+        _ask_any(servers, request_of(_API_VERSIONS, 0), 0.0)
+    elif mechanisms := required_mechanisms(_ask_any(servers, SASL_PROBE, 0.0)):
+        protocol = "sasl_ssl" if servers.client.uses_tls else "sasl_plaintext"
+        raise InvalidError(
+            servers.with_hint(
+                f"The listener at {servers.bootstrap} requires SASL authentication: set security.protocol={protocol}, "
+                f"sasl.mechanism (one of {', '.join(mechanisms)}) and your credentials."
+            )
+        )
 
 
 def newest_version(servers: Servers, broker: str, api_key: int, version_max: int) -> int:
@@ -160,11 +159,8 @@ def newest_version(servers: Servers, broker: str, api_key: int, version_max: int
     Raises RetryError if the broker does not respond, and InvalidError if it does not support the API or the client's
     settings or credentials are invalid.
     """
-    (response,) = ask_all(servers, broker, [request_of(_API_VERSIONS, 0)])
-    for api in response.api_keys:
-        if api.api_key == api_key:
-            return min(int(api.max_version), version_max)
-    raise InvalidError(f"{broker} is too old for this operation: it does not support Kafka API key {api_key}.")
+    with closing(Connection(servers, broker)) as connection:
+        return connection.newest_version(api_key, version_max)
 
 
 def describe_resource(servers: Servers, resource_type: int, name: str, *, with_texts: bool = False) -> Any:
@@ -193,41 +189,86 @@ class Connection:
     Close the connection after an error.
     """
 
-    def __init__(self, servers: Servers, broker: str, client_id: str = CLIENT_ID) -> None:
+    def __init__(self, servers: Servers, broker: str) -> None:
+        from raylog.protocol.client.handshake import Handshake
+
         self._servers = servers
         self._broker = broker
-        self._client_id = client_id
-        self._protocol = servers.properties.get("security.protocol", "plaintext").upper()
-        self._authenticate_at_s = -math.inf if self._protocol.startswith("SASL") else math.inf
-        with _translated_errors(servers, broker, self._protocol):
-            self._socket = _connect(servers, broker, is_encrypted=self._protocol.endswith("SSL"))
+        self._properties = servers.client
+        self._handshake = Handshake(broker)
+        if self._properties.protocol not in PROTOCOLS:
+            raise InvalidError(f"Invalid client property: security.protocol must be one of {', '.join(PROTOCOLS)}.")
+        with _translated_errors(servers, broker):
+            self._socket = _connect(servers, broker, is_encrypted=self._properties.uses_tls)
 
     def ask_all(self, requests: Sequence[Any]) -> list[Any]:
-        with _translated_errors(self._servers, self._broker, self._protocol):
-            if (now_s := time.monotonic()) >= self._authenticate_at_s:
-                lifetime_s = _authenticate(self._socket, self._servers.properties)
-                self._authenticate_at_s = now_s + lifetime_s * _RENEW_AT_FRACTION
-            return _ask_all(self._socket, requests, self._client_id)
+        from raylog.protocol.client.handshake import SASL_PROBE
+        from raylog.protocol.wire import decode_response
+
+        if self._properties.uses_sasl:  # the requests have fixed versions, so only SASL needs the handshake
+            self._run_handshake_if_due()
+        try:
+            frames = self._exchange([(request, request.__version__) for request in requests])
+        except ClosedError:
+            if not self._properties.uses_sasl and SASL_PROBE not in requests:
+                with suppress(RetryError):  # a listener that requires SASL closes the connection without a reason
+                    check_connection(replace(self._servers, bootstrap=self._broker))
+            raise
+        return [
+            decode_response(request.__api_key__, request.__version__, frame)[1]
+            for request, frame in zip(requests, frames, strict=True)
+        ]
+
+    def newest_version(self, api_key: int, version_max: int) -> int:
+        self._run_handshake_if_due()
+        return self._handshake.version_of(api_key, 0, version_max)
 
     def close(self) -> None:
         self._socket.close()
 
+    def _run_handshake_if_due(self) -> None:
+        from raylog.protocol.client.handshake import Credentials
+        from raylog.protocol.wire import read_response
+
+        if self._handshake.is_negotiated and time.monotonic() < self._handshake.renew_at_s:
+            return
+        token = new_token(self._properties) if self._properties.needs_token else ""
+        step = self._handshake.start(Credentials.of(self._properties, token))
+        while step is not None:
+            sent_at_s = time.monotonic()  # the session cannot have started earlier
+            (frame,) = self._exchange([step])
+            step = self._handshake.receive(read_response(step.request.__api_key__, step.version, frame), sent_at_s)
+
+    def _exchange(self, requests: Sequence[tuple[Any, int]]) -> list[bytes]:
+        """Send each request in the given version, and return the responses' frames."""
+        from raylog.protocol.wire import encode_request
+
+        name = self._properties.text("client.id", CLIENT_ID)
+        frames = (encode_request(each, correlation_id=1, client_id=name, version=version) for each, version in requests)
+        with _translated_errors(self._servers, self._broker):
+            self._socket.sendall(b"".join(part for frame in frames for part in frame))
+            return [_read(self._socket, int.from_bytes(_read(self._socket, _SIZE_BYTES), "big")) for _ in requests]
+
 
 @contextmanager
-def _translated_errors(servers: Servers, broker: str, protocol: str) -> Iterator[None]:
+def _translated_errors(servers: Servers, broker: str) -> Iterator[None]:
     try:
         yield
     except ssl.SSLCertVerificationError as error:
         raise InvalidError(
-            f"The TLS connection to {broker} failed: its certificate is not trusted ({error.verify_message}). Set "
-            "ssl.ca.location to the CA certificate file."
+            servers.with_hint(
+                f"The TLS connection to {broker} failed: its certificate is not trusted ({error.verify_message}). Set "
+                "ssl.ca.location to the CA certificate file."
+            )
         ) from error
     except ssl.SSLError as error:
         raise InvalidError(f"The TLS connection to {broker} failed: {error.reason or error}.") from error
     except ConnectionError as error:
-        wants = "" if protocol.endswith("SSL") else " If the broker requires TLS, set security.protocol."
+        wants = "" if servers.client.uses_tls else " If the broker requires TLS, set security.protocol."
         raise ClosedError(
-            f"{broker} closed the connection before responding: it may be restarting. Try again in a moment.{wants}"
+            servers.with_hint(
+                f"{broker} closed the connection before responding: it may be restarting. Try again in a moment.{wants}"
+            )
         ) from error
     except OSError as error:
         raise servers.unavailable_error() from error
@@ -242,48 +283,12 @@ def certificate_of(servers: Servers, broker: str) -> bytes:
 
 def _connect(servers: Servers, broker: str, *, is_encrypted: bool) -> socket.socket:
     address = HostPort.parse(broker)
-    tls = tls_context(servers.properties) if is_encrypted else None
+    tls = tls_context(servers.client) if is_encrypted else None
     try:
         plain = socket.create_connection((address.host, address.port), servers.timeout_s)
     except OSError as error:
         raise UnreachableError(str(servers.unavailable_error())) from error
     return plain if tls is None else tls.wrap_socket(plain, server_hostname=address.host)
-
-
-def _authenticate(connection: socket.socket, properties: Mapping[str, str]) -> float:
-    """Run the SASL exchange, and return the session's lifetime in seconds, which may be infinite."""
-    mechanism = mechanism_of(properties)
-    response = _ask(connection, _HANDSHAKE, 1, mechanism=mechanism)
-    if response.error_code:
-        raise InvalidError(
-            f"The cluster does not offer this sasl.mechanism. It supports only: {', '.join(response.mechanisms)}."
-        )
-    secret = new_token(properties) if mechanism == OAUTHBEARER else properties.get("sasl.password", "")
-    login = sasl_exchange(mechanism, properties.get("sasl.username", ""), secret, properties.get(EXTENSIONS, ""))
-    token = next(login)
-    with suppress(StopIteration):
-        while True:
-            response = _ask(connection, _AUTHENTICATE, 2, auth_bytes=token.encode())
-            if response.error_code:
-                raise InvalidError(f"Cannot authenticate: {response.error_message}")
-            token = login.send(bytes(response.auth_bytes).decode())
-    return response.session_lifetime.total_seconds() or math.inf
-
-
-def _ask(connection: socket.socket, api_key: int, api_version: int, **values: Any) -> Any:
-    return _ask_all(connection, [request_of(api_key, api_version, **values)])[0]
-
-
-def _ask_all(connection: socket.socket, requests: Sequence[Any], client_id: str = CLIENT_ID) -> list[Any]:
-    from raylog.protocol.wire import decode_response, encode_request
-
-    frames = (encode_request(request, correlation_id=1, client_id=client_id) for request in requests)
-    connection.sendall(b"".join(part for frame in frames for part in frame))
-    responses = []
-    for request in requests:
-        size = int.from_bytes(_read(connection, _SIZE_BYTES), "big")
-        responses.append(decode_response(request.__api_key__, request.__version__, _read(connection, size))[1])
-    return responses
 
 
 def _read(connection: socket.socket, size: int) -> bytes:

@@ -7,7 +7,7 @@ from typing import Final
 
 from raylog.model.errors import InvalidError
 from raylog.model.text.paths import expand_home
-from raylog.source.settings import keystore_as_pem
+from raylog.protocol.client.tls import keystore_as_pem
 
 _BLOCK: Final = re.compile(r"-----BEGIN ([A-Z0-9 ]+)-----([A-Za-z0-9+/=\s]+)-----END \1-----")
 _JAVA_MAGICS: Final = (b"\xfe\xed\xfe\xed", b"\xce\xce\xce\xce")

@@ -13,7 +13,7 @@ from raylog.client.connection import addresses_in
 from raylog.client.key_stores import store_properties
 from raylog.model.errors import InvalidError
 from raylog.model.text.properties import parse_properties, read_properties_text
-from raylog.source.login import CLIENT_ID, CLIENT_SECRET, EXTENSIONS, SCOPE, TOKEN_URL
+from raylog.protocol.client.properties import ALIASES, CLIENT_ID, CLIENT_SECRET, EXTENSIONS, MECHANISM, SCOPE, TOKEN_URL
 
 _JAAS: Final = "sasl.jaas.config"
 _PROTOCOL: Final = "security.protocol"
@@ -44,8 +44,8 @@ _SATISFIED_BY: Final = {
     "sasl.login.callback.handler.class": re.compile(r"org\.apache\.kafka\..*\.OAuthBearerLoginCallbackHandler"),
 }
 """Java's security settings, with the values that demand no more than the commands do anyway."""
-_TLS_RESTRICTIONS: Final = ("ssl.cipher.suites", "ssl.crl.location", "ssl.curves.list", "ssl.sigalgs.list")
-"""librdkafka applies these, but the commands' direct connections do not."""
+_TLS_RESTRICTIONS: Final = ("ssl.cipher.suites", "ssl.curves.list", "ssl.sigalgs.list")
+"""Java's cipher suites also restrict TLS 1.3, unlike librdkafka's. Direct connections cannot apply the other two."""
 
 _JAAS_WORD: Final = r"""[^\s"'=;/]+"""
 _JAAS_QUOTED: Final = r""""(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])*'"""
@@ -57,11 +57,7 @@ _JAAS_ENTRY: Final = re.compile(
 _JAAS_ESCAPE: Final = re.compile(r"\\([0-3][0-7]{2}|[0-7]{1,2}|.)")
 _JAAS_CONTROLS: Final = dict(zip("abfnrtv", "\a\b\f\n\r\t\v", strict=True))
 _OAUTH_OPTIONS: Final = {"clientId": CLIENT_ID, "clientSecret": CLIENT_SECRET, "scope": SCOPE}
-_RENAMED: Final = {
-    "metadata.broker.list": "bootstrap.servers",
-    "sasl.oauthbearer.client.credentials.client.id": CLIENT_ID,
-    "sasl.oauthbearer.client.credentials.client.secret": CLIENT_SECRET,
-}
+_RENAMED: Final = {alias: name for alias, name in ALIASES.items() if name != MECHANISM}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -231,7 +231,6 @@ class ShareMember:
         Raylog advertises brokers in the client's own zone as leaders, so this spreads the group's members over those
         brokers.
         """
-        client_id = self._servers.properties.get("client.id", "raylog-cli")
         # librdkafka allows a bootstrap address with a protocol, or without a port.
         given = [each.rpartition("://")[2] for each in self._servers.bootstrap.replace(",", " ").split()]
         known = [each if ":" in each else f"{each}:9092" for each in given] + self._brokers
@@ -239,12 +238,12 @@ class ShareMember:
         request = request_of(
             *_METADATA, topics=topics, allow_auto_topic_creation=False, include_topic_authorized_operations=False
         )
-        with closing(Connection(self._servers, random.choice(known), client_id)) as connection:
+        with closing(Connection(self._servers, random.choice(known))) as connection:
             (metadata,) = connection.ask_all([request])
         brokers = {each.node_id: str(HostPort(host=each.host, port=each.port)) for each in metadata.brokers}
         self._brokers = list(brokers.values())
         leaders = [brokers[each.leader_id] for each in metadata.topics[0].partitions if each.leader_id in brokers]
-        return Connection(self._servers, random.choice(leaders or known), client_id)
+        return Connection(self._servers, random.choice(leaders or known))
 
     def _disconnect(self) -> None:
         if self._connection is not None:

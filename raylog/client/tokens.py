@@ -8,7 +8,6 @@ variable ``RAYLOG_TOKEN``, or, as in Kafka, by setting ``sasl.oauthbearer.token.
 import base64
 import json
 import os
-from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 from urllib.parse import unquote, urlsplit
@@ -16,36 +15,25 @@ from urllib.parse import unquote, urlsplit
 from raylog.model.errors import InvalidError
 from raylog.model.runtime.clock import SystemClock
 from raylog.model.text.text_files import read_text
-from raylog.source.login import OAUTHBEARER, TOKEN_URL, request_token
+from raylog.protocol.client.oauth import request_token
+from raylog.protocol.client.properties import CLIENT_SECRET, TOKEN_URL, ClientProperties, NeedsLibrdkafkaError
 
 TOKEN_VARIABLE: Final = "RAYLOG_TOKEN"
 
 
-def mechanism_of(properties: Mapping[str, str]) -> str:
-    """Return the configured SASL mechanism, from either ``sasl.mechanisms`` or ``sasl.mechanism``, or "" if unset."""
-    return properties.get("sasl.mechanisms") or properties.get("sasl.mechanism", "")
-
-
-def uses_token(properties: Mapping[str, str]) -> bool:
-    return mechanism_of(properties).upper() == OAUTHBEARER
-
-
-def librdkafka_obtains_tokens(properties: Mapping[str, str]) -> bool:
+def librdkafka_obtains_tokens(properties: ClientProperties) -> bool:
     """Return whether the properties make librdkafka obtain OAuth tokens itself, from an OIDC provider or as unsecured
     JWTs, so that the user need not supply one."""
-    return (
-        properties.get("sasl.oauthbearer.method", "").lower() == "oidc"
-        or properties.get("enable.sasl.oauthbearer.unsecure.jwt") == "true"
-    )
+    return properties.uses_oidc or bool(properties.librdkafka_token_source)
 
 
-def given_token(properties: Mapping[str, str]) -> str:
+def given_token(properties: ClientProperties) -> str:
     """Return the OAuth token that the user supplied. Raises InvalidError if there is none.
 
     It is read from ``sasl.oauthbearer.token.endpoint.url`` if that is a ``file:`` URL, and otherwise from the
     environment variable ``RAYLOG_TOKEN``.
     """
-    url = properties.get(TOKEN_URL, "")
+    url = properties.text(TOKEN_URL)
     if url.startswith("file:"):
         path = Path(unquote(urlsplit(url).path))
         token = read_text(path, f"The token file {path}").strip()
@@ -60,7 +48,7 @@ def given_token(properties: Mapping[str, str]) -> str:
     return token
 
 
-def token_and_expiry(properties: Mapping[str, str]) -> tuple[str, float]:
+def token_and_expiry(properties: ClientProperties) -> tuple[str, float]:
     """Return the OAuth token from the user's token file or ``RAYLOG_TOKEN``, and its expiry in Unix seconds. Raises
     InvalidError if the token is missing, has no expiry or has expired."""
     token = given_token(properties)
@@ -74,7 +62,9 @@ def token_and_expiry(properties: Mapping[str, str]) -> tuple[str, float]:
     return token, end_s
 
 
-def new_token(properties: Mapping[str, str]) -> str:
+def new_token(properties: ClientProperties) -> str:
     """Return an OAuth token: from the identity provider if one is configured, otherwise from the token file or the
     environment. Raises InvalidError or RetryError."""
+    if properties.librdkafka_token_source and not properties.text(CLIENT_SECRET):
+        raise NeedsLibrdkafkaError.of(properties.librdkafka_token_source)
     return request_token(properties).text if librdkafka_obtains_tokens(properties) else given_token(properties)

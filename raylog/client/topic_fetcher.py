@@ -9,7 +9,7 @@ from datetime import timedelta
 from typing import Any, Final, NamedTuple
 
 from raylog.client.cluster import Cluster, no_topic
-from raylog.client.connection import CLIENT_ID, Connection, request_of
+from raylog.client.connection import Connection, request_of
 from raylog.model.config import HostPort
 from raylog.model.errors import InvalidError, RetryError
 from raylog.protocol.batch import LENGTH_END, MAGIC, BatchHeader, read_header
@@ -131,8 +131,7 @@ class TopicFetcher:
 
     def _ask(self, broker: str, request: Any) -> Any:
         # A connection is taken out while in use, because a request may still be in flight after Ctrl-C.
-        client_id = self._cluster.properties.get("client.id", CLIENT_ID)
-        connection = self._connections.pop(broker, None) or Connection(self._cluster, broker, client_id)
+        connection = self._connections.pop(broker, None) or Connection(self._cluster, broker)
         try:
             (response,) = connection.ask_all([request])
         except BaseException:

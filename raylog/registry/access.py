@@ -26,13 +26,14 @@ from raylog.model.security import ANONYMOUS, ListenerSecurity, principal_mapping
 from raylog.model.settings import broker_config
 from raylog.model.settings.config_key import ResourceType
 from raylog.model.text.hosts import java_host
+from raylog.protocol.client.handshake import Credentials, MechanismError
+from raylog.protocol.client.properties import OAUTHBEARER, PLAIN
 from raylog.registry.connection import GatewayConnection, require_success
 from raylog.registry.errors import Code, RegistryError
 from raylog.registry.replay import METADATA, METADATA_REQUEST
 from raylog.registry.subjects import split
-from raylog.source.login import OAUTHBEARER, first_message
 
-_HANDSHAKE, _AUTHENTICATE, _DESCRIBE_ACLS = (17, 1), (36, 2), (29, 2)
+_DESCRIBE_ACLS: Final = (29, 2)
 _SETTINGS: Final = ("super.users", "allow.everyone.if.no.acl.found", "ssl.principal.mapping.rules")
 _SESSION_S: Final = 10.0
 """How long verified credentials are trusted. A changed password or a deleted user takes effect after this time."""
@@ -148,9 +149,9 @@ class Access:
             scheme, _, secret = credentials.decode().partition(" ")
             if scheme.lower() == "basic":
                 user, _, password = base64.b64decode(secret).decode().partition(":")
-                return user, await self._log_in("PLAIN", f"\0{user}\0{password}", host)
+                return user, await self._log_in(Credentials(mechanism=PLAIN, user=user, secret=password), host)
             if scheme.lower() == "bearer" and self._security.tokens and re.fullmatch(r"[\w.-]+", secret):
-                lifetime_s = await self._log_in(OAUTHBEARER, first_message(secret, ""), host)
+                lifetime_s = await self._log_in(Credentials(mechanism=OAUTHBEARER, secret=secret), host)
                 claims = json.loads(base64.urlsafe_b64decode(secret.split(".")[1] + "=="))
                 return claims[self._security.tokens.user_claim], lifetime_s
         except ValueError:
@@ -159,12 +160,14 @@ class Access:
             raise RegistryError(Code.UNAUTHENTICATED, str(error)) from None
         raise RegistryError(Code.UNAUTHENTICATED, "Authentication is required: send a Kafka user's credentials.")
 
-    async def _log_in(self, mechanism: str, message: str, host: str) -> float:
+    async def _log_in(self, credentials: Credentials, host: str) -> float:
         async with self._logins:
             with closing(GatewayConnection(self._sockets / LOGIN_SOCKET, f"schema registry for {host}")) as connection:
-                if (await connection.ask(_HANDSHAKE, mechanism=mechanism)).error_code:
-                    raise InvalidError("The registry's listener does not accept this kind of credentials.")
-                response = await connection.ask(_AUTHENTICATE, auth_bytes=message.encode())
-        if response.error_code or response.auth_bytes:  # OAUTHBEARER reports a bad token in a challenge
-            raise InvalidError("Authentication failed: check the user name and password, or the token.")
-        return float(response.session_lifetime.total_seconds() or _SESSION_S)
+                try:
+                    return await connection.authenticate(credentials)
+                except MechanismError:
+                    raise InvalidError("The registry's listener does not accept this kind of credentials.") from None
+                except InvalidError:
+                    raise InvalidError(
+                        "Authentication failed: check the user name and password, or the token."
+                    ) from None

@@ -6,11 +6,13 @@ from pathlib import Path
 from typing import Any, Final
 
 from kio.schema.errors import ErrorCode
+from kio.static.protocol import Payload
 
 from raylog.model.errors import RetryError
 from raylog.model.schemas_topic import LINEAGE_RESOURCE
+from raylog.protocol.client.handshake import Credentials, Handshake
 from raylog.protocol.messages import request_of
-from raylog.protocol.wire import decode_response, encode_request
+from raylog.protocol.wire import decode_response, encode_request, read_response
 
 _DESCRIBE_CONFIGS: Final = (32, 4)
 _RESPONSE_S_MAX: Final = 15.0
@@ -30,17 +32,17 @@ class GatewayConnection:
 
         Raises RetryError if the connection fails or times out. The request may still have taken effect.
         """
-        frame = b"".join(encode_request(request_of(*api, **values), correlation_id=1, client_id=self._client_id))
-        async with self._turn:
-            try:
-                async with asyncio.timeout(_RESPONSE_S_MAX):
-                    return decode_response(*api, await self._exchange(frame))[1]
-            except (OSError, EOFError) as error:
-                self.close()
-                raise RetryError(f"The node's gateway is unavailable ({type(error).__name__}).") from error
-            except asyncio.CancelledError:
-                self.close()  # the response would be taken for that of the next request
-                raise
+        return decode_response(*api, await self._send(request_of(*api, **values), api[1]))[1]
+
+    async def authenticate(self, credentials: Credentials) -> float:
+        """Have the gateway verify credentials, and return the session's lifetime in seconds, which may be infinite.
+        Raises InvalidError if it rejects them, or RetryError."""
+        handshake = Handshake("the gateway")
+        step = handshake.start(credentials)
+        while step is not None:
+            response = read_response(step.request.__api_key__, step.version, await self._send(*step))
+            step = handshake.receive(response, asyncio.get_running_loop().time())
+        return handshake.lifetime_s
 
     async def configs(self, kind: int, name: str, keys: tuple[str, ...]) -> dict[str, str] | None:
         """Return some settings of a topic or broker, or None if the topic does not exist. Raises RetryError."""
@@ -60,6 +62,19 @@ class GatewayConnection:
         if self._streams is not None:
             self._streams[1].close()
             self._streams = None
+
+    async def _send(self, request: Payload, version: int) -> bytes:
+        frame = b"".join(encode_request(request, correlation_id=1, client_id=self._client_id, version=version))
+        async with self._turn:
+            try:
+                async with asyncio.timeout(_RESPONSE_S_MAX):
+                    return await self._exchange(frame)
+            except (OSError, EOFError) as error:
+                self.close()
+                raise RetryError(f"The node's gateway is unavailable ({type(error).__name__}).") from error
+            except asyncio.CancelledError:
+                self.close()  # the response would be taken for that of the next request
+                raise
 
     async def _exchange(self, frame: bytes) -> bytes:
         if self._streams is None or self._streams[0].at_eof() or self._streams[1].is_closing():

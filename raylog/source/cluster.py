@@ -24,11 +24,11 @@ from raylog.model.limits import LinkLimits
 from raylog.model.links import Link
 from raylog.model.runtime.clock import Clock
 from raylog.model.runtime.tasks import discard_result, wait_and_discard
+from raylog.protocol.client.oauth import TokenCache
 from raylog.protocol.kafka.groups import FindCoordinatorRequest
 from raylog.protocol.kafka.topics import MetadataRequest, MetadataRequestTopic
 from raylog.protocol.values import i8, topic_name
 from raylog.source.connection import SourceConnection
-from raylog.source.login import OAUTHBEARER, TokenCache
 from raylog.source.settings import Access, addresses
 
 GROUPS: Final = 0
@@ -275,8 +275,8 @@ class SourceCluster:
     async def _access(self) -> Access:
         """Resolve the current connection settings and credentials, fetching an OAuth token if needed."""
         access = Access.of(self.link.settings)
-        if access.mechanism == OAUTHBEARER and not access.password:
-            return replace(access, password=await self._tokens.token(access.oauth))
+        if access.properties.needs_token and not access.token:
+            return replace(access, token=await self._tokens.token(access.properties))
         return access
 
     def _track(self, connection: SourceConnection) -> SourceConnection:

@@ -1,4 +1,4 @@
-"""A connection to one broker of the source cluster: version negotiation, authentication and pipelined requests.
+"""A connection to one broker of the source cluster, which pipelines its requests.
 
 - A Kafka broker handles a connection's requests in order. A request that waits at the broker, such as Fetch or
   JoinGroup, therefore blocks all later requests.
@@ -13,25 +13,17 @@ import asyncio
 import math
 from collections import deque
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
-from kio.schema.errors import ErrorCode
 from kio.static.protocol import Payload
 
 from raylog.model.config import HostPort
 from raylog.model.errors import InvalidError, RetryError
+from raylog.protocol.client.handshake import Handshake
 from raylog.protocol.framing import FrameProtocol
-from raylog.protocol.kafka.connections import ApiVersionsRequest, SaslAuthenticateRequest, SaslHandshakeRequest
-from raylog.protocol.wire import api_name, encode_request, read_response, response_correlation_id
-from raylog.source.login import EXTENSIONS, sasl_exchange
+from raylog.protocol.wire import encode_request, read_response, response_correlation_id
 from raylog.source.settings import Access
 
-_RENEW_AT_FRACTION: Final = 0.8
-"""The fraction of the SASL session lifetime after which the connection re-authenticates."""
-_HOLD_AT_FRACTION: Final = 0.9
-"""After this fraction of the lifetime, requests wait while new credentials are fetched. The broker closes a connection
-that sends a request after its session has expired."""
 _RENEW_AGAIN_S: Final = 1.0
 """The delay before retrying a re-authentication that failed because the identity provider was unavailable."""
 _IDLE_S: Final = 60
@@ -66,11 +58,9 @@ class SourceConnection(FrameProtocol):
         self._resolve_access = resolve_access
         self._client_id = client_id
         self._sent_requests: deque[_SentRequest] = deque()
-        self._versions: dict[int, tuple[int, int]] = {ApiVersionsRequest.__api_key__: (0, 0)}
-        """The version range that the broker supports, by API key."""
+        self._handshake = Handshake("the source")
         self._last_correlation_id = 0
         self._renew_at_s = math.inf
-        self._hold_at_s = math.inf
         self._renewal: asyncio.Task[None] | None = None
         self._is_authenticating = False
         self._held: list[_QueuedRequest] = []
@@ -93,9 +83,7 @@ class SourceConnection(FrameProtocol):
         except (OSError, ValueError, OverflowError) as error:  # the source may advertise an invalid address
             raise RetryError(f"Cannot connect to the source's broker {address}: {error}.") from error
         try:
-            await connection._negotiate_versions()
-            if access.mechanism:
-                await connection._authenticate(access)
+            await connection._run_handshake(access)
         except BaseException:
             connection.abort()
             raise
@@ -131,15 +119,6 @@ class SourceConnection(FrameProtocol):
         finally:
             response.cancel()
 
-    def version_of(self, api_key: int, lowest: int, highest: int) -> int:
-        """Return the highest version in the given range that the broker supports. Raises InvalidError if there is
-        none."""
-        served = self._versions.get(api_key)
-        version = -1 if served is None else min(highest, served[1])
-        if served is None or version < max(lowest, served[0]):
-            raise InvalidError(f"The source supports no version of {api_name(api_key)} that links can use.")
-        return version
-
     def ask(self, request: Payload, *, lowest: int, highest: int, client_id: str | None = None) -> asyncio.Future[Any]:
         """Send a request in the highest version that both sides support, and return a future for its response.
 
@@ -147,13 +126,13 @@ class SourceConnection(FrameProtocol):
         closed, and the request may or may not have taken effect. Raises InvalidError if the broker supports none of the
         versions.
         """
-        version = self.version_of(request.__api_key__, lowest, highest)
+        version = self._handshake.version_of(request.__api_key__, lowest, highest)
         if self.is_closed:
             raise RetryError("The connection to the source's broker is closed.")
         response: asyncio.Future[Any] = self._loop.create_future()
         if self._renewal is None and self._loop.time() >= self._renew_at_s:
             self._renewal = self._loop.create_task(self._reauthenticate())
-        if self._is_authenticating or (self._renewal is not None and self._loop.time() >= self._hold_at_s):
+        if self._is_authenticating or (self._renewal is not None and self._loop.time() >= self._handshake.hold_at_s):
             self._held.append(_QueuedRequest(request, version, client_id, response))
         else:
             self._send_request(request, version, client_id, response)
@@ -197,45 +176,20 @@ class SourceConnection(FrameProtocol):
         client_id = self._client_id if client_id is None else client_id
         self.write(encode_request(request, correlation_id=correlation_id, client_id=client_id, version=version))
 
-    async def _exchange(self, request: Payload, version: int) -> Any:
-        """Send an ApiVersions or SASL request, and return its response. Unlike other requests, it is not held back
-        while the connection re-authenticates."""
-        response: asyncio.Future[Any] = self._loop.create_future()
-        self._send_request(request, version, None, response)
-        return await response
-
-    async def _negotiate_versions(self) -> None:
-        response = await self._exchange(ApiVersionsRequest(client_software_name="", client_software_version=""), 0)
-        if response.error_code is not ErrorCode.none:
-            raise InvalidError(f"The source rejected the ApiVersions request: {response.error_code.name}.")
-        self._versions = {each.api_key: (each.min_version, each.max_version) for each in response.api_keys}
-
-    async def _authenticate(self, access: Access) -> None:
-        response = await self._exchange(SaslHandshakeRequest(mechanism=access.mechanism), 1)
-        if response.error_code is not ErrorCode.none:
-            offered = ", ".join(response.mechanisms)
-            raise InvalidError(f"sasl.mechanism is '{access.mechanism}', but the source supports only: {offered}.")
-        login = sasl_exchange(access.mechanism, access.user, access.password, access.oauth.get(EXTENSIONS, ""))
-        token = next(login)
-        with suppress(StopIteration):
-            while True:
-                token = login.send(await self._send_sasl_message(token))
-
-    async def _send_sasl_message(self, token: str) -> str:
-        version = self.version_of(SaslAuthenticateRequest.__api_key__, 0, 2)
-        response = await self._exchange(SaslAuthenticateRequest(auth_bytes=token.encode()), version)
-        if response.error_code is not ErrorCode.none:
-            raise InvalidError(f"The source rejected the link's credentials: {response.error_message}")
-        lifetime_s = response.session_lifetime.total_seconds() or math.inf
-        self._renew_at_s = self._loop.time() + lifetime_s * _RENEW_AT_FRACTION
-        self._hold_at_s = self._loop.time() + lifetime_s * _HOLD_AT_FRACTION
-        return bytes(response.auth_bytes).decode()
+    async def _run_handshake(self, access: Access) -> None:
+        """Send the handshake's requests, which unlike others are never held back."""
+        step = self._handshake.start(access.credentials)
+        while step is not None:
+            response: asyncio.Future[Any] = self._loop.create_future()
+            self._send_request(step.request, step.version, None, response)
+            step = self._handshake.receive(await response, self._loop.time())
+        self._renew_at_s = self._handshake.renew_at_s
 
     async def _reauthenticate(self) -> None:
         try:
             access = await self._resolve_access()
             self._is_authenticating = True
-            await self._authenticate(access)
+            await self._run_handshake(access)
         except RetryError:
             self._renew_at_s = self._loop.time() + _RENEW_AGAIN_S
         except InvalidError:

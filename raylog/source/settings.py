@@ -8,7 +8,6 @@ passwords are sent, and must not be able to obtain the node's other secrets.
 import os
 import re
 import ssl
-import tempfile
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -16,19 +15,23 @@ from typing import Final
 
 from raylog.model.config import HostPort
 from raylog.model.errors import InvalidError
-from raylog.model.security import SCRAM_MECHANISMS
 from raylog.model.text.text_files import read_text
 from raylog.model.text.urls import redact
-from raylog.source.login import (
+from raylog.protocol.client.handshake import Credentials
+from raylog.protocol.client.oauth import check_token_url
+from raylog.protocol.client.properties import (
     CLIENT_ID,
     CLIENT_SECRET,
     EXTENSIONS,
-    OAUTHBEARER,
-    PROVIDERS_CA,
+    MECHANISM,
+    MECHANISMS,
+    PROTOCOLS,
     SCOPE,
+    TOKEN_METHOD,
     TOKEN_URL,
-    check_token_url,
+    ClientProperties,
 )
+from raylog.protocol.client.tls import tls_context
 
 _REFERENCE: Final = re.compile(r"\$\{(env|file):([^}]+)\}")
 _VARIABLES: Final = "RAYLOG_LINK_"
@@ -38,21 +41,18 @@ _FOLDER: Final = "/etc/raylog/links"
 """The default directory for files that links may read. RAYLOG_LINK_FILES overrides it."""
 _SECRETS: Final = frozenset({"sasl.password", "ssl.key.password", CLIENT_SECRET})
 _FILE_URL: Final = "file://"
-_PROTOCOLS: Final = ("plaintext", "ssl", "sasl_plaintext", "sasl_ssl")
-_MECHANISMS: Final = ("PLAIN", *SCRAM_MECHANISMS.values(), OAUTHBEARER)
 _CLIENT_ID: Final = "raylog-link"
-_METHOD: Final = "sasl.oauthbearer.method"
 _NAMES: Final = frozenset(
     {
         CLIENT_ID,
         CLIENT_SECRET,
         EXTENSIONS,
-        PROVIDERS_CA,
         SCOPE,
         TOKEN_URL,
-        _METHOD,
+        TOKEN_METHOD,
         "client.id",
         "enable.ssl.certificate.verification",
+        "https.ca.location",
         "sasl.mechanism",
         "sasl.mechanisms",
         "sasl.password",
@@ -92,13 +92,14 @@ def check(bootstrap: str, settings: Mapping[str, str]) -> None:
         found = _REFERENCE.fullmatch(value)
         if found is not None and found[1] == "env":
             _check_variable(name, found[2])
-    protocol = settings.get("security.protocol", "plaintext").lower()
-    if protocol not in _PROTOCOLS:
-        raise InvalidError(f"security.protocol is '{protocol}': it must be one of {', '.join(_PROTOCOLS)}.")
-    mechanism = _mechanism(settings)
-    if protocol.startswith("sasl") and mechanism not in _MECHANISMS:
-        raise InvalidError(f"sasl.mechanism is '{mechanism}': it must be one of {', '.join(_MECHANISMS)}.")
-    if protocol.startswith("sasl") and mechanism == OAUTHBEARER:
+    properties = _properties_of(settings)
+    if properties.protocol not in PROTOCOLS:
+        raise InvalidError(f"security.protocol is '{properties.protocol}': it must be one of {', '.join(PROTOCOLS)}.")
+    if properties.uses_sasl and properties.mechanism not in MECHANISMS:
+        raise InvalidError(
+            f"sasl.mechanism is '{properties.text(MECHANISM)}': it must be one of {', '.join(MECHANISMS)}."
+        )
+    if properties.needs_token:
         _check_provider(settings)
 
 
@@ -111,8 +112,8 @@ def _check_provider(settings: Mapping[str, str]) -> None:
             f"{TOKEN_URL} is '{redact(url, is_url=True)}': it must be the URL of the identity provider's token "
             f"endpoint, or {_FILE_URL}{_FOLDER}/NAME for a token file on each node."
         )
-    if settings.get(_METHOD, "oidc").lower() != "oidc":
-        raise InvalidError(f"{_METHOD} of a link can only be oidc.")
+    if settings.get(TOKEN_METHOD, "oidc").lower() != "oidc":
+        raise InvalidError(f"{TOKEN_METHOD} of a link can only be oidc.")
 
 
 def addresses(bootstrap: str) -> tuple[HostPort, ...]:
@@ -124,41 +125,36 @@ def addresses(bootstrap: str) -> tuple[HostPort, ...]:
 class Access:
     """This node's resolved settings for connecting to the source cluster, including secrets."""
 
+    properties: ClientProperties
     tls: ssl.SSLContext | None
-    mechanism: str
-    """The SASL mechanism, or an empty string if SASL is not used."""
-    user: str
-    password: str = field(repr=False)
-    """The password, or the OAUTHBEARER token. An empty token must be fetched from the identity provider."""
-    oauth: Mapping[str, str] = field(default_factory=dict, repr=False)
-    """The settings for requesting a token from the identity provider."""
-    client_id: str = _CLIENT_ID
-    """Identifies the link in the source cluster's quotas and logs."""
+    token: str = field(repr=False)
+    """The OAUTHBEARER token. An empty token must be fetched from the identity provider."""
+
+    @property
+    def credentials(self) -> Credentials | None:
+        return Credentials.of(self.properties, self.token)
+
+    @property
+    def client_id(self) -> str:
+        """Identifies the link in the source cluster's quotas and logs."""
+        return self.properties.text("client.id", _CLIENT_ID)
 
     @classmethod
     def of(cls, settings: Mapping[str, str]) -> "Access":
         """Build the TLS context and credentials from a link's client settings, reading secrets from this node's
         environment variables and files. Raises InvalidError if a secret is missing or a file is unusable."""
-        values = {name: _resolve_value(name, value) for name, value in settings.items()}
-        protocol = values.get("security.protocol", "plaintext").lower()
-        tls = tls_context(values) if protocol.endswith("ssl") else None
-        mechanism = _mechanism(values) if protocol.startswith("sasl") else ""
-        password = values.get("sasl.password", "")
-        if mechanism == OAUTHBEARER:
-            url = values.get(TOKEN_URL, "")
-            password = _read_secret_file(TOKEN_URL, url.removeprefix(_FILE_URL)) if url.startswith(_FILE_URL) else ""
-        return cls(
-            tls=tls,
-            mechanism=mechanism,
-            user=values.get("sasl.username", ""),
-            password=password,
-            oauth=values,
-            client_id=values.get("client.id", _CLIENT_ID),
-        )
+        properties = _properties_of({name: _resolve_value(name, value) for name, value in settings.items()})
+        tls = tls_context(properties) if properties.uses_tls else None
+        token, url = "", properties.text(TOKEN_URL)
+        if properties.needs_token and url.startswith(_FILE_URL):
+            token = _read_secret_file(TOKEN_URL, url.removeprefix(_FILE_URL))
+        return cls(properties=properties, tls=tls, token=token)
 
 
-def _mechanism(settings: Mapping[str, str]) -> str:
-    return (settings.get("sasl.mechanisms") or settings.get("sasl.mechanism", "")).upper()
+def _properties_of(settings: Mapping[str, str]) -> ClientProperties:
+    """Interpret stored settings. Their order has no meaning, so ``sasl.mechanisms`` overrides its alias."""
+    mechanism = settings.get(MECHANISM) or settings.get("sasl.mechanism")
+    return ClientProperties({**settings, "sasl.mechanism": mechanism, MECHANISM: mechanism})
 
 
 def _resolve_value(name: str, value: str) -> str:
@@ -194,43 +190,3 @@ def _check_variable(name: str, variable: str) -> None:
             f"{name} cannot refer to the environment variable {variable}: links may only use variables whose names "
             f"begin with {_VARIABLES}."
         )
-
-
-def tls_context(settings: Mapping[str, str]) -> ssl.SSLContext:
-    """Build a client TLS context from librdkafka settings. Raises InvalidError if a file cannot be used."""
-    try:
-        context = ssl.create_default_context(cafile=settings.get("ssl.ca.location"), cadata=settings.get("ssl.ca.pem"))
-        _load_client_certificate(context, settings)
-    except (OSError, ValueError) as error:
-        raise InvalidError(
-            f"Cannot set up TLS, because a certificate or key file in the client settings cannot be used: {error}."
-        ) from None
-    is_checked = settings.get("enable.ssl.certificate.verification", "true").lower() not in ("false", "f", "0")
-    algorithm = settings.get("ssl.endpoint.identification.algorithm", "https")
-    context.check_hostname = is_checked and algorithm.lower() != "none"
-    context.verify_mode = ssl.CERT_REQUIRED if is_checked else ssl.CERT_NONE
-    return context
-
-
-def _load_client_certificate(context: ssl.SSLContext, settings: Mapping[str, str]) -> None:
-    """Load the client's certificate and key, if any, from PEM files, PEM text or a PKCS #12 keystore."""
-    certificate, key = settings.get("ssl.certificate.location"), settings.get("ssl.key.location")
-    password = settings.get("ssl.key.password")
-    texts = [settings[name].encode() for name in ("ssl.certificate.pem", "ssl.key.pem") if settings.get(name)]
-    if keystore := settings.get("ssl.keystore.location"):
-        texts = keystore_as_pem(Path(keystore), settings.get("ssl.keystore.password", ""))
-    if texts:
-        with tempfile.NamedTemporaryFile(buffering=0) as file:  # Python loads keys only from files
-            file.write(b"\n".join(texts))
-            context.load_cert_chain(certificate or file.name, key or file.name, password)
-    elif certificate:
-        context.load_cert_chain(certificate, key, password)
-
-
-def keystore_as_pem(path: Path, password: str) -> list[bytes]:
-    """Return the key and certificates in a PKCS #12 file as PEM blocks. Raises OSError or ValueError."""
-    from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, pkcs12
-
-    key, certificate, chain = pkcs12.load_key_and_certificates(path.read_bytes(), password.encode() or None)
-    keys = [key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())] if key else []
-    return [*keys, *(each.public_bytes(Encoding.PEM) for each in (certificate, *chain) if each)]

@@ -18,8 +18,8 @@ from raylog.gateway.access.rules import AUTHORIZATION_ERRORS
 from raylog.gateway.handlers import served_apis
 from raylog.model.acls import CLUSTER_NAME, Acl, Operation, Pattern, Permission, Resource
 from raylog.model.routing import EMPTY_ROUTING_TABLE, RoutingTable
+from raylog.protocol.client.handshake import Credentials, sasl_exchange
 from raylog.protocol.error_codes import error_codes
-from raylog.source.login import sasl_exchange
 from tests.kafka_answers.asking import request_by_id
 from tests.sim.access_shape import ALLOW_EVERYONE, SASL_PORT_OFFSET, AccessShape
 from tests.sim.clients import World
@@ -88,7 +88,7 @@ class _DeniedConnection(Connection):
     async def authenticate(self, password: str) -> bool:
         """Authenticate or re-authenticate with SCRAM, and return whether that succeeded. Raises Gone."""
         response = await self.ask(_SASL_HANDSHAKE, "SaslHandshake", mechanism=MECHANISM)
-        exchange = sasl_exchange(MECHANISM, USER, password)
+        exchange = sasl_exchange(Credentials(mechanism=MECHANISM, user=USER, secret=password))
         token = next(exchange)
         with suppress(StopIteration):
             while not response.error_code:

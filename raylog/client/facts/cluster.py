@@ -31,7 +31,6 @@ from raylog.client.groups import all_groups, readable_positions
 from raylog.client.lag import Lag, lags_of, total
 from raylog.client.node_metrics import read_samples
 from raylog.client.offsets import LATEST, Partition, led_partitions, list_offsets
-from raylog.client.tokens import mechanism_of
 from raylog.client.topics import is_override, settings_of
 from raylog.client.transactions import known_transactions
 from raylog.doctor.facts import (
@@ -391,11 +390,11 @@ def _transactions(cluster: Cluster) -> list[Transaction]:
 
 
 def _access(cluster: Cluster) -> Access:
-    protocol = cluster.properties.get("security.protocol", "plaintext").lower()
+    client = cluster.client
     return Access(
-        is_encrypted=protocol.endswith("ssl"),
-        mechanism=mechanism_of(cluster.properties) if protocol.startswith("sasl") else "",
-        has_certificate=bool(cluster.properties.get("ssl.certificate.location")),
+        is_encrypted=client.uses_tls,
+        mechanism=client.mechanism if client.uses_sasl else "",
+        has_certificate=client.has_certificate,
     )
 
 

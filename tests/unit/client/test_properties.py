@@ -9,7 +9,8 @@ from raylog.client.cluster import Cluster
 from raylog.client.properties import environment_properties
 from raylog.client.properties_file import read_properties_file
 from raylog.model.errors import InvalidError
-from raylog.source.settings import tls_context
+from raylog.protocol.client.properties import ClientProperties
+from raylog.protocol.client.tls import tls_context
 
 PLAIN = "sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required"
 
@@ -117,7 +118,9 @@ def test_stores_become_pem_properties(read, tmp_path, kind):
     file = read(text)
     assert (file.properties["ssl.ca.pem"], file.properties["ssl.certificate.pem"]) == (trusted.decode(), chain.decode())
     assert file.ignored == []
-    assert len(tls_context(file.properties).get_ca_certs()) == 1  # it also checks that the key matches
+    assert (
+        len(tls_context(ClientProperties(file.properties)).get_ca_certs()) == 1
+    )  # it also checks that the key matches
 
 
 @pytest.mark.parametrize(

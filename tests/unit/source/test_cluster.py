@@ -32,7 +32,7 @@ async def test_repeated_requests_to_an_unavailable_broker_fail_with_the_same_rea
 @pytest.mark.parametrize(("host", "port"), [("kafka..example", 9092), ("k" * 64, 9092), ("127.0.0.1", 70_000)])
 async def test_an_invalid_address_is_treated_as_an_unavailable_broker(host, port):
     """A source may advertise such an address, and that must not crash Raylog."""
-    access = Access(tls=None, mechanism="", user="", password="")
+    access = Access.of({})
     with pytest.raises(RetryError, match="Cannot connect to the source's broker"):
         await SourceConnection.open(HostPort(host=host, port=port), access, AsyncMock(), max_frame_bytes=1000)
 

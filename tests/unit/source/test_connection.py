@@ -49,7 +49,7 @@ async def connected(answers, mechanism=""):
 
     async with await asyncio.start_server(serve, "127.0.0.1", 0) as server:
         host, port = server.sockets[0].getsockname()
-        access = Access(tls=None, mechanism=mechanism, user="alice", password="secret")
+        access = Access.of({"security.protocol": "sasl_plaintext", "sasl.mechanism": mechanism} if mechanism else {})
         connection = await SourceConnection.open(
             HostPort(host=host, port=port), access, AsyncMock(return_value=access), max_frame_bytes=1000
         )

@@ -5,7 +5,7 @@ import ssl
 import pytest
 
 from raylog.model.errors import InvalidError
-from raylog.source.settings import Access, check, tls_context
+from raylog.source.settings import Access, check
 
 LOGIN = {"security.protocol": "sasl_plaintext", "sasl.mechanism": "PLAIN", "sasl.username": "link"}
 
@@ -13,7 +13,7 @@ LOGIN = {"security.protocol": "sasl_plaintext", "sasl.mechanism": "PLAIN", "sasl
 def password(value):
     settings = {**LOGIN, "sasl.password": value}
     check("kafka:9092", settings)
-    return Access.of(settings).password
+    return Access.of(settings).credentials.secret
 
 
 @pytest.fixture
@@ -55,13 +55,18 @@ def test_a_link_cannot_read_other_secrets_on_the_node(folder, monkeypatch):
     ],
 )
 def test_a_broker_is_verified_unless_the_settings_disable_it(settings, checks_certificate, checks_host):
-    context = tls_context(settings)
+    context = Access.of({"security.protocol": "ssl", **settings}).tls
     assert (context.verify_mode is ssl.CERT_REQUIRED, context.check_hostname) == (checks_certificate, checks_host)
+
+
+def test_the_order_of_stored_settings_does_not_choose_the_mechanism():
+    for settings in ({"sasl.mechanisms": "scram-sha-256", **LOGIN}, {**LOGIN, "sasl.mechanisms": "scram-sha-256"}):
+        assert Access.of(settings).credentials.mechanism == "SCRAM-SHA-256"
 
 
 def test_a_missing_certificate_is_reported(tmp_path):
     with pytest.raises(InvalidError, match="a certificate or key file in the client settings cannot be used"):
-        tls_context({"ssl.ca.location": str(tmp_path / "ca.pem")})
+        Access.of({"security.protocol": "ssl", "ssl.ca.location": str(tmp_path / "ca.pem")})
 
 
 @pytest.mark.parametrize(
@@ -104,7 +109,7 @@ def test_a_token_file_must_be_in_the_links_folder(folder):
     (folder / "token").write_text("secret")
 
     def token(place):
-        return Access.of({**PROVIDER, "sasl.oauthbearer.token.endpoint.url": f"file://{place}"}).password
+        return Access.of({**PROVIDER, "sasl.oauthbearer.token.endpoint.url": f"file://{place}"}).credentials.secret
 
     assert token(folder / "links" / "token") == "of the file"
     with pytest.raises(InvalidError, match="links may only use files in"):

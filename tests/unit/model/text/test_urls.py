@@ -11,9 +11,10 @@ from raylog.model.runtime.logs import LogfmtFormatter, fields
 from raylog.model.security import KEYS_URL
 from raylog.model.settings.broker_config import validate
 from raylog.model.text.urls import redact
+from raylog.protocol.client.oauth import request_token
+from raylog.protocol.client.properties import TOKEN_URL, ClientProperties
 from raylog.registry.http_client import HttpRegistry
 from raylog.source import settings
-from raylog.source.login import TOKEN_URL, request_token
 from raylog.storage.stores.store_url import local_folder
 from raylog.storage.wals.wal_class import parse_wal_class
 
@@ -56,7 +57,7 @@ def test_other_text_is_unchanged(text: str) -> None:
 
 USES: dict[str, Callable[[str], object]] = {
     "keys": lambda url: validate({KEYS_URL: url}, at_start=True),
-    "token endpoint": lambda url: request_token({TOKEN_URL: url}),
+    "token endpoint": lambda url: request_token(ClientProperties({TOKEN_URL: url})),
     "link's token endpoint": lambda url: settings.check("127.0.0.1:1", OAUTH | {TOKEN_URL: url}),
     "link's source": lambda url: settings.check(url, {}),
     "store's endpoint": lambda url: local_folder(f"s3://bucket?endpoint={url}"),

@@ -1,31 +1,20 @@
-"""Client-side SASL authentication: each mechanism's message exchange, and fetching tokens from an identity provider.
-
-The tokens are for SASL/OAUTHBEARER (RFC 7628). Settings use librdkafka's names.
-"""
+"""Requests tokens for SASL/OAUTHBEARER from an identity provider, with OAuth's client credentials grant."""
 
 import asyncio
 import base64
 import json
 import math
-import ssl
 import urllib.error
 import urllib.request
-from collections.abc import Generator, Mapping
 from typing import Any, Final, NamedTuple
 from urllib.parse import urlencode
 
 from raylog.model.errors import InvalidError, RetryError
 from raylog.model.runtime.clock import Clock
-from raylog.model.security import SCRAM_MECHANISMS
 from raylog.model.text.urls import redact, split_url
+from raylog.protocol.client.properties import CLIENT_ID, CLIENT_SECRET, SCOPE, TOKEN_URL, ClientProperties
+from raylog.protocol.client.tls import trusting_context
 
-OAUTHBEARER: Final = "OAUTHBEARER"
-TOKEN_URL: Final = "sasl.oauthbearer.token.endpoint.url"
-CLIENT_ID: Final = "sasl.oauthbearer.client.id"
-CLIENT_SECRET: Final = "sasl.oauthbearer.client.secret"
-SCOPE: Final = "sasl.oauthbearer.scope"
-EXTENSIONS: Final = "sasl.oauthbearer.extensions"
-PROVIDERS_CA: Final = "https.ca.location"
 _TIMEOUT_S: Final = 10.0
 _RENEW_AT_FRACTION: Final = 0.8
 """The fraction of a token's lifetime after which it is refreshed, as in librdkafka."""
@@ -55,22 +44,22 @@ def check_token_url(url: str) -> None:
         )
 
 
-def request_token(properties: Mapping[str, str]) -> Token:
+def request_token(properties: ClientProperties) -> Token:
     """Fetch a token from the identity provider. This call blocks.
 
     Raises RetryError if the provider is unavailable, and InvalidError if it rejects the request.
     """
-    url = properties.get(TOKEN_URL, "")
+    url = properties.text(TOKEN_URL)
     check_token_url(url)
-    name, secret = properties.get(CLIENT_ID, ""), properties.get(CLIENT_SECRET, "")
+    name, secret = properties.text(CLIENT_ID), properties.text(CLIENT_SECRET)
     form = {"grant_type": "client_credentials"}
-    if scope := properties.get(SCOPE):
+    if scope := properties.text(SCOPE):
         form["scope"] = scope
     request = urllib.request.Request(url, data=urlencode(form).encode(), headers={"Accept": "application/json"})
     request.add_header("Authorization", f"Basic {base64.b64encode(f'{name}:{secret}'.encode()).decode()}")
     refusal = f"Cannot get a token for the client '{name}' from the identity provider at {url}"
     try:
-        trusted = ssl.create_default_context(cafile=properties.get(PROVIDERS_CA))
+        trusted = trusting_context(properties.text("https.ca.location"), properties.text("https.ca.pem"))
         opener = urllib.request.build_opener(urllib.request.HTTPSHandler(context=trusted), _NoRedirects)
         with opener.open(request, timeout=_TIMEOUT_S) as response:
             given = json.load(response)
@@ -84,12 +73,6 @@ def request_token(properties: Mapping[str, str]) -> Token:
         raise InvalidError(f"{refusal}: the response contains no valid token ({error!r}).") from error
 
 
-def first_message(token: str, extensions: str) -> str:
-    """Return the initial OAUTHBEARER client message. ``extensions`` holds comma-separated key=value pairs."""
-    pairs = [f"auth=Bearer {token}", *(pair.strip() for pair in extensions.split(",") if pair.strip())]
-    return "n,,\x01" + "".join(f"{pair}\x01" for pair in pairs) + "\x01"
-
-
 class TokenCache:
     """Caches an OAuth token and refreshes it when it is close to expiry. Use it from a single event loop."""
 
@@ -99,7 +82,7 @@ class TokenCache:
         self._renew_at_s = -math.inf
         self._turn = asyncio.Lock()
 
-    async def token(self, properties: Mapping[str, str]) -> str:
+    async def token(self, properties: ClientProperties) -> str:
         """Return the cached token, refreshing it first if that is due. Raises RetryError or InvalidError."""
         async with self._turn:
             if self._clock.monotonic() >= self._renew_at_s:
@@ -107,29 +90,3 @@ class TokenCache:
                 self._token = await asyncio.get_running_loop().run_in_executor(None, request_token, properties)
                 self._renew_at_s = asked_at_s + self._token.lifetime_s * _RENEW_AT_FRACTION
             return self._token.text
-
-
-_REFUSED: Final = "\x01"
-"""The client's acknowledgement of an OAUTHBEARER error, after which the broker reports the reason (RFC 7628)."""
-
-
-def sasl_exchange(mechanism: str, user: str, secret: str, extensions: str = "") -> Generator[str, str, None]:
-    """Run a SASL exchange as a generator that yields each client message and is sent each broker response.
-
-    ``secret`` is a password or a token. Raises InvalidError if a SCRAM broker fails to prove that it knows the
-    password.
-    """
-    if mechanism == OAUTHBEARER:
-        if (yield first_message(secret, extensions)):
-            yield _REFUSED
-    elif mechanism not in SCRAM_MECHANISMS.values():
-        yield f"\0{user}\0{secret}"
-    else:
-        from scramp import ScramClient, ScramException
-
-        client = ScramClient([mechanism], user, secret)
-        try:
-            client.set_server_first((yield client.get_client_first()))
-            client.set_server_final((yield client.get_client_final()))
-        except (ScramException, ValueError) as error:
-            raise InvalidError(f"The broker has not proved that it knows the password of '{user}'.") from error
