@@ -1,24 +1,26 @@
 """Options that several commands share, and their parsers. The parsers raise InvalidError for invalid values."""
 
 import asyncio
+import os
 import re
 import sys
 from collections.abc import Callable, Mapping
 from functools import partial, wraps
 from inspect import Parameter, Signature, iscoroutine, signature
 from pathlib import Path
-from typing import Annotated, Any, Final
+from typing import Annotated, Any, Final, NamedTuple
 
 import typer
 
 from raylog.cli.output import note, visible
 from raylog.client.cluster import Cluster, pairs_of
 from raylog.client.connection import DEFAULT_BOOTSTRAP_SERVER
-from raylog.client.properties import PROPERTIES_VARIABLE, environment_properties, properties_of
+from raylog.client.properties import PROPERTIES_VARIABLE, environment_properties, properties_of, split_bootstrap
 from raylog.client.properties_file import read_properties_file
 from raylog.client.times import EXAMPLES, LOCAL, parse_time_ms
 from raylog.model.errors import InvalidError
 from raylog.model.runtime.clock import SystemClock
+from raylog.protocol.client.properties import ClientProperties
 
 Command = Callable[..., Any]
 
@@ -143,9 +145,13 @@ def on_cluster(
         command_config: Path | None,
         timeout: float,
     ) -> Cluster:
-        in_file, chosen = client_settings(context, properties, command_config)
-        bootstrap = in_file if in_file and not _is_on_command_line(context, "bootstrap_server") else bootstrap_server
-        return Cluster(bootstrap=bootstrap, timeout_s=timeout, properties=chosen)
+        chosen = client_settings(context, properties, command_config)
+        return Cluster(
+            bootstrap=chosen.bootstrap or bootstrap_server,
+            timeout_s=timeout,
+            properties=chosen.properties,
+            properties_hint=chosen.hint,
+        )
 
     options = {
         "bootstrap_server": (Bootstrap if any_kafka else RaylogBootstrap, DEFAULT_BOOTSTRAP_SERVER),
@@ -160,21 +166,40 @@ def client_options(properties: object) -> dict[str, tuple[object, object]]:
     return {"context": (typer.Context, None), "properties": (properties, None), "command_config": (CommandConfig, None)}
 
 
+class ClientSettings(NamedTuple):
+    bootstrap: str
+    """The servers to use instead of the value of ``--bootstrap-server``, or an empty string."""
+    properties: dict[str, str]
+    hint: str
+    """Says which option has replaced the properties in the environment, if one has."""
+
+
 def client_settings(
     context: typer.Context, properties: list[str] | None, command_config: Path | None
-) -> tuple[str, dict[str, str]]:
-    """Return the bootstrap servers in the properties file, which may be empty, and the client properties to use.
+) -> ClientSettings:
+    """Combine the client properties of the command line, the properties file and the environment.
 
     The environment is only a fallback, so that its credentials never mix with those that the user has chosen.
     """
     # Typer splits the environment variable without regard for quotes, so its result is not used.
     given = properties_of(properties or (), "--property") if _is_on_command_line(context, "properties") else {}
     if command_config is None:
-        return "", given or environment_properties()
-    file = read_properties_file(command_config)
-    if file.ignored:
-        note(f"These settings in {command_config} do not apply and are ignored: {', '.join(file.ignored)}.")
-    return file.bootstrap, file.properties | given
+        default_servers, defaults = split_bootstrap({} if given else environment_properties())
+    else:
+        file = read_properties_file(command_config)
+        if file.ignored:
+            note(f"These settings in {command_config} do not apply and are ignored: {', '.join(file.ignored)}.")
+        default_servers, defaults = file.bootstrap, file.properties
+    servers, chosen = split_bootstrap(defaults | given)
+    if not servers and not _is_on_command_line(context, "bootstrap_server"):
+        servers = default_servers
+    if partly_applied := ClientProperties(chosen).librdkafka_tls:
+        note(f"Connections that this command makes without librdkafka ignore {', '.join(partly_applied)}.")
+    hint = ""
+    if (given or command_config) and os.environ.get(PROPERTIES_VARIABLE, "").strip():
+        option = "--command-config (-F)" if command_config else "--property (-X)"
+        hint = f"{PROPERTIES_VARIABLE} was not used, because {option} replaces it."
+    return ClientSettings(servers, chosen, hint)
 
 
 def _is_on_command_line(context: typer.Context, parameter: str) -> bool:

@@ -95,7 +95,7 @@ Normalize = Annotated[
 def _connect(
     context: typer.Context, registry: str, properties: list[str] | None, command_config: Path | None, timeout: float
 ) -> HttpRegistry:
-    given = ClientProperties(client_settings(context, properties, command_config)[1])
+    given = ClientProperties(client_settings(context, properties, command_config).properties)
     authorization = ""
     if given.mechanism == OAUTHBEARER:
         authorization = f"Bearer {new_token(given)}"

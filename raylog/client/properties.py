@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping
 from typing import Final
 
 from raylog.model.errors import InvalidError
+from raylog.protocol.client.properties import ALIASES, BOOTSTRAP_SERVERS, ClientProperties
 
 PROPERTIES_VARIABLE: Final = "RAYLOG_PROPERTIES"
 
@@ -38,6 +39,13 @@ def environment_properties() -> dict[str, str]:
 def _environment_entries() -> list[str]:
     entries = _ENTRY.finditer(os.environ.get(PROPERTIES_VARIABLE, ""))
     return [f"{entry[1] or ''}{entry[3]}" if entry[2] else entry[0] for entry in entries]
+
+
+def split_bootstrap(properties: Mapping[str, str]) -> tuple[str, dict[str, str]]:
+    """Return the bootstrap servers among the properties, which may be empty, and the other properties. Left among
+    them, the servers would apply to librdkafka's clients but not to direct connections."""
+    others = {name: value for name, value in properties.items() if ALIASES.get(name, name) != BOOTSTRAP_SERVERS}
+    return ClientProperties(properties).text(BOOTSTRAP_SERVERS), others
 
 
 def without_values(message: str, properties: Mapping[str, str]) -> str:

@@ -231,9 +231,7 @@ class ShareMember:
         Raylog advertises brokers in the client's own zone as leaders, so this spreads the group's members over those
         brokers.
         """
-        # librdkafka allows a bootstrap address with a protocol, or without a port.
-        given = [each.rpartition("://")[2] for each in self._servers.bootstrap.replace(",", " ").split()]
-        known = [each if ":" in each else f"{each}:9092" for each in given] + self._brokers
+        known = self._servers.servers + self._brokers
         topics = [{"topic_id": None, "name": self._topic}]
         request = request_of(
             *_METADATA, topics=topics, allow_auto_topic_creation=False, include_topic_authorized_operations=False

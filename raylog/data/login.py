@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from raylog.client.cluster import Cluster
 from raylog.client.connection import DEFAULT_BOOTSTRAP_SERVER
-from raylog.client.properties import PROPERTIES_VARIABLE, environment_properties
+from raylog.client.properties import PROPERTIES_VARIABLE, environment_properties, split_bootstrap
 from raylog.model.errors import RetryError
 
 BOOTSTRAP_VARIABLE = "RAYLOG_BOOTSTRAP_SERVER"
@@ -35,10 +35,11 @@ def cluster_of(
     ``client_config`` holds librdkafka settings, including credentials. Raises InvalidError if the settings are
     malformed.
     """
-    if bootstrap_servers is None:
+    in_properties, properties = split_bootstrap(environment_properties() if client_config is None else client_config)
+    if in_properties and (bootstrap_servers is None or client_config is not None):
+        bootstrap_servers = in_properties
+    elif bootstrap_servers is None:
         bootstrap_servers = os.environ.get(BOOTSTRAP_VARIABLE, DEFAULT_BOOTSTRAP_SERVER)
     elif not isinstance(bootstrap_servers, str):
         bootstrap_servers = ",".join(bootstrap_servers)
-    if client_config is None:
-        client_config = environment_properties()
-    return DataCluster(bootstrap=bootstrap_servers, timeout_s=timeout_s, properties=dict(client_config))
+    return DataCluster(bootstrap=bootstrap_servers, timeout_s=timeout_s, properties=properties)

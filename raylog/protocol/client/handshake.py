@@ -9,7 +9,12 @@ The handshake does no I/O and reads no clock. A connection sends each step's req
 It repeats this before its first request after ``renew_at_s``. Responses are decoded with ``read_response``.
 """
 
+import base64
+import hashlib
+import hmac
 import math
+import re
+import secrets
 from collections.abc import Generator
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
@@ -18,6 +23,7 @@ from kio.schema.errors import ErrorCode
 from kio.static.protocol import Payload
 
 from raylog.model.errors import InvalidError
+from raylog.model.security import SCRAM_DIGESTS, salted_password
 from raylog.protocol.client.properties import (
     EXTENSIONS,
     MECHANISMS,
@@ -33,6 +39,13 @@ _RENEW_AT_FRACTION: Final = 0.8
 _HOLD_AT_FRACTION: Final = 0.9
 _REFUSED: Final = "\x01"
 """The client's acknowledgement of an OAUTHBEARER error, after which the broker reports the reason (RFC 7628)."""
+_NONCE_BYTES: Final = 32
+_CHALLENGE: Final = re.compile(
+    r"r=(?P<nonce>[^,]+),s=(?P<salt>([A-Za-z0-9+/]{4})*[A-Za-z0-9+/]{2}(==|[A-Za-z0-9+/][A-Za-z0-9+/=])),"
+    r"i=(?P<iterations>[0-9]{1,8})(,.*)?"
+)
+_ITERATIONS: Final = range(4096, 1_000_001)
+"""Fewer iterations would make the password easier to guess from the proof. The upper bound is librdkafka's."""
 
 SASL_PROBE: Final = SaslHandshakeRequest(mechanism="")
 """Asks whether a listener requires SASL. Pass the response to ``required_mechanisms``, and close the connection."""
@@ -112,6 +125,8 @@ class Handshake:
         assert self._steps is not None, "no handshake is in progress"
         try:
             return self._steps.send(response)
+        except UnicodeEncodeError:
+            raise InvalidError("The credentials are not valid UTF-8: check their encoding.") from None
         except StopIteration:
             self._steps, self._completed_at_s = None, now_s
             return None
@@ -157,7 +172,7 @@ class Handshake:
         exchange = sasl_exchange(credentials)
         message = next(exchange)
         while True:
-            response = yield Step(SaslAuthenticateRequest(auth_bytes=message.encode(errors="surrogateescape")), version)
+            response = yield Step(SaslAuthenticateRequest(auth_bytes=message.encode()), version)
             if response.error_code:
                 reason = response.error_message or response.error_code.name
                 raise InvalidError(f"Cannot authenticate with {self._peer}: {reason}")
@@ -182,11 +197,25 @@ def sasl_exchange(credentials: Credentials) -> Generator[str, str, None]:
             yield _REFUSED
             raise InvalidError("The broker rejected the OAuth token: get a new one.")
     else:
-        from scramp import ScramClient, ScramException
+        yield from _scram_exchange(credentials.mechanism, user, secret)
 
-        client = ScramClient([credentials.mechanism], user, secret)
-        try:
-            client.set_server_first((yield client.get_client_first()))
-            client.set_server_final((yield client.get_client_final()))
-        except (ScramException, ValueError) as error:
-            raise InvalidError(f"The broker has not proved that it knows the password of '{user}'.") from error
+
+def _scram_exchange(mechanism: str, user: str, password: str) -> Generator[str, str, None]:
+    """Run SCRAM (RFC 5802) as Kafka does: unlike SCRAM libraries, without normalising the name and password."""
+    if not user:
+        raise InvalidError(f"Cannot authenticate with {mechanism} without a user: set sasl.username and sasl.password.")
+    digest, nonce = SCRAM_DIGESTS[mechanism], secrets.token_hex(_NONCE_BYTES)
+    first = f"n={user.replace('=', '=3D').replace(',', '=2C')},r={nonce}"
+    challenge = _CHALLENGE.fullmatch((yield f"n,,{first}"))
+    if not (challenge and challenge["nonce"].startswith(nonce) and int(challenge["iterations"]) in _ITERATIONS):
+        raise InvalidError("The broker's SCRAM challenge is malformed or unsafe: check the broker's address.")
+    salted = salted_password(mechanism, password, base64.b64decode(challenge["salt"]), int(challenge["iterations"]))
+    final = f"c=biws,r={challenge['nonce']}"  # "biws" is the header "n,," in Base64
+    transcript = f"{first},{challenge[0]},{final}".encode()
+    client_key = hmac.digest(salted, b"Client Key", digest)
+    signature = hmac.digest(hashlib.new(digest, client_key).digest(), transcript, digest)
+    proof = bytes(a ^ b for a, b in zip(client_key, signature, strict=True))
+    verifier = yield f"{final},p={base64.b64encode(proof).decode()}"
+    expected = hmac.digest(hmac.digest(salted, b"Server Key", digest), transcript, digest)
+    if not hmac.compare_digest(verifier.partition(",")[0].encode(), b"v=" + base64.b64encode(expected)):
+        raise InvalidError(f"The broker has not proved that it knows the password of '{user}'.")
