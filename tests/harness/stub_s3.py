@@ -20,7 +20,7 @@ SESSION = (
 
 @asynccontextmanager
 async def stub_s3(
-    handler: Handler, *, tls: SSLContext | None = None, **location: object
+    handler: Handler, *, tls: SSLContext | None = None, host: str = "127.0.0.1", **location: object
 ) -> AsyncIterator[tuple[S3Store, list[web.Request]]]:
     """Yield a store whose requests go to ``handler``, and the list of requests received."""
     seen: list[web.Request] = []
@@ -36,7 +36,7 @@ async def stub_s3(
     await runner.setup()
     site = web.TCPSite(runner, "127.0.0.1", 0, ssl_context=tls)
     await site.start()
-    endpoint = f"{'https' if tls else 'http'}://127.0.0.1:{runner.addresses[0][1]}"
+    endpoint = f"{'https' if tls else 'http'}://{host}:{runner.addresses[0][1]}"
     values = {"bucket": "bucket", "endpoint": endpoint, **location}
     store = await S3Store.open(S3Location(**values), StoreLimits(multipart_bytes_min=6 * MIB, part_bytes=5 * MIB))
     try:

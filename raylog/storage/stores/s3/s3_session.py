@@ -53,13 +53,16 @@ class Route:
 
 
 @dataclass(frozen=True, slots=True)
-class _WithoutRedirects:
-    """Stands in for aiohttp's session in aiobotocore's ``send``, which has no option for redirects."""
+class _AsSigned:
+    """Stands in for aiohttp's session in aiobotocore's ``send``, so that a request arrives as botocore signed it:
+    with the host in lower case, and without being redirected."""
 
     connections: ClientSession
 
-    def request(self, *args: Any, **kwargs: Any) -> Any:
-        return self.connections.request(*args, **kwargs | {"allow_redirects": False})
+    def request(self, method: str, url: URL, **kwargs: Any) -> Any:
+        if url.raw_host and url.raw_host != url.raw_host.lower():
+            url = url.with_host(url.raw_host.lower())
+        return self.connections.request(method, url, **kwargs | {"allow_redirects": False})
 
 
 class HttpSession(AIOHTTPSession):  # type: ignore[misc]
@@ -68,8 +71,8 @@ class HttpSession(AIOHTTPSession):  # type: ignore[misc]
         proxy = self._proxy_config.proxy_url_for(str(url))
         return Route(await super()._get_session(proxy), proxy, self._proxy_config.proxy_headers_for(str(url)))
 
-    async def _get_session(self, proxy_url: str | None) -> _WithoutRedirects:
-        return _WithoutRedirects(await super()._get_session(proxy_url))
+    async def _get_session(self, proxy_url: str | None) -> _AsSigned:
+        return _AsSigned(await super()._get_session(proxy_url))
 
     def _get_ssl_context(self) -> SSLContext:
         context: SSLContext = super()._get_ssl_context()

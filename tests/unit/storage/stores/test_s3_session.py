@@ -34,3 +34,11 @@ async def test_a_client_for_credentials_verifies_too_with_or_without_a_proxy(pro
         client._endpoint.http_session._create_connector(proxy) as connector,
     ):
         assert (connector._ssl.verify_mode, connector._ssl.check_hostname) == (ssl.CERT_REQUIRED, True)
+
+
+async def test_an_endpoint_with_capital_letters_is_sent_in_lower_case_as_it_is_signed():
+    async with stub_s3(lambda _: web.Response(), host="LocalHost") as (store, seen):
+        for _ in range(2):  # the second request skips botocore
+            await store.put("Key=%", [b"records"])
+    sent = [(request.host.partition(":")[0], request.raw_path) for request in seen]
+    assert sent == [("localhost", "/bucket/Key%3D%25")] * 2
