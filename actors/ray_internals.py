@@ -166,6 +166,63 @@ def node_provider(cluster_file: Mapping[str, Any]) -> Any:
     return find(cluster_file["provider"], cluster_file["cluster_name"])
 
 
+def start_autoscaler_through(module: str) -> None:
+    """Patch Ray so that a head with a cluster file starts autoscaler version 2 as ``python -m MODULE SCRIPT``."""
+    start_process = _private("ray._private.services:start_ray_process")
+
+    def start(command: list[str], *args: Any, **kwargs: Any) -> Any:
+        match command:
+            case [python, "-u", script, *options] if script.endswith("autoscaler/v2/monitor.py"):
+                if any(option.startswith("--autoscaling-config=") for option in options):
+                    command = [python, "-u", "-P", "-m", module, script, *options]
+        return start_process(command, *args, **kwargs)
+
+    _private("ray._private.services:").start_ray_process = start
+
+
+def never_terminate(instance_id: str) -> None:
+    """Patch this process's autoscaler so that it leaves this cloud instance running."""
+    adapter = _private("ray.autoscaler.v2.instance_manager.node_provider:NodeProviderAdapter")
+    terminate = _private("ray.autoscaler.v2.instance_manager.node_provider:NodeProviderAdapter._v1_terminate_nodes")
+
+    def terminate_others(self: Any, ids: Iterable[str]) -> None:
+        if others := [each for each in ids if each != instance_id]:
+            terminate(self, others)
+
+    adapter._v1_terminate_nodes = terminate_others
+
+
+def account_for_local_head() -> None:
+    """Patch this process's autoscaler so that it treats the head of the ``local`` provider as version 1 does: the
+    provider lists it as running, and it does not count towards ``min_workers`` although it has the workers' type."""
+    provider_class = _private("ray.autoscaler._private.local.node_provider:LocalNodeProvider")
+    config_class = _private("ray.autoscaler.v2.instance_manager.config:AutoscalingConfig")
+    node_types = _private("ray.autoscaler.v2.instance_manager.config:AutoscalingConfig.get_node_type_configs")
+    initialise = provider_class.__init__
+
+    def initialise_with_head(self: Any, *args: Any) -> None:
+        initialise(self, *args)
+        _private("ray.autoscaler._private.local.node_provider:record_local_head_state_if_needed")(self)
+
+    def node_types_with_head(self: Any) -> Any:
+        types = node_types(self)
+        if self.get_provider_config()["type"] == "local":
+            types[self.get_head_node_type()].min_worker_nodes += 1
+        return types
+
+    provider_class.__init__ = initialise_with_head
+    config_class.get_node_type_configs = node_types_with_head
+
+
+def aws_provider_class() -> Any:
+    return _private("ray.autoscaler._private.aws.node_provider:AWSNodeProvider")
+
+
+def ec2_client(cluster_file: Mapping[str, Any]) -> Any:
+    """Return a boto3 client with the region and credentials of a ``ray up`` configuration."""
+    return _private("ray.autoscaler._private.aws.config:_client")("ec2", cluster_file)
+
+
 def gcp_provider_class() -> Any:
     """Return Ray's node provider class for Google Cloud. ``google_nodes.GoogleNodes`` subclasses it and overrides two
     private methods."""

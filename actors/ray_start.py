@@ -98,6 +98,7 @@ def run_ray(arguments: Sequence[str]) -> None:
     prepare_environment(os.environ)
     if arguments[:1] == ["start"]:
         if "--head" in arguments:
+            ray_internals.start_autoscaler_through("raylog.actors.ray_monitor")
             persist_gcs(os.environ)
             end_workers_after_head(arguments)
             ray_internals.skip_unused_dashboard_server()

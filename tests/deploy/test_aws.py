@@ -91,6 +91,14 @@ def _permissions(session: Any, service: str) -> set[str]:
     return set(session.get_service_model(service).operation_names) | own.get(service, set())
 
 
+def test_the_head_may_stop_and_terminate_only_workers() -> None:
+    from ray.autoscaler.tags import NODE_KIND_WORKER, TAG_RAY_NODE_KIND
+
+    statements = load(DEPLOY / "aws" / "head-policy.json")["Statement"]
+    (ending,) = (each for each in statements if {"ec2:TerminateInstances", "ec2:StopInstances"} & set(each["Action"]))
+    assert ending["Condition"]["StringEquals"][f"aws:ResourceTag/{TAG_RAY_NODE_KIND}"] == NODE_KIND_WORKER
+
+
 def test_the_replica_receives_deletions() -> None:
     replication = json.loads((DEPLOY / "aws" / "replication.json").read_text(encoding="utf-8"))
     shape = get_session().get_service_model("s3").operation_model("PutBucketReplication").input_shape
