@@ -19,15 +19,19 @@ cluster_name: raylog
 max_workers: 8
 idle_timeout_minutes: 15
 
+# Raylog has its own node provider, because Ray's `aws` provider opens SSH to the internet. `vpc` stands for the VPC's
+# address ranges. To run `ray up` from outside the VPC, add your address for port 22, such as {CidrIp: 203.0.113.7/32}.
 provider:
-  type: aws
+  type: external
+  module: raylog.actors.aws_nodes.AwsNodes
   region: us-east-1
   cache_stopped_nodes: false
   security_group:
     GroupName: raylog
     IpPermissions:
-      - {IpProtocol: tcp, FromPort: 9092, ToPort: 9092, IpRanges: [{CidrIp: 10.0.0.0/8}]}
-      - {IpProtocol: tcp, FromPort: 9404, ToPort: 9404, IpRanges: [{CidrIp: 10.0.0.0/8}]}
+      - {IpProtocol: tcp, FromPort: 22, ToPort: 22, IpRanges: [{CidrIp: vpc}]}
+      - {IpProtocol: tcp, FromPort: 9092, ToPort: 9092, IpRanges: [{CidrIp: vpc}, {CidrIp: 10.0.0.0/8}]}
+      - {IpProtocol: tcp, FromPort: 9404, ToPort: 9404, IpRanges: [{CidrIp: vpc}, {CidrIp: 10.0.0.0/8}]}
 
 auth:
   ssh_user: ubuntu
@@ -76,8 +80,9 @@ available_node_types:
       SubnetIds: [subnet-0123456789abcdef2]
 
 file_mounts:
-  /home/ubuntu/raylog: .
+  /home/ubuntu/raylog-upload: .
   /home/ubuntu/.ray/auth_token: ~/.ray/auth_token
+cluster_synced_files: [/home/ubuntu/raylog]
 rsync_exclude:
   - .git
   - .venv
@@ -85,15 +90,18 @@ rsync_exclude:
   - raylog-data
   - raylog-data-wal
 
-setup_commands:
-  - sudo apt-get update -q && sudo apt-get install -qy --no-install-recommends python3-venv python3-dev gcc libc6-dev
-  - python3 -m venv ~/venv
-  - grep -q RAY_AUTH_MODE ~/.bashrc || sed -i '1i export PATH=$HOME/venv/bin:$PATH RAY_AUTH_MODE=token' ~/.bashrc
-  - cd ~/raylog && HATCH_BUILD_HOOKS_ENABLE=1 ~/venv/bin/python -m pip install --constraint constraints.txt '.[cluster,registry,tables]'
+# The head builds one compiled wheel, and the workers install it. Leave setup_commands empty: workers run them twice.
+initialization_commands: []
+setup_commands: []
+head_setup_commands:
+  - sh ~/raylog-upload/deploy/setup_node.sh head cluster,registry,tables
+worker_setup_commands:
+  - sh ~/raylog/deploy/setup_node.sh worker cluster,registry,tables
 
 # `raylog ray` runs the `ray` command with Raylog's settings. The head node keeps its state in ~/ray-gcs, so it still
 # knows its brokers after a restart.
 head_start_ray_commands:
+  - find ~/raylog-upload -mindepth 1 -delete   # --restart-only uploads the checkout without installing it
   - ray stop
   - raylog ray start --head --port=6379 --object-store-memory=80000000 --autoscaling-config=~/ray_bootstrap_config.yaml
   - raylog start --if-not-running --store s3://my-raylog-bucket/raylog --metrics 0.0.0.0:9404

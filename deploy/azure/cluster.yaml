@@ -17,6 +17,8 @@
 # If the subnet has a NAT gateway, also give it a service endpoint for storage. Otherwise, traffic to the container is
 # billed per GiB (docs/guides/bucket.md).
 #
+# Ray opens SSH to the internet. docs/guides/cloud-vms.md explains how to restrict it.
+#
 # Ray requires an authentication token. Create yours once with `ray get-auth-token --generate`, and `ray up` copies it
 # to the nodes.
 cluster_name: raylog
@@ -78,8 +80,9 @@ available_node_types:
         <<: *node
 
 file_mounts:
-  /home/ubuntu/raylog: .
+  /home/ubuntu/raylog-upload: .
   /home/ubuntu/.ray/auth_token: ~/.ray/auth_token
+cluster_synced_files: [/home/ubuntu/raylog]
 rsync_exclude:
   - .git
   - .venv
@@ -87,17 +90,17 @@ rsync_exclude:
   - raylog-data
   - raylog-data-wal
 
-setup_commands:
-  - sudo apt-get update -q && sudo apt-get install -qy --no-install-recommends python3-venv python3-dev gcc libc6-dev
-  - python3 -m venv ~/venv
-  - grep -q RAY_AUTH_MODE ~/.bashrc || sed -i '1i export PATH=$HOME/venv/bin:$PATH RAY_AUTH_MODE=token' ~/.bashrc
-  - cd ~/raylog && HATCH_BUILD_HOOKS_ENABLE=1 ~/venv/bin/python -m pip install --constraint constraints.txt '.[cluster,azure,registry,tables]'
+# The head builds one compiled wheel, and the workers install it. Leave setup_commands empty: workers run them twice.
+setup_commands: []
 head_setup_commands:
   - >-
-    cd ~/raylog && ~/venv/bin/python -m pip install --constraint constraints.txt
+    sh ~/raylog-upload/deploy/setup_node.sh head cluster,azure,registry,tables
     azure-mgmt-compute azure-mgmt-network azure-mgmt-resource msrestazure
+worker_setup_commands:
+  - sh ~/raylog/deploy/setup_node.sh worker cluster,azure,registry,tables
 
 head_start_ray_commands:
+  - find ~/raylog-upload -mindepth 1 -delete   # --restart-only uploads the checkout without installing it
   - ray stop
   - raylog ray start --head --port=6379 --object-store-memory=80000000 --autoscaling-config=~/ray_bootstrap_config.yaml
   - raylog start --if-not-running --store 'az://my-container/raylog?account=myaccount' --metrics 0.0.0.0:9404

@@ -14,6 +14,8 @@
 # Turn off the bucket's soft deletion, which Google enables by default and charges for. Nodes without an external
 # address need Private Google Access on their subnet. See docs/guides/bucket.md.
 #
+# Google's `default` network admits SSH from the internet. docs/guides/cloud-vms.md explains how to restrict it.
+#
 # Ray requires an authentication token. Create yours once with `ray get-auth-token --generate`, and `ray up` copies it
 # to the nodes.
 cluster_name: raylog
@@ -81,9 +83,9 @@ available_node_types:
       zone: us-east1-d
 
 file_mounts:
-  /home/ubuntu/raylog: .
+  /home/ubuntu/raylog-upload: .
   /home/ubuntu/.ray/auth_token: ~/.ray/auth_token
-cluster_synced_files: []
+cluster_synced_files: [/home/ubuntu/raylog]
 rsync_exclude:
   - .git
   - .venv
@@ -91,17 +93,16 @@ rsync_exclude:
   - raylog-data
   - raylog-data-wal
 
+# The head builds one compiled wheel, and the workers install it. Leave setup_commands empty: workers run them twice.
 initialization_commands: []
-setup_commands:
-  - sudo apt-get update -q && sudo apt-get install -qy --no-install-recommends python3-venv python3-dev gcc libc6-dev
-  - python3 -m venv ~/venv
-  - grep -q RAY_AUTH_MODE ~/.bashrc || sed -i '1i export PATH=$HOME/venv/bin:$PATH RAY_AUTH_MODE=token' ~/.bashrc
-  - cd ~/raylog && HATCH_BUILD_HOOKS_ENABLE=1 ~/venv/bin/python -m pip install --constraint constraints.txt '.[cluster,gcp,registry,tables]'
+setup_commands: []
 head_setup_commands:
-  - cd ~/raylog && ~/venv/bin/python -m pip install --constraint constraints.txt google-api-python-client
-worker_setup_commands: []
+  - sh ~/raylog-upload/deploy/setup_node.sh head cluster,gcp,registry,tables google-api-python-client
+worker_setup_commands:
+  - sh ~/raylog/deploy/setup_node.sh worker cluster,gcp,registry,tables
 
 head_start_ray_commands:
+  - find ~/raylog-upload -mindepth 1 -delete   # --restart-only uploads the checkout without installing it
   - ray stop
   - raylog ray start --head --port=6379 --object-store-memory=80000000 --autoscaling-config=~/ray_bootstrap_config.yaml
   - raylog start --if-not-running --store gs://my-raylog-bucket/raylog --metrics 0.0.0.0:9404

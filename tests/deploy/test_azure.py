@@ -60,5 +60,5 @@ def test_the_operator_is_told_to_install_the_heads_packages_at_their_locked_vers
     text = (DEPLOY / "azure" / "cluster.yaml").read_text(encoding="utf-8")
     (told,) = (line for line in text.splitlines() if line.startswith("#   pip install "))
     (on_head,) = cluster["head_setup_commands"]
-    assert set(on_head.partition("pip install")[2].split()) <= set(told.split())
+    assert on_head.split()[4:] == told.rpartition("'")[2].split()
     assert "--constraint constraints.txt" in told

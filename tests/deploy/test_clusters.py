@@ -41,9 +41,8 @@ def test_ray_takes_the_cluster(cluster: dict[str, Any]) -> None:
 
     prepared = prepare_config(cluster)
     validate_config(prepared)
-    installed = " ".join(prepared["head_setup_commands"])
-    assert cluster["setup_commands"][-1] in installed
-    assert "constraints.txt" in prepared["head_setup_commands"][-1] or cluster["provider"]["type"] == "aws"
+    for key in ("head_setup_commands", "worker_setup_commands"):
+        assert prepared[key] == cluster[key], "Ray's default commands would install other versions"
 
 
 def test_rays_schema_refuses_what_is_not_its(cluster: dict[str, Any]) -> None:
@@ -58,8 +57,6 @@ def test_rays_schema_refuses_what_is_not_its(cluster: dict[str, Any]) -> None:
 def test_whoever_gives_ray_orders_has_its_token(cluster: dict[str, Any]) -> None:
     """The operator's token from `ray get-auth-token --generate` is mounted at Ray's default path on every node."""
     assert cluster["file_mounts"]["/home/ubuntu/.ray/auth_token"] == "~/.ray/auth_token"
-    (command,) = [command for command in cluster["setup_commands"] if "RAY_AUTH_MODE=token" in command]
-    assert "1i export" in command, "before the line of Ubuntu's ~/.bashrc that ends it for shells without a terminal"
 
 
 def test_every_command_is_one_that_raylog_has(cluster: dict[str, Any]) -> None:
@@ -75,11 +72,12 @@ def test_nodes_have_what_their_bucket_needs(cluster: dict[str, Any]) -> None:
     ClusterConfig().with_values({"store": url}, "the cluster")
     assert local_folder(url) is None
     extra = {"s3": "cluster", "gs": "cluster,gcp", "az": "cluster,azure"}[url.partition(":")[0]]
-    assert f"'.[{extra},registry,tables]'" in cluster["setup_commands"][-1]
+    for role in ("head", "worker"):
+        assert cluster[f"{role}_setup_commands"][0].split()[2:4] == [role, f"{extra},registry,tables"]
 
 
 def test_wal_classes_name_what_the_brokers_have(cluster: dict[str, Any]) -> None:
-    setup = "\n".join(cluster["setup_commands"] + cluster["worker_start_ray_commands"])
+    setup = "\n".join(cluster["worker_setup_commands"] + cluster["worker_start_ray_commands"])
     for given in (words for option, words in itertools.pairwise(start_commands(cluster)[-1]) if option == "--wal"):
         name, _, url = given.partition("=")
         wal_class = parse_wal_class(name, url)
@@ -105,9 +103,8 @@ def test_every_zone_can_grow_unless_its_disks_span_only_two(cluster: dict[str, A
 
 def test_the_clusters_differ_in_their_cloud_and_their_wal_alone() -> None:
     def common(cluster: dict[str, Any]) -> dict[str, Any]:
-        steps = [re.sub(r"'\.\[.*\]'|nfs-common|sudo mkdir.*", "", step).rstrip() for step in cluster["setup_commands"]]
         own = ("cluster_name", "max_workers", "idle_timeout_minutes", "auth", "file_mounts", "rsync_exclude")
-        return {**{key: cluster[key] for key in own}, "setup": [step for step in steps if step]}
+        return {key: cluster[key] for key in own}
 
     first, *others = (common(load(path)) for path in CLUSTERS)
     assert len(others) >= 4

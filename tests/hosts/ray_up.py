@@ -3,7 +3,6 @@ registries."""
 
 import hashlib
 import os
-import re
 import shutil
 import subprocess
 import sys
@@ -12,14 +11,30 @@ from typing import Any
 
 import yaml
 
+from tests.harness import offline_node
 from tests.harness.s3_servers import S3Server
-from tests.hosts import network
+from tests.hosts import cluster, network
 from tests.hosts.enclosure import folder
-from tests.hosts.host import PROJECT
+from tests.hosts.host import PROJECT, USER
 
 _HEAD, *_OTHERS = network.NODES
 _UP_S_MAX = 600
 _OF_A_CLOUD = ("available_node_types", "head_node_type", "max_workers")
+
+
+def home(name: str) -> Path:
+    return folder() / name / "home" / USER
+
+
+def prepare_hosts() -> None:
+    """Let the cluster file's setup commands run without a registry. The hosts use this environment's programs."""
+    # Ray's head reports even that usage statistics are disabled. Nothing listens on this port of the host.
+    cluster.export(_HEAD, RAY_USAGE_STATS_REPORT_URL="http://127.0.0.1:1")
+    for name in network.NODES:
+        offline_node.prepare(home(name))
+        cluster.export(name, PATH="$HOME/bin:$PATH")
+        for program in ("ray", "raylog"):
+            (home(name) / "venv/bin" / program).symlink_to(Path(sys.executable).with_name(program))
 
 
 def write_config(server: S3Server) -> Path:
@@ -34,10 +49,6 @@ def write_config(server: S3Server) -> Path:
         "worker_ips": [network.ADDRESSES[name] for name in _OTHERS],
     }
     config["auth"]["ssh_private_key"] = str(folder() / "key")
-    config["setup_commands"] = [
-        f"ln -sfn {sys.prefix} ~/venv",
-        *(command for command in config["setup_commands"] if not re.search("apt-get|-m venv|pip install", command)),
-    ]
     text = yaml.safe_dump(config, width=1000)
     path = folder() / "cluster.yaml"
     path.write_text(text.replace("s3://my-raylog-bucket/raylog", f"'{server.store_url('ray-up')}'"), encoding="utf-8")
@@ -47,8 +58,7 @@ def write_config(server: S3Server) -> Path:
 def run(command: str, config: Path, *options: str) -> None:
     """``ray up`` or ``ray down``. Its output goes to a file in the hosts' folder."""
     output = folder() / f"ray-{command}.log"
-    # Ray 2.60's newer autoscaler starts only one of several workers that are there already.
-    environment = {**os.environ, "TMPDIR": str(folder()), "RAY_UP_enable_autoscaler_v2": "0"}
+    environment = {**os.environ, "TMPDIR": str(folder()), "RAY_USAGE_STATS_ENABLED": "0"}
     with output.open("ab") as out:
         subprocess.run(
             [Path(sys.executable).with_name("ray"), command, "-y", *options, str(config)],

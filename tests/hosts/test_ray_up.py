@@ -1,26 +1,33 @@
 """``ray up`` creates a cluster from existing hosts, and ``ray down`` stops it."""
 
+import json
+
 import pytest
 
+from tests.harness import offline_node
 from tests.harness.load import Load, create_topic, read_all, until
 from tests.harness.s3_servers import S3Server
 from tests.hosts import cluster, health, host, network, ray_up
 
 _TOPIC = "orders"
 _WHOLE_S_MAX = 300
-"""The head starts the workers one at a time."""
 
 
 @pytest.mark.timeout(900)
 def test_ray_up_and_down(bucket: S3Server) -> None:
     cluster.stop()
     cluster.boot(bucket)
+    ray_up.prepare_hosts()
     config = ray_up.write_config(bucket)
     try:
         ray_up.run("up", config)
         assert health.wait_until_whole(_WHOLE_S_MAX) is not None
         _write_and_read(health.bootstrap(*network.NODES))
+        homes = [ray_up.home(name) for name in network.NODES]
+        assert [offline_node.builds(home) for home in homes] == [1, 0, 0]
+        assert all("raylog/version.py" in offline_node.installed(home) for home in homes)
         workers = _raylets()
+        _end_raylet_of_head()
         ray_up.run("up", config, "--restart-only")
         assert health.wait_until_whole(_WHOLE_S_MAX) is not None
         until(lambda: not host.runs(cluster.HEAD, "raylog-ray-down"), "nobody waits for the head any more")
@@ -33,6 +40,16 @@ def test_ray_up_and_down(bucket: S3Server) -> None:
         )
     finally:
         ray_up.forget()
+
+
+def _end_raylet_of_head() -> None:
+    """Wait until version 2 of the autoscaler has noticed the exit, and check that it has kept the head's machine."""
+    (raylet,) = (each for each in host.processes(cluster.HEAD) if each.name() == "raylet")
+    raylet.terminate()
+    has_decided = "grep -q 'terminating instance from RAY_STOPPED' /tmp/ray/session_latest/logs/monitor.log"
+    host.run(cluster.HEAD, f"until {has_decided}; do sleep 1; done")
+    machines = json.loads(host.run(cluster.HEAD, "cat /tmp/ray/cluster-*.state"))
+    assert machines[network.ADDRESSES[cluster.HEAD]]["state"] == "running"
 
 
 def _raylets() -> set[int]:

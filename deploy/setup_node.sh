@@ -1,0 +1,51 @@
+#!/bin/sh
+# Installs Raylog into ~/venv on an Ubuntu node. The cluster files for `ray up` call it:
+#   sh setup_node.sh head|worker EXTRAS [PACKAGE...]
+#
+# The head builds one compiled wheel from the checkout that `ray up` has copied to ~/raylog-upload, and publishes both
+# in ~/raylog. Ray copies that folder to each new worker, which only installs the wheel.
+set -eu
+
+prepare() {
+    sudo apt-get update -q
+    sudo apt-get install -qy --no-install-recommends python3-venv "$@"
+    [ -x ~/venv/bin/pip ] || python3 -m venv ~/venv
+    # The line goes first, because Ubuntu's ~/.bashrc returns early in a shell without a terminal.
+    # shellcheck disable=SC2016
+    grep -q RAY_AUTH_MODE ~/.bashrc || sed -i '1i export PATH=$HOME/venv/bin:$PATH RAY_AUTH_MODE=token' ~/.bashrc
+}
+
+install_wheel() {
+    wheel=$(cat .wheel/current) extras=$1
+    shift
+    # pip would keep an installed build of the same version, even an interpreted one.
+    ~/venv/bin/pip install --force-reinstall --no-deps "$wheel"
+    ~/venv/bin/pip install --constraint constraints.txt "${wheel}[$extras]" "$@"
+}
+
+set_up_head() {
+    # Ray's file synchronisation deletes nothing, so the next upload needs an empty folder.
+    rm -rf ~/raylog-build
+    mv ~/raylog-upload ~/raylog-build
+    mkdir ~/raylog-upload
+    prepare python3-dev gcc libc6-dev
+    cd ~/raylog-build
+    HATCH_BUILD_HOOKS_ENABLE=1 ~/venv/bin/pip wheel --no-deps --wheel-dir .wheel .
+    ls .wheel/*.whl >.wheel/current # a worker that is set up again also has earlier wheels
+    install_wheel "$@"
+    # New workers get the previous build until this one has succeeded.
+    rsync --archive --checksum --delay-updates --delete-after ./ ~/raylog
+    rm -rf ~/raylog-build
+}
+
+set_up_worker() {
+    prepare
+    cd ~/raylog
+    install_wheel "$@"
+}
+
+case "${1:-} ${2:-}" in
+"head "?*) shift && set_up_head "$@" ;;
+"worker "?*) shift && set_up_worker "$@" ;;
+*) echo "Usage: sh setup_node.sh head|worker EXTRAS [PACKAGE...]" >&2 && exit 2 ;;
+esac
