@@ -51,6 +51,14 @@ def find_actor(name: str) -> Any:
         return None
 
 
+def actor_names() -> list[str]:
+    """Return the names of Raylog's actors. Roles inherit the namespace of their job, which may be a user's."""
+    if ray.get_runtime_context().namespace == NAMESPACE:
+        return list(ray.util.list_named_actors())
+    everywhere: Any = ray.util.list_named_actors(all_namespaces=True)
+    return [actor["name"] for actor in everywhere if actor["namespace"] == NAMESPACE]
+
+
 def results_within(asked: Collection[Any], within_s: float) -> dict[Any, Any]:
     """Wait up to ``within_s`` for the Ray calls or tasks whose object references are in ``asked``. Return a map from
     reference to result, without the calls that failed or did not finish."""

@@ -13,10 +13,9 @@ from typing import Any, Final
 
 import ray
 from ray.exceptions import RayError
-from ray.util import list_named_actors
 
 from raylog.actors import ray_internals
-from raylog.actors.asking import ask_ray, find_actor, in_a_thread, results_within
+from raylog.actors.asking import actor_names, ask_ray, find_actor, in_a_thread, results_within
 from raylog.actors.calls import Outcome, no_method
 from raylog.actors.settings import CONTROLLER_NAME, GATEWAY_PREFIX, LEADER_PREFIX, NAMESPACE
 from raylog.actors.this_node import name_of
@@ -42,7 +41,7 @@ def role_versions() -> list[RoleVersion]:
     it has been upgraded. The version is 0 for a process that does not respond."""
     nodes = {str(row["NodeID"]): name_of(row) for row in ray.nodes()}
     asked: dict[Any, tuple[str, str]] = {}
-    for name in list_named_actors():
+    for name in actor_names():
         if (
             name.startswith((CONTROLLER_NAME, GATEWAY_PREFIX, LEADER_PREFIX))
             and (actor := find_actor(name)) is not None

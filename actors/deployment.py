@@ -134,6 +134,7 @@ def start_controller(config: ClusterConfig, *, is_alone: bool) -> Any:
     from raylog.actors.controller_actor import ControllerActor
     from raylog.actors.launcher import leader_placement, start_actor
     from raylog.actors.nodes import HEAD_RESOURCE
+    from raylog.actors.ray_settings import role_options
     from raylog.controller.metadata.deployments import new_deployment_id
     from raylog.protocol.handshake import ClusterSecret
 
@@ -143,8 +144,9 @@ def start_controller(config: ClusterConfig, *, is_alone: bool) -> Any:
     # controller then survives the loss of any other node, and restarts that node's leaders elsewhere long before Ray
     # detects the loss.
     placement = {} if is_alone else leader_placement({}, HEAD_RESOURCE, None)
+    options = {} if is_alone else role_options(config.store, READY_TIMEOUT_S)
     deployment_id = new_deployment_id(SystemClock().wall_ms(), system_random())
-    return start_actor(ControllerActor, CONTROLLER_NAME, config, deployment_id, secret, placement=placement)
+    return start_actor(ControllerActor, CONTROLLER_NAME, config, deployment_id, secret, placement=placement | options)
 
 
 def ask_controller(controller: Any, method: str, *args: object, **kwargs: object) -> Any:

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Literal
 from raylog.actors.controller_client import RayControllerClient
 from raylog.actors.loop_thread import LoopThread, freeze_heap
 from raylog.actors.node_metrics import NodeMetrics, serve_metrics
+from raylog.actors.ray_settings import missing_on_this_node
 from raylog.actors.registry_process import keep_registry, sockets_folder
 from raylog.actors.role import allow_open_files, metrics_dir, other_nodes, set_up_role
 from raylog.actors.spares import delete_old_logs, keep_spares
@@ -48,6 +49,8 @@ class GatewayActor:
         self._gateway: Gateway | None = None
         self._store: BranchStore | None = None
         self._setup = set_up_role(config, "gateway", self._node.name, index=index)
+        self.missing_ray_settings = {self._node.name: missing_on_this_node()} if index == 0 else {}
+        """The Ray settings that this node lacks, under the node's name. Read by ``JoinedCluster.start``."""
         self._thread = LoopThread("gateway")
         self._thread.run_role(self._live(), self._setup.run_dir, self._setup.log)
 
@@ -111,7 +114,8 @@ class GatewayActor:
     async def _serve_metrics(self, broker: HostPort) -> None:
         config, clock = self._setup.config, self._setup.clock
         if self._index == 0 and config.metrics and self._gateway is not None:
-            node = NodeMetrics(clock, broker=str(broker), wals=self._wals)
+            missing = self.missing_ray_settings[self._node.name]
+            node = NodeMetrics(clock, broker=str(broker), wals=self._wals, missing_ray_settings=missing)
             address, state = HostPort.parse(config.metrics), self._gateway.readiness.state
             await serve_metrics(address, metrics_dir(config), node, clock, self._setup.log, state)
 

@@ -4,9 +4,12 @@ The roles run as detached actors across the nodes, so they outlive the command t
 """
 
 import os
+import signal
 import socket
 import tempfile
-from collections.abc import Callable, Sequence
+import threading
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -26,12 +29,27 @@ from raylog.actors.deployment import (
     wait_until_serving,
 )
 from raylog.actors.lasting_errors import raise_reported_refusal
-from raylog.actors.ray_internals import local_head_address, print_ray_errors_to_stderr
-from raylog.actors.settings import CONTROLLER_NAME, GATEWAY_PREFIX, NAMESPACE, prepare_environment
-from raylog.model.config import ClusterConfig, HostPort
+from raylog.actors.nice_task import begin_in_thread
+from raylog.actors.ray_internals import (
+    call_in_actor,
+    is_ray_client,
+    local_head_address,
+    print_ray_errors_to_stderr,
+    rejects_credentials,
+)
+from raylog.actors.settings import (
+    CONTROLLER_NAME,
+    GATEWAY_PREFIX,
+    NAMESPACE,
+    SETTINGS_ADVICE,
+    describe_missing,
+    prepare_environment,
+)
+from raylog.model.config import Change, ClusterConfig, HostPort
 from raylog.model.errors import AlreadyExistsError, InvalidError, NotFoundError, RetryError
-from raylog.model.runtime.clock import Clock, block
+from raylog.model.runtime.clock import Clock, SystemClock, block
 from raylog.model.security import CredentialAlteration
+from raylog.model.settings.listener_settings import listeners_of
 
 if TYPE_CHECKING:
     from raylog.gateway.leaders.zone_traffic import ZoneBytes
@@ -56,29 +74,34 @@ class JoinedCluster:
         """The directory in which this node's roles report errors. Set by ``start``."""
 
     def connect(self) -> None:
-        """Connect to Ray. Raises InvalidError if there is no cluster at the address, or its head node does not
-        respond."""
+        """Set up this process as one of Raylog's commands, and connect to Ray as ``join`` does."""
         prepare_environment(os.environ)
+        print_ray_errors_to_stderr()
+        self.join("give its address with --address HOST:PORT")
+
+    def join(self, remedy: str) -> None:
+        """Connect to Ray. Raises InvalidError if the head node does not respond or wants a token, or if there is no
+        cluster at the address. ``remedy`` then tells the user how to choose another."""
         import ray
 
-        print_ray_errors_to_stderr()
         try:
             self._require_listener()
             ray.init(address=self._address, namespace=NAMESPACE, log_to_driver=False, configure_logging=False)
         except (OSError, ValueError, RuntimeError, ray.exceptions.RayError) as error:
             raise InvalidError(
                 f"Cannot connect to a Ray cluster at '{self._address}' ({first_line(error)}): start one with 'raylog "
-                "ray start', or give its address with --address HOST:PORT."
+                f"ray start', or {remedy}."
             ) from error
 
     def _require_listener(self) -> None:
         """Fail fast if the address is unreachable, because Ray itself would retry for minutes.
 
-        Raises OSError if nothing listens there. Raises InvalidError if the address is malformed, or if it is ``auto``
-        and the head node is unavailable.
+        Raises OSError if nothing listens there. Raises InvalidError if the address is malformed, if it is ``auto``
+        and the head node is unavailable, or if authentication fails.
         """
         if self._address != "auto":
             _connect(self._address)
+            self._require_token(self._address)
         elif head := local_head_address():
             try:
                 _connect(head)
@@ -87,28 +110,48 @@ class JoinedCluster:
                     f"This machine's Ray cluster has its head at {head}, which is not responding "
                     f"({first_line(error)}): restart the head, or stop Ray on this machine with 'ray stop'."
                 ) from error
+            self._require_token(head)
+
+    def _require_token(self, head: str) -> None:
+        is_discovered = self._address == "auto" and not os.environ.get("RAY_ADDRESS")
+        if rejects_credentials(head, is_discovered=is_discovered, timeout_s=_CONNECT_S_MAX):
+            raise InvalidError(
+                f"Ray's authentication token for {head} is missing or wrong: set RAY_AUTH_MODE=token, and put the "
+                "cluster's token in ~/.ray/auth_token or RAY_AUTH_TOKEN."
+            )
 
     def start(
-        self, config: ClusterConfig, users: Sequence[CredentialAlteration], step: Step, check: Check
+        self,
+        config: ClusterConfig,
+        users: Sequence[CredentialAlteration],
+        step: Step,
+        check: Check,
+        *,
+        warn: Step | None = None,
     ) -> tuple[ClusterConfig, dict[str, HostPort]]:
         """Start Raylog, wait until every node serves clients, and then store the SCRAM credentials in ``users``.
 
         Returns the resolved configuration and each node's address. Raises AlreadyExistsError if Raylog is already
         running, InvalidError for bad input, CorruptError for damaged data, and RetryError on timeout.
+
+        Warnings about full disks and missing Ray settings go to ``warn``, or else to ``step``.
         """
+        warn = warn or step
         self.require_absent()
         resolved = replace(config, run_dir=config.run_dir or tempfile.mkdtemp(prefix="raylog-"))
         self._run_dir = Path(resolved.run_dir)
         self._run_dir.mkdir(parents=True, exist_ok=True)
-        require_free_space(resolved, step)
+        require_free_space(resolved, warn)
         step(f"checking the bucket {resolved.store}")
-        check_store(resolved)
+        begin_in_thread(lambda: check_store(resolved), "store-check").result()  # the caller may run an event loop
         check()
         step("starting the controller, and gateways and leaders on every node")
         controller = start_controller(resolved, is_alone=False)
         addresses = self._wait_until_serving(controller, resolved, check)
         if users:
             ask_controller(controller, "alter_credentials", list(users))
+        for warning in self._ray_warnings():
+            warn(warning)
         return resolved, addresses
 
     def settings(self) -> ClusterConfig | None:
@@ -117,6 +160,24 @@ class JoinedCluster:
         from raylog.actors.launcher import current_settings
 
         return current_settings()
+
+    def settings_when_started(self) -> ClusterConfig | None:
+        """Wait until the controller responds, and return ``settings``. Raises RetryError on timeout."""
+        self._status_when(lambda _: True)
+        return self.settings()
+
+    def bootstrap_servers(self) -> str:
+        """Return the addresses that the first listener advertises, with commas between them. Waits until a broker has
+        registered, and raises RetryError on timeout."""
+        nodes = registered_addresses(self._status_when(lambda status: bool(status["brokers"])))
+        listener = listeners_of(self.settings() or ClusterConfig())[0]
+        return ",".join(sorted({str(listener.advertised_on(node, address)) for node, address in nodes.items()}))
+
+    def _ray_warnings(self) -> list[str]:
+        """Return a warning for each Ray setting that the nodes lack, followed by the remedy."""
+        found = _ask_gateways(lambda gateway: call_in_actor(gateway, getattr, "missing_ray_settings", {}))
+        sentences = describe_missing({node: missing for each in found for node, missing in each.items()})
+        return [*(f"Warning: {sentence}" for sentence in sentences), SETTINGS_ADVICE] if sentences else []
 
     def change_settings(self, config: ClusterConfig, step: Step) -> None:
         """Apply new settings to the running deployment, restarting only the controller.
@@ -160,6 +221,10 @@ class JoinedCluster:
                 "it with 'raylog stop --address'."
             )
 
+    def wait_until_serving(self, config: ClusterConfig) -> None:
+        """Wait until every node of the running deployment serves clients. Raises RetryError on timeout."""
+        self._wait_until_serving(self._controller(), config, self.check)
+
     def _wait_until_serving(self, controller: Any, config: ClusterConfig, check: Check) -> dict[str, HostPort]:
         status = wait_until_serving(
             controller,
@@ -190,14 +255,10 @@ class JoinedCluster:
     def zone_bytes(self) -> "list[ZoneBytes]":
         """Return the bytes that the gateways have transferred since they started, by zone. Unresponsive gateways are
         omitted."""
-        from ray.util import list_named_actors
-
-        from raylog.actors.asking import find_actor, results_within
         from raylog.gateway.leaders.zone_traffic import added_up
 
-        gateways = [find_actor(name) for name in list_named_actors() if name.startswith(GATEWAY_PREFIX)]
-        asked = [gateway.zone_bytes.remote() for gateway in gateways if gateway is not None]
-        return added_up([each for answer in results_within(asked, _ASK_S_MAX).values() for each in answer])
+        responses = _ask_gateways(lambda gateway: gateway.zone_bytes.remote())
+        return added_up([each for response in responses for each in response])
 
     def drain(self, node: str, *, drain: bool) -> None:
         """Start draining a node, or cancel its drain if ``drain`` is False. The call is idempotent, and does not wait
@@ -237,6 +298,56 @@ class JoinedCluster:
         from raylog.actors.asking import find_actor
 
         return find_actor(CONTROLLER_NAME)
+
+
+@contextmanager
+def current_cluster() -> Iterator[JoinedCluster]:
+    """Use the calling program's connection to Ray, or connect until the context exits if it has none. The program's
+    Ray settings and signal handlers stay as they are. Raises InvalidError if Ray is unreachable."""
+    import ray
+
+    address = os.environ.get("RAY_ADDRESS") or "auto"
+    if is_ray_client() or (not ray.is_initialized() and address.startswith("ray://")):
+        raise InvalidError(
+            "Raylog cannot be managed through Ray Client (ray://): run this program on a node of the cluster, for "
+            "example with 'ray job submit'."
+        )
+    cluster = JoinedCluster(address, SystemClock())
+    with ExitStack() as undo:
+        if not ray.is_initialized():
+            if threading.current_thread() is threading.main_thread():  # where ray.init replaces the handler
+                undo.callback(signal.signal, signal.SIGTERM, signal.getsignal(signal.SIGTERM) or signal.SIG_DFL)
+            cluster.join("call ray.init(address=...) first")
+            undo.callback(cluster.leave)
+        yield cluster
+
+
+def apply_settings(cluster: JoinedCluster, changed: Change, step: Step, *, all_or_none: bool) -> None:
+    """Apply changed settings to a running cluster, without restarting it.
+
+    Changes that need a restart are reported and skipped. With ``all_or_none``, they raise InvalidError instead, and
+    nothing is applied.
+    """
+    if changed.left:
+        refused = InvalidError(
+            "Raylog is already running on this Ray cluster, and these settings need a restart: "
+            f"{', '.join(changed.left)}. Run 'raylog stop' first, or omit them."
+        )
+        if all_or_none:
+            raise refused
+        step(str(refused))
+    if not changed.taken:
+        return
+    cluster.change_settings(changed.config, step)
+    step(f"Raylog is already running on this Ray cluster. Applied new settings: {', '.join(changed.taken)}.")
+
+
+def _ask_gateways(call: Callable[[Any], Any]) -> list[Any]:
+    """Make a Ray call to each gateway, and return the results that arrive in time."""
+    from raylog.actors.asking import actor_names, find_actor, results_within
+
+    gateways = [find_actor(name) for name in actor_names() if name.startswith(GATEWAY_PREFIX)]
+    return list(results_within([call(gateway) for gateway in gateways if gateway is not None], _ASK_S_MAX).values())
 
 
 def _connect(address: str) -> None:

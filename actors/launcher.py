@@ -14,11 +14,10 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
 import ray
-from ray.util import list_named_actors
 from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
 from raylog.actors import ray_internals
-from raylog.actors.asking import ask_ray, find_actor
+from raylog.actors.asking import actor_names, ask_ray, find_actor
 from raylog.actors.nodes import ANY_NODE, RAY_ID_LABEL, SOME_RESOURCE, Placement, RayNode, RayNodes
 from raylog.actors.settings import (
     CLOSE_S_MAX,
@@ -92,13 +91,13 @@ class RayLauncher:
 
     def _start_leader(self, leader_id: LeaderId, site: LeaderSite, step: int) -> None:
         placement = self._leader_placement(site)
-        incarnation = max(newest_incarnation(list_named_actors(), leader_id) + step, 1)
+        incarnation = max(newest_incarnation(actor_names(), leader_id) + step, 1)
         name = leader_name(leader_id, incarnation)
         args = (self._config, leader_id, site.wal_class, incarnation, *self._secrets)
         start_actor(LeaderActor, name, *args, placement=placement)
 
     def _is_starting(self, leader_id: LeaderId, away: frozenset[str]) -> bool:
-        actor = find_actor(leader_name(leader_id, newest_incarnation(list_named_actors(), leader_id)))
+        actor = find_actor(leader_name(leader_id, newest_incarnation(actor_names(), leader_id)))
         if actor is None:
             return False
         seen = ray_internals.actor_row(actor)
@@ -148,7 +147,7 @@ class RayLauncher:
 
     def _close(self, gateways: Sequence[str], leaders: Sequence[LeaderId]) -> None:
         close_actors(gateways, CLOSE_S_MAX)
-        names = list_named_actors()
+        names = actor_names()
         close_actors(
             [leader_name(id_, number) for id_ in leaders for number in leader_incarnations(names, id_)], CLOSE_S_MAX
         )
@@ -229,7 +228,7 @@ def close_roles(step: Callable[[str], None]) -> None:
     """Close the gateways, then the leaders (which flush to the bucket), then the controller. Finally, delete the
     cluster's settings from Ray's GCS. Report progress to ``step``."""
     roles = (GATEWAY_PREFIX, LEADER_PREFIX)
-    names = list_named_actors()
+    names = actor_names()
     step("closing the gateways")
     close_actors([name for name in names if name.startswith(GATEWAY_PREFIX)], CLOSE_S_MAX)
     step("closing the leaders: flushing the WAL to the bucket")
@@ -237,7 +236,7 @@ def close_roles(step: Callable[[str], None]) -> None:
     step("closing the controller")
     close_actors([CONTROLLER_NAME], CLOSE_S_MAX)
     # The controller may have restarted some roles before it was closed.
-    close_actors([name for name in list_named_actors() if name.startswith(roles)], CLOSE_S_MAX)
+    close_actors([name for name in actor_names() if name.startswith(roles)], CLOSE_S_MAX)
     forget_settings()
 
 

@@ -10,8 +10,8 @@ import os
 from typing import TYPE_CHECKING, Literal
 
 import ray
-from ray.util import list_named_actors
 
+from raylog.actors.asking import actor_names
 from raylog.actors.controller_client import RayControllerClient
 from raylog.actors.loop_thread import LoopThread, freeze_heap
 from raylog.actors.role import other_nodes, set_up_role
@@ -128,7 +128,7 @@ class LeaderActor:
         return other_nodes(node_security(self._setup.config), self._node.address, self._secret)
 
     def _is_superseded(self) -> bool:
-        return newest_incarnation(list_named_actors(), self._leader_id) > self._incarnation
+        return newest_incarnation(actor_names(), self._leader_id) > self._incarnation
 
     async def ready(self) -> int:
         """Return the process id once the actor is up. The leader may still be recovering."""

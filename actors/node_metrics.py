@@ -1,11 +1,11 @@
 """Serves a node's ``/metrics`` endpoint.
 
 Each role writes its metrics to files, which prometheus-client merges. The endpoint adds the node's clock, its Raylog
-version, and the free space on the volumes of its file WALs.
+version, its missing Ray settings, and the free space on the volumes of its file WALs.
 """
 
 import shutil
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
@@ -38,12 +38,20 @@ class NodeMetrics:
     """A Prometheus collector for the node's clock, its Raylog version and the space on its WAL volumes, which it
     samples on every scrape."""
 
-    def __init__(self, clock: Clock, *, broker: str = "", wals: Callable[[], Mapping[str, str]] = dict) -> None:
+    def __init__(
+        self,
+        clock: Clock,
+        *,
+        broker: str = "",
+        wals: Callable[[], Mapping[str, str]] = dict,
+        missing_ray_settings: Sequence[str] = (),
+    ) -> None:
         """``broker`` is the node's advertised address. ``wals`` returns the URLs of the current WAL classes, by
         name."""
         self._clock = clock
         self._broker = broker
         self._wals = wals
+        self._missing_ray_settings = missing_ray_settings
         self._thread = ThreadPoolExecutor(1, "wal-volumes")
         self._pending_usage: Future[VolumeUsage] | None = None
 
@@ -58,6 +66,14 @@ class NodeMetrics:
         )
         info.add_metric([self._broker, __version__], 1)
         yield info
+        missing = GaugeMetricFamily(
+            "raylog_node_missing_ray_setting",
+            "1 for each setting that Raylog needs and that Ray was started without on this node.",
+            labels=["setting"],
+        )
+        for name in self._missing_ray_settings:
+            missing.add_metric([name], 1)
+        yield missing
         yield GaugeMetricFamily(
             "raylog_node_time_seconds", "The node's clock, in seconds since 1970.", value=self._clock.wall_ms() / 1000
         )

@@ -26,6 +26,8 @@ _AGENT_PORTS: Final = (
     "dashboard_agent_listen_port",
 )
 """The names of the agents' ports, both in Ray's parameters and in the files that announce them."""
+_WITHOUT_PROXY: Final = (("grpc.enable_http_proxy", 0),)
+_RUNTIME_ENV_S_MAX: Final = 600  # Ray's default
 _NO_AGENT: Final = 'sh -c "exec cat"'
 """A raylet does not run without a dashboard agent. This stand-in only waits until the raylet closes its input."""
 
@@ -67,6 +69,40 @@ def has_autoscaler_v2() -> bool:
     return bool(_private("ray.autoscaler.v2.utils:is_autoscaler_v2")())
 
 
+def system_config() -> Mapping[str, Any]:
+    """Return the settings that the head passes to all nodes (``ray start --system-config``)."""
+    return dict(_private("ray._private.state:state.get_system_config")())
+
+
+def is_ray_client() -> bool:
+    """Return whether this process is connected through Ray Client (``ray://``)."""
+    return bool(_private("ray.util.client:ray").is_connected())
+
+
+def rejects_credentials(gcs_address: str, *, is_discovered: bool, timeout_s: float) -> bool:
+    """Return whether the GCS would refuse ``ray.init`` for a missing or wrong token, which Ray retries for 20 s.
+
+    ``is_discovered`` means that the address is ``auto``. Recent releases of Ray then use any token that they find.
+    """
+    import grpc
+    from ray.exceptions import AuthenticationError
+
+    tokens = _private("ray._private.authentication.authentication_token_setup:")
+    if is_discovered and hasattr(tokens, "maybe_enable_token_auth_if_token_available"):
+        tokens.maybe_enable_token_auth_if_token_available(warn_if_disabled=False)
+    request = _private("ray.core.generated.gcs_service_pb2:GetClusterIdRequest")
+    try:
+        tokens.ensure_token_if_auth_enabled(create_token_if_missing=False)
+        with _private("ray._private.grpc_utils:init_grpc_channel")(gcs_address, _WITHOUT_PROXY) as channel:
+            gcs = _private("ray.core.generated.gcs_service_pb2_grpc:NodeInfoGcsServiceStub")(channel)
+            gcs.GetClusterId(request(), timeout=timeout_s)
+    except AuthenticationError:
+        return True
+    except grpc.RpcError as error:
+        return bool(error.code() == grpc.StatusCode.UNAUTHENTICATED)
+    return False
+
+
 def kv_get(key: str, namespace: str) -> bytes | None:
     """Read a value from the GCS's key-value store, which outlives every actor."""
     value: bytes | None = _private("ray.experimental.internal_kv:_internal_kv_get")(key, namespace=namespace)
@@ -105,12 +141,26 @@ def preload_serializers() -> None:
             _private(name)
 
 
+def setup_hook_environment(function: str) -> dict[str, str]:
+    """Return the variables that make a new worker call ``module.function``. The public ``worker_process_setup_hook``
+    sets the same variable, but only for a whole job."""
+    return {_private("ray._private.ray_constants:WORKER_PROCESS_SETUP_HOOK_ENV_VAR"): function}
+
+
 def prestart_worker(raylet_address: str, *, keep_alive_s: int, timeout_s: float) -> None:
-    """Ask a raylet to start one idle worker, as Ray's own libraries do. Raises grpc.RpcError if the request fails."""
-    request = _private("ray.core.generated.node_manager_pb2:PrestartWorkersRequest")
-    with _private("ray._private.grpc_utils:init_grpc_channel")(raylet_address) as channel:
+    """Ask a raylet to start one idle worker, as Ray's own libraries do. Raises grpc.RpcError if the request fails.
+
+    The worker gets this process's runtime environment, because Ray gives an actor only a worker with the same one.
+    """
+    request = _private("ray.core.generated.node_manager_pb2:PrestartWorkersRequest")(
+        num_workers=1, keep_alive_duration_secs=keep_alive_s
+    )
+    if (runtime_env := _private("ray._private.worker:global_worker").runtime_env) != "{}":
+        request.runtime_env_info.serialized_runtime_env = runtime_env
+        request.runtime_env_info.runtime_env_config.setup_timeout_seconds = _RUNTIME_ENV_S_MAX
+    with _private("ray._private.grpc_utils:init_grpc_channel")(raylet_address, _WITHOUT_PROXY) as channel:
         raylet = _private("ray.core.generated.node_manager_pb2_grpc:NodeManagerServiceStub")(channel)
-        raylet.PrestartWorkers(request(num_workers=1, keep_alive_duration_secs=keep_alive_s), timeout=timeout_s)
+        raylet.PrestartWorkers(request, timeout=timeout_s)
 
 
 @functools.cache
@@ -250,13 +300,12 @@ def with_gcp_key_pair(cluster_file: dict[str, Any]) -> dict[str, Any]:
 
 @contextmanager
 def without_unneeded_processes(workers: int) -> Iterator[None]:
-    """Within this context, make ``ray.init`` prestart ``workers`` workers, and skip four Ray processes that it has no
-    options to disable. Each of the four costs a second of CPU time and 80 MB:
+    """Within this context, make ``ray.init`` prestart ``workers`` workers, and skip three Ray processes that it has no
+    options to disable. Each of the three costs a second of CPU time and 80 MB:
 
     - The monitor only scales clusters that can grow.
     - The log monitor only forwards worker output to drivers.
-    - The dashboard server only reports usage statistics, since the dashboard is disabled.
-    - The dashboard agent does nothing, for the same reason.
+    - The dashboard agent does nothing, since the dashboard is disabled.
 
     The runtime environment agent is not needed until the first batch task, so it runs at a lower priority to let the
     roles start first.
@@ -283,11 +332,12 @@ def without_unneeded_processes(workers: int) -> Iterator[None]:
 
     with ExitStack() as patches:
         patches.enter_context(patch.object(services, "start_ray_process", start))
-        for name in ("start_monitor", "start_log_monitor", "start_api_server"):
+        for name in ("start_monitor", "start_log_monitor"):
             patches.enter_context(patch.object(node_class, name, lambda *_, **__: None))
         yield
 
 
+@functools.cache
 def skip_unused_dashboard_server() -> None:
     """Patch Ray so that a head with neither a dashboard nor usage statistics starts no dashboard server.
 

@@ -36,6 +36,8 @@ def start_ray(cpus: int, labels: Mapping[str, str] | None = None, *, workers: in
     import ray
 
     ray_internals.wait_for_slow_starts(READY_TIMEOUT_S, POLL_S)
+    os.environ["RAY_USAGE_STATS_ENABLED"] = "0"
+    ray_internals.skip_unused_dashboard_server()
     ray_internals.print_ray_errors_to_stderr()
     try:
         with ray_internals.without_unneeded_processes(cpus if workers is None else workers):

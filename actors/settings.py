@@ -1,30 +1,15 @@
 """Defines the actor names, and the environment variables that tune Ray for a data plane. Ray reads the variables on
 import.
 
-The variables override these defaults of Ray:
-
-- Workers run at nice 15.
-- An idle worker is killed after a second, so each round of object compaction spends two CPU seconds on a new one.
-- Task events are enabled, so Ray's Global Control Service (GCS) grows with every actor call.
-- The GCS declares a node dead after 65 s of silence, which kills everything on it. Raylog allows three minutes, because
-  a connection can take a minute to recover from a one-minute outage. Failover does not wait for this timeout
-  (docs/design/nodes.md).
-- A raylet exits, along with its node's roles, after a minute without the GCS or if its agents take over 30 s to start.
-- The GCS keeps records of 100,000 dead workers and actors.
-- Each log file may grow to 10 GiB.
-- Every 5 s, each node sends the head about 40 KB of dashboard statistics, which is two thirds of an idle cluster's
-  cross-zone traffic.
-
-The variables also make workers preload modules, so that roles start faster (actors/warm.py). Finally, they make malloc
-keep freed blocks, and Arrow's allocator (mimalloc) keep them for a second, because touching fresh pages costs more than
-copying.
+``raylog ray`` sets all of them for a whole node. On any other Ray cluster, only Raylog's own workers get their part
+(actors/ray_settings.py). docs/guides/own-ray-cluster.md lists what each variable costs other jobs.
 """
 
 import os
 import secrets
 import shlex
 import sys
-from collections.abc import Iterable, Mapping, MutableMapping
+from collections.abc import Container, Iterable, Mapping, MutableMapping
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -81,51 +66,102 @@ PRELOAD_VARIABLE = "RAY_preload_python_modules"
 WARM_MODULE = "raylog.actors.warm"
 WARM_MODULES = frozenset({WARM_MODULE, "actors.warm"})
 """Both names of the preload module, because Ray may have been started with an earlier version's settings."""
-_CLIENTS = {
+BUCKET_CLIENTS = {
     "s3": "raylog.storage.stores.s3.s3_store",
     "gs": "raylog.storage.stores.clouds.google_bucket",
     "az": "raylog.storage.stores.clouds.azure_bucket",
 }
 """The slow-to-import client module for each bucket URL scheme."""
 
-_RAY_ENVIRONMENT = {
+_NICENESS = "RAY_worker_niceness"
+_GCS_TIMEOUT = "RAY_gcs_rpc_server_reconnect_timeout_s"
+_MEMORY_MONITOR = "RAY_memory_monitor_refresh_ms"
+_HEALTH_CHECKS = "RAY_health_check_failure_threshold"
+
+_WORKER_ENVIRONMENT = {
     PRELOAD_VARIABLE: WARM_MODULE,
-    "RAY_worker_niceness": "0",
-    "RAY_idle_worker_killing_time_threshold_ms": "60000",
+    _NICENESS: "0",
+    _GCS_TIMEOUT: "3600",
+    # With task events, Ray's Global Control Service (GCS) grows with every actor call.
     "RAY_task_events_report_interval_ms": "0",
     "RAY_enable_metrics_collection": "0",
-    "RAY_USAGE_STATS_ENABLED": "0",
-    "RAY_health_check_period_ms": "3000",
-    "RAY_health_check_timeout_ms": "10000",
-    "RAY_health_check_failure_threshold": "14",
-    "RAY_gcs_rpc_server_reconnect_timeout_s": "3600",
-    "RAY_agent_register_timeout_ms": "120000",
-    "RAY_DEDUP_LOGS": "0",
     "RAY_event_stats": "0",
-    "REPORTER_UPDATE_INTERVAL_MS": "60000",
-    "RAY_memory_monitor_refresh_ms": "0",
-    "RAY_maximum_gcs_dead_worker_cached_count": "1000",
-    "RAY_maximum_gcs_destroyed_actor_cached_count": "1000",
     "RAY_ROTATION_MAX_BYTES": str(16 << 20),
     "RAY_ROTATION_BACKUP_COUNT": "2",
-}
-_MALLOC_ENVIRONMENT = {
+    # Make malloc and Arrow's allocator keep freed blocks, because touching fresh pages costs more than copying.
     "MALLOC_MMAP_THRESHOLD_": str(256 << 20),
     "MALLOC_TRIM_THRESHOLD_": str(512 << 20),
     "MALLOC_ARENA_MAX": "2",
     "MIMALLOC_PURGE_DELAY": "1000",
 }
+"""The settings that each worker reads from its own environment."""
+
+_NODE_ENVIRONMENT = {
+    _MEMORY_MONITOR: "0",
+    # Allow three minutes of silence, because a connection can take a minute to recover from a one-minute outage.
+    # Failover does not wait for this timeout (docs/design/nodes.md).
+    _HEALTH_CHECKS: "14",
+    "RAY_health_check_period_ms": "3000",
+    "RAY_health_check_timeout_ms": "10000",
+    # Otherwise each round of object compaction spends two CPU seconds on a new worker.
+    "RAY_idle_worker_killing_time_threshold_ms": "60000",
+    "RAY_agent_register_timeout_ms": "120000",
+    # At the default of 5 s, dashboard statistics are two thirds of an idle cluster's cross-zone traffic.
+    "REPORTER_UPDATE_INTERVAL_MS": "60000",
+    "RAY_maximum_gcs_dead_worker_cached_count": "1000",
+    "RAY_maximum_gcs_destroyed_actor_cached_count": "1000",
+    "RAY_USAGE_STATS_ENABLED": "0",
+    "RAY_DEDUP_LOGS": "0",
+}
+"""The settings that have no effect in a worker's environment."""
+
+NEEDED_SETTINGS = {
+    _NICENESS: "Raylog's processes run at nice 15",
+    PRELOAD_VARIABLE: "there are no spare workers, so failover takes seconds longer",
+    _GCS_TIMEOUT: "a node stops serving after a minute without Ray's head",
+    _MEMORY_MONITOR: "Ray may kill Raylog's processes when other jobs fill a node's memory",
+    _HEALTH_CHECKS: "Ray shuts down a node after a network outage of about a minute",
+}
+"""The settings that affect clients, each with the consequence of its absence. All others only save resources."""
+SETTINGS_ADVICE = (
+    "Set these variables when you next start Ray. They also affect other jobs (docs/guides/own-ray-cluster.md), so "
+    "any explicit value silences this warning."
+)
+
+
+def missing_settings(worker: Container[str], raylet: Container[str], *, is_head: bool) -> tuple[str, ...]:
+    """Return the needed settings that a node lacks, given the names that are set for a role's worker and its raylet."""
+    readers = {_NICENESS: worker, PRELOAD_VARIABLE: worker, _GCS_TIMEOUT: raylet, _MEMORY_MONITOR: raylet}
+    if is_head:
+        readers[_HEALTH_CHECKS] = raylet  # the GCS was started with the same environment
+    return tuple(name for name, present in readers.items() if name not in present)
+
+
+def describe_missing(by_node: Mapping[str, Container[str]]) -> list[str]:
+    """Return a sentence for each needed setting that some node lacks, given the missing settings of each node."""
+    values, sentences = _WORKER_ENVIRONMENT | _NODE_ENVIRONMENT, []
+    for name, consequence in NEEDED_SETTINGS.items():
+        if nodes := [node for node, missing in by_node.items() if name in missing]:
+            where = nodes[0] if len(nodes) == 1 else f"{len(nodes)} nodes, such as {min(nodes)}"
+            sentences.append(f"Ray runs without {name}={values[name]} on {where}: {consequence}.")
+    return sentences
+
+
+def warms_up(preloaded: str) -> bool:
+    """Return whether this value of ``PRELOAD_VARIABLE`` makes idle workers into spare workers."""
+    return not WARM_MODULES.isdisjoint(preloaded.split(","))
+
+
+def worker_environment(store: str) -> dict[str, str]:
+    """Return the settings of Raylog's workers. They preload the client for the bucket URL ``store``, which can take
+    half a second to import."""
+    client = BUCKET_CLIENTS.get(urlsplit(store).scheme)
+    return _WORKER_ENVIRONMENT | ({PRELOAD_VARIABLE: f"{WARM_MODULE},{client}"} if client else {})
 
 
 def prepare_environment(environ: MutableMapping[str, str], *, store: str = "s3://") -> None:
-    """Add Raylog's defaults to ``environ``, keeping the user's values. Call this before importing ``ray``.
-
-    ``store`` is the bucket's URL. Workers preload its client, which can take half a second to import.
-    """
-    client = _CLIENTS.get(urlsplit(store).scheme)
-    if client is not None:
-        environ.setdefault(PRELOAD_VARIABLE, f"{WARM_MODULE},{client}")
-    for name, value in (_RAY_ENVIRONMENT | _MALLOC_ENVIRONMENT).items():
+    """Add Raylog's defaults to ``environ``, keeping the user's values. Call this before importing ``ray``."""
+    for name, value in (worker_environment(store) | _NODE_ENVIRONMENT).items():
         environ.setdefault(name, value)
 
 

@@ -23,7 +23,7 @@ import psutil
 import ray
 
 from raylog.actors import ray_internals
-from raylog.actors.settings import PRELOAD_VARIABLE, WARM_MODULES
+from raylog.actors.settings import PRELOAD_VARIABLE, warms_up
 from raylog.actors.this_node import own_row
 from raylog.model.errors import RetryError
 from raylog.model.runtime import system
@@ -94,7 +94,7 @@ class SparePool:
 
 async def keep_spares(wanted: int, clock: Clock, log: RoleLogger) -> None:
     """Maintain ``wanted`` spare workers on this node until cancelled. The calling process must be a Ray worker."""
-    if wanted and WARM_MODULES.isdisjoint(os.environ.get(PRELOAD_VARIABLE, "").split(",")):
+    if wanted and not warms_up(os.environ.get(PRELOAD_VARIABLE, "")):
         log.warning(
             "there are no spare workers because Ray was started without Raylog's settings: use 'raylog ray start'"
         )

@@ -3,17 +3,21 @@
 Ray imports this module into each worker before assigning it work (``RAY_preload_python_modules``). The import loads a
 leader's modules and rehearses its startup (actors/rehearsal.py). A warmed-up, idle worker is a *spare worker*, and is
 recognised by its process title (``actors.spares``). Workers for batch tasks are not spares, and skip the rehearsal.
+
+On a Ray cluster without that setting, ``warm_up`` is the setup hook of Raylog's own workers (actors/ray_settings.py).
 """
 
+import functools
 import gc
 import importlib
 import os
 import sys
 from collections.abc import Iterable
+from contextlib import suppress
 
 from raylog.actors import ray_internals
 from raylog.actors.loop_thread import end_with_parent, freeze_heap
-from raylog.actors.settings import TASK_VARIABLE
+from raylog.actors.settings import BUCKET_CLIENTS, PRELOAD_VARIABLE, TASK_VARIABLE
 from raylog.actors.spares import SPARE_TITLE
 from raylog.model.runtime.logs import role_logger
 
@@ -31,6 +35,7 @@ _FIRST_FLEXIBLE = {0: 9, 1: 12}
 """Produce and Fetch, each with the lowest version that recent clients send (KIP-482)."""
 
 
+@functools.cache
 def warm_up() -> None:
     """Preload and exercise a leader's code. No role is set up, because this process's role is not known yet.
 
@@ -42,6 +47,8 @@ def warm_up() -> None:
     sys.modules.setdefault("hypothesis", None)  # type: ignore[arg-type]
     gc.disable()  # imports leave little garbage, and one collection at the end finds it
     _import(_LEADER_MODULES)
+    with suppress(ImportError):  # the role reports a missing client when it opens the bucket
+        _import(name for name in os.environ.get(PRELOAD_VARIABLE, "").split(",") if name in BUCKET_CLIENTS.values())
     ray_internals.preload_serializers()
     if is_spare:
         _prepare_requests()

@@ -3,7 +3,7 @@
 
 import os
 import sys
-from typing import TYPE_CHECKING, Annotated, Any, Final
+from typing import Annotated, Any, Final
 
 import typer
 from rich.console import Console
@@ -15,14 +15,10 @@ from raylog.cli.output import note, note_until_done, print_json, print_table
 from raylog.cli.serve import announce
 from raylog.client.cluster import Cluster
 from raylog.client.controller import finish_upgrade, remaining_drain_work, versions_of
-from raylog.model.config import Change, ClusterConfig, change
+from raylog.model.config import ClusterConfig, change
 from raylog.model.errors import AlreadyExistsError, InvalidError, RetryError
 from raylog.model.features import METADATA_VERSION
 from raylog.model.security import CredentialAlteration
-
-if TYPE_CHECKING:
-    from raylog.actors.joined_cluster import JoinedCluster
-
 
 PASS_THROUGH_ARGUMENTS: Final = {"ignore_unknown_options": True, "allow_extra_args": True, "help_option_names": []}
 """Command settings that pass every argument through to Ray, including ``--help``."""
@@ -52,6 +48,7 @@ def start(
     class, while clients keep running. Settings that you omit then keep their current values, instead of taking the
     defaults.
     """
+    from raylog.actors.joined_cluster import apply_settings
 
     def wanted(running: ClusterConfig | None = None) -> tuple[ClusterConfig, list[CredentialAlteration]]:
         return with_admin(cluster_config(**settings, joins=True, running=running), os.environ)
@@ -63,7 +60,9 @@ def start(
             chosen, _ = wanted(running)
             changed = change(running or chosen, chosen)
             try:
-                _apply_settings(cluster, changed, all_or_none=not if_not_running)
+                apply_settings(cluster, changed, note, all_or_none=not if_not_running)
+                if not changed.taken:
+                    cluster.require_absent()
             except (AlreadyExistsError, InvalidError) as error:
                 if not if_not_running:
                     raise
@@ -78,26 +77,6 @@ def start(
             return interrupts.exit_code
     announce(Console(stderr=True, highlight=False), resolved, addresses, "  ('raylog stop' stops it)")
     return 0
-
-
-def _apply_settings(cluster: "JoinedCluster", changed: Change, *, all_or_none: bool) -> None:
-    """Apply changed settings to a running cluster, without restarting it.
-
-    Changes that need a restart are reported and skipped. With ``all_or_none``, they raise InvalidError instead, and
-    nothing is applied. Raises AlreadyExistsError if there is nothing to apply.
-    """
-    if changed.left:
-        refused = InvalidError(
-            "Raylog is already running on this Ray cluster, and these settings need a restart: "
-            f"{', '.join(changed.left)}. Run 'raylog stop' first, or omit them."
-        )
-        if all_or_none:
-            raise refused
-        note(str(refused))
-    if not changed.taken:
-        cluster.require_absent()
-    cluster.change_settings(changed.config, note)
-    note(f"Raylog is already running on this Ray cluster. Applied new settings: {', '.join(changed.taken)}.")
 
 
 def stop(address: RayAddress = "auto") -> None:

@@ -4,6 +4,7 @@ errors, and limits that were reached while the doctor watched the cluster (docs/
 from collections.abc import Iterator, Mapping
 from typing import Final
 
+from raylog.actors.settings import SETTINGS_ADVICE, describe_missing
 from raylog.doctor.facts import INFO, ClusterFacts
 from raylog.doctor.findings import Finding, Severity, checks, command, count, percent, quoted, size
 from raylog.model.text.hosts import is_loopback
@@ -211,6 +212,18 @@ def missing_nodes(cluster: ClusterFacts) -> Iterator[Finding]:
             "restarted.",
             advice="If the machine is healthy, restart Ray on it:",
             command="raylog ray start --address HEAD:6379 --block",
+        )
+
+
+@checks(ClusterFacts)
+def missing_ray_settings(cluster: ClusterFacts) -> Iterator[Finding]:
+    by_node = {node.address: node.now("raylog_node_missing_ray_setting", "setting") for node in cluster.nodes}
+    if sentences := describe_missing(by_node):
+        yield Finding(
+            severity=Severity.WARNING,
+            what="Ray was started without settings that keep Raylog available.",
+            evidence=" ".join(sentences),
+            advice=SETTINGS_ADVICE,
         )
 
 

@@ -2,16 +2,20 @@
 
 import importlib.util
 import subprocess
+from pathlib import Path
 
 import pytest
 
 from raylog.actors.settings import (
     PRELOAD_VARIABLE,
+    describe_missing,
     exports,
     leader_incarnations,
     leader_name,
+    missing_settings,
     prepare_environment,
     restrict_access,
+    worker_environment,
 )
 
 
@@ -72,3 +76,26 @@ def test_workers_import_the_buckets_client_before_they_have_work(store: str, cli
     assert environ[PRELOAD_VARIABLE].split(",") == ["raylog.actors.warm", *client]
     for module in client:
         assert importlib.util.find_spec(module)
+
+
+def test_a_node_with_raylogs_settings_lacks_none():
+    environ = {}
+    prepare_environment(environ)
+    assert missing_settings(environ, environ, is_head=True) == ()
+
+
+def test_a_runtime_environment_does_not_hide_what_the_raylet_lacks():
+    missing = missing_settings(worker_environment("s3://"), {"RAY_memory_monitor_refresh_ms": "250"}, is_head=False)
+    [sentence] = describe_missing({"a": (), "c": missing, "b": missing})
+    assert "RAY_gcs_rpc_server_reconnect_timeout_s=3600 on 2 nodes, such as b" in sentence
+
+
+def test_a_plain_node_beside_a_prepared_head_lacks_the_workers_settings():
+    assert {"RAY_worker_niceness", PRELOAD_VARIABLE} < set(missing_settings({}, {}, is_head=False))
+
+
+def test_the_manual_lists_every_setting():
+    environ = {}
+    prepare_environment(environ)
+    page = (Path(__file__).parents[3] / "docs/guides/own-ray-cluster.md").read_text()
+    assert [name for name in environ if f"`{name}" not in page] == []

@@ -137,7 +137,7 @@ def test_the_error_for_a_missing_file_names_it(cli: Any, mock_kafka: str, tmp_pa
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("light", ["raylog.cli.main", "raylog.data"])
+@pytest.mark.parametrize("light", ["raylog.cli.main", "raylog.cluster", "raylog.data"])
 def test_entry_modules_do_not_import_heavy_dependencies(light: str) -> None:
     heavy = "{'confluent_kafka', 'ray', 'aioboto3', 'pyarrow', 'kio', 'uvloop', 'prometheus_client'}"
     code = f"import sys, {light}; sys.exit(str({heavy} & set(sys.modules)) if {heavy} & set(sys.modules) else 0)"
