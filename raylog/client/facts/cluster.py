@@ -11,6 +11,7 @@ from queue import Empty, SimpleQueue
 from threading import Thread
 from typing import Any, Final
 
+import psutil
 from confluent_kafka.admin import ClusterMetadata
 
 from raylog.client.brokers import describe_real_cluster
@@ -94,11 +95,11 @@ def first_sample(urls: Sequence[str] | None, brokers: Sequence[Broker]) -> list[
     """
     known = {broker.address for broker in brokers}
     if urls is None:
-        urls = [f"http://{host}:{_PORT}/metrics" for host in dict.fromkeys(broker.host for broker in brokers)]
+        found = [_sample_host(host) for host in dict.fromkeys(broker.host for broker in brokers)]
     else:
+        found = [_sample_node(url) for url in urls if url]
         known.add("")
     foreign = "{} belongs to another cluster or an older node: specify this cluster's metrics URLs with --metrics."
-    found = [_sample_node(url) for url in urls if url]
     return [
         sampled if isinstance(sampled, str) or sampled.broker in known else foreign.format(sampled.url)
         for sampled in found
@@ -125,6 +126,19 @@ def second_sample(first: Sequence[NodeSample | str]) -> tuple[list[Node], list[s
         )
         nodes.append(node)
     return nodes, unread
+
+
+def _sample_host(host: str) -> NodeSample | str:
+    """Scrape the default port of a broker's host. By default that port listens only on the loopback interface, which
+    serves instead if the host is this machine."""
+    sampled = _sample_node(f"http://{host}:{_PORT}/metrics")
+    if isinstance(sampled, str) and _is_own_address(host):
+        return _sample_node(f"http://127.0.0.1:{_PORT}/metrics")
+    return sampled
+
+
+def _is_own_address(host: str) -> bool:
+    return any(host == each.address for addresses in psutil.net_if_addrs().values() for each in addresses)
 
 
 def _sample_node(url: str) -> NodeSample | str:
