@@ -116,8 +116,8 @@ class JoinedCluster:
         is_discovered = self._address == "auto" and not os.environ.get("RAY_ADDRESS")
         if rejects_credentials(head, is_discovered=is_discovered, timeout_s=_CONNECT_S_MAX):
             raise InvalidError(
-                f"Ray's authentication token for {head} is missing or wrong: set RAY_AUTH_MODE=token, and put the "
-                "cluster's token in ~/.ray/auth_token or RAY_AUTH_TOKEN."
+                f"Ray's authentication token for {head} is missing or wrong: set RAY_AUTH_MODE=token before this "
+                "program starts, and put the cluster's token in ~/.ray/auth_token or RAY_AUTH_TOKEN."
             )
 
     def start(

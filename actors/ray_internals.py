@@ -341,7 +341,8 @@ def without_unneeded_processes(workers: int) -> Iterator[None]:
 def skip_unused_dashboard_server() -> None:
     """Patch Ray so that a head with neither a dashboard nor usage statistics starts no dashboard server.
 
-    That process would only ask the metadata services of three clouds where it runs, and discard the result.
+    That process would only ask the metadata services of three clouds where it runs, and tell Ray's usage server
+    that statistics are disabled.
     """
     start_server = _private("ray._private.node:Node.start_api_server")
     reports_usage = _private("ray._common.usage.usage_lib:usage_stats_enabled")

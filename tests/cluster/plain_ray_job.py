@@ -11,6 +11,7 @@ from pathlib import Path
 
 import psutil
 import pytest
+import ray
 
 from raylog import cluster
 from raylog.actors.spares import SPARE_TITLE
@@ -44,8 +45,6 @@ def check_priorities():
 
 
 async def notebook():
-    import ray
-
     ray.init(namespace="mine", runtime_env={"env_vars": {"MINE": "1"}})
     before = ray.get_runtime_context().get_job_id(), dict(os.environ)
     assert cluster.find() is None
@@ -83,7 +82,6 @@ def check_failover():
 
 def main():
     assert os.getppid() == 1, "this program kills every leader that it sees, so it needs a PID namespace"
-    os.environ.update(RAY_AUTH_MODE="token", RAY_AUTH_TOKEN="for-this-test")
     with pytest.raises(cluster.InvalidError, match="Cannot connect to a Ray cluster"):
         cluster.find()
     small = ("--num-cpus=1", "--object-store-memory=80000000", "--include-dashboard=false", "--disable-usage-stats")
@@ -98,8 +96,6 @@ def main():
     report = json.loads(raylog("doctor", "--json", "--seconds=0.1", check=False).stdout)
     found = [each for each in report["findings"] if each["check"] == "missing-ray-settings"]
     assert [(each["severity"], settings_in(each["evidence"])) for each in found] == [("warning", MISSING)], report
-
-    import ray
 
     assert cluster.find() == BOOTSTRAP
     assert not ray.is_initialized()

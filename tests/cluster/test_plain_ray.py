@@ -5,6 +5,7 @@ import sys
 import pytest
 
 from tests.harness.offline import run_offline
+from tests.harness.plain_ray import quiet_head_environment
 
 pytestmark = [pytest.mark.timeout(560), pytest.mark.skipif(sys.platform != "linux", reason="needs Linux namespaces")]
 
@@ -13,8 +14,7 @@ WITHOUT_PRIVILEGE = ("setpriv", "--bounding-set=-sys_nice", "--inh-caps=-sys_nic
 
 
 def test_raylog_shares_a_ray_cluster_that_lacks_its_settings(tmp_path):
-    # Without this file, Ray's head asks the clouds' metadata services where it runs.
-    (tmp_path / "ray_bootstrap_config.yaml").write_text("provider: {type: local}\n")
+    environment = quiet_head_environment(tmp_path) | {"RAY_AUTH_MODE": "token", "RAY_AUTH_TOKEN": "for-this-test"}
     job = (sys.executable, "-m", "tests.cluster.plain_ray_job")
-    done = run_offline(*WITHOUT_PRIVILEGE, "env", f"HOME={tmp_path}", *job)
+    done = run_offline(*WITHOUT_PRIVILEGE, "env", *map("=".join, environment.items()), *job)
     assert done.returncode == 0, done.stdout

@@ -16,6 +16,7 @@ from raylog.client.cluster import Cluster
 from raylog.lab.faults import cut_power
 from tests.harness.load import until
 from tests.harness.log_reader import whole_log
+from tests.harness.plain_ray import quiet_head_environment
 from tests.harness.serve import ServeProcess
 from tests.harness.transactions import wait_for_markers
 
@@ -39,16 +40,14 @@ def kafka(tmp_path_factory):
 
 @pytest.fixture(autouse=True)
 def _no_cloud_lookup(tmp_path, monkeypatch):
-    """Ray's head asks the clouds' metadata services where it runs, unless this file is in the home directory."""
-    (tmp_path / "ray_bootstrap_config.yaml").write_text("provider: {type: local}\n")
     monkeypatch.setenv("HF_HOME", os.environ.get("HF_HOME", str(Path.home() / ".cache" / "huggingface")))
-    monkeypatch.setenv("HOME", str(tmp_path))
+    for name, value in quiet_head_environment(tmp_path).items():
+        monkeypatch.setenv(name, value)
 
 
 @contextmanager
 def example(kafka, name, *arguments, **options):
     environment = {**os.environ, "RAYLOG_BOOTSTRAP_SERVER": kafka.bootstrap, "RAY_ADDRESS": "local"}
-    environment["RAY_USAGE_STATS_ENABLED"] = "0"
     with subprocess.Popen([sys.executable, EXAMPLES / name, *arguments], env=environment, text=True, **options) as job:
         try:
             yield job
