@@ -124,8 +124,8 @@ NEEDED_SETTINGS = {
 }
 """The settings that affect clients, each with the consequence of its absence. All others only save resources."""
 SETTINGS_ADVICE = (
-    "Set these variables when you next start Ray. They also affect other jobs (docs/guides/own-ray-cluster.md), so "
-    "any explicit value silences this warning."
+    "Set these variables when you next start Ray. They also affect other jobs: to keep one of Ray's defaults "
+    "without this warning, set it explicitly."
 )
 
 
