@@ -20,7 +20,7 @@ class ControllerMetrics:
 
         self._unadopted: Mapping[LeaderId, Set[tuple[str, int]]] = {}
         """The partitions that each leader has yet to adopt, as topic name and partition number."""
-        self._unadopted_at_last_check = self._unadopted
+        self._unadopted_at_last_check: Mapping[LeaderId, Set[tuple[str, int]]] = {}
         self._topics = gauge("topics", "Number of topics.")
         self._partitions = gauge("partitions", "Number of partitions.")
         self._offline = gauge(

@@ -41,6 +41,16 @@ async def test_a_leader_that_polls_is_left_alone(cluster, clock, watch):
     assert cluster.launcher.replaced == []
 
 
+async def test_a_replaced_leader_stays_silent_until_its_next_heartbeat(cluster, clock, watch):
+    watch.record_heartbeat(1)
+    for tick in range(1, 20):
+        await clock.advance(TICK_S)
+        assert watch.is_silent(1) == (tick * TICK_S > SILENCE_S)
+    assert cluster.launcher.replaced
+    watch.record_heartbeat(1)
+    assert not watch.is_silent(1)
+
+
 async def test_thousands_of_leaders_poll_less_often_and_may_be_silent_for_longer(cluster, clock, watch):
     watch.record_heartbeat(1)
     assert watch.stretch == 1
