@@ -129,15 +129,16 @@ def until(reached, what):
 def prepare_namespace():
     """Create the Secrets that the guide asks for, and the pod for the clients."""
     kubectl("create", "namespace", "raylog")
+    common = [
+        "AWS_ACCESS_KEY_ID=raylog",
+        "AWS_EC2_METADATA_DISABLED=true",
+        "RAY_USAGE_STATS_REPORT_URL=http://127.0.0.1:1",  # Ray's head reports even that its statistics are disabled
+    ]
     secrets = {
         "raylog-redis": ["password=raylog-redis"],
         "raylog-admin": ["admin=admin:admin-secret"],
-        "raylog-s3": [
-            "AWS_EC2_METADATA_DISABLED=true",
-            "AWS_ACCESS_KEY_ID=raylog",
-            "AWS_SECRET_ACCESS_KEY=raylog-secret",
-        ],
-        "wrong-s3": ["AWS_EC2_METADATA_DISABLED=true", "AWS_ACCESS_KEY_ID=raylog", "AWS_SECRET_ACCESS_KEY=wrong"],
+        "raylog-s3": [*common, "AWS_SECRET_ACCESS_KEY=raylog-secret"],
+        "wrong-s3": [*common, "AWS_SECRET_ACCESS_KEY=wrong"],
     }
     for name, pairs in secrets.items():
         kubectl("create", "secret", "generic", name, *(f"--from-literal={pair}" for pair in pairs))
