@@ -95,7 +95,7 @@ def start_log():
 
 def test_the_trials_head_fits_on_no_node_until_it_is_corrected():
     kubectl("label", "nodes", "--all", "pool=trial")
-    deploy(TRIAL, WRONG_CREDENTIALS, "--set=head.resources.requests.memory=100Ti")
+    deploy(TRIAL, WRONG_CREDENTIALS, "--set=head.resources.requests.cpu=10000")
     until(lambda: unscheduled(HEAD), "the head is pending")
     deploy(TRIAL, WRONG_CREDENTIALS)
     until(has_ready_head, "the head is replaced")
