@@ -1,73 +1,126 @@
-"""The wheel, installed into an empty virtual environment, serves from there. ``make test-package`` runs this."""
+"""The wheel from the source archive works with the newest allowed dependencies, as after a plain ``pip install``."""
 
-import contextlib
 import os
+import re
 import shlex
-import signal
 import subprocess
-import urllib.request
-import venv
+import sys
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import pytest
+from typer.main import get_command
 
+from raylog.cli.main import app
+from raylog.lab.guardian import guarded
 from raylog.lab.ports import free_port
-from raylog.version import source_version
-from tests.package.wheels import PIP, ROOT, build, run
+from raylog.model.runtime.extras import MODULES
+from raylog.version import RELEASE
+from tests.package.commands import SMALL, use_every_command
+from tests.package.terminal import Terminal
+from tests.package.wheels import UV, environment, install, run
+from tests.unit.cli.test_help import subcommands
 from tests.wire.test_testing import example_of
 
 pytestmark = pytest.mark.timeout(900)
 
+_RAYLOG = "-m raylog.cli.main"
+_REQUIRE = "-c 'import sys, raylog.model.runtime.extras as extras; extras.require_extra(sys.argv[1], sys.argv[1])'"
+"""Replaces the uses that would contact a cloud if their check were broken."""
+_USES_OF_EXTRAS = {
+    "azure": f"{_REQUIRE} azure",
+    "data": "-c 'from raylog.data import read_topic'",
+    "gcp": f"{_REQUIRE} gcp",
+    "registry": f"{_RAYLOG} serve --registry --registry-port 9092",
+    "serve": """-c 'from raylog.data.serve import topic_deployment; topic_deployment("a", group="b")(print)'""",
+    "tables": "-c 'from raylog.tables.catalog import open_catalog; open_catalog(None, {})'",
+}
+_IMPORT_ALL = """
+import importlib, pkgutil, raylog, ray.serve
+from raylog.model.runtime.extras import MODULES, require_extra
+for extra in MODULES:
+    require_extra(extra, "This test")
+for module in pkgutil.walk_packages(raylog.__path__, "raylog."):
+    if module.name not in ("raylog.actors.warm", "raylog.testing.plugin"):
+        importlib.import_module(module.name)
+"""
 
-def _have_modules_of_ones_own(*folders: Path) -> None:
-    """With names that Raylog's folders have, where its processes would look first."""
-    for folder in folders:
-        (site,) = folder.glob("lib/python*/site-packages") if (folder / "lib").exists() else (folder,)
-        for name in ("actors", "console", "gateway", "controller", "lab"):
-            (site / f"{name}.py").write_text("raise ImportError('This is not Raylog.')")
+
+@pytest.fixture(scope="module")
+def plain(wheel, tmp_path_factory):
+    """The Python of an installation without extras."""
+    return install(tmp_path_factory.mktemp("plain"), wheel)
 
 
-def _run_the_readmes_test(python: Path, folder: Path) -> None:
+@pytest.fixture(scope="module")
+def with_extras(wheel, tmp_path_factory):
+    """The Python of an installation that got every extra by following Raylog's advice."""
+    folder = tmp_path_factory.mktemp("extras")
+    python = install(folder, wheel)
+    path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
+    for command in [advice(python, extra, _USES_OF_EXTRAS[extra]) for extra in MODULES]:
+        run("sh", "-c", command, cwd=folder, PATH=path)
+    return python
+
+
+def advice(python, extra, arguments):
+    command = [python, *shlex.split(arguments)]
+    done = subprocess.run(
+        command, cwd=python.parents[1], env=environment(), capture_output=True, text=True, check=False
+    )
+    found = re.search(f"needs Raylog's '{extra}' extra: on every node, run (.+) in a shell", done.stderr)
+    assert done.returncode == 1 and found, done.stderr
+    return found[1]
+
+
+def users_folder(folder):
+    """Create a folder with modules that are named like Raylog's folders."""
+    folder.mkdir()
+    for name in ("actors", "console", "gateway", "controller", "lab"):
+        (folder / f"{name}.py").write_text("raise ImportError('This is not Raylog.')")
+    return folder
+
+
+def test_every_command_works(plain, with_extras, tmp_path):
+    address, source, port = f"127.0.0.1:{free_port()}", f"127.0.0.1:{free_port()}", free_port()
+    # Ray's sockets need a short path.
+    with TemporaryDirectory(dir="/tmp") as home, guarded("wheel") as mark:
+        folder = users_folder(tmp_path / "plain")
+        shared = {"HOME": home, "RAY_TMPDIR": home, "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER": "0", **mark}
+        raylog = Terminal(plain, folder, RAYLOG_BOOTSTRAP_SERVER=address, PYTHONPATH=str(folder), **shared)
+        raylog("--version", f"^raylog {RELEASE}$")
+        serve = f"serve --listen {source} --registry --registry-port {port} --console '' {SMALL}"
+        with Terminal(with_extras, tmp_path, **shared).running(serve, "serves Kafka"):
+            use_every_command(raylog, address, source, f"http://127.0.0.1:{port}")
+    commands = [name for name, command in subcommands(get_command(app)) if not hasattr(command, "commands")]
+    unused = [name for name in commands if not any(f"raylog {line} ".startswith(f"{name} ") for line in raylog.lines)]
+    assert not unused, "Add these to tests/package/commands.py."
+
+
+def test_following_the_advice_about_extras_makes_every_module_importable(with_extras, tmp_path):
+    run(with_extras, "-c", _IMPORT_ALL, cwd=tmp_path)
+
+
+def test_the_lab_names_a_missing_extra_before_it_starts(plain):
+    assert "ray[data]" in advice(plain, "data", f"{_RAYLOG} lab run share-with-a-job")
+
+
+def test_the_names_of_0_1_resolve(plain, tmp_path):
+    assert "export RAY_" in run(plain, "-m", "actors.settings", cwd=tmp_path)
+    program = "import pkgutil, sys; print(*[pkgutil.resolve_name(name).__module__ for name in sys.argv[1:]])"
+    names = [
+        *(f"actors.{role}_actor:{role.title()}Actor" for role in ("controller", "gateway", "leader")),
+        *("actors.calls:Outcome", "actors.compaction:RayCompactor", "actors.nodes:RayNodes", "actors.warm:warm_up"),
+    ]
+    assert run(plain, "-c", program, *names, cwd=tmp_path).split() == [name.split(":")[0] for name in names]
+
+
+def test_the_readmes_test_passes(plain, tmp_path):
     """``raylog.testing`` works without pytest. With it, the fixture is found, and the engine is not recompiled."""
-    run(python, "-c", "from raylog.testing import kafka_cluster\nwith kafka_cluster(topics=['a']): pass", cwd=folder)
-    run(python, *PIP, "install", "--constraint", ROOT / "constraints.txt", "pytest", cwd=folder)
+    folder = users_folder(tmp_path / "project")
+    run(plain, "-c", "from raylog.testing import kafka_cluster\nwith kafka_cluster(topics=['a']): pass", cwd=folder)
+    run(*UV, "pip", "install", "--python", plain, "--target", tmp_path / "tools", "pytest", cwd=tmp_path)
     (folder / "test_orders.py").write_text("import raylog.leader.leader\n" + example_of("README.md"))
-    run(python, "-m", "pytest", "-Werror", "test_orders.py", cwd=folder, PYTHONDONTWRITEBYTECODE="")
-    assert not list(folder.glob("venv/lib/*/site-packages/raylog/leader/__pycache__/*pytest*"))
-
-
-def test_the_wheel_serves_from_an_empty_environment(tmp_path: Path) -> None:
-    wheel = build(tmp_path)
-    venv.create(tmp_path / "venv", with_pip=True)
-    binaries = tmp_path / "venv" / "bin"
-    run(binaries / "python", *PIP, "install", "--constraint", ROOT / "constraints.txt", wheel, cwd=tmp_path)
-    assert run(binaries / "raylog", "--version", cwd=tmp_path) == f"raylog {source_version()}\n"
-    assert "export RAY_" in run(binaries / "python", *shlex.split("-m actors.settings"), cwd=tmp_path)
-    run(binaries / "python", "-c", "import actors.controller_actor", cwd=tmp_path)  # as nodes of Raylog 0.1 name it
-    _have_modules_of_ones_own(tmp_path / "venv", tmp_path)
-    _run_the_readmes_test(binaries / "python", tmp_path)
-
-    address = f"127.0.0.1:{free_port()}"
-    with subprocess.Popen(
-        [binaries / "raylog", "serve", "--store", tmp_path / "bucket", "--listen", address, "--metrics", ""],
-        cwd=tmp_path,
-        stderr=subprocess.PIPE,
-        text=True,
-        start_new_session=True,
-    ) as server:
-        try:
-            assert server.stderr is not None
-            assert any("serves Kafka on" in line for line in server.stderr), "raylog serve ended before it served"
-            console = next(server.stderr).split()[1]
-            with urllib.request.urlopen(console, timeout=60) as page:
-                script = page.read().decode().split('type="module" src="')[1].split('"')[0]
-            with urllib.request.urlopen(console + script, timeout=60) as file:
-                assert file.headers["Content-Type"].startswith("text/javascript")
-            run(binaries / "raylog", "topics", "create", "packed", "-b", address, cwd=tmp_path)
-            assert "packed" in run(binaries / "raylog", "topics", "list", "-b", address, cwd=tmp_path)
-            assert "kill-a-node" in run(binaries / "raylog", "lab", "list", cwd=tmp_path)
-            server.send_signal(signal.SIGINT)
-            assert server.wait(60) == 0
-        finally:
-            with contextlib.suppress(ProcessLookupError):
-                os.killpg(server.pid, signal.SIGKILL)
+    run(plain, "-m", "pytest", "-Werror", "test_orders.py", cwd=folder, PYTHONPATH=str(tmp_path / "tools"))
+    (cache,) = plain.parents[1].glob("lib/*/site-packages/raylog/leader/__pycache__")
+    assert not list(cache.glob("*pytest*"))
