@@ -11,7 +11,6 @@ from typing import Final
 import pyarrow as pa
 
 from raylog.bucket.log_range import LogRange, Split, log_range, splits
-from raylog.bucket.record_table import SCHEMA, record_tables
 from raylog.bucket.source import Source
 from raylog.leader_log.page_reader import PageReader
 from raylog.leader_log.run_reader import read_pieces
@@ -39,14 +38,14 @@ class SplitReader:
         self._rng = rng
         self._limits = limits
 
-    async def tables(
-        self, split: Split, columns: Collection[str] = tuple(SCHEMA.names)
-    ) -> AsyncGenerator[pa.Table, None]:
+    async def tables(self, split: Split, columns: Collection[str] | None = None) -> AsyncGenerator[pa.Table, None]:
         """Read the offset ranges in ``split`` from the bucket, and yield their records as Arrow tables. ``columns``
-        selects from ``record_table.SCHEMA``. Raises the same errors as ``batches``."""
+        selects from ``record_table.SCHEMA``, and defaults to all. Raises the same errors as ``batches``."""
+        from raylog.bucket.record_table import SCHEMA, record_tables  # needs NumPy, which only extras install
+
         loop = asyncio.get_running_loop()
         async for portion in self._portions(split):
-            tables = record_tables(portion, columns)
+            tables = record_tables(portion, SCHEMA.names if columns is None else columns)
             # On a thread, so that the next portion can arrive meanwhile.
             while (table := await loop.run_in_executor(None, next, tables, None)) is not None:
                 yield table

@@ -35,13 +35,20 @@ _USES_OF_EXTRAS = {
     "serve": """-c 'from raylog.data.serve import topic_deployment; topic_deployment("a", group="b")(print)'""",
     "tables": "-c 'from raylog.tables.catalog import open_catalog; open_catalog(None, {})'",
 }
-_IMPORT_ALL = """
-import importlib, pkgutil, raylog, ray.serve
-from raylog.model.runtime.extras import MODULES, require_extra
-for extra in MODULES:
-    require_extra(extra, "This test")
+_MODULES_OF_EXTRAS = (
+    "raylog.bucket.record_table",
+    "raylog.console.avro_encoder",
+    "raylog.data.",
+    "raylog.registry.formats.",
+    "raylog.storage.stores.clouds.",
+    "raylog.tables.",
+)
+_IMPORT_ALL_EXCEPT = """
+import importlib, pkgutil, raylog, sys
+# Only Ray's workers, Ray's launcher for Google Cloud, and pytest load these.
+skipped = ("raylog.actors.warm", "raylog.actors.google_nodes", "raylog.testing.plugin", *sys.argv[1:])
 for module in pkgutil.walk_packages(raylog.__path__, "raylog."):
-    if module.name not in ("raylog.actors.warm", "raylog.testing.plugin"):
+    if not module.name.startswith(skipped):
         importlib.import_module(module.name)
 """
 
@@ -98,7 +105,13 @@ def test_every_command_works(plain, with_extras, tmp_path):
 
 
 def test_following_the_advice_about_extras_makes_every_module_importable(with_extras, tmp_path):
-    run(with_extras, "-c", _IMPORT_ALL, cwd=tmp_path)
+    for extra in MODULES:
+        run(with_extras, *shlex.split(_REQUIRE), extra, cwd=tmp_path)
+    run(with_extras, "-c", f"import ray.serve{_IMPORT_ALL_EXCEPT}", cwd=tmp_path)
+
+
+def test_other_modules_need_no_extra(plain, tmp_path):
+    run(plain, "-c", _IMPORT_ALL_EXCEPT, *_MODULES_OF_EXTRAS, cwd=tmp_path)
 
 
 def test_the_lab_names_a_missing_extra_before_it_starts(plain):
