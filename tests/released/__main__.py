@@ -12,6 +12,7 @@ import tempfile
 from pathlib import Path
 
 from tests.ci.steps import RELEASES
+from tests.harness.plain_ray import quiet_head_environment
 from tests.released.internals import with_current_imports
 from tests.released.selection import FILES, LEFT_OUT
 from tests.released.sources import ROOT, extract
@@ -43,15 +44,7 @@ def _files(folder: Path) -> list[Path]:
 def _environment(home: Path) -> dict[str, str]:
     """Return an environment in which every process imports this tree, and none asks a cloud's metadata service."""
     home.mkdir()
-    # Without this file, a Ray head asks where it runs, even if usage statistics are off.
-    (home / "ray_bootstrap_config.yaml").write_text("provider: {type: local}\n")
-    return os.environ | {
-        "HOME": str(home),
-        "PYTHONPATH": str(ROOT),
-        "RAY_USAGE_STATS_ENABLED": "0",
-        "RAY_USAGE_STATS_REPORT_URL": "http://127.0.0.1:1",
-        "AWS_EC2_METADATA_DISABLED": "true",
-    }
+    return os.environ | quiet_head_environment(home) | {"PYTHONPATH": str(ROOT), "AWS_EC2_METADATA_DISABLED": "true"}
 
 
 if __name__ == "__main__":
