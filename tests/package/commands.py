@@ -1,5 +1,6 @@
 """One use of every command. ``raylog`` is a ``Terminal`` whose default bootstrap server is the cluster under test."""
 
+import json
 import re
 from urllib.request import urlopen
 
@@ -114,13 +115,16 @@ def _links(raylog, source):
 
 
 def _operations(raylog, ray, metrics):
-    raylog(f"status {ray}", "orders")
+    raylog("status", "orders")
+    raylog(f"status {ray}", "serves")
     raylog("move orders:0 --to 1", "orders")
     raylog("balance", "leader")
     raylog(f"drain a --undo {ray}", "back in service")
     raylog("upgrade status", "No upgrade is in progress")
     raylog("upgrade finish --yes", "finished")
-    raylog(f"doctor --seconds 1 {metrics} --json", "findings")
+    exit_code, report = raylog.run(f"doctor --seconds 1 {metrics} --json")
+    faults = {finding["check"] for finding in json.loads(report)["findings"] if finding["severity"] == "fault"}
+    assert exit_code == bool(faults) and faults <= {"busy-processes"}, report  # the machine may be short of CPU
     raylog(f"cost show --seconds 1 {metrics}", r"\$")
     raylog("cost estimate --write 300MiB/s", r"\$")
 
