@@ -192,6 +192,8 @@ def test_a_node_with_the_head_and_its_zones_only_broker_is_drained(writer):
     assert evictions_allowed() == 0
     kubectl("uncordon", "node-b")
     helm_test()
+    extra = sorted(pod_names("ray.io/group=b"))[1:]  # KubeRay and Ray's autoscaler may each replace an evicted broker
+    run("sh", "deploy/kuberay/brokers.sh", "remove", *extra)
 
 
 def test_the_upgrade_is_finished_separately(writer):
