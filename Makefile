@@ -34,7 +34,7 @@ INSTALL = install() { \
   $(BIN)/uv pip install --quiet --python $(BIN)/python --constraint $(CONSTRAINTS) --editable "$$1" \
   || $(BIN)/python -m pip install --quiet --disable-pip-version-check --constraint $(CONSTRAINTS) --editable "$$1"; }; install
 
-.PHONY: FORCE help serve compile quick test test-compiled test-conda test-oldest-ray test-long check release-check ci-steps test-cluster test-hosts test-emulators model sim differential mutations mutation-seeds lint docs format test-package test-containers test-kubernetes test-examples test-console picture bench chaos interop schemas minio emulators sdist wheels image setup clean
+.PHONY: FORCE help serve compile quick test test-compiled test-conda test-oldest-ray test-long check release-check ci-steps test-cluster test-hosts test-emulators model sim differential mutations mutation-seeds lint docs format test-package test-released test-containers test-kubernetes test-examples test-console picture bench chaos interop schemas minio emulators sdist wheels image setup clean
 .DEFAULT_GOAL := help
 
 $(VENV)/pyvenv.cfg: FORCE
@@ -88,7 +88,8 @@ $(OLDEST_RAY_DIR)/constraints.txt: constraints.txt pyproject.toml
 
 # The tests of a file share clusters, so one process runs them in order. Long files come first. Clusters often wait,
 # so there is one more process than there are CPUs.
-PYTEST = $(BIN)/python -m pytest -n $$(($$(getconf _NPROCESSORS_ONLN) + 1)) --dist loadfile --no-loadscope-reorder
+WORKERS = -n $$(($$(getconf _NPROCESSORS_ONLN) + 1)) --dist loadfile --no-loadscope-reorder
+PYTEST  = $(BIN)/python -m pytest $(WORKERS)
 
 # If compiling fails, Raylog runs interpreted and reports the reason.
 COMPILE_FLAGS :=
@@ -101,8 +102,8 @@ COMPILED_TESTS := tests/cluster/test_serve.py $(patsubst %,tests/wire/test_%.py,
   tests/unit/gateway/fetch/test_fetch.py tests/unit/gateway/zone_cache/test_shared_cache.py \
   $(patsubst %,tests/unit/storage/wals/test_%.py,commits crashes fencing recovery)
 
-# These tests cover Ray's private API, an embedded Ray, and a cluster of several nodes.
-OLDEST_RAY_TESTS := tests/unit/actors/test_ray_internals.py tests/cluster/test_serve.py \
+# These tests cover Ray's private API, an embedded Ray, a plain one, and a cluster of several nodes.
+OLDEST_RAY_TESTS := tests/unit/actors/test_ray_internals.py tests/cluster/test_serve.py tests/cluster/test_plain_ray.py \
   tests/cluster/test_nodes.py::test_a_killed_node_costs_no_acknowledged_record_and_comes_back_as_it_was
 
 ##@ Run
@@ -180,6 +181,9 @@ test-emulators: emulators ## Test buckets and tables on emulators of Google Clou
 
 test-package: $(WHEELS) ## Build the wheel, install it with the newest dependencies, and run every command from it
 	$(BIN)/python -m pytest $(or $(FILES),tests/package) $(ARGS)
+
+test-released: $(DEPLOY) ## Run the last release's tests of the Python API and the commands against this tree
+	$(BIN)/python -m tests.released $(WORKERS) $(ARGS)
 
 test-containers: $(DEPLOY) ## Test the Helm chart, the Compose file and GitHub's workflows, with the programs from .ci/install-tools
 	PATH="$$PATH:$(abspath .cache/conda/bin)" $(BIN)/python -m pytest tests/containers $(ARGS)

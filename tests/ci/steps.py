@@ -67,7 +67,10 @@ _SECONDS = {
     "test-cluster/upgrade": 120,
     "test-hosts/one-fault": 120,
     "test-emulators": 60,
-    "test-package": 60,
+    "test-released": 120,
+    "test-package": 40,
+    "test-package/wheel": 180,
+    "test-package/cluster_file": 300,
     "test-package/compiled_modules": 240,
     "test-console": 45,
     "interop": 50,
@@ -150,7 +153,9 @@ def _fast_steps() -> Iterator[Step]:
             name=f"test-long/{share}", lane=Lane.ALONE, arguments=(f"--share={share}/{_LONG_SHARES}", "--whole-files")
         )
     yield Step(name="test-compiled", lane=Lane.ALONE, tools=("cc",))
-    yield Step(name="test-containers", lane=Lane.ALONE, tools=("helm", "docker-compose", "weed", "wget"))
+    yield Step(name="test-released", lane=Lane.ALONE)
+    tools = ("helm", "docker-compose", "weed", "wget", "promtool", "actionlint")
+    yield Step(name="test-containers", lane=Lane.ALONE, tools=tools)
     yield (newest := Step(name="test-conda", lane=Lane.ALONE, tools=("micromamba",)))
     for index, version in enumerate(supported_pythons()[:-1]):
         if version != f"{sys.version_info.major}.{sys.version_info.minor}":  # the other steps run on this one

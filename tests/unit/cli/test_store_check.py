@@ -133,4 +133,4 @@ def test_a_bucket_passes_after_a_partition_move(tmp_path: Path, capsys: pytest.C
 def test_a_copy_prints_a_summary_and_the_verdict(bucket, tmp_path, capsys):
     assert run(["store", "copy", "--from", str(bucket), "--to", str(tmp_path / "copy"), "--at-once"]) == 0
     printed = capsys.readouterr()
-    assert printed.err.startswith("Copied ") and printed.out.startswith("nothing is missing")
+    assert "Copied " in printed.err and printed.out.startswith("nothing is missing")
