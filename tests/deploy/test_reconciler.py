@@ -218,6 +218,28 @@ def test_the_brokers_of_a_removed_zone_leave_once_the_others_are_ready():
     assert kubernetes.state() == ([2, 0, 0], {"old"}, 2)
 
 
+def test_a_broker_that_may_hold_a_wal_outlives_its_group():
+    kubernetes = Reachable(zones="ab")
+    kubernetes.zones = "abc"
+    kubernetes.deploy("old", c="broken")
+    kubernetes.settle()
+    for pod in kubernetes.running.values():
+        pod["spec"] = {"volumes": [{"persistentVolumeClaim": {"claimName": "wal"}}]}
+    kubernetes.zones = "a"
+    kubernetes.deploy("old")
+    kubernetes.settle()
+    assert (kubernetes.state()[0], unsettled(kubernetes)) == ([1, 1, 0], "")
+
+
+def test_a_failed_probe_does_not_take_the_head_from_a_draining_broker():
+    kubernetes = Reachable()
+    kubernetes.deploy("new")
+    kubernetes.evict("a-1")
+    kubernetes.runs_raylog = lambda pod: not pod.is_head
+    reconcile(kubernetes)
+    assert kubernetes.deleted == ["a-1"]
+
+
 @pytest.mark.parametrize("seed", range(20))
 def test_right_values_repair_any_history_of_wrong_ones(seed):
     rng, revisions = Random(seed), ["old", "new", "pending", "broken", "denied"]

@@ -36,6 +36,7 @@ EVICTABLE: Final = "raylog.io/evictable"
 _GROUP: Final = "ray.io/group"
 _NODE_TYPE: Final = "ray.io/node-type"
 _ACCOUNT: Final = Path("/var/run/secrets/kubernetes.io/serviceaccount")
+_REMOVED_GROUP: dict[str, Any] = {"minReplicas": 0, "maxReplicas": 0, "template": {"metadata": {}}}
 _METRICS_PORT: Final = 9404
 _POLL_S: Final = 2
 _STOP_S_MAX: Final = 90
@@ -111,11 +112,12 @@ def groups_of(cluster: Object, pods: list[Object], earlier_minimums: Mapping[str
     specs = {spec["groupName"]: spec for spec in (*workers, head)}
     members: dict[str, list[Object]] = {name: [] for name in specs}
     for pod in pods:
-        if (labels := pod["metadata"]["labels"]).get(_NODE_TYPE) in {"head", "worker"}:
+        labels = pod["metadata"]["labels"]
+        if labels.get(_NODE_TYPE) in {"head", "worker"} and (labels[_GROUP] in specs or not _may_hold_wal(pod)):
             members.setdefault(labels[_GROUP], []).append(pod)
     groups = []
     for index, (name, own) in enumerate(members.items()):
-        spec = specs.get(name, {"minReplicas": 0, "maxReplicas": 0, "template": {"metadata": {}}})
+        spec = specs.get(name, _REMOVED_GROUP)
         group = Group(
             name=name,
             index=index if index < len(workers) else None,
@@ -127,6 +129,12 @@ def groups_of(cluster: Object, pods: list[Object], earlier_minimums: Mapping[str
         )
         groups.append(group)
     return groups
+
+
+def _may_hold_wal(pod: Object) -> bool:
+    """Such a broker outlives its group, because no other broker may be able to take over its WAL's partitions."""
+    has_claim = any("persistentVolumeClaim" in volume for volume in pod.get("spec", {}).get("volumes", ()))
+    return has_claim and _pod(pod, _REMOVED_GROUP).was_ever_ready
 
 
 def _pod(pod: Object, group: Object) -> Pod:
@@ -202,10 +210,12 @@ def due_removals(groups: list[Group], failed: Pod | None) -> list[Removal]:
     """Return the removals to start now.
 
     Pods that have never been ready and a failed head go immediately, because they serve no client and may be the cause
-    of every obstacle. All others go one at a time, even if they are not ready, because they may recover.
+    of every obstacle. All others go one at a time, even if they are not ready, because they may recover. The head
+    waits for a draining broker, which needs it if the probe has failed only briefly.
     """
     pending = removals(groups)
-    immediate = [each for each in pending if not each.pod.was_ever_ready or each.pod is failed]
+    is_draining = any(pod.is_leaving and pod.was_ever_ready for pod in _brokers(groups))
+    immediate = [each for each in pending if not each.pod.was_ever_ready or (each.pod is failed and not is_draining)]
     return immediate if immediate or any(obstacles(groups, failed)) else pending[:1]
 
 
