@@ -23,25 +23,29 @@ def role_options(store: str, timeout_s: float) -> dict[str, Any]:
     """Return the controller's Ray options that supply the workers' settings. All other roles and tasks inherit them.
 
     The result is empty if the head node has the settings, because a worker with a runtime environment starts more
-    slowly. Raises InvalidError if the head lacks Raylog, and RetryError if it runs no task within ``timeout_s``.
+    slowly. Values that the operator has set on the head are kept. Raises InvalidError if the head lacks Raylog, and
+    RetryError if it runs no task within ``timeout_s``.
     """
+    defaults = worker_environment(store)
+    names = {*defaults, PRELOAD_VARIABLE}
 
-    def inspect_head() -> tuple[bool, str]:  # Ray sends a nested function by value, so the head needs no Raylog for it
-        return find_spec("raylog") is not None, os.environ.get(PRELOAD_VARIABLE, "")
+    # Ray sends a nested function by value, so the head needs no Raylog for it.
+    def inspect_head() -> tuple[bool, dict[str, str]]:
+        return find_spec("raylog") is not None, {name: os.environ[name] for name in names if name in os.environ}
 
     task: Any = ray.remote(num_cpus=0, max_calls=1, resources={HEAD_RESOURCE: SOME_RESOURCE})(inspect_head)
     try:
-        is_installed, preloaded = ray.get(task.remote(), timeout=timeout_s)
+        is_installed, chosen = ray.get(task.remote(), timeout=timeout_s)
     except ray.exceptions.RayError as error:
         raise RetryError(
             f"Ray could not run a task on its head node ({type(error).__name__}): check 'ray status', and try again."
         ) from error
     if not is_installed:
         raise InvalidError("Raylog is not installed on Ray's head node: install it beside Ray on every node.")
-    if warms_up(preloaded):
+    if warms_up(chosen.pop(PRELOAD_VARIABLE, "")):
         return {}
     hook = ray_internals.setup_hook_environment(f"{WARM_MODULE}.warm_up")
-    return {"runtime_env": {"env_vars": worker_environment(store) | hook}}
+    return {"runtime_env": {"env_vars": defaults | chosen | hook}}
 
 
 def missing_on_this_node() -> tuple[str, ...]:

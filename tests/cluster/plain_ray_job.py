@@ -14,6 +14,7 @@ import pytest
 import ray
 
 from raylog import cluster
+from raylog.actors.ray_settings import role_options
 from raylog.actors.spares import SPARE_TITLE
 from raylog.lab.command import raylog
 from tests.harness.load import until
@@ -59,6 +60,8 @@ async def notebook():
     assert (ray.get_runtime_context().get_job_id(), dict(os.environ)) == before
     own = await ray.remote(lambda: (os.nice(0), "raylog.actors.warm" in sys.modules)).remote()
     assert own == (min(19, os.nice(0) + 15), False), "the job's own tasks keep Ray's defaults"
+    settings = role_options("file:///bucket", 120)["runtime_env"]["env_vars"]
+    assert settings["MALLOC_ARENA_MAX"] == os.environ["MALLOC_ARENA_MAX"], "the operator's own value stays"
 
 
 def check_tokens():

@@ -15,6 +15,7 @@ WITHOUT_PRIVILEGE = ("setpriv", "--bounding-set=-sys_nice", "--inh-caps=-sys_nic
 
 def test_raylog_shares_a_ray_cluster_that_lacks_its_settings(tmp_path):
     environment = quiet_head_environment(tmp_path) | {"RAY_AUTH_MODE": "token", "RAY_AUTH_TOKEN": "for-this-test"}
+    environment["MALLOC_ARENA_MAX"] = "3"
     job = (sys.executable, "-m", "tests.cluster.plain_ray_job")
     done = run_offline(*WITHOUT_PRIVILEGE, "env", *map("=".join, environment.items()), *job)
     assert done.returncode == 0, done.stdout
