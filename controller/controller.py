@@ -289,6 +289,7 @@ class Controller:
             **seen,
             "size": _size(parts),
             "missing_nodes": parts.nodes.missing,
+            "down_leaders": sorted(parts.leader_keeper.down()),
             "has_one_node": self._context.ports.node_launcher is None,
         }
 

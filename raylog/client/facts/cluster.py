@@ -348,8 +348,11 @@ def _still_leaderless(cluster: Cluster, left: set[Partition], began: float) -> s
 
 
 def _down(balance: Mapping[str, Any]) -> dict[int, int]:
-    rows = balance["leaders"]
-    return {row["leader"]: row["partitions"] for row in rows if row["standing"] == "away" and row["partitions"]}
+    """Return each silent leader's partition count. Before 0.4.0, a cluster reports only the standing, in which a leader
+    seems available for some seconds after each attempt to restart it."""
+    rows = [row for row in balance["leaders"] if row["partitions"]]
+    down = balance.get("down_leaders", [row["leader"] for row in rows if row["standing"] == "away"])
+    return {row["leader"]: row["partitions"] for row in rows if row["leader"] in down}
 
 
 def _still_down(cluster: Cluster, left: dict[int, int], began: float) -> dict[int, int]:
