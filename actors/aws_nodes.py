@@ -105,7 +105,8 @@ def _prepare_network(ec2: Any, config: dict[str, Any]) -> None:
     if _OPEN_SSH in rules - wanted:  # removing it could lock out the operators of a running cluster
         _warn(
             "SSH is open to the internet. Add your address to the cluster file's rule for port 22, and run: aws ec2 "
-            f"revoke-security-group-ingress --group-id {group['GroupId']} --protocol tcp --port 22 --cidr 0.0.0.0/0"
+            f"revoke-security-group-ingress --group-id {group['GroupId']} --protocol tcp --port 22 --cidr 0.0.0.0/0 "
+            f"--region {provider['region']}"
         )
     if "use_internal_ips" not in provider:
         is_public = all(subnet["MapPublicIpOnLaunch"] for subnet in subnets)

@@ -33,6 +33,8 @@ def sasl_handshake(context: RequestContext, request: SaslHandshakeRequest) -> Sa
         error = ErrorCode.unsupported_sasl_mechanism
         context.client.authentication_failed(
             f"The SASL mechanism '{request.mechanism}' is not enabled for this connection."
+            if request.mechanism
+            else "The client named no SASL mechanism."
         )
     return SaslHandshakeResponse(error_code=error, mechanisms=() if login is None else login.mechanisms)
 

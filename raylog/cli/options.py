@@ -191,8 +191,11 @@ def client_settings(
             note(f"These settings in {command_config} do not apply and are ignored: {', '.join(file.ignored)}.")
         default_servers, defaults = file.bootstrap, file.properties
     servers, chosen = split_bootstrap(defaults | given)
-    if not servers and not _is_on_command_line(context, "bootstrap_server"):
-        servers = default_servers
+    in_property = servers or ("" if command_config else default_servers)  # overriding a file's servers is usual
+    if not _is_on_command_line(context, "bootstrap_server"):
+        servers = servers or default_servers
+    elif in_property not in ("", flag := context.params["bootstrap_server"]):
+        note(f"bootstrap.servers and --bootstrap-server differ: using {servers or flag}.")
     if partly_applied := ClientProperties(chosen).librdkafka_tls:
         note(f"Connections that this command makes without librdkafka ignore {', '.join(partly_applied)}.")
     hint = ""

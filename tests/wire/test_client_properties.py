@@ -312,7 +312,8 @@ def test_the_servers_may_be_a_property(command, tls_cluster, sasl_cluster, optio
     others = " ".join(f"{name}={value}" for name, value in (TLS | CERTIFICATE).items())
     for in_variable, given in ((right, ()), (wrong, ("-b", right))):
         monkeypatch.setenv("RAYLOG_PROPERTIES", f"bootstrap.servers={in_variable} {others}")
-        run_command(capfd, *command, *given)
+        assert run([*command, *given]) == 0
+        assert (f"differ: using {right}." in capfd.readouterr().err) == bool(given)
 
 
 @pytest.mark.long
