@@ -35,6 +35,7 @@ nav:
       - README.md
       - About Raylog: project/README.md
       - project/CHANGELOG.md
+      - project/SECURITY.md
   - Getting started:
       - getting-started/installation.md
       - getting-started/tutorial.md

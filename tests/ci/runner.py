@@ -14,6 +14,7 @@ from pathlib import Path
 
 from tests.ci.outcomes import Outcomes
 from tests.ci.steps import Lane, Step
+from tests.ci.tree import ROOT, git
 from tests.hosts import enclosure
 
 _LOG_LINES_OF_A_PASS = 3
@@ -133,5 +134,7 @@ def command(step: Step, *arguments: str) -> list[str]:
 def _missing_tools(step: Step) -> str:
     if step.target == "test-hosts" and (reason := enclosure.missing()):
         return reason
+    if step.needs_history and git(ROOT, "rev-parse", "--is-shallow-repository") == "true":
+        return "run 'git fetch --unshallow' first"
     missing = [tool for tool in step.tools if shutil.which(tool, path=enclosure.search_path()) is None]
     return f"install {' and '.join(missing)} first" if missing else ""

@@ -106,6 +106,10 @@ class Step:
     def target(self) -> str:
         return self.name.partition("/")[0]
 
+    @property
+    def needs_history(self) -> bool:
+        return self.name.startswith(("test-released", "test-package/builds"))
+
     def seeded(self, digest: str) -> "Step":
         """Return the step with the seeds that belong to a hash."""
         return replace(self, arguments=tuple(word.replace(_SEED, str(first_seed(digest))) for word in self.arguments))
