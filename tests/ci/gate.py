@@ -9,6 +9,7 @@ import hashlib
 import sys
 import time
 from collections.abc import Sequence
+from dataclasses import replace
 
 from raylog.version import RELEASE
 from tests.ci.report import has_passed, listing, summary
@@ -19,8 +20,6 @@ from tests.ci.tree import ROOT, git, working_tree
 MINUTES_MAX = 100
 """On two 2 GHz cores, from a fresh clone. A test compares the steps' expected durations with this."""
 _SHARED_WITH_CI = (
-    "lint",
-    "docs",
     "test",
     "test-compiled",
     "test-containers",
@@ -46,6 +45,7 @@ def gate_steps(release: str = RELEASE) -> list[Step]:
         # It runs alone, because it checks how long clients wait.
         Step(name="test-hosts/one-fault", lane=Lane.ALONE, arguments=(_HOST_FAULT,)),
         Step(name="test-long/all", lane=Lane.ALONE),
+        *(replace(step, lane=Lane.BACKGROUND) for step in select(ci_steps(), ("lint", "docs"))),
         simulation("combined", "combined", 0, _COMBINED_SEEDS),
     ]
     return [step.seeded(hashlib.sha256(release.encode()).hexdigest()) for step in steps]
