@@ -36,6 +36,8 @@ _SHARED_WITH_CI = (
     "interop/node_clients",
 )
 _HOST_FAULT = "tests/hosts/test_faults.py::test_clients_continue_through_a_fault[node-from-all]"
+_FIXED_SEEDS = "tests/sim/test_seeds.py"
+"""These long tests run in virtual time, so they can use the CPU time that the clusters leave."""
 _COMBINED_SEEDS = 40
 
 
@@ -44,9 +46,10 @@ def gate_steps(release: str = RELEASE) -> list[Step]:
         *select(ci_steps(), _SHARED_WITH_CI),
         # It runs alone, because it checks how long clients wait.
         Step(name="test-hosts/one-fault", lane=Lane.ALONE, arguments=(_HOST_FAULT,)),
-        Step(name="test-long/all", lane=Lane.ALONE),
+        Step(name="test-long/others", lane=Lane.ALONE, arguments=(f"--deselect={_FIXED_SEEDS}",)),
         *(replace(step, lane=Lane.BACKGROUND) for step in select(ci_steps(), ("lint", "docs"))),
         simulation("combined", "combined", 0, _COMBINED_SEEDS),
+        Step(name="test-long/seeds", lane=Lane.BACKGROUND, arguments=(_FIXED_SEEDS, "--timeout=3600")),
     ]
     return [step.seeded(hashlib.sha256(release.encode()).hexdigest()) for step in steps]
 
