@@ -156,7 +156,7 @@ docs: $(DOCS) ## Build the manual into build/site and check its links; ARGS=serv
 ##@ Slower test suites
 
 # Steps run concurrently, so none of them may install into the environment.
-release-check: $(DEPLOY) $(NODE) $(DOCS) $(WHEELS) ## Run the release gate, in at most 100 minutes; ARGS=--list shows its steps
+release-check: $(DEPLOY) $(NODE) $(DOCS) $(WHEELS) ## Run the release gate, which takes an hour or more; ARGS=--list shows its steps
 	.ci/install-tools
 	PATH="$$PATH:$(abspath .cache/conda/bin)" $(BIN)/python -m tests.ci.gate $(ARGS)
 

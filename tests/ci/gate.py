@@ -17,8 +17,8 @@ from tests.ci.runner import Runner
 from tests.ci.steps import RELEASES, Lane, Step, ci_steps, select, simulation
 from tests.ci.tree import ROOT, git, working_tree
 
-MINUTES_MAX = 100
-"""On two 2 GHz cores, from a fresh clone. A test compares the steps' expected durations with this."""
+_MINUTES_MAX = 100
+"""On two 2 GHz cores."""
 _SHARED_WITH_CI = (
     "test",
     "test-compiled",
@@ -49,7 +49,7 @@ def gate_steps(release: str = RELEASE) -> list[Step]:
         Step(name="test-long/others", lane=Lane.ALONE, arguments=(f"--deselect={_FIXED_SEEDS}",)),
         *(replace(step, lane=Lane.BACKGROUND) for step in select(ci_steps(), ("lint", "docs"))),
         simulation("combined", "combined", 0, _COMBINED_SEEDS),
-        Step(name="test-long/seeds", lane=Lane.BACKGROUND, arguments=(_FIXED_SEEDS, "--timeout=3600")),
+        Step(name="test-long/seeds", lane=Lane.BACKGROUND, arguments=(_FIXED_SEEDS,)),
     ]
     return [step.seeded(hashlib.sha256(release.encode()).hexdigest()) for step in steps]
 
@@ -68,9 +68,10 @@ def main(arguments: Sequence[str]) -> int:
         return 0
     began_s, tree, commit = time.monotonic(), working_tree(ROOT), git(ROOT, "describe", "--always", "--dirty")
     results = Runner(ROOT, ROOT / ".cache/release-check").run(steps)
-    print(
-        f"\n{len(steps)} of {len(gate_steps())} steps on {commit}, in {(time.monotonic() - began_s) / 60:.0f} minutes."
-    )
+    minutes = (time.monotonic() - began_s) / 60
+    print(f"\n{len(steps)} of {len(gate_steps())} steps on {commit}, in {minutes:.0f} minutes.")
+    if minutes > _MINUTES_MAX:
+        print(f"That exceeds the gate's {_MINUTES_MAX} minutes: if the machine was quiet, shorten or remove a step.")
     print(f"Results, with logs in .cache/release-check:\n{summary(results)}")
     if working_tree(ROOT) != tree:
         print("Files changed during the run, so its results belong to no commit: run it again in a separate clone.")

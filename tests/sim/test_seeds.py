@@ -20,7 +20,7 @@ from tests.sim.scenarios import CHECKPOINT_ROWS, SCENARIOS
 from tests.sim.shape import SPILLING_BYTES
 from tests.sim.upload_scenarios import SKEWED_UPLOADS_SHAPE
 
-pytestmark = pytest.mark.timeout(900)  # slow machines take minutes for fifty clusters
+pytestmark = pytest.mark.timeout(1800)  # fifty clusters take minutes, and the gate gives them the lowest priority
 
 SEEDS = 50
 """These are fixed, so that the tests can count events. ``make sim`` runs new ones."""

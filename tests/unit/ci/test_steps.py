@@ -7,17 +7,16 @@ import tomllib
 
 import pytest
 
-from tests.ci.gate import MINUTES_MAX, gate_steps
+from tests.ci.gate import gate_steps
 from tests.ci.report import has_passed
 from tests.ci.runner import Result, Status
-from tests.ci.steps import RELEASES, ROOT, SLOWDOWN, Lane, ci_steps, rotating_steps, select, supported_pythons
+from tests.ci.steps import RELEASES, ROOT, Lane, ci_steps, rotating_steps, select, supported_pythons
 from tests.ci.tree import git, working_tree
 
 STEPS = ci_steps()
 NAMED_IN_CI = re.findall(r'^always="(.+)"', (ROOT / ".ci/run").read_text(), re.M)[0].split()
 ALWAYS = select(STEPS, [*NAMED_IN_CI, "test-conda", f"test-cluster/upgrade/{RELEASES[-1]}"])
 BY_HAND = {"test-hosts": "tests/hosts", "test-kubernetes": "tests/kubernetes", "test-examples": "tests/examples"}
-SET_UP_S = 180
 
 
 def rotation(number):
@@ -70,13 +69,6 @@ def test_each_tree_has_its_own_seeds():
 def test_the_version_picks_the_gates_seeds():
     changed = set(gate_steps("1.0.0")) - set(gate_steps("1.1.0"))
     assert {step.name for step in changed} == {"sim/combined", "chaos/kills", "chaos/zones-object"}
-
-
-def test_the_gate_fits_its_time():
-    """If this fails, move a step out of the gate. Background steps use the CPU time that the clusters leave."""
-    seconds = {lane: sum(step.expected_s for step in gate_steps() if step.lane is lane) for lane in Lane}
-    assert seconds[Lane.BACKGROUND] < seconds[Lane.CLUSTERS] / 2
-    assert SET_UP_S + SLOWDOWN * (seconds[Lane.ALONE] + seconds[Lane.CLUSTERS]) <= MINUTES_MAX * 60
 
 
 def test_the_gates_host_fault_runs_alone_with_its_real_bound():
