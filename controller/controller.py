@@ -27,6 +27,7 @@ from raylog.controller.leaders.leader_keeper import LeaderKeeper
 from raylog.controller.leaders.leader_service import LeaderService
 from raylog.controller.links.links import Links
 from raylog.controller.links.standby import first_records
+from raylog.controller.metadata.changes import MetadataChanges
 from raylog.controller.metadata.deployments import reason_to_end
 from raylog.controller.metadata.metadata_log import open_metadata_log
 from raylog.controller.metadata.new_ids import new_cluster_id, new_producer_ids, new_topic_id
@@ -50,7 +51,7 @@ from raylog.controller.status import describe
 from raylog.model.admin import CALLS, NewTopic, TopicResult
 from raylog.model.errors import InvalidError, RefusedDeploymentError, RetryError
 from raylog.model.features import METADATA_VERSION, RoleVersion
-from raylog.model.ids import PRODUCER_ID_MIN, LeaderId, TopicPartition
+from raylog.model.ids import PRODUCER_ID_MIN, TopicPartition
 from raylog.model.routing import GroupsTopic
 from raylog.model.runtime.logs import fields
 from raylog.model.runtime.tasks import wait_for_cancelled
@@ -129,8 +130,9 @@ class Parts:
             *([] if self.scaler is None else [self.scaler.run()]),
         ]
 
-    def committed(self, slot: int, records: Sequence[Record], affected: frozenset[LeaderId]) -> None:
+    def committed(self, slot: int, records: Sequence[Record], changes: MetadataChanges) -> None:
         """Notify the components that a slot of the metadata log is durable."""
+        affected = frozenset(changes.leaders)
         self.routes.committed(slot, records)
         self.leaders.committed(slot, affected)
         self.balancer.committed(records)

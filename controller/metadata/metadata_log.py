@@ -16,6 +16,7 @@ from typing import Final
 
 from prometheus_client import Histogram
 
+from raylog.controller.metadata.changes import MetadataChanges
 from raylog.controller.metadata.records import (
     BrokersConfigured,
     Record,
@@ -28,7 +29,6 @@ from raylog.controller.metadata.snapshot import records_of
 from raylog.controller.metadata.state import MetadataState
 from raylog.model.errors import RaylogError, RetryError, reading
 from raylog.model.features import METADATA_VERSION, METADATA_VERSION_MIN
-from raylog.model.ids import LeaderId
 from raylog.model.limits import LogLimits
 from raylog.model.runtime.clock import Clock, Random
 from raylog.model.runtime.logs import RoleLogger, fields
@@ -43,8 +43,8 @@ _POLL_S: Final = 10.0
 """The interval between checks for a new writer. Each check is one bucket read, which adds up to ten cents a month on
 S3."""
 
-OnCommit = Callable[[int, Sequence[Record], frozenset[LeaderId]], None]
-"""Called with the slot's number, its records, and the leaders whose assignments they changed."""
+OnCommit = Callable[[int, Sequence[Record], MetadataChanges], None]
+"""Called with the slot's number, its records, and what they changed."""
 
 
 class MetadataLog:
@@ -173,8 +173,8 @@ class MetadataLog:
     async def run(self, on_commit: OnCommit) -> None:
         """Write submitted records to the metadata log until cancelled, combining all pending records in one slot.
 
-        Once a slot is durable, ``on_commit`` is called with its number, its records and the leaders whose assignments
-        changed. Raises FencedError when another controller takes over.
+        Once a slot is durable, ``on_commit`` is called with its number, its records and what they changed. Raises
+        FencedError when another controller takes over.
         """
         while True:
             await self._work.wait()
@@ -184,11 +184,11 @@ class MetadataLog:
             started_s = self._clock.monotonic()
             slot = await self._log.append((), encode_records(records, self.version), priority=Priority.LEADERSHIP)
             self._slot_seconds.observe(self._clock.monotonic() - started_s)
-            affected: frozenset[LeaderId] = frozenset()
+            changes = MetadataChanges()
             for record in records:
-                affected |= self._durable.apply(record)
+                self._durable.apply(record, changes)
             self._committed = position
-            on_commit(slot, records, affected)
+            on_commit(slot, records, changes)
             self.notify_waiters()
             while self._waiting and self._waiting[0][0] <= position:
                 done = self._waiting.popleft()[1]

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field, fields, replace
 from typing import TypeVar
 
 from raylog.controller.metadata import records
+from raylog.controller.metadata.changes import SECTIONS, MetadataChanges
 from raylog.controller.metadata.deployments import DEPLOYMENTS_KEPT
 from raylog.controller.metadata.entities import BrokerState, LeaderState, PartitionState, TopicState
 from raylog.controller.metadata.records import Record, like
@@ -178,8 +179,15 @@ class MetadataState:
     def next_leader_id(self) -> LeaderId:
         return LeaderId(max(self.leaders, default=0) + 1)
 
-    def apply(self, record: Record) -> frozenset[LeaderId]:
-        """Apply a record. Returns the leaders whose assignments it changes."""
+    def apply(self, record: Record, changes: MetadataChanges | None = None) -> frozenset[LeaderId]:
+        """Apply a record, and add what it touches to ``changes``. Returns the leaders whose assignments it changes."""
+        changes = changes or MetadataChanges()
+        affected = self._apply(record, changes)
+        changes.leaders |= affected
+        changes.sections.update(SECTIONS.get(type(record), ()))
+        return affected
+
+    def _apply(self, record: Record, changes: MetadataChanges) -> frozenset[LeaderId]:
         match record:
             case records.ClusterCreated():
                 self.cluster_id = record.cluster_id
@@ -207,26 +215,27 @@ class MetadataState:
             case records.TopicCreated():
                 topic = like(TopicState, record, partitions=())
                 self.topic_ids[record.name] = record.topic_id
-                return self._add_partitions(topic, record.leaders)
+                self._reconfigure(topic, changes)
+                return self._add_partitions(topic, record.leaders, changes)
             case records.PartitionsAdded():
-                return self._add_partitions(self.topics[record.topic_id], record.leaders)
+                return self._add_partitions(self.topics[record.topic_id], record.leaders, changes)
             case records.ReplicasAssigned():
-                self._assign_replicas(record.assigned)
+                self._assign_replicas(record.assigned, changes)
             case records.PartitionsAdopted():
-                self._adopt(record)
+                self._adopt(record, changes)
             case records.PartitionsMoving():
-                return self._move(record.moves)
+                return self._move(record.moves, changes)
             case records.PartitionsReleased():
-                return self._release(record)
+                return self._release(record, changes)
             case records.TopicConfigured():
                 topic = replace(self.topics[record.topic_id], configs=record.configs)
-                self.topics[record.topic_id] = topic
+                self._reconfigure(topic, changes)
                 return topic.leaders
             case records.TopicWalChanged():
-                topic = replace(self.topics[record.topic_id], next_wal=record.wal_class)
-                self.topics[record.topic_id] = self._finish_wal_change(topic)
+                self._reconfigure(replace(self.topics[record.topic_id], next_wal=record.wal_class), changes)
+                self._finish_wal_change(record.topic_id, changes)
             case records.TopicDeleted():
-                return self._delete_topic(record.topic_id)
+                return self._delete_topic(record.topic_id, changes)
             case records.BrokersConfigured():
                 self.broker_configs = record.configs
                 return frozenset(self.leaders)
@@ -253,7 +262,8 @@ class MetadataState:
             case _ if isinstance(record, records.LinkRecord):
                 if isinstance(record, records.LinkDeleted):
                     self.followed.pop(record.name, None)
-                return frozenset(self.leaders) if _apply_to_links(self.links, self.topics, record) else _NO_LEADERS
+                if _apply_to_links(self.links, self.topics, record, lambda topic: self._reconfigure(topic, changes)):
+                    return frozenset(self.leaders)
         return _NO_LEADERS
 
     def _start_deployment(self, deployment_id: str) -> None:
@@ -261,30 +271,42 @@ class MetadataState:
         self.brokers = {node_id: replace(broker, retired=True) for node_id, broker in self.brokers.items()}
         self.leaders = {leader_id: replace(leader, endpoint=None) for leader_id, leader in self.leaders.items()}
 
-    def _add_partitions(self, topic: TopicState, leaders: tuple[LeaderId, ...]) -> frozenset[LeaderId]:
+    def _reconfigure(self, topic: TopicState, changes: MetadataChanges) -> None:
+        """Store a topic that has the same partitions as before, or a new topic without partitions."""
+        changes.topics.setdefault(topic.topic_id, self.topics.get(topic.topic_id))
+        changes.reconfigured[topic.topic_id] = None
+        self.topics[topic.topic_id] = topic
+
+    def _add_partitions(
+        self, topic: TopicState, leaders: tuple[LeaderId, ...], changes: MetadataChanges
+    ) -> frozenset[LeaderId]:
         added = tuple(PartitionState(leader_id=leader_id) for leader_id in leaders)
         for number, leader_id in enumerate(leaders, start=len(topic.partitions)):
             self._led.setdefault(leader_id, {})[TopicPartition(topic.topic_id, number)] = None
+            changes.partitions.setdefault(TopicPartition(topic.topic_id, number), None)
+        changes.topics.setdefault(topic.topic_id, topic)
         self.topics[topic.topic_id] = replace(topic, partitions=topic.partitions + added)
         return frozenset(leaders)
 
-    def _assign_replicas(self, assigned: Iterable[records.ReplicaList]) -> None:
+    def _assign_replicas(self, assigned: Iterable[records.ReplicaList], changes: MetadataChanges) -> None:
         named = {TopicPartition(topic_id, number): brokers for topic_id, number, brokers in assigned}
-        self._replace(
-            (partition, replace(state, replicas=brokers))
+        changed = {
+            partition: replace(state, replicas=brokers)
             for partition, brokers in named.items()
             if (state := self.partition(partition)) is not None
-        )
+        }
+        self._replace(changed, changes)
 
-    def _adopt(self, record: records.PartitionsAdopted) -> None:
+    def _adopt(self, record: records.PartitionsAdopted, changes: MetadataChanges) -> None:
         bases = {TopicPartition(topic_id, number): base for topic_id, number, base in record.adopted}
-        self._replace(
-            (partition, replace(self._state(partition), epoch_base=base, taken_from=None))
+        changed = {
+            partition: replace(self._state(partition), epoch_base=base, taken_from=None)
             for partition, base in bases.items()
             if self.leads(record.leader_id, partition)  # the topic may have been deleted since the report
-        )
+        }
+        self._replace(changed, changes)
 
-    def _move(self, moves: Iterable[records.Destination]) -> frozenset[LeaderId]:
+    def _move(self, moves: Iterable[records.Destination], changes: MetadataChanges) -> frozenset[LeaderId]:
         changed: dict[TopicPartition, PartitionState] = {}
         for topic_id, number, leader_id in moves:
             partition = TopicPartition(topic_id, number)
@@ -296,10 +318,10 @@ class MetadataState:
             if moving_to is not None:
                 self._expected.setdefault(moving_to, {})[partition] = None
             changed[partition] = replace(state, moving_to=moving_to)
-        self._replace(changed.items())
+        self._replace(changed, changes)
         return frozenset(state.leader_id for state in changed.values())
 
-    def _release(self, record: records.PartitionsReleased) -> frozenset[LeaderId]:
+    def _release(self, record: records.PartitionsReleased, changes: MetadataChanges) -> frozenset[LeaderId]:
         changed: dict[TopicPartition, PartitionState] = {}
         for left in record.released:
             partition = TopicPartition(left.topic_id, left.partition)
@@ -320,7 +342,7 @@ class MetadataState:
                 changes=left.changes,
             )
             changed[partition] = PartitionState(leader_id=leader_id, taken_from=source, replicas=state.replicas)
-        self._replace(changed.items())
+        self._replace(changed, changes)
         return frozenset((record.leader_id, *(state.leader_id for state in changed.values())))
 
     def _state(self, partition: TopicPartition) -> PartitionState:
@@ -330,39 +352,46 @@ class MetadataState:
         if state.moving_to is not None:
             _take_out(self._expected, state.moving_to, partition)
 
-    def _replace(self, changed: Iterable[tuple[TopicPartition, PartitionState]]) -> None:
+    def _replace(self, changed: Mapping[TopicPartition, PartitionState], changes: MetadataChanges) -> None:
         """Update partition states, rebuilding each affected topic only once. If this completes a topic's change of WAL
         class, mark that change as finished."""
         by_topic: dict[TopicId, list[tuple[int, PartitionState]]] = {}
-        for partition, state in changed:
+        for partition, state in changed.items():
+            changes.partitions.setdefault(partition, self._state(partition))
             by_topic.setdefault(partition.topic_id, []).append((partition.partition, state))
         for topic_id, states in by_topic.items():
             partitions = list(self.topics[topic_id].partitions)
             for number, state in states:
                 partitions[number] = state
-            self.topics[topic_id] = self._finish_wal_change(
-                replace(self.topics[topic_id], partitions=tuple(partitions))
-            )
+            changes.topics.setdefault(topic_id, self.topics[topic_id])
+            self.topics[topic_id] = replace(self.topics[topic_id], partitions=tuple(partitions))
+            self._finish_wal_change(topic_id, changes)
 
-    def _finish_wal_change(self, topic: TopicState) -> TopicState:
-        """Return the topic with ``next_wal`` cleared if its change of WAL class is complete, and otherwise unchanged.
+    def _finish_wal_change(self, topic_id: TopicId, changes: MetadataChanges) -> None:
+        """Clear the topic's ``next_wal`` if its change of WAL class is complete.
 
         The change is complete when every partition is on a leader of the new class, and none is moving to another
         class.
         """
-        is_there = topic.next_wal and self._led_classes(topic) == {topic.next_wal}
-        return replace(topic, next_wal="") if is_there else topic
+        topic = self.topics[topic_id]
+        if topic.next_wal and self._led_classes(topic) == {topic.next_wal}:
+            self._reconfigure(replace(topic, next_wal=""), changes)
 
     def _led_classes(self, topic: TopicState) -> set[str]:
         """Return the WAL classes of the leaders that the topic's partitions are on or are moving to."""
         targets = {partition.moving_to for partition in topic.partitions if partition.moving_to is not None}
         return {self.leaders[leader_id].wal_class for leader_id in topic.leaders | targets}
 
-    def _delete_topic(self, topic_id: TopicId) -> frozenset[LeaderId]:
+    def _delete_topic(self, topic_id: TopicId, changes: MetadataChanges) -> frozenset[LeaderId]:
         topic = self.topics.pop(topic_id)
-        _forget_topic(self.links, topic)
+        changes.topics.setdefault(topic_id, topic)
+        changes.reconfigured[topic_id] = None
+        if any(map(topic.is_of, self.links.values())):
+            changes.sections.add("links")
+            _forget_topic(self.links, topic)
         del self.topic_ids[topic.name]
         for number, partition in enumerate(topic.partitions):
+            changes.partitions.setdefault(TopicPartition(topic_id, number), partition)
             self._clear_pending_move(TopicPartition(topic_id, number), partition)
             _take_out(self._led, partition.leader_id, TopicPartition(topic_id, number))
         return topic.leaders
@@ -419,9 +448,14 @@ def _take_out(
         del by_leader[leader_id]
 
 
-def _apply_to_links(links: dict[str, Link], topics: dict[TopicId, TopicState], record: records.LinkRecord) -> bool:
-    """Update ``links`` and ``topics`` in place for a metadata record that changes a link or the promotion state of its
-    topics. Topics that have been deleted are ignored. Returns whether leaders must be notified of the change."""
+def _apply_to_links(
+    links: dict[str, Link],
+    topics: Mapping[TopicId, TopicState],
+    record: records.LinkRecord,
+    store: Callable[[TopicState], None],
+) -> bool:
+    """Update ``links`` in place for a metadata record that changes a link or the promotion state of its topics, and
+    pass each changed topic to ``store``. Deleted topics are ignored. Returns whether leaders must be notified."""
     match record:
         case records.LinkConfigured():
             present = links.get(record.name, Link(name=record.name, bootstrap=""))
@@ -430,7 +464,7 @@ def _apply_to_links(links: dict[str, Link], topics: dict[TopicId, TopicState], r
         case records.LinkDeleted():
             gone = links.pop(record.name)
             for topic_id in gone.kept & gone.promoted:
-                topics[topic_id] = replace(topics[topic_id], followed_by="")
+                store(replace(topics[topic_id], followed_by=""))
             return True
         case records.SourceGivenUp():
             links[record.name] = replace(links[record.name], is_given_up=True)
@@ -452,7 +486,7 @@ def _apply_to_links(links: dict[str, Link], topics: dict[TopicId, TopicState], r
                 )
                 for topic_id in ids:
                     followed_by = name if topic_id in link.kept else ""
-                    topics[topic_id] = replace(topics[topic_id], link="", followed_by=followed_by)
+                    store(replace(topics[topic_id], link="", followed_by=followed_by))
             case records.TopicsReturned():
                 links[name] = replace(
                     link,
@@ -461,7 +495,8 @@ def _apply_to_links(links: dict[str, Link], topics: dict[TopicId, TopicState], r
                     returned=link.returned | ids,
                     is_given_up=False,
                 )
-                topics.update((topic_id, replace(topics[topic_id], link=name, followed_by="")) for topic_id in ids)
+                for topic_id in ids:
+                    store(replace(topics[topic_id], link=name, followed_by=""))
     return bool(own) and not isinstance(record, records.TopicsToPromote | records.SourceKept)
 
 
