@@ -19,7 +19,7 @@ from raylog.leader.log.checkpoints import Checkpoints
 from raylog.leader.partitions.hosted import HostedPartition, HostedPartitions
 from raylog.leader.read.read_path import ReadPath
 from raylog.leader.write.write_path import WritePath
-from raylog.model.ids import Lsn
+from raylog.model.ids import Lsn, TopicPartition
 from raylog.storage.slot_events import (
     Adopt,
     Clean,
@@ -108,6 +108,7 @@ class DurabilityEvents:
         core = hosted.core
         was_stable = core.last_stable_offset == core.high_watermark
         core.durable(end_offset)
+        hosted.mark_changed()
         stable_bytes = 0
         if core.last_stable_offset == end_offset:
             stable_bytes = size_bytes if was_stable else _UNCOUNTED_BYTES
@@ -124,7 +125,7 @@ class DurabilityEvents:
         for event in cut.meta.before_batches:
             self._apply(event)
         for partition, settled in cut.partitions.items():
-            hosted = self._partitions.get_unreleased(partition)
+            hosted = self._changing(partition)
             assert hosted is not None, partition
             hosted.core.slot_flushed(self._leader_id, slot, *settled)
         self._wal.flushed(cut.last_lsn)  # after indexing: it may expose records that only the index can locate
@@ -137,18 +138,26 @@ class DurabilityEvents:
         self._metrics.flush_bytes.observe(cut.body_bytes)
         self._admission.retry()
 
+    def _changing(self, partition: TopicPartition) -> HostedPartition | None:
+        """Return a partition that a slot changes, if this leader has it, and add it to the work lists."""
+        hosted = self._partitions.get_unreleased(partition)
+        if hosted is not None:
+            hosted.mark_changed()
+        return hosted
+
     def _apply(self, event: SlotEvent) -> None:
         match event:
             case Adopt():
                 self._adoptions.adopted(event)
             case TakeOver():
                 self._adoptions.taken_over(event)
+                self._changing(event.partition)
             case Release():
-                hosted = self._partitions.get_unreleased(event.partition)
+                hosted = self._changing(event.partition)
                 self._checkpoints.freed(0 if hosted is None else hosted.core.index.size_bytes)
                 self._adoptions.released(event)
             case LogStart():
-                hosted = self._partitions.get_unreleased(event.partition)
+                hosted = self._changing(event.partition)
                 assert hosted is not None, event
                 size_bytes = hosted.core.index.size_bytes
                 self._log_starts.durable(hosted, event.offset)
@@ -164,22 +173,22 @@ class DurabilityEvents:
             case Swap():
                 self._checkpoints.freed(sum(row.size_bytes for row in event.new_rows))
                 for part in event.parts:
-                    hosted = self._partitions.get_unreleased(part.partition)
+                    hosted = self._changing(part.partition)
                     if hosted is not None:
                         hosted.core.swap(event.segment, part.rows)
             case Clean():
                 self._checkpoints.freed(event.size_bytes)
-                hosted = self._partitions.get_unreleased(event.partition)
+                hosted = self._changing(event.partition)
                 if hosted is not None and hosted.core.clean(event):
                     # The tail cache may still hold the uncleaned version of these batches.
                     hosted.tail = self._partitions.cache.skip(hosted.tail, hosted.tail.end_offset)
             case Seal():
                 for sealed in event.parts:
-                    hosted = self._partitions.get_unreleased(sealed.partition)
+                    hosted = self._changing(sealed.partition)
                     if hosted is not None:
                         hosted.core.seal(sealed)
             case Unseal():
-                hosted = self._partitions.get_unreleased(event.partition)
+                hosted = self._changing(event.partition)
                 if hosted is not None:
                     size_bytes = hosted.core.index.size_bytes
                     hosted.core.unseal(event)

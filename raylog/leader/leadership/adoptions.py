@@ -65,8 +65,7 @@ class Adoptions:
         for partition, configs in partition_configs:
             hosted = self._partitions.get(partition)
             if hosted is not None and (has_broker_change or hosted.configs != configs):
-                hosted.configs = dict(configs)
-                hosted.core.config = self._config(hosted.topic_name, configs)
+                hosted.configure(configs, self._config(hosted.topic_name, configs))
 
     def adopt(self, a: Assignment) -> asyncio.Future[None]:
         """Write the adoption of a newly created partition, at leader epoch 0, to this leader's fenced log. Return a

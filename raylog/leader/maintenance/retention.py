@@ -85,6 +85,7 @@ class RecordAges:
                 for row in rows_by_object[each]:
                     if written_ms is not None:
                         hosted.core.set_newest(row.first_offset, written_ms)
+                        hosted.mark_changed()
 
     async def retention_start(self, hosted: HostedPartition, now_ms: int) -> int:
         """Return the offset below which retention may delete the partition's records.
@@ -149,6 +150,7 @@ class RecordAges:
                 newest_ms = await self._newest_ms(hosted, row)
                 if newest_ms > row.max_timestamp_ms:
                     core.set_newest(row.first_offset, newest_ms)
+                    hosted.mark_changed()
                     break  # recompute the target, which may now be lower
             else:
                 return target

@@ -78,6 +78,9 @@ class StoppedWork:
             if stop.hosted.is_serving and stop.hosted.core.config == stop.config
         }
         if self._has_changed or len(stops) < len(self._stops):
+            for key, stop in self._stops.items():
+                if key not in stops:
+                    stop.hosted.mark_changed()
             self._stops, self._has_changed = stops, False
             self._environment.metrics.stopped_work.replace(
                 {

@@ -1,16 +1,18 @@
 """The registry of the partitions that a leader hosts, indexed by topic id and name. It notifies observers as partitions
-open and close."""
+open and close, and tells periodic work which partitions have changed."""
 
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Final, Protocol
 
 from raylog.leader.partitions.tail_cache import PartitionTail, TailCache
+from raylog.leader.partitions.work_list import WorkList
 from raylog.model.ids import TopicId, TopicPartition
 from raylog.model.links import FOLLOWED, LINK
 from raylog.model.load import weight
 from raylog.model.runtime.clock import Clock
 from raylog.partition.cleaning import DirtyAge
+from raylog.partition.config import PartitionConfig
 from raylog.partition.partition import Partition
 
 _PATIENCE_S: Final = 5.0
@@ -118,6 +120,9 @@ class HostedPartition:
     """The log end offset at the time this leader opened the partition."""
     since_s: float
     """The monotonic time at which this leader opened the partition."""
+    _changed: "dict[HostedPartition, None]" = field(repr=False)
+    _active: "dict[HostedPartition, None]" = field(repr=False)
+    """The registry's sets of the same names."""
     work: PartitionWork = field(default_factory=PartitionWork)
     is_serving: bool = True
     """False once the partition is being released. New appends and reads are rejected, while earlier appends still
@@ -127,11 +132,31 @@ class HostedPartition:
     its batches in the WAL."""
     is_leaving: bool = False
     """Whether a handover has started, after which compaction must not relocate the partition's batches."""
+    is_removed: bool = False
+    """Whether the release is durable, and the partition has left the registry."""
     was_returned: bool = False
     """Whether the topic was promoted and has since failed back to its source. The two clusters may then have different
     markers, and different sequence numbers for transactional producers."""
     dirty_age: DirtyAge = field(default_factory=DirtyAge)
     _ahead: ReadAhead | None = None
+
+    def mark_changed(self) -> None:
+        """Add the partition to all work lists. Every change to its flushed state, high watermark or settings must call
+        this, or retention would overlook the change, and checkpoints would omit it."""
+        if not self.is_removed:
+            self._changed[self] = None
+
+    def configure(self, configs: Mapping[str, str], config: PartitionConfig) -> None:
+        """Apply new topic-level settings, and the configuration that results from them and the cluster's defaults."""
+        if configs != self.configs or (config is not self.core.config and config != self.core.config):
+            self.configs, self.core.config = dict(configs), config
+            self.mark_changed()
+
+    def count_request(self) -> None:
+        """Count an append or a read. The load meter samples only partitions with recent requests."""
+        if not self.work.requests and not self.is_removed:
+            self._active[self] = None
+        self.work.requests += 1
 
     @property
     def partition(self) -> TopicPartition:
@@ -168,6 +193,10 @@ class HostedPartition:
         return self._ahead
 
 
+def _exists(hosted: HostedPartition) -> bool:
+    return not hosted.is_removed
+
+
 class PartitionObserver(Protocol):
     """A component, such as the coordinators, that tracks hosted partitions. Its methods run on the event loop, and must
     not block or raise."""
@@ -191,6 +220,12 @@ class HostedPartitions:
         self._serving: dict[str | TopicId, dict[int, HostedPartition]] = {}
         """The partitions being served, indexed by both topic name and topic id."""
         self._observers: list[PartitionObserver] = []
+        self._changed: dict[HostedPartition, None] = {}
+        """The changes that the work lists have yet to receive. One shared set keeps ``mark_changed`` cheap."""
+        self._work_lists: list[WorkList[HostedPartition]] = []
+        self._on_removed: list[Callable[[HostedPartition], object]] = []
+        self.active: dict[HostedPartition, None] = {}
+        """The partitions with recent requests. The load meter removes those whose load has become negligible."""
 
     def __len__(self) -> int:
         return len(self._all)
@@ -233,7 +268,10 @@ class HostedPartitions:
             configs=dict(configs),
             found_end_offset=core.log_end_offset,
             since_s=self._clock.monotonic(),
+            _changed=self._changed,
+            _active=self.active,
         )
+        hosted.mark_changed()
         self._all[hosted.partition] = hosted
         topic_id, number = hosted.partition
         of_topic = self._serving.setdefault(topic_id, {})
@@ -249,6 +287,7 @@ class HostedPartitions:
         if not hosted.is_serving:
             return
         hosted.is_serving = False
+        hosted.mark_changed()
         topic_id, number = hosted.partition
         of_topic = self._serving[topic_id]
         del of_topic[number]
@@ -263,6 +302,31 @@ class HostedPartitions:
         """Remove a partition whose release has become durable."""
         del self._all[hosted.partition]
         self.cache.close(hosted.tail)
+        hosted.is_removed = True
+        self._changed.pop(hosted, None)
+        self.active.pop(hosted, None)
+        for forget in self._on_removed:
+            forget(hosted)
+
+    def work_list(self, on_removed: Callable[[HostedPartition], object] | None = None) -> WorkList[HostedPartition]:
+        """Return a new list that begins with all partitions, and receives each one that opens or changes.
+
+        A partition leaves the list once its release is durable. ``on_removed`` is then called, for the owner to drop
+        its own state of that partition.
+        """
+        work: WorkList[HostedPartition] = WorkList(self._distribute_changes, _exists)
+        work.add_all(dict.fromkeys(self._all.values()))
+        self._work_lists.append(work)
+        self._on_removed.append(work.discard)
+        if on_removed is not None:
+            self._on_removed.append(on_removed)
+        return work
+
+    def _distribute_changes(self) -> None:
+        if self._changed:
+            for work in self._work_lists:
+                work.add_all(self._changed)
+            self._changed.clear()
 
     def observe(self, observer: PartitionObserver) -> None:
         """Register an observer, and notify it immediately of the partitions that are already being served."""

@@ -321,7 +321,7 @@ class Fetcher:
     ) -> PartitionResult:
         if hosted is None or not hosted.is_serving:
             return self._error(found, part, ErrorCode.not_leader_or_follower)
-        hosted.work.requests += 1
+        hosted.count_request()
         if not is_caught_up(part, hosted):
             return self._partition(fetch, part, hosted, found)
         log = hosted.core

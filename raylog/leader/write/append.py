@@ -189,7 +189,7 @@ class Appender:
         if from_client and core.topic_name in COORDINATED_TOPICS:
             return Rejected(ErrorCode.invalid_topic_exception, f"Only coordinators write to '{core.topic_name}'.")
         end_offset = core.log_end_offset
-        hosted.work.requests += 1
+        hosted.count_request()
         try:
             outcome = core.append(records, headers, now_ms=self._clock.wall_ms(), from_client=from_client)
             if type(outcome) is Appended:
@@ -247,7 +247,7 @@ class Appender:
         core = hosted.core
         now_ms = self._stamp_for(reference.upload) if core.config.log_append_time else self._clock.wall_ms()
         end_offset = core.log_end_offset
-        hosted.work.requests += 1
+        hosted.count_request()
         try:
             outcome = core.append_uploaded(reference, now_ms=now_ms)
             if type(outcome) is Appended:
