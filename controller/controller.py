@@ -140,7 +140,7 @@ class Parts:
         if any(isinstance(record, TopicDeleted) for record in records):
             self.leader_keeper.topics_deleted(affected)
         self.leader_keeper.committed(affected)
-        self.nodes.committed(records)
+        self.nodes.committed(records, changes)
         self._context.metrics.show(self.metadata.durable)
 
 
@@ -279,13 +279,14 @@ class Controller:
 
     async def balance(self, explain: tuple[str, int] | None = None) -> dict[str, object]:
         parts = self._serving()
-        result = await parts.balancer.compute_plan()
+        asked = None if explain is None else PartitionName(*explain)
+        result = await parts.balancer.compute_plan(asked=asked)
         seen = describe_balance(
             result,
             parts.metadata.durable,
             parts.leader_keeper.loads,
             is_enabled=parts.balancer.is_enabled(),
-            asked=None if explain is None else PartitionName(*explain),
+            asked=asked,
         )
         return {
             **seen,
@@ -350,12 +351,7 @@ class Controller:
         The leaders' logs alone would not show them all, because a moving partition is briefly in no leader's log.
         Raises RetryError if the controller is not serving.
         """
-        return frozenset(
-            TopicPartition(topic.topic_id, number)
-            for topic in self._serving().metadata.durable.topics.values()
-            for number, partition in enumerate(topic.partitions)
-            if partition.was_led
-        )
+        return self._serving().metadata.durable.ever_led()
 
     async def follow_erasure(self) -> None:
         """Publish the latest survey of deleted records as metrics, and start the idle leaders that it has work for.

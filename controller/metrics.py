@@ -1,12 +1,11 @@
 """The controller's metrics."""
 
-from collections import defaultdict
 from collections.abc import Mapping, Set
 
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
 
 from raylog.controller.metadata.state import MetadataState
-from raylog.model.ids import LeaderId
+from raylog.model.ids import LeaderId, TopicPartition
 from raylog.model.limits import GarbageLimits
 from raylog.storage.erasure_objects import ErasureStatus
 
@@ -18,9 +17,7 @@ class ControllerMetrics:
         def gauge(name: str, text: str) -> Gauge:
             return Gauge(f"raylog_controller_{name}", text, registry=registry, multiprocess_mode="livemostrecent")
 
-        self._unadopted: Mapping[LeaderId, Set[tuple[str, int]]] = {}
-        """The partitions that each leader has yet to adopt, as topic name and partition number."""
-        self._unadopted_at_last_check: Mapping[LeaderId, Set[tuple[str, int]]] = {}
+        self._unadopted_at_last_check: Mapping[LeaderId, Set[TopicPartition]] = {}
         self._topics = gauge("topics", "Number of topics.")
         self._partitions = gauge("partitions", "Number of partitions.")
         self._offline = gauge(
@@ -112,14 +109,8 @@ class ControllerMetrics:
     def show(self, state: MetadataState) -> None:
         """Update the gauges from the metadata."""
         self._topics.set(len(state.topics))
-        self._partitions.set(sum(len(topic.partitions) for topic in state.topics.values()))
+        self._partitions.set(state.totals().partitions)
         self._brokers.set(sum(not broker.retired for broker in state.brokers.values()))
-        unadopted = defaultdict(set)
-        for topic in state.topics.values():
-            for number, partition in enumerate(topic.partitions):
-                if partition.epoch_base is None:
-                    unadopted[partition.leader_id].add((topic.name, number))
-        self._unadopted = unadopted
 
     def show_health(self, state: MetadataState, down: Set[LeaderId], now_ms: int) -> None:
         """Publish the result of a periodic check of the leaders' heartbeats, without visiting every partition.
@@ -127,12 +118,13 @@ class ControllerMetrics:
         An adoption counts only if it was already pending at the previous check. Otherwise a steady series of moves or
         new topics would look like a lasting outage.
         """
+        unadopted = {leader_id: frozenset(state.unadopted(leader_id)) for leader_id in state.leaders}
         overdue = sum(
             len(pending & self._unadopted_at_last_check.get(leader_id, frozenset()))
-            for leader_id, pending in self._unadopted.items()
+            for leader_id, pending in unadopted.items()
             if leader_id not in down
         )
-        self._unadopted_at_last_check = self._unadopted
+        self._unadopted_at_last_check = unadopted
         self._offline.set(overdue + sum(map(state.partition_count, down)))
         self._leaders.set(len(state.leaders))
         self._leaders_up.set(len(state.leaders) - len(down))

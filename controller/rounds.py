@@ -11,14 +11,16 @@ import math
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
+from functools import lru_cache
 
+from raylog.controller.metadata.indexes import Trait
 from raylog.controller.metadata.state import MetadataState
 from raylog.controller.metrics import ControllerMetrics
 from raylog.model.errors import CorruptError, InvalidError, NotFoundError, RaylogError, RetryError
 from raylog.model.ids import TopicId, TopicPartition
 from raylog.model.runtime.clock import Clock
 from raylog.model.runtime.logs import RoleLogger, fields
-from raylog.model.settings.topic_config import effective, has_table
+from raylog.model.settings.topic_config import effective
 from raylog.model.tables import TableOutcome
 
 TASKS_MAX = 4
@@ -30,6 +32,7 @@ TABLES_PER_TASK_MAX = 25
 _RETRY_S = 5.0
 """The backoff before a table is retried after its task failed."""
 _POLL_S = 1.0
+_DELAY = "raylog.table.delay.ms"
 Write = Callable[[Collection[TopicId]], AsyncIterator[tuple[TopicId, TableOutcome]]]
 """Runs one table-writing task (``raylog.tables.rounds``). Yields each table's outcome as it finishes, and raises a
 RaylogError if the task cannot continue."""
@@ -194,15 +197,12 @@ class TableRounds:
     def describe(self) -> list[dict[str, object]]:
         """Return the JSON-serialisable status of each topic's Iceberg table. Raises RetryError while the cluster
         metadata is unavailable."""
-        names = {topic_id: topic.name for topic_id, topic in self._metadata().topics.items()}
+        names = {topic.topic_id: topic.name for topic in self._metadata().topics_with(Trait.TABLE)}
         return self._schedule.describe(names, self._clock.monotonic())
 
     def _due(self) -> list[TableBatch]:
-        delays_s = {
-            topic.topic_id: effective(topic.configs).table_delay_ms / 1000
-            for topic in self._metadata().topics.values()
-            if has_table(topic.configs)
-        }
+        topics = self._metadata().topics_with(Trait.TABLE)
+        delays_s = {topic.topic_id: _delay_s(topic.configs.get(_DELAY)) for topic in topics}
         now_s = self._clock.monotonic()
         batches = self._schedule.due(delays_s, now_s)
         self._metrics.show_tables(len(delays_s), self._schedule.failing(), self._schedule.behind_s(now_s))
@@ -223,6 +223,11 @@ class TableRounds:
             self._log.warning("failed to write tables, retrying later", extra=fields(reason=error))
         finally:
             self._schedule.ended(batch, self._clock.monotonic(), fault)
+
+
+@lru_cache(maxsize=1024)
+def _delay_s(override: str | None) -> float:
+    return effective({} if override is None else {_DELAY: override}).table_delay_ms / 1000
 
 
 async def collect_in_rounds(

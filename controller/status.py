@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from raylog.controller.context import Context
 from raylog.controller.leaders.leader_keeper import LeaderKeeper
 from raylog.controller.metadata.entities import LeaderState
+from raylog.controller.metadata.indexes import Trait
 from raylog.controller.metadata.state import MetadataState
 from raylog.controller.nodes.drains import left_on
 from raylog.controller.nodes.node_keeper import NodeKeeper
@@ -15,7 +16,7 @@ def describe(context: Context, leaders: LeaderKeeper, nodes: NodeKeeper, version
     """Describe the cluster's nodes, brokers, leaders and topics. ``version`` is the routing table version."""
     metadata, rules = context.metadata, context.rules
     state = metadata.durable
-    partitions = [partition for topic in state.topics.values() for partition in topic.partitions]
+    totals, internal_topics = state.totals(), len(state.topics_with(Trait.INTERNAL))
     return {
         "cluster_id": state.cluster_id,
         "metadata": {"version": version, "epoch": metadata.epoch, "end": metadata.slot + 1},
@@ -43,11 +44,11 @@ def describe(context: Context, leaders: LeaderKeeper, nodes: NodeKeeper, version
             }
             for leader in state.leaders.values()
         ],
-        "topics": sum(not topic.internal for topic in state.topics.values()),
-        "internal_topics": sum(topic.internal for topic in state.topics.values()),
-        "partitions": len(partitions),
-        "moving_partitions": sum(partition.moving_to is not None for partition in partitions),
-        "unadopted_partitions": sum(partition.epoch_base is None for partition in partitions),
+        "topics": len(state.topics) - internal_topics,
+        "internal_topics": internal_topics,
+        "partitions": totals.partitions,
+        "moving_partitions": totals.moving,
+        "unadopted_partitions": totals.unadopted,
     }
 
 

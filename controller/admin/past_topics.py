@@ -73,13 +73,9 @@ class PastTopics:
         except Refused as refusal:
             raise InvalidError(str(refusal)) from None
         await self._metadata.settled()
-        await self._metadata.wait_until(lambda: self._is_adopted(topic_id), _ADOPTED_S_MAX)
+        await self._metadata.wait_until(lambda: self._metadata.durable.is_adopted(topic_id), _ADOPTED_S_MAX)
         # A leader that has not learned of the deletion may have an unflushed adoption and later records in its WAL.
         return found.unsure | unreleased.intersection(partition.leader_id for partition in found.partitions)
-
-    def _is_adopted(self, topic_id: TopicId) -> bool:
-        topic = self._metadata.durable.topics.get(topic_id)
-        return topic is None or topic.adopted
 
     async def kept_past_s(self) -> int:
         if self._metadata.version < BRANCHES_SINCE:

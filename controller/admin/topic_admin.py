@@ -40,6 +40,8 @@ from raylog.model.security import CredentialAlteration
 
 P = TypeVar("P")
 R = TypeVar("R", TopicResult, ConfigResult, AdminResult)
+_ITEMS_PER_BATCH: Final = 100
+"""The number of a request's items that are processed before yielding to the event loop."""
 _DUPLICATE: Final = "This entry appears in the request more than once."
 _DUPLICATE_TOPIC: Final = Refused(ErrorCode.invalid_request, "Duplicate topic name.")
 
@@ -195,7 +197,9 @@ class Admin:
         """
         counts = Counter(map(key, parts))
         results = []
-        for part in parts:
+        for place, part in enumerate(parts):
+            if place and place % _ITEMS_PER_BATCH == 0:
+                await self._context.clock.sleep(0)
             try:
                 if counts[key(part)] > 1:
                     raise duplicate_error
@@ -214,12 +218,12 @@ class Admin:
     async def _when_adopted(self, results: list[TopicResult], timeout_ms: int) -> list[TopicResult]:
         """Wait until leaders have adopted all partitions of the topics that were just created or extended, then return
         ``results`` unchanged. A timeout is not an error, because the topics already exist."""
+        waiting = [result.topic_id for result in results if not result.error_code and result.topic_id is not None]
 
         def are_adopted() -> bool:
-            topics = self._metadata.durable.topics
-            # A topic that was deleted in the meantime still counts as created.
-            asked = {result.topic_id for result in results if not result.error_code}
-            return all(topic.adopted for topic_id, topic in topics.items() if topic_id in asked)
+            while waiting and self._metadata.durable.is_adopted(waiting[-1]):
+                waiting.pop()
+            return not waiting
 
         await self._metadata.wait_until(are_adopted, min(max(0, timeout_ms), LEADER_WAIT_MS_MAX) / 1000)
         return results

@@ -14,6 +14,7 @@ from typing import Generic, NamedTuple, TypeVar
 from kio.schema.errors import ErrorCode
 
 from raylog.controller.metadata.entities import TopicState
+from raylog.controller.metadata.indexes import collision_key
 from raylog.controller.metadata.records import (
     PartitionsAdded,
     Record,
@@ -115,12 +116,6 @@ def _refused(what: str) -> Refused:
     return Refused(ErrorCode.invalid_replica_assignment, f"The manual partition assignment includes {what}.")
 
 
-def collision_key(name: str) -> str:
-    """Return the topic name with '.' replaced by '_'. Two topics may not have the same result, because Kafka's metric
-    names do not distinguish those characters."""
-    return name.replace(".", "_")
-
-
 class Decision(NamedTuple, Generic[R]):
     records: tuple[Record, ...]
     result: R
@@ -213,7 +208,7 @@ def add_partitions(
     for replicas in assignments or ():
         check_replicas(state, replicas)
     dedicated = topic_config.wants_dedicated_leaders(topic.configs)
-    own = [partition.leader_id for partition in topic.partitions]
+    own = state.leaders_of(topic.topic_id)
     # A topic keeps its WAL class even if the default has changed.
     placement = place(state, rules, state.wal_class(topic), total - present, dedicated=dedicated, own=own)
     added = PartitionsAdded(topic_id=topic.topic_id, leaders=placement.leaders)
@@ -271,11 +266,8 @@ def check_new_name(state: MetadataState, name: str) -> None:
         raise Refused(ErrorCode.topic_already_exists, f"Topic '{name}' already exists.")
     if collision_key(name) == AUDIT_TOPIC:
         raise Refused(ErrorCode.invalid_topic_exception, f"The name '{name}' is reserved for the audit log.")
-    if "." in name or "_" in name:
-        key = collision_key(name)
-        other = next((other for other in state.topic_ids if collision_key(other) == key), None)
-        if other is not None:
-            raise Refused(ErrorCode.invalid_topic_exception, f"Topic '{name}' collides with existing topic: {other}")
+    if (other := state.colliding_name(name)) is not None:
+        raise Refused(ErrorCode.invalid_topic_exception, f"Topic '{name}' collides with existing topic: {other}")
 
 
 def _size(state: MetadataState, rules: ClusterRules, topic: NewTopic) -> tuple[int, int]:

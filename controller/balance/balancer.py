@@ -1,125 +1,38 @@
 """Balances load between leader processes: periodically plans partition moves, and starts them all in one metadata
 change.
 
-Once the cluster is balanced, planning is skipped until something changes. Planning is slow for a hundred thousand
-partitions, so ``observe`` quickly copies the topics and loads on the event loop, and the planner processes that copy in
-a thread. The metadata may change meanwhile, so planned moves are validated like any other move request.
+Once the cluster is balanced, planning is skipped until something changes. The planner runs in a thread, because
+many partitions may have load. The metadata may change meanwhile, so planned moves are validated like any other move
+request.
 """
 
 import asyncio
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from raylog.controller.admin.moves import move_partitions
+from raylog.controller.balance.observe import Observed, observe, view_of
 from raylog.controller.balance.plan import (
     ClusterView,
     Goals,
-    LeaderView,
     PartitionName,
-    PartitionView,
     Plan,
     PlannedMove,
-    Standing,
     Verdict,
 )
 from raylog.controller.balance.planner import plan
 from raylog.controller.context import Context
 from raylog.controller.leaders.leader_keeper import LeaderKeeper
-from raylog.controller.leaders.leader_loads import LeaderLoads, LoadSnapshot
-from raylog.controller.metadata.entities import LeaderState, TopicState
 from raylog.controller.metadata.records import PartitionsMoving, PartitionsReleased, Record
-from raylog.controller.metadata.state import MetadataState
-from raylog.controller.placement.node import can_be_placed, waits_for_a_node
-from raylog.controller.placement.node_leaders import new_leaders, surplus
-from raylog.controller.placement.rules import ClusterRules
+from raylog.controller.placement.node import can_be_placed
+from raylog.controller.placement.node_leaders import new_leaders
 from raylog.model.admin import Move
 from raylog.model.ids import LeaderId, TopicPartition
 from raylog.model.runtime.logs import fields
-from raylog.model.settings.topic_config import wants_dedicated_leaders
 
 _QUIET = frozenset({Verdict.BALANCED, Verdict.ONE_LEADER, Verdict.UNMEASURED})
 """Planner outcomes after which planning can be skipped until the metadata, the leaders' availability or their loads
 change."""
-
-
-class Observed(NamedTuple):
-    leaders: tuple[LeaderView, ...]
-    topics: tuple[tuple[str, TopicState], ...]
-    """The topics, each with its WAL class."""
-    loads: LoadSnapshot
-
-
-def observe(
-    state: MetadataState,
-    rules: ClusterRules,
-    leader_loads: LeaderLoads,
-    is_live: Callable[[LeaderId], bool],
-    is_suspended: Callable[[LeaderId], bool],
-    *,
-    capacity: float,
-) -> Observed:
-    """Capture the current leaders, topics and loads as input for planning partition moves.
-
-    ``capacity`` is the load that a leader on a typical node can handle. A leader that is stopped because it is unused
-    or idle still counts as a possible target, since it is started on demand.
-    """
-    too_many = surplus(state, rules.nodes)
-    leaders = []
-    for leader_id, leader in state.leaders.items():
-        is_idle = not state.is_needed(leader_id) or is_suspended(leader_id)
-        can_serve = is_live(leader_id) or (is_idle and _can_start(leader, rules))
-        view = LeaderView(
-            leader_id=leader_id,
-            node=leader.node if leader.endpoint is None else leader.endpoint.node_id,
-            wal_class=leader.wal_class,
-            capacity=capacity * leader_loads.speed(leader_id),
-            dedicated=leader.dedicated,
-            standing=_standing(state, leader, leader_id in too_many) if can_serve else Standing.AWAY,
-            is_measured=is_idle or leader_loads.of(leader.endpoint) is not None,
-        )
-        leaders.append(view)
-    topics = tuple((state.wal_class(topic), topic) for topic in state.topics.values())
-    return Observed(tuple(leaders), topics, leader_loads.snapshot())
-
-
-def view_of(seen: Observed) -> ClusterView:
-    partitions = [view for wal_class, topic in seen.topics for view in _partitions(topic, wal_class, seen.loads)]
-    moving = sum(not partition.is_settled for partition in partitions)
-    return ClusterView(leaders=seen.leaders, partitions=tuple(partitions), moving=moving)
-
-
-def _can_start(leader: LeaderState, rules: ClusterRules) -> bool:
-    """Return whether a stopped leader could be started to receive partitions.
-
-    Its WAL class must be configured, and a live node must have access to its WAL. Its assigned node must also be alive,
-    unless the leader is dedicated to a single partition and may therefore start elsewhere.
-    """
-    if leader.wal_class not in rules.wal_classes:
-        return False
-    has_place = leader.dedicated or not rules.nodes or any(node.name == leader.node for node in rules.nodes)
-    return has_place and not waits_for_a_node(leader, rules.nodes)
-
-
-def _standing(state: MetadataState, leader: LeaderState, is_surplus: bool) -> Standing:
-    if leader.node in state.draining:
-        return Standing.DRAINING
-    return Standing.SURPLUS if is_surplus else Standing.OPEN
-
-
-def _partitions(topic: TopicState, wal_class: str, loads: LoadSnapshot) -> Iterator[PartitionView]:
-    dedicated = wants_dedicated_leaders(topic.configs)
-    for number, partition in enumerate(topic.partitions):
-        place = TopicPartition(topic.topic_id, number)
-        leader_id = partition.leader_id if partition.moving_to is None else partition.moving_to
-        yield PartitionView(
-            name=PartitionName(topic.name, number),
-            leader_id=leader_id,
-            wal_class=wal_class,
-            load=loads.load(place, leader_id),
-            dedicated=dedicated,
-            is_settled=partition.moving_to is None and partition.epoch_base is not None,
-            cooldown_s=loads.cooldown_s(place),
-        )
 
 
 class BalanceRound(NamedTuple):
@@ -170,9 +83,9 @@ class Balancer:
             self._quiet_at = seen_at if self._is_quiet(computed) else None
             return computed
 
-    async def compute_plan(self, *, planned: bool = False) -> BalanceRound:
+    async def compute_plan(self, *, planned: bool = False, asked: PartitionName | None = None) -> BalanceRound:
         """Plan the partition moves that would balance the leaders' load, without starting them. With ``planned``, take
-        into account metadata changes that are not durable yet.
+        into account metadata changes that are not durable yet. The result's view includes the partition ``asked``.
 
         Each call also updates the estimates of the nodes' speeds.
         """
@@ -181,7 +94,9 @@ class Balancer:
         state = self._metadata.planned if planned else self._metadata.durable
         capacity = float(self._limits.leader_bytes_max)
         is_live, is_suspended = self._leaders.watch.is_live, self._leaders.is_suspended
-        seen = observe(state, self._context.rules, self._leader_loads, is_live, is_suspended, capacity=capacity)
+        seen = observe(
+            state, self._context.rules, self._leader_loads, is_live, is_suspended, capacity=capacity, asked=asked
+        )
         began_s = self._clock.monotonic()
         computed = await asyncio.get_running_loop().run_in_executor(None, _plan_from_snapshot, seen, self._goals())
         self._metrics.plan_seconds.observe(self._clock.monotonic() - began_s)
@@ -288,5 +203,5 @@ class Balancer:
 def _plan_from_snapshot(seen: Observed, goals: Goals) -> BalanceRound:
     """Plan partition moves from ``seen``, a copy of the cluster's leaders, topics and loads. Runs in a worker
     thread."""
-    view = view_of(seen)
+    view = view_of(seen, goals)
     return BalanceRound(view, goals, plan(view, goals))

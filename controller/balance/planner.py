@@ -66,7 +66,7 @@ class PlanningState:
         self.leaders = view.leaders
         self.partitions = view.partitions
         self.loads = [0.0] * len(view.leaders)
-        self.counts = [0] * len(view.leaders)
+        self.counts = [leader.unlisted for leader in view.leaders]
         self.own: list[list[int]] = [[] for _ in view.leaders]
         """Partitions by current leader. Planned moves do not update these lists."""
         self.moves_left = max(0, goals.moves_max - view.moving)

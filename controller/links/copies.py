@@ -13,7 +13,8 @@ from raylog.model.links import Copied, LinkedGroup
 
 class Copies:
     def __init__(self) -> None:
-        self._reports: dict[TopicPartition, Copied] = {}
+        self._reports: dict[TopicId, dict[int, Copied]] = {}
+        self._with_direct_producers: dict[TopicPartition, Copied] = {}
         self._ready_since: dict[TopicPartition, int] = {}
         """For each partition that is ready for promotion or failback, the metadata log slot that its leader had seen
         when it reported this."""
@@ -25,11 +26,14 @@ class Copies:
         knew of a pending promotion when it reported.
         """
         for each in copied:
-            before = self._reports.get(each.partition)
+            before = self.of(each.partition)
             if before is not None and before.outside_ms > each.outside_ms:
                 # A leader that has just started has seen no direct producer yet.
                 each = each._replace(outside_ms=before.outside_ms, outside_producers=before.outside_producers)
-            self._reports[each.partition] = each
+            self._reports.setdefault(each.partition.topic_id, {})[each.partition.partition] = each
+            self._with_direct_producers.pop(each.partition, None)
+            if each.outside_producers:
+                self._with_direct_producers[each.partition] = each
             self._ready_since.pop(each.partition, None)
             if each.is_ready:
                 self._ready_since[each.partition] = version
@@ -37,7 +41,11 @@ class Copies:
     def of(self, partition: TopicPartition) -> Copied | None:
         """Return the latest report on a linked partition's replication progress, or None if its leader has sent none
         since this controller started."""
-        return self._reports.get(partition)
+        return self._reports.get(partition.topic_id, {}).get(partition.partition)
+
+    def with_direct_producers(self) -> Iterable[Copied]:
+        """Return the reports that name producers which write directly to the source cluster."""
+        return self._with_direct_producers.values()
 
     def is_ready(self, partition: TopicPartition, held_at: int) -> bool:
         """Return whether the partition was reported in sync with its source cluster after its producers were paused for
@@ -59,10 +67,10 @@ class Copies:
 
     def forget(self, topic_ids: Iterable[TopicId]) -> None:
         """Discard the leaders' reports on the replication progress of these topics."""
-        gone = set(topic_ids)
-        for partition in [partition for partition in self._reports if partition.topic_id in gone]:
-            del self._reports[partition]
-            self._ready_since.pop(partition, None)
+        for topic_id in topic_ids:
+            for each in self._reports.pop(topic_id, {}).values():
+                self._ready_since.pop(each.partition, None)
+                self._with_direct_producers.pop(each.partition, None)
 
 
 class LinkedGroups:

@@ -348,13 +348,14 @@ class Links:
         )
 
     def _is_adopted(self, name: str) -> bool:
-        return all(topic.adopted for topic in self._metadata.durable.linked_by(name))
+        state = self._metadata.durable
+        return all(state.is_adopted(topic.topic_id) for topic in state.linked_by(name))
 
     def _is_measured(self, name: str) -> bool:
         """Return whether leaders have reported the lag of all the link's partitions. Link creation waits for this so
         that it can show the lag."""
         topics = self._metadata.durable.linked_by(name)
-        reports = [copied for topic in topics for copied in reports_of(topic, self.copies)]
+        reports = (copied for topic in topics for copied in reports_of(topic, self.copies))
         return all(copied is not None and copied.source_end_offset >= 0 for copied in reports)
 
     def _obstacles_of(self, topic: TopicState) -> list[str]:
@@ -381,8 +382,13 @@ class Links:
         return self._obstacles_of(topic) or ([f"On the last attempt, {cancelled}"] if cancelled else [])
 
     def _direct_producers(self, name: str) -> set[int]:
-        reports = self._known_reports(self._metadata.durable.linked_by(name))
-        return {producer for copied in reports for producer in copied.outside_producers}
+        topics = self._metadata.durable.topics
+        return {
+            producer
+            for copied in self.copies.with_direct_producers()
+            if not copied.is_followed and (topic := topics.get(copied.partition.topic_id)) and topic.link == name
+            for producer in copied.outside_producers
+        }
 
 
 def _user_fields(link: Link) -> tuple[object, ...]:

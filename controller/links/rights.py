@@ -127,7 +127,7 @@ def follow_rights(state: MetadataState, link: Link, seen: SourceRights) -> Decid
     acls, quotas = before.acls, before.client_quotas
     may_remove = not link.promoted
     if seen.acls is not None:
-        ours = [topic.name for topic in state.topics.values() if topic.is_of(link)]
+        ours = dict.fromkeys(topic.name for topic in state.topics.values() if topic.is_of(link))
         others = state.topic_ids.keys() - set(ours)
         own = USER_PREFIX + link.settings.get("sasl.username", "")
         theirs = [acl for acl in seen.acls if acl.principal != own]

@@ -32,7 +32,7 @@ from raylog.controller.metadata.state import MetadataState
 from raylog.controller.ports import PrimaryBucket
 from raylog.model.errors import RaylogError, RetryError
 from raylog.model.features import REPLICATED_OFFSETS_SINCE
-from raylog.model.ids import TopicPartition
+from raylog.model.ids import TopicId, TopicPartition
 from raylog.model.routing import GroupsTopic
 from raylog.model.runtime.logs import fields
 from raylog.model.runtime.tasks import wait_and_discard
@@ -82,6 +82,10 @@ class Standby:
         self._is_ordered = False
         self._followed: tuple[int, dict[str, str]] | None = None
         """The primary's metadata slot and the standby's broker settings, from which the topics were last derived."""
+        self._derived: dict[TopicId, TopicState] = {}
+        """The primary's topics as they were when their copies were last brought up to date."""
+        self._derived_with: tuple[object, ...] = ()
+        """Both clusters' broker settings at that time."""
         self._is_retention_unknown = False
         self._catch_up = CatchUp(self._has)
         self.fault = ""
@@ -317,11 +321,14 @@ class Standby:
         own, rules = self._metadata.planned, self._context.rules
         primary = replace(self._primary, cluster_id=there.cluster_id, slot=slot)
         gone = [topic.topic_id for topic in own.linked_by(PRIMARY_LINK) if topic.topic_id not in there.topics]
+        for topic_id in gone:
+            self._derived.pop(topic_id, None)
         if gone or not self._primary.cluster_id:
             self._submit([records.TopicDeleted(topic_id=topic_id) for topic_id in gone], primary)
         self._is_retention_unknown = there.retention_defaults.configs is None
         not_linked = {}
-        for place, topic in enumerate([topic for topic in there.topics.values() if not topic.internal], start=1):
+        for place, topic in enumerate(self._outdated(there), start=1):
+            self._derived.pop(topic.topic_id, None)
             seen = SourceTopic(
                 name=topic.name, partitions=len(topic.partitions), replication_factor=topic.replication_factor
             )
@@ -332,9 +339,28 @@ class Standby:
                     self._submit(changes, primary)
             except Refused as refusal:
                 not_linked[topic.name] = str(refusal)
+            else:
+                if topic.topic_id in own.topics and self._settings(there) == self._derived_with:
+                    self._derived[topic.topic_id] = topic
             if place % _TOPICS_PER_BATCH == 0:
                 await self._context.clock.sleep(0)
         self.not_linked = not_linked
+
+    def _outdated(self, there: MetadataState) -> list[TopicState]:
+        """Return the primary's topics whose copies may have to change. A change of broker settings affects all."""
+        if (settings := self._settings(there)) != self._derived_with:
+            self._derived, self._derived_with = {}, settings
+        return [
+            topic
+            for topic_id, topic in there.topics.items()
+            if self._derived.get(topic_id) is not topic and not topic.internal
+        ]
+
+    def _settings(self, there: MetadataState) -> tuple[object, ...]:
+        """Return the values, other than the topic, on which ``_overrides`` depends."""
+        own = self._metadata.planned
+        original = original_settings(there, self._context.rules)
+        return original, there.broker_configs, own.broker_configs, tuple(own.own_broker_configs.items())
 
     def _overrides(self, topic: TopicState, there: MetadataState) -> dict[str, str]:
         """Return the overrides for the standby's copy of a topic, with which it deletes nothing that the primary keeps.

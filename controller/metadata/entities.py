@@ -62,11 +62,6 @@ class TopicState:
     def leaders(self) -> frozenset[LeaderId]:
         return frozenset(partition.leader_id for partition in self.partitions)
 
-    @property
-    def adopted(self) -> bool:
-        """Whether every partition has been adopted."""
-        return all(partition.epoch_base is not None for partition in self.partitions)
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LeaderState:

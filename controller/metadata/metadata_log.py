@@ -42,6 +42,9 @@ _REOPEN_S: Final = 0.2
 _POLL_S: Final = 10.0
 """The interval between checks for a new writer. Each check is one bucket read, which adds up to ten cents a month on
 S3."""
+_CHECKPOINT_PARTITIONS: Final = 50_000
+"""Above this many partitions, the interval between checkpoints grows with the metadata, so that each slot bears a
+constant share of their cost."""
 
 OnCommit = Callable[[int, Sequence[Record], MetadataChanges], None]
 """Called with the slot's number, its records, and what they changed."""
@@ -69,6 +72,8 @@ class MetadataLog:
         """The metadata version, which determines the records that may be written. Finishing an upgrade raises it."""
         self._planned = state.copy()
         self._durable = state
+        self._applied_slot = log.acknowledged_slot
+        """The last slot in ``_durable``. The log acknowledges a slot before ``run`` resumes to apply it."""
         self._log = log
         self._clock = clock
         self._slot_seconds = slot_seconds
@@ -104,7 +109,7 @@ class MetadataLog:
     def slot(self) -> int:
         """The number of the metadata log's last durable slot. The state in ``durable`` includes all changes up to
         it."""
-        return self._log.acknowledged_slot
+        return self._applied_slot
 
     @property
     def epoch(self) -> int:
@@ -187,7 +192,7 @@ class MetadataLog:
             changes = MetadataChanges()
             for record in records:
                 self._durable.apply(record, changes)
-            self._committed = position
+            self._committed, self._applied_slot = position, slot
             on_commit(slot, records, changes)
             self.notify_waiters()
             while self._waiting and self._waiting[0][0] <= position:
@@ -195,16 +200,19 @@ class MetadataLog:
                 if not done.done():
                     done.set_result(None)
             self._since_checkpoint += 1
-            if self._since_checkpoint >= self._checkpoint_slots:
+            stretch = max(1.0, self._durable.totals().partitions / _CHECKPOINT_PARTITIONS)
+            if self._since_checkpoint >= self._checkpoint_slots * stretch:
                 self._checkpoint_due.set()
 
     async def run_checkpoints(self) -> None:
-        """Write a checkpoint every ``checkpoint_slots`` slots, until cancelled."""
+        """Write a checkpoint whenever one is due, until cancelled. A thread encodes a copy of the state, so that the
+        controller keeps serving meanwhile."""
         while True:
             await self._checkpoint_due.wait()
             self._checkpoint_due.clear()
             self._since_checkpoint = 0
-            slot, state = self.slot, encode_records(records_of(self._durable), self.version)
+            slot, records = self.slot, records_of(self._durable.copy())
+            state = await asyncio.get_running_loop().run_in_executor(None, encode_records, records, self.version)
             try:
                 await self._log.write_checkpoint(slot, state)
             except RetryError as error:

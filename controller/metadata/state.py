@@ -6,12 +6,15 @@ validate each change beforehand against the state to which its record will be ap
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, fields, replace
-from typing import TypeVar
+from functools import lru_cache
+from typing import NamedTuple, TypeVar
 
 from raylog.controller.metadata import records
 from raylog.controller.metadata.changes import SECTIONS, MetadataChanges
 from raylog.controller.metadata.deployments import DEPLOYMENTS_KEPT
 from raylog.controller.metadata.entities import BrokerState, LeaderState, PartitionState, TopicState
+from raylog.controller.metadata.indexes import Indexes, Trait, collision_key
+from raylog.controller.metadata.link_state import apply_to_links, forget_topic
 from raylog.controller.metadata.records import Record, like
 from raylog.model.acls import Acl
 from raylog.model.admin import Assignment, TakenFrom
@@ -25,6 +28,14 @@ from raylog.model.settings.broker_config_keys import is_acted_on
 K = TypeVar("K")
 V = TypeVar("V")
 _NO_LEADERS: frozenset[LeaderId] = frozenset()
+
+
+class Totals(NamedTuple):
+    """The numbers of all partitions, of those with a pending move, and of those that wait to be adopted."""
+
+    partitions: int
+    moving: int
+    unadopted: int
 
 
 @dataclass(slots=True)
@@ -65,46 +76,85 @@ class MetadataState:
     followed: dict[str, records.SourceFollowed] = field(default_factory=dict)
     """The ACLs and quotas that each link has replicated, by link name."""
     next_producer_id: int = 0
-    _led: dict[LeaderId, dict[TopicPartition, None]] = field(default_factory=dict)
-    """Partitions by leader, in assignment order."""
-    _expected: dict[LeaderId, dict[TopicPartition, None]] = field(default_factory=dict)
-    """Partitions with a pending move, by target leader."""
+    _indexes: Indexes = field(default_factory=Indexes)
 
     def copy(self) -> "MetadataState":
         """Return an independent copy of the state."""
         copied = MetadataState()
         for each in fields(self):
             value = getattr(self, each.name)
-            setattr(copied, each.name, value.copy() if isinstance(value, dict | set) else value)
-        copied._led = {leader_id: own.copy() for leader_id, own in self._led.items()}
-        copied._expected = {leader_id: own.copy() for leader_id, own in self._expected.items()}
+            setattr(copied, each.name, value.copy() if isinstance(value, dict | set | Indexes) else value)
         return copied
 
     def topic(self, name: str) -> TopicState | None:
         topic_id = self.topic_ids.get(name)
         return None if topic_id is None else self.topics[topic_id]
 
+    def colliding_name(self, name: str) -> str | None:
+        """Return the name of an existing topic that has the same ``collision_key``, if there is one."""
+        return next(iter(self._indexes.names.of(collision_key(name))), None)
+
+    def topics_with(self, trait: Trait) -> list[TopicState]:
+        return [self.topics[topic_id] for topic_id in self._indexes.traits.of(trait)]
+
+    def totals(self) -> Totals:
+        return Totals(self._indexes.led.total, self._indexes.leaving.total, self._indexes.unadopted.total)
+
     def linked_by(self, link: str) -> list[TopicState]:
         """Return the topics that are currently replicated from this link's source cluster."""
-        return [topic for topic in self.topics.values() if topic.link == link]
+        return [self.topics[topic_id] for topic_id in self._indexes.linked.of(link)]
 
     def followed_by(self, link: str) -> list[TopicState]:
         """Return the promoted topics that are replicated back to this link's source cluster."""
-        return [topic for topic in self.topics.values() if topic.followed_by == link]
+        return [self.topics[topic_id] for topic_id in self._indexes.followed.of(link)]
 
     def partition_count(self, leader_id: LeaderId) -> int:
-        return len(self._led.get(leader_id, ()))
+        return len(self._indexes.led.of(leader_id))
 
     def projected_count(self, leader_id: LeaderId) -> int:
         """Return the number of the leader's current and incoming partitions."""
-        return self.partition_count(leader_id) + len(self._expected.get(leader_id, ()))
+        return self.partition_count(leader_id) + len(self._indexes.expected.of(leader_id))
 
     def led_by(self, leader_id: LeaderId) -> tuple[TopicPartition, ...]:
-        return tuple(self._led.get(leader_id, ()))
+        return tuple(self._indexes.led.of(leader_id))
 
     def expected(self, leader_id: LeaderId) -> tuple[TopicPartition, ...]:
         """Return the partitions that are moving to this leader, but that their current leader has not released yet."""
-        return tuple(self._expected.get(leader_id, ()))
+        return tuple(self._indexes.expected.of(leader_id))
+
+    def leaving(self, leader_id: LeaderId) -> tuple[TopicPartition, ...]:
+        """Return the leader's partitions that have a pending move."""
+        return tuple(self._indexes.leaving.of(leader_id))
+
+    def unadopted(self, leader_id: LeaderId) -> tuple[TopicPartition, ...]:
+        """Return the partitions that the leader has yet to adopt."""
+        return tuple(self._indexes.unadopted.of(leader_id))
+
+    def settled_count(self, leader_id: LeaderId) -> int:
+        """Return the number of partitions that the leader has adopted and that have no pending move."""
+        unsettled = len(self._indexes.leaving.of(leader_id)) + len(self._indexes.unadopted.of(leader_id))
+        return self.partition_count(leader_id) - unsettled
+
+    def targets_of(self, leader_id: LeaderId) -> tuple[LeaderId, ...]:
+        """Return the leaders to which this leader's partitions are moving."""
+        return tuple(self._indexes.leader_targets.of(leader_id))
+
+    def topics_led_by(self, leader_id: LeaderId) -> Mapping[TopicId, int]:
+        """Return the number of the leader's partitions in each topic. The result is valid until the next record."""
+        return self._indexes.leader_topics.of(leader_id)
+
+    def leaders_of(self, topic_id: TopicId) -> Mapping[LeaderId, int]:
+        """Return the number of the topic's partitions on each leader. The result is valid until the next record."""
+        return self._indexes.topic_leaders.of(topic_id)
+
+    def is_adopted(self, topic_id: TopicId) -> bool:
+        """Return whether no partition of the topic waits to be adopted, which is also true of a deleted topic."""
+        return not self._indexes.topic_adopters.of(topic_id)
+
+    def ever_led(self) -> frozenset[TopicPartition]:
+        """Return the partitions that some leader has adopted, so that they may hold records."""
+        new = [partition for partition, state in self._all_unadopted() if not state.was_led]
+        return frozenset[TopicPartition]().union(*self._indexes.led.groups.values()).difference(new)
 
     def wal_class(self, topic: TopicState) -> str:
         """Return the topic's WAL class, or the target class during a change."""
@@ -114,11 +164,11 @@ class MetadataState:
         """Return the WAL classes that the topic needs. While the topic changes its WAL class, these include the classes
         of its current leaders."""
         own = frozenset((self.wal_class(topic),))
-        return own.union(self.leaders[id_].wal_class for id_ in topic.leaders) if topic.next_wal else own
+        return own.union(self.leaders[id_].wal_class for id_ in self.leaders_of(topic.topic_id))
 
     def is_needed(self, leader_id: LeaderId) -> bool:
         """Return whether the leader has any current or incoming partitions."""
-        return bool(self._led.get(leader_id) or self._expected.get(leader_id))
+        return bool(self._indexes.led.of(leader_id) or self._indexes.expected.of(leader_id))
 
     def assignments(
         self, leader_id: LeaderId, has_successor: Callable[[LeaderId], bool]
@@ -129,7 +179,7 @@ class MetadataState:
         """
         kept: list[Assignment] = []
         handing_over: list[TopicPartition] = []
-        for partition in self._led.get(leader_id, ()):
+        for partition in self._indexes.led.of(leader_id):
             topic = self.topics[partition.topic_id]
             state = topic.partitions[partition.partition]
             if state.moving_to is not None and has_successor(state.moving_to):
@@ -157,14 +207,16 @@ class MetadataState:
         return self._state(partition).leader_id
 
     def leads(self, leader_id: LeaderId, partition: TopicPartition) -> bool:
-        return partition in self._led.get(leader_id, ())
+        return partition in self._indexes.led.of(leader_id)
 
     def pending(self) -> Iterator[tuple[TopicPartition, TakenFrom]]:
         """Yield the partitions that are released but not adopted yet, each with its handover."""
-        for topic in self.topics.values():
-            for number, state in enumerate(topic.partitions):
-                if state.taken_from is not None:
-                    yield TopicPartition(topic.topic_id, number), state.taken_from
+        for partition, state in self._all_unadopted():
+            if state.taken_from is not None:
+                yield partition, state.taken_from
+
+    def _all_unadopted(self) -> list[tuple[TopicPartition, PartitionState]]:
+        return [(each, self._state(each)) for own in self._indexes.unadopted.groups.values() for each in own]
 
     def is_newer(self, partition: TopicPartition, epoch_base: int) -> bool:
         """Return whether a leader's report that it adopted a partition is new, rather than a duplicate or stale.
@@ -230,7 +282,7 @@ class MetadataState:
             case records.TopicConfigured():
                 topic = replace(self.topics[record.topic_id], configs=record.configs)
                 self._reconfigure(topic, changes)
-                return topic.leaders
+                return frozenset(self.leaders_of(topic.topic_id))
             case records.TopicWalChanged():
                 self._reconfigure(replace(self.topics[record.topic_id], next_wal=record.wal_class), changes)
                 self._finish_wal_change(record.topic_id, changes)
@@ -254,7 +306,9 @@ class MetadataState:
             case records.ScramCredentialSet():
                 _put(self.scram_credentials, (record.user, record.mechanism), record.credential)
             case records.AclsChanged():
-                self.acls = dict.fromkeys([*(acl for acl in self.acls if acl not in record.deleted), *record.created])
+                for acl in record.deleted:
+                    self.acls.pop(acl, None)
+                self.acls.update(dict.fromkeys(record.created))
             case records.SourceFollowed():
                 self.followed[record.name] = record
             case records.ProducerIdsAllocated():
@@ -262,7 +316,7 @@ class MetadataState:
             case _ if isinstance(record, records.LinkRecord):
                 if isinstance(record, records.LinkDeleted):
                     self.followed.pop(record.name, None)
-                if _apply_to_links(self.links, self.topics, record, lambda topic: self._reconfigure(topic, changes)):
+                if apply_to_links(self.links, self.topics, record, lambda topic: self._reconfigure(topic, changes)):
                     return frozenset(self.leaders)
         return _NO_LEADERS
 
@@ -273,23 +327,25 @@ class MetadataState:
 
     def _reconfigure(self, topic: TopicState, changes: MetadataChanges) -> None:
         """Store a topic that has the same partitions as before, or a new topic without partitions."""
-        changes.topics.setdefault(topic.topic_id, self.topics.get(topic.topic_id))
+        before = self.topics.get(topic.topic_id)
+        self._indexes.topic_changed(before, topic)
+        changes.topics.setdefault(topic.topic_id, before)
         changes.reconfigured[topic.topic_id] = None
         self.topics[topic.topic_id] = topic
 
     def _add_partitions(
         self, topic: TopicState, leaders: tuple[LeaderId, ...], changes: MetadataChanges
     ) -> frozenset[LeaderId]:
-        added = tuple(PartitionState(leader_id=leader_id) for leader_id in leaders)
-        for number, leader_id in enumerate(leaders, start=len(topic.partitions)):
-            self._led.setdefault(leader_id, {})[TopicPartition(topic.topic_id, number)] = None
-            changes.partitions.setdefault(TopicPartition(topic.topic_id, number), None)
+        states = {leader_id: PartitionState(leader_id=leader_id) for leader_id in set(leaders)}
+        added = tuple(states[leader_id] for leader_id in leaders)
+        for number, state in enumerate(added, start=len(topic.partitions)):
+            self._note(TopicPartition(topic.topic_id, number), None, state, changes)
         changes.topics.setdefault(topic.topic_id, topic)
         self.topics[topic.topic_id] = replace(topic, partitions=topic.partitions + added)
         return frozenset(leaders)
 
     def _assign_replicas(self, assigned: Iterable[records.ReplicaList], changes: MetadataChanges) -> None:
-        named = {TopicPartition(topic_id, number): brokers for topic_id, number, brokers in assigned}
+        named = {TopicPartition(topic_id, number): tuple(brokers) for topic_id, number, brokers in assigned}
         changed = {
             partition: replace(state, replicas=brokers)
             for partition, brokers in named.items()
@@ -298,12 +354,12 @@ class MetadataState:
         self._replace(changed, changes)
 
     def _adopt(self, record: records.PartitionsAdopted, changes: MetadataChanges) -> None:
-        bases = {TopicPartition(topic_id, number): base for topic_id, number, base in record.adopted}
-        changed = {
-            partition: replace(self._state(partition), epoch_base=base, taken_from=None)
-            for partition, base in bases.items()
-            if self.leads(record.leader_id, partition)  # the topic may have been deleted since the report
-        }
+        changed: dict[TopicPartition, PartitionState] = {}
+        for topic_id, number, base in record.adopted:
+            partition = TopicPartition(topic_id, number)
+            state = self.partition(partition)  # the topic may have been deleted since the report
+            if state is not None and state.leader_id == record.leader_id:
+                changed[partition] = _adopted(state.leader_id, base, state.moving_to, state.replicas)
         self._replace(changed, changes)
 
     def _move(self, moves: Iterable[records.Destination], changes: MetadataChanges) -> frozenset[LeaderId]:
@@ -313,10 +369,7 @@ class MetadataState:
             state = self.partition(partition)
             if state is None:
                 continue
-            self._clear_pending_move(partition, state)
             moving_to = None if leader_id == state.leader_id else leader_id
-            if moving_to is not None:
-                self._expected.setdefault(moving_to, {})[partition] = None
             changed[partition] = replace(state, moving_to=moving_to)
         self._replace(changed, changes)
         return frozenset(state.leader_id for state in changed.values())
@@ -329,11 +382,8 @@ class MetadataState:
                 continue
             state = self._state(partition)
             assert state.epoch_base is not None, partition
-            self._clear_pending_move(partition, state)
-            _take_out(self._led, record.leader_id, partition)
             # If the move was cancelled meanwhile, the partition returns to the leader that released it.
             leader_id = state.leader_id if state.moving_to is None else state.moving_to
-            self._led.setdefault(leader_id, {})[partition] = None
             source = TakenFrom(
                 leader_id=record.leader_id,
                 handover=left.handover,
@@ -348,16 +398,23 @@ class MetadataState:
     def _state(self, partition: TopicPartition) -> PartitionState:
         return self.topics[partition.topic_id].partitions[partition.partition]
 
-    def _clear_pending_move(self, partition: TopicPartition, state: PartitionState) -> None:
-        if state.moving_to is not None:
-            _take_out(self._expected, state.moving_to, partition)
+    def _note(
+        self,
+        partition: TopicPartition,
+        before: PartitionState | None,
+        after: PartitionState | None,
+        changes: MetadataChanges,
+    ) -> None:
+        """Pass a partition's creation, change or deletion on to the indexes and to ``changes``."""
+        self._indexes.partition_changed(partition, before, after)
+        changes.partitions.setdefault(partition, before)
 
     def _replace(self, changed: Mapping[TopicPartition, PartitionState], changes: MetadataChanges) -> None:
         """Update partition states, rebuilding each affected topic only once. If this completes a topic's change of WAL
         class, mark that change as finished."""
         by_topic: dict[TopicId, list[tuple[int, PartitionState]]] = {}
         for partition, state in changed.items():
-            changes.partitions.setdefault(partition, self._state(partition))
+            self._note(partition, self._state(partition), state, changes)
             by_topic.setdefault(partition.topic_id, []).append((partition.partition, state))
         for topic_id, states in by_topic.items():
             partitions = list(self.topics[topic_id].partitions)
@@ -379,21 +436,20 @@ class MetadataState:
 
     def _led_classes(self, topic: TopicState) -> set[str]:
         """Return the WAL classes of the leaders that the topic's partitions are on or are moving to."""
-        targets = {partition.moving_to for partition in topic.partitions if partition.moving_to is not None}
-        return {self.leaders[leader_id].wal_class for leader_id in topic.leaders | targets}
+        leaders = (*self.leaders_of(topic.topic_id), *self._indexes.topic_targets.of(topic.topic_id))
+        return {self.leaders[leader_id].wal_class for leader_id in leaders}
 
     def _delete_topic(self, topic_id: TopicId, changes: MetadataChanges) -> frozenset[LeaderId]:
         topic = self.topics.pop(topic_id)
+        self._indexes.topic_changed(topic, None)
         changes.topics.setdefault(topic_id, topic)
         changes.reconfigured[topic_id] = None
         if any(map(topic.is_of, self.links.values())):
             changes.sections.add("links")
-            _forget_topic(self.links, topic)
+            forget_topic(self.links, topic)
         del self.topic_ids[topic.name]
         for number, partition in enumerate(topic.partitions):
-            changes.partitions.setdefault(TopicPartition(topic_id, number), partition)
-            self._clear_pending_move(TopicPartition(topic_id, number), partition)
-            _take_out(self._led, partition.leader_id, TopicPartition(topic_id, number))
+            self._note(TopicPartition(topic_id, number), partition, None, changes)
         return topic.leaders
 
     def validate(self) -> None:
@@ -409,11 +465,11 @@ class MetadataState:
             for topic in self.topics.values()
             for number, partition in enumerate(topic.partitions)
         }
-        assert led == {partition: leader_id for leader_id, own in self._led.items() for partition in own}
+        assert led == {partition: leader_id for leader_id, own in self._indexes.led.groups.items() for partition in own}
         assert set(led.values()) <= self.leaders.keys(), "a partition's leader does not exist"
         states = {partition: self._state(partition) for partition in led}
         assert {partition: state.moving_to for partition, state in states.items() if state.moving_to is not None} == {
-            partition: leader_id for leader_id, own in self._expected.items() for partition in own
+            partition: leader_id for leader_id, own in self._indexes.expected.groups.items() for partition in own
         }
         for state in states.values():
             assert state.moving_to is None or state.epoch_base is not None, state
@@ -432,106 +488,17 @@ class MetadataState:
             assert is_in_its_class != bool(topic.next_wal), f"topic '{topic.name}' spans several WAL classes"
 
 
+@lru_cache(maxsize=1024)
+def _adopted(
+    leader_id: LeaderId, epoch_base: int, moving_to: LeaderId | None, replicas: tuple[BrokerId, ...]
+) -> PartitionState:
+    """Return the state of an adopted partition. Most of a leader's partitions share one object, which saves memory and
+    shortens the pauses of Python's garbage collector."""
+    return PartitionState(leader_id=leader_id, epoch_base=epoch_base, moving_to=moving_to, replicas=replicas)
+
+
 def _put(values: dict[K, V], key: K, value: V | None) -> None:
     """Set a value and move it to the end of the dict, or delete the key if the value is None."""
     values.pop(key, None)
     if value is not None:
         values[key] = value
-
-
-def _take_out(
-    by_leader: dict[LeaderId, dict[TopicPartition, None]], leader_id: LeaderId, partition: TopicPartition
-) -> None:
-    own = by_leader[leader_id]
-    del own[partition]
-    if not own:
-        del by_leader[leader_id]
-
-
-def _apply_to_links(
-    links: dict[str, Link],
-    topics: Mapping[TopicId, TopicState],
-    record: records.LinkRecord,
-    store: Callable[[TopicState], None],
-) -> bool:
-    """Update ``links`` in place for a metadata record that changes a link or the promotion state of its topics, and
-    pass each changed topic to ``store``. Deleted topics are ignored. Returns whether leaders must be notified."""
-    match record:
-        case records.LinkConfigured():
-            present = links.get(record.name, Link(name=record.name, bootstrap=""))
-            links[record.name] = replace(present, **vars(record))
-            return True
-        case records.LinkDeleted():
-            gone = links.pop(record.name)
-            for topic_id in gone.kept & gone.promoted:
-                store(replace(topics[topic_id], followed_by=""))
-            return True
-        case records.SourceGivenUp():
-            links[record.name] = replace(links[record.name], is_given_up=True)
-            return True
-    own = _by_link(links, topics, record)
-    for name, ids in own.items():
-        link = links[name]
-        match record:
-            case records.TopicsHeld():
-                links[name] = replace(link, held=link.held | ids if record.is_held else link.held - ids)
-            case records.TopicsToPromote():
-                to_promote = link.to_promote | ids if record.is_ordered else link.to_promote - ids
-                links[name] = replace(link, to_promote=to_promote)
-            case records.SourceKept():
-                links[name] = replace(link, kept=link.kept | ids if record.is_kept else link.kept - ids)
-            case records.TopicsPromoted():
-                links[name] = replace(
-                    link, held=link.held - ids, to_promote=link.to_promote - ids, promoted=link.promoted | ids
-                )
-                for topic_id in ids:
-                    followed_by = name if topic_id in link.kept else ""
-                    store(replace(topics[topic_id], link="", followed_by=followed_by))
-            case records.TopicsReturned():
-                links[name] = replace(
-                    link,
-                    held=link.held - ids,
-                    promoted=link.promoted - ids,
-                    returned=link.returned | ids,
-                    is_given_up=False,
-                )
-                for topic_id in ids:
-                    store(replace(topics[topic_id], link=name, followed_by=""))
-    return bool(own) and not isinstance(record, records.TopicsToPromote | records.SourceKept)
-
-
-def _forget_topic(links: dict[str, Link], topic: TopicState) -> None:
-    """Remove a deleted topic from its link, and make the link ignore the source's topic of that name."""
-    for link in list(links.values()):
-        if topic.is_of(link):
-            gone = {topic.topic_id}
-            links[link.name] = replace(
-                link,
-                held=link.held - gone,
-                to_promote=link.to_promote - gone,
-                promoted=link.promoted - gone,
-                kept=link.kept - gone,
-                returned=link.returned - gone,
-                ignored=(*link.ignored, topic.name),
-            )
-
-
-def _by_link(
-    links: Mapping[str, Link], topics: Mapping[TopicId, TopicState], record: records.TopicsRecord
-) -> dict[str, frozenset[TopicId]]:
-    """Group the topic ids in a promotion or failback record by the name of their link.
-
-    Topics that the record cannot affect are omitted: deleted topics, and those in the wrong state, such as an
-    unpromoted topic in a failback record.
-    """
-    found: dict[str, frozenset[TopicId]] = {}
-    for topic_id in record.topic_ids:
-        topic = topics.get(topic_id)
-        if topic is None:
-            continue
-        name = "" if isinstance(record, records.TopicsReturned) else topic.link
-        if not topic.link and isinstance(record, records.TopicsReturned | records.TopicsHeld):
-            name = next((link.name for link in links.values() if topic_id in link.promoted), "")
-        if name:
-            found[name] = found.get(name, frozenset()) | {topic_id}
-    return found

@@ -13,6 +13,7 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from raylog.controller.metadata.entities import LeaderState
+from raylog.controller.metadata.indexes import Trait
 from raylog.controller.metadata.records import (
     BrokerRetired,
     Destination,
@@ -25,7 +26,7 @@ from raylog.controller.metadata.state import MetadataState
 from raylog.controller.placement.node import Node, can_be_placed
 from raylog.controller.placement.node_leaders import free_dedicated, pool, shown_brokers, spread
 from raylog.model.errors import InvalidError
-from raylog.model.ids import LeaderId, TopicPartition
+from raylog.model.ids import LeaderId, TopicId, TopicPartition
 
 
 def with_drains(state: MetadataState, nodes: Sequence[Node]) -> tuple[Node, ...]:
@@ -105,12 +106,15 @@ def evacuate(state: MetadataState, nodes: Sequence[Node], is_live: Callable[[Lea
     leavers = [leader for leader in state.leaders.values() if leader.node in leaving]
     targets = _Targets(state, nodes, is_live)
     moves: list[Destination] = []
+    changing = state.topics_with(Trait.CHANGING_WAL) if leavers else []
     for leader in leavers:
-        moves += (
-            Destination(*partition, target)
-            for partition in state.led_by(leader.leader_id)
-            if (target := _next_leader(state, leader, partition, leaving, targets)) is not None
-        )
+        led = state.topics_led_by(leader.leader_id)
+        if _needs_targets(state, leader, leaving, targets) or any(topic.topic_id in led for topic in changing):
+            moves += (
+                Destination(*partition, target)
+                for partition in state.led_by(leader.leader_id)
+                if (target := _next_leader(state, leader, partition, leaving, targets)) is not None
+            )
         for partition in state.expected(leader.leader_id):
             present = state.present_leader(partition)
             if state.leaders[present].node not in leaving:
@@ -148,10 +152,10 @@ def left_on(state: MetadataState, nodes: Sequence[Node], name: str) -> Left:
     counts: Counter[str] = Counter()
     for leader in state.leaders.values():
         if leader.node == name:
-            counts.update(
-                _class_elsewhere(state, nodes, leader, partition)
-                for partition in (*state.led_by(leader.leader_id), *state.expected(leader.leader_id))
-            )
+            by_topic = Counter(partition.topic_id for partition in state.expected(leader.leader_id))
+            by_topic.update(state.topics_led_by(leader.leader_id))
+            for topic_id, count in by_topic.items():
+                counts[_class_elsewhere(state, nodes, leader, topic_id)] += count
     staying = {
         wal_class: count for wal_class, count in sorted(counts.items()) if count and not can_be_placed(wal_class, nodes)
     }
@@ -166,16 +170,26 @@ def _drain(name: str, start_id: str, is_draining: bool, *, for_scaling: bool = F
     return NodeDraining(node=name, start_id=start_id, is_draining=is_draining, for_scaling=for_scaling)
 
 
-def _class_elsewhere(
-    state: MetadataState, nodes: Sequence[Node], leaver: LeaderState, partition: TopicPartition
-) -> str:
+def _class_elsewhere(state: MetadataState, nodes: Sequence[Node], leaver: LeaderState, topic_id: TopicId) -> str:
     """Return the WAL class in which to find a new leader for a partition that leaves a draining node.
 
     This is normally the topic's class. If no node accepts that class, the class of the leader on the draining node
     (``leaver``) is used. The two differ while the topic is changing class.
     """
-    wal_class = state.wal_class(state.topics[partition.topic_id])
+    wal_class = state.wal_class(state.topics[topic_id])
     return wal_class if can_be_placed(wal_class, nodes) else leaver.wal_class
+
+
+def _needs_targets(state: MetadataState, leaver: LeaderState, leaving: set[str], targets: "_Targets") -> bool:
+    """Return whether ``_next_leader`` may find a target for any partition that keeps its WAL class, without visiting
+    the partitions. A drain is checked after every change of the metadata, and usually only waits for its moves."""
+    return can_be_placed(leaver.wal_class, targets.nodes) and (
+        state.settled_count(leaver.leader_id) > 0
+        or any(
+            state.leaders[target].node in leaving or not targets.is_live(target)
+            for target in state.targets_of(leaver.leader_id)
+        )
+    )
 
 
 def _next_leader(
@@ -187,7 +201,7 @@ def _next_leader(
     assert found is not None, partition
     if found.epoch_base is None:
         return None
-    wal_class = _class_elsewhere(state, targets.nodes, leaver, partition)
+    wal_class = _class_elsewhere(state, targets.nodes, leaver, partition.topic_id)
     target = None if found.moving_to is None else state.leaders[found.moving_to]
     if target is None or target.node in leaving or target.wal_class != wal_class:
         return targets.next(wal_class, dedicated=leaver.dedicated)

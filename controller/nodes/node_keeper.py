@@ -16,14 +16,16 @@ from dataclasses import replace
 
 from raylog.controller.context import Context
 from raylog.controller.leaders.leader_keeper import LeaderKeeper
+from raylog.controller.metadata.changes import MetadataChanges
+from raylog.controller.metadata.indexes import Trait
 from raylog.controller.metadata.records import LeaderRegistered, Record
 from raylog.controller.nodes.drains import emptied, evacuate, keep_drains, order_drain, retire, with_drains
 from raylog.controller.placement.node import Node
 from raylog.controller.placement.node_leaders import on_gone_nodes, register_broker, settle
-from raylog.controller.placement.wal_changes import changing_topics, follow_wal
+from raylog.controller.placement.wal_changes import follow_wal
 from raylog.controller.ports import NodeLauncher
 from raylog.model.errors import RetryError
-from raylog.model.ids import LeaderId
+from raylog.model.ids import LeaderId, TopicId
 from raylog.model.routing import BrokerEndpoint
 from raylog.model.runtime.logs import fields
 
@@ -49,6 +51,10 @@ class NodeKeeper:
         self._cleared: set[str] = set()
         """The start ids of draining nodes whose processes have all stopped."""
         self._wake_evacuation, self._wake = asyncio.Event(), asyncio.Event()
+        self._wal_changes: dict[TopicId, None] = {}
+        """The topics whose change of WAL class may be able to continue, because they, the leaders or the nodes have
+        changed."""
+        self._recheck_wal_changes()
 
     def begin(self) -> None:
         """At controller startup, update the brokers, leaders and drains in the metadata to match the live nodes. Does
@@ -113,17 +119,26 @@ class NodeKeeper:
         self._settle()
         self._wake_loops()
 
-    def committed(self, records: Sequence[Record]) -> None:
+    def committed(self, records: Sequence[Record], changes: MetadataChanges) -> None:
         """After a metadata commit, wake the background tasks that carry out any drain or WAL class change in progress.
 
         A leader that registers away from its home leaves that node a leader short, if the node has returned meanwhile.
         """
         if self.reported and any(isinstance(record, LeaderRegistered) for record in records):
             self._settle()
+        if "leaders" in changes.sections:
+            self._recheck_wal_changes()
+        for topic in map(self._metadata.durable.topics.get, changes.topics):
+            if topic is not None and topic.next_wal:
+                self._wal_changes[topic.topic_id] = None
         if self._is_any_draining():
             self._wake_loops()
-        elif changing_topics(self._metadata.durable):
+        elif self._wal_changes:
             self._wake_evacuation.set()
+
+    def _recheck_wal_changes(self) -> None:
+        for topic in self._metadata.planned.topics_with(Trait.CHANGING_WAL):
+            self._wal_changes[topic.topic_id] = None
 
     def is_cleared(self, node: Node) -> bool:
         """Return whether the node is draining and all its processes have stopped."""
@@ -136,6 +151,7 @@ class NodeKeeper:
         nodes = with_drains(self._metadata.planned, self._present)
         self._context.rules = replace(self._context.rules, nodes=nodes)
         self._metadata.submit(settle(self._metadata.planned, nodes))
+        self._recheck_wal_changes()
         self._context.metrics.nodes.set(sum(not node.is_draining for node in nodes))
 
     def _wake_loops(self) -> None:
@@ -155,8 +171,10 @@ class NodeKeeper:
             self._wake_evacuation.clear()
             planned, rules = self._metadata.planned, self._context.rules
             self._metadata.submit(evacuate(planned, rules.nodes, self._leaders.watch.is_live))
-            for topic in changing_topics(planned):
-                self._metadata.submit(follow_wal(planned, rules, topic, dedicated_max=dedicated_max))
+            due, self._wal_changes = self._wal_changes, {}
+            for topic in map(planned.topics.get, due):
+                if topic is not None and topic.next_wal:
+                    self._metadata.submit(follow_wal(planned, rules, topic, dedicated_max=dedicated_max))
             await self._metadata.settled()
             # Poll during a drain, because no event signals that a leader has become unresponsive or has recovered.
             with contextlib.suppress(TimeoutError):

@@ -8,7 +8,7 @@ permanently.
 
 import heapq
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from raylog.controller.metadata.entities import LeaderState
@@ -190,11 +190,11 @@ def place(
     count: int,
     *,
     dedicated: bool,
-    own: Iterable[LeaderId] = (),
+    own: Mapping[LeaderId, int] | None = None,
 ) -> Placement:
     """Choose leaders for ``count`` new partitions of a topic, creating leaders if necessary.
 
-    ``own`` lists the leader of each existing partition, so that the topic can be spread evenly. Each node that accepts
+    ``own`` counts the existing partitions on each leader, so that the topic is spread evenly. Each node that accepts
     the WAL class first gets its configured number of leaders. If no node accepts it, the class gets
     ``rules.leaders_per_class`` in total.
 

@@ -6,6 +6,7 @@ The target class stays in the metadata until all partitions have arrived (``Topi
 move at first.
 """
 
+from collections import Counter
 from collections.abc import Collection
 
 from raylog.controller.metadata.entities import PartitionState, TopicState
@@ -16,10 +17,6 @@ from raylog.controller.placement.node_leaders import place, pool, shared_leaders
 from raylog.controller.placement.rules import ClusterRules
 from raylog.model.ids import LeaderId
 from raylog.model.settings.topic_config import wants_dedicated_leaders
-
-
-def changing_topics(state: MetadataState) -> list[TopicState]:
-    return [topic for topic in state.topics.values() if topic.next_wal]
 
 
 def follow_wal(
@@ -52,7 +49,7 @@ def follow_wal(
         leaving = leaving[: max(0, dedicated_max - sum(map(_is_on_its_way, topic.partitions)))]
     added: tuple[Record, ...] = ()
     if leaving and can_be_placed(topic.next_wal, rules.nodes):
-        leaders, added = place(state, rules, topic.next_wal, len(leaving), dedicated=dedicated, own=taken)
+        leaders, added = place(state, rules, topic.next_wal, len(leaving), dedicated=dedicated, own=Counter(taken))
         moves += (Destination(topic.topic_id, *move) for move in zip(leaving, leaders, strict=True))
     return (*added, PartitionsMoving(moves=tuple(moves))) if moves else ()
 

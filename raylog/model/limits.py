@@ -481,7 +481,8 @@ class ControllerLimits:
     topic_partitions_max: int = 10_000
     """Maximum number of partitions per topic. Requests for more fail with INVALID_PARTITIONS."""
     checkpoint_slots: int = 500
-    """The controller checkpoints the metadata log after this many slots."""
+    """The controller checkpoints the metadata log after this many slots. Above 50,000 partitions, the interval grows
+    in proportion to their number."""
     launch_retry_s: float = 1.0
     """Backoff before the controller retries starting a leader process."""
 

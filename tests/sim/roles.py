@@ -13,6 +13,7 @@ from prometheus_client import CollectorRegistry
 from raylog.bucket.primary import PrimaryBucket
 from raylog.controller.context import Context
 from raylog.controller.controller import Controller
+from raylog.controller.metadata.state import MetadataState
 from raylog.controller.metrics import ControllerMetrics
 from raylog.controller.placement.rules import ClusterRules
 from raylog.controller.ports import Ports
@@ -34,6 +35,7 @@ from raylog.storage.wals.object_wal import ObjectWal
 from raylog.storage.wals.wal import FlushPolicy, Wal
 from raylog.storage.wals.zone_wal import ZoneWal, ZoneWalLimits
 from tests.harness.clocks import LoopClock
+from tests.harness.metadata_indexes import check_indexes
 from tests.sim.bucket import Bucket, BucketClient
 from tests.sim.control import ControllerClient, ControllerSeat
 from tests.sim.disk import SimDisk
@@ -107,7 +109,7 @@ class Roles:
             clock=self.clock(process),
             rng=self.rng(process),
             limits=shape.limits,
-            metrics=ControllerMetrics(CollectorRegistry()),
+            metrics=_CheckingMetrics(CollectorRegistry()),
             own_node=process.node,
             follow=self._settings.follow,
         )
@@ -226,3 +228,11 @@ class Roles:
 
     def rng(self, process: Process) -> Random:
         return Random(f"{self._seed}/{process.name}")
+
+
+class _CheckingMetrics(ControllerMetrics):
+    """Checks the metadata's indexes, because the controller shows its metrics the state after every slot."""
+
+    def show(self, state: MetadataState) -> None:
+        check_indexes(state)
+        super().show(state)

@@ -56,6 +56,6 @@ def test_the_metadata_are_a_clusters_and_a_change_is_a_small_part_of_them() -> N
     state = state_of(size)
     state.validate()
     assert (len(state.brokers), len(state.leaders), len(state.topics)) == (30, 60, 5)
-    assert all(topic.adopted for topic in state.topics.values())
+    assert all(map(state.is_adopted, state.topics))
     central = central_costs(size)
     assert central.change_bytes < central.table_bytes / 10

@@ -432,8 +432,8 @@ async def test_metadata_is_checkpointed_and_restored_from_the_checkpoint(cluster
     for i in range(12):
         await created(controller, f"topic-{i}", partitions=2)
     before = await controller.watch_routes(0)
-    checkpoints = [found.key async for found in cluster.store.list("metadata/checkpoint/")]
-    assert checkpoints
+    while not [found async for found in cluster.store.list("metadata/checkpoint/")]:  # noqa: ASYNC110
+        await asyncio.sleep(0)  # a thread encodes it
     controller = await cluster.restart()
     after = await controller.watch_routes(before.version)
     assert (after.topics, after.leaders, after.brokers) == (before.topics, before.leaders, before.brokers)

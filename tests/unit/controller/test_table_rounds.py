@@ -2,13 +2,14 @@
 
 import asyncio
 from collections.abc import AsyncIterator, Collection
-from types import SimpleNamespace
 from typing import Any
 from uuid import UUID
 
 import pytest
 from prometheus_client import CollectorRegistry
 
+from raylog.controller.metadata.records import TopicCreated
+from raylog.controller.metadata.state import MetadataState
 from raylog.controller.metrics import ControllerMetrics
 from raylog.controller.rounds import (
     ISOLATED_TASKS_MAX,
@@ -40,19 +41,12 @@ class Yielding(StopAfter):
         await super().sleep(seconds)
 
 
-def metadata(**topics: dict[str, str]) -> Any:
-    ids = {"orders": ORDERS, "payments": PAYMENTS}
-    found = {
-        ids[name]: SimpleNamespace(topic_id=ids[name], name=name, configs=configs) for name, configs in topics.items()
-    }
-    return SimpleNamespace(topics=found)
-
-
 TABLE = {"raylog.table": "iceberg", "raylog.table.delay.ms": "3000"}
 
 
 async def test_a_hanging_table_does_not_block_others_and_table_status_is_reported() -> None:
-    known = metadata(orders=TABLE)
+    known = MetadataState()
+    known.apply(TopicCreated(topic_id=ORDERS, name="orders", configs=TABLE, leaders=(1,)))
     registry = CollectorRegistry()
     tables = TableRounds(lambda: known, ControllerMetrics(registry), Yielding(12), role_logger("controller"))
     written: list[Collection[TopicId]] = []
@@ -60,7 +54,7 @@ async def test_a_hanging_table_does_not_block_others_and_table_status_is_reporte
     async def write(topics: Collection[TopicId]) -> AsyncIterator[tuple[TopicId, TableOutcome]]:
         written.append(topics)
         if ORDERS in topics:
-            known.topics.update(metadata(payments=TABLE).topics)
+            known.apply(TopicCreated(topic_id=PAYMENTS, name="payments", configs=TABLE, leaders=(1,)))
             await asyncio.get_running_loop().create_future()
         if len(written) == 2:
             raise InvalidError("There is no catalog.")

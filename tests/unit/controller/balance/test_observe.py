@@ -1,27 +1,33 @@
 """What the planner is shown of leaders on nodes that drain, of which there are too many, or whose node is gone."""
 
+from dataclasses import replace
+from random import Random
 from uuid import UUID
 
 import pytest
 
 from raylog.controller.admin.topics import create_topic
-from raylog.controller.balance.balancer import observe, view_of
-from raylog.controller.balance.plan import Goals, Reason, Standing
+from raylog.controller.balance.observe import observe, view_of
+from raylog.controller.balance.plan import Goals, PartitionName, Reason, Standing
 from raylog.controller.balance.planner import plan
 from raylog.controller.leaders.leader_loads import LeaderLoads
 from raylog.controller.metadata.records import (
     Adoption,
+    Destination,
     LeaderAdded,
     LeaderPlaced,
     LeaderRegistered,
     NodeDraining,
     PartitionsAdopted,
+    PartitionsMoving,
+    TopicCreated,
     TopicWalChanged,
 )
 from raylog.controller.metadata.state import MetadataState
 from raylog.controller.placement.node import Node
 from raylog.controller.placement.rules import ClusterRules
 from raylog.model.admin import NewTopic
+from raylog.model.ids import TopicPartition
 from raylog.model.limits import BalanceLimits
 from tests.harness.clocks import ManualClock
 
@@ -47,7 +53,7 @@ def state():
 
 def seen(state, is_live, is_suspended=lambda _: False):
     return view_of(
-        observe(state, RULES, LeaderLoads(ManualClock(), BalanceLimits()), is_live, is_suspended, capacity=1e6)
+        observe(state, RULES, LeaderLoads(ManualClock(), BalanceLimits()), is_live, is_suspended, capacity=1e6), Goals()
     )
 
 
@@ -92,3 +98,31 @@ def test_what_is_led_in_a_class_that_its_topic_leaves_must_go_to_the_next_one(st
     state.apply(TopicWalChanged(topic_id=UUID(int=1), wal_class="object"))
     moves = plan(seen(state, lambda _: True), Goals()).moves
     assert [(move.target, move.reason) for move in moves] == [(3, Reason.WAL)] * 4
+
+
+@pytest.mark.parametrize("seed", range(12))
+def test_listing_few_quiet_partitions_gives_the_same_plan_as_listing_all(seed):
+    rng, state, goals = Random(seed), MetadataState(), Goals(moves_max=12)
+    for leader_id in (1, 2, 3):
+        state.apply(LeaderAdded(leader_id=leader_id, wal_class="file"))
+    for number, (count, kind) in enumerate([(400, "shared"), (2, rng.choice(("shared", "dedicated")))]):
+        leaders = tuple(rng.choices((1, 2, 3), (6, 3, 1), k=count))
+        configs = {"raylog.leader": kind}
+        state.apply(TopicCreated(topic_id=UUID(int=number), name=f"t{number}", configs=configs, leaders=leaders))
+    for leader_id in state.leaders:
+        adopted = tuple(Adoption(*partition, 7) for partition in state.led_by(leader_id)[1:])
+        state.apply(PartitionsAdopted(leader_id=leader_id, adopted=adopted))
+    state.apply(PartitionsMoving(moves=(Destination(*state.led_by(1)[99], 2),)))
+    loads = LeaderLoads(ManualClock(), BalanceLimits())
+    loads.moving((partition, 1) for partition in state.led_by(1)[:15])
+    asked = PartitionName("t0", 399)
+    observed = observe(state, RULES, loads, lambda _: True, lambda _: True, capacity=1e8, asked=asked)
+    for leader_id in state.leaders:
+        busy = [*rng.sample(state.led_by(leader_id), 4), TopicPartition(UUID(int=99), 0)]
+        observed.loads.loads[leader_id] = {partition: rng.choice((1e3, 1e6 * (seed % 3))) for partition in busy}
+
+    view, whole = view_of(observed, goals), view_of(observed, replace(goals, moves_max=1000))
+    assert len(view.partitions) < 80 and len(whole.partitions) == 402
+    assert asked in {partition.name for partition in view.partitions}
+    assert plan(view, goals) == plan(whole, goals)
+    assert seed % 3 or plan(view, goals).moves, "without busy partitions, the uneven counts need moves"

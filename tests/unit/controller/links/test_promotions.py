@@ -43,7 +43,7 @@ class Linked:
         rules, new = self.controller._context.rules, NewTopic(name=name, partitions=1)
         self.metadata.submit(create_topic(self.metadata.planned, rules, new, topic_id, link="old").records)
         await self.until(
-            lambda: topic_id in self.metadata.durable.topics and self.metadata.durable.topics[topic_id].adopted
+            lambda: topic_id in self.metadata.durable.topics and self.metadata.durable.is_adopted(topic_id)
         )
         return self
 

@@ -1,7 +1,7 @@
 """The metadata state machine under random histories: its state is always valid, and is the same after a replay or a
 restore from a checkpoint."""
 
-from dataclasses import replace
+from dataclasses import fields, replace
 from random import Random
 from uuid import UUID
 
@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 
 from raylog.controller.admin.moves import move_partitions
 from raylog.controller.admin.topics import Refused, add_partitions, create_topic, delete_topic
+from raylog.controller.metadata.changes import MetadataChanges
 from raylog.controller.metadata.records import (
     AclsChanged,
     Adoption,
@@ -56,6 +57,7 @@ from raylog.model.admin import Move, NewTopic, TopicSelector
 from raylog.model.ids import TopicPartition
 from raylog.model.routing import EMPTY_ROUTING_TABLE
 from raylog.model.security import ScramCredential
+from tests.harness.metadata_indexes import check_indexes, partitions_of
 
 RULES = ClusterRules(wal_classes=("file", "object"), default_wal="file", leaders_per_class=2, topic_partitions_max=50)
 NAMES = ("a", "b", "c")
@@ -115,7 +117,8 @@ def decide(state, rng, step):
             case ("delete", name):
                 return delete_topic(state, RULES, TopicSelector(name=name)).records
             case ("configure", name, value) if topic := state.topic(name):
-                return [TopicConfigured(topic_id=topic.topic_id, configs={"retention.ms": str(value)})]
+                configs = {"retention.ms": str(value), "raylog.table": "iceberg" if value % 2 else "off"}
+                return [TopicConfigured(topic_id=topic.topic_id, configs=configs)]
             case ("wal", name, wal) if topic := state.topic(name):
                 return [TopicWalChanged(topic_id=topic.topic_id, wal_class=wal)]
             case ("follow wal", name, most) if (topic := state.topic(name)) and topic.next_wal:
@@ -255,6 +258,46 @@ def test_incrementally_maintained_routes_match_routes_built_from_scratch(steps):
         if version % 3:
             followed = maker.since(table, followed.version).over(followed)
             assert followed == table
+
+
+BUSY_START = (
+    ("create", "a", 6, "file", False),
+    ("link", "a", 1),
+    ("linked topic", "b", "a", 3),
+    ("keep source", "b", True),
+    ("adopt", 1),
+    ("adopt", 2),
+    ("move", "a", 1, 2),
+)
+"""Steps after which most other steps have an effect."""
+
+
+def differing(before, after):
+    return {key for key in before.keys() | after.keys() if before.get(key) != after.get(key)}
+
+
+@given(st.lists(st.lists(STEPS, max_size=3), min_size=5, max_size=15))
+def test_indexes_and_reported_changes_match_a_comparison_of_whole_states(slots):
+    def own_fields(state):
+        return {topic_id: replace(topic, partitions=()) for topic_id, topic in state.topics.items()}
+
+    rng, state = Random(1), MetadataState()
+    sections = {each.name for each in fields(state)} - {"topics", "topic_ids", "_indexes"}
+    for steps in (BUSY_START, *slots):
+        before, changes = state.copy(), MetadataChanges()
+        for step in steps:
+            for record in decide(state, rng, step):
+                state.apply(record, changes)
+        check_indexes(state)
+        check_indexes(before)
+        assert {name for name in NAMES if state.colliding_name(name)} == state.topic_ids.keys()
+        for reported, old, new in (
+            (changes.topics, before.topics, state.topics),
+            (changes.partitions, partitions_of(before), partitions_of(state)),
+        ):
+            assert reported == {key: old.get(key) for key in differing(old, new) | reported.keys()}
+        assert differing(own_fields(before), own_fields(state)) <= changes.reconfigured.keys()
+        assert {name for name in sections if getattr(before, name) != getattr(state, name)} <= changes.sections
 
 
 def test_validate_detects_a_partition_whose_leader_does_not_exist():

@@ -6,13 +6,14 @@ from uuid import UUID
 
 from raylog.controller.admin.configs import alter_configs
 from raylog.controller.admin.topics import create_topic
+from raylog.controller.metadata.indexes import Trait
 from raylog.controller.metadata.records import Adoption, Departure, PartitionsAdopted, PartitionsReleased
 from raylog.controller.metadata.state import MetadataState
 from raylog.controller.nodes.drains import evacuate, keep_drains, order_drain, with_drains
 from raylog.controller.placement.node import Node
 from raylog.controller.placement.node_leaders import register_broker, settle, shown_brokers
 from raylog.controller.placement.rules import ClusterRules
-from raylog.controller.placement.wal_changes import changing_topics, follow_wal
+from raylog.controller.placement.wal_changes import follow_wal
 from raylog.model.admin import ConfigAlteration, ConfigChange, NewTopic
 
 RULES = ClusterRules(wal_classes=("file", "object"), default_wal="file", leaders_per_class=1, topic_partitions_max=100)
@@ -84,7 +85,7 @@ class World:
         """One round of the controller's loop. Returns whether anything was to be done."""
         found = self.evacuation()
         self.apply(found)
-        for topic in changing_topics(self.state):
+        for topic in self.state.topics_with(Trait.CHANGING_WAL):
             moves = follow_wal(self.state, self.rules, topic, dedicated_max=dedicated_max)
             self.apply(moves)
             found += moves
