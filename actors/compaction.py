@@ -4,8 +4,8 @@ Records move only between the task and the bucket. The job and its result consis
 and can amount to megabytes, so a task runs on the node of its leader process to avoid cross-zone traffic.
 
 Ray does not retry a failed task; the leader plans a new job instead. Tasks have a lower CPU priority than brokers
-(actors/nice_task.py), and a job's bucket requests queue behind all others in its process. A leader runs several tasks
-concurrently only if the machine has enough memory.
+(actors/nice_task.py), and a job's bucket requests queue behind all others in its process. A leader runs several object
+compaction tasks concurrently only if the machine has enough memory.
 """
 
 import asyncio
@@ -24,6 +24,7 @@ from raylog.model.config import ClusterConfig
 from raylog.model.ids import LeaderId
 from raylog.model.limits import MIB
 from raylog.model.runtime import system
+from raylog.partition.cleaning import CleaningPlan
 from raylog.storage.slot_events import Clean, Swap
 
 # Relative, because this file is also installed as ``actors.*`` for upgrades from 0.1 (docs/decisions/0001).
@@ -46,6 +47,8 @@ class RayCompactor:
         self._has_ended = asyncio.Event()
 
     async def compact(self, job: CompactionJob) -> Swap | Clean:
+        if isinstance(job.plan, CleaningPlan):  # these come one at a time, and must not delay object compaction
+            return await self._in_task(job)
         while self._running and not self._has_memory_for(job):
             self._has_ended.clear()
             await self._has_ended.wait()

@@ -179,6 +179,7 @@ class LeaderParts:
         """
         yield self.maintenance.retention.run()
         yield self.maintenance.compaction.run()
+        yield self.maintenance.compaction.cleaning.run()
         if self.environment.limits.garbage.erases:
             yield self.maintenance.eraser.run()
 

@@ -381,8 +381,9 @@ class CompactionLimits:
     """Log cleaning runs on a partition of a compacted topic after this many new bytes, or after ``segment.bytes`` if
     that is smaller."""
     cleaning_keys_max: int = 1_000_000
-    """Maximum number of keys that one log cleaning pass tracks, at about 150 bytes each. New records with additional
-    keys are left for the next pass."""
+    """Maximum number of keys that log cleaning keeps in memory, at about 150 bytes each. More keys spill to a file in
+    ``TMPDIR``, at up to 32 bytes per record. If that could take half of the free space, cleaning makes several
+    passes."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -31,6 +31,7 @@ Earlier versions of Raylog drop all markers, and may do so on any node that has 
 recognises their output by its content, so segments need no version.
 """
 
+import math
 from bisect import bisect_left
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
@@ -52,7 +53,7 @@ from raylog.protocol.batch import DELETE_HORIZON, BatchHeader, emptied, with_tra
 from raylog.protocol.record_spans import RecordSpan, batch_of, can_store_horizon, find_records
 from raylog.storage.segment import CLEANED_LEVEL, is_cleaned
 
-_DIGEST_BYTES = 16
+DIGEST_BYTES = 16
 """Longer keys are compared by a digest of this size, as in Kafka."""
 
 
@@ -112,7 +113,6 @@ def plan_cleaning(
     limits: CompactionLimits,
     avoid: Collection[ObjectId] = (),
     stable_offset: int | None = None,
-    aborted: tuple[AbortedTransaction, ...] = (),
     age: DirtyAge | None = None,
 ) -> CleaningPlan | None:
     """Return a log compaction job for the partition, or None if none is due. Also return None if the job would need one
@@ -144,9 +144,22 @@ def plan_cleaning(
         clean_rows=clean,
         now_ms=now_ms,
         delete_retention_ms=config.delete_retention_ms,
-        aborted=aborted,
     )
     return None if avoid and not plan.sources.isdisjoint(avoid) else plan
+
+
+def next_check_ms(index: IndexSnapshot, config: CleaningConfig, age: DirtyAge, now_ms: int) -> float:
+    """Return the earliest time at which a log that is not due may become due without a change, or infinity."""
+    clean = cleaned_rows(index)
+    if not (timestamps := index.columns[6][clean:]):
+        return math.inf
+    times_ms = [timestamps[0] + config.segment_ms]
+    if config.max_lag_ms != UNLIMITED:
+        times_ms.append(age.oldest_ms(index.columns[4][clean], timestamps) + config.max_lag_ms + 1)
+    if config.min_lag_ms:
+        row = _first_row_after(now_ms - config.min_lag_ms, timestamps, 0, len(timestamps))
+        times_ms += (each + config.min_lag_ms for each in timestamps[row : row + 1])
+    return min((each for each in times_ms if each > now_ms), default=math.inf)
 
 
 def _first_row_after(time_ms: int, timestamps: Sequence[int], start: int, end: int) -> int:
@@ -184,13 +197,16 @@ class LatestOffsets:
         return len(self._offsets)
 
     def add(self, batch: Buffer, header: BatchHeader) -> None:
-        """Record the offset of each key in the next batch of the log's uncompacted part. Control batches and aborted
-        batches are ignored. Raises CorruptError if the records cannot be decoded."""
+        """Record the offset of each key in a batch, unless a later one is known. Control batches and aborted batches
+        are ignored. Raises CorruptError if the records cannot be decoded."""
         if header.control or not header.record_count or self.is_aborted(header):
             return
         for record in find_records(batch, header)[1]:
-            if record.key is not None:
-                self._offsets[_short(record.key)] = record.offset
+            if record.key is not None and self._offsets.get(key := _short(record.key), -1) < record.offset:
+                self._offsets[key] = record.offset
+
+    def seek(self, header: BatchHeader) -> None:
+        """Prepare ``has_later`` for the records of this batch. Batches must be passed in offset order."""
 
     def has_later(self, record: RecordSpan) -> bool:
         """Return whether a later record has the same key."""
@@ -205,7 +221,7 @@ class LatestOffsets:
 
 def _short(key: bytes) -> bytes:
     # The prefix makes a hashed key longer than any unhashed key, so the two cannot collide.
-    return key if len(key) <= _DIGEST_BYTES else b"#" + blake2b(key, digest_size=_DIGEST_BYTES).digest()
+    return key if len(key) <= DIGEST_BYTES else b"#" + blake2b(key, digest_size=DIGEST_BYTES).digest()
 
 
 class UnmarkedCommits:
@@ -300,6 +316,7 @@ class BatchFilter:
 
     def _cleaned_records(self, batch: Buffer, header: BatchHeader) -> Buffer | None:
         plain, records = find_records(batch, header)
+        self._latest.seek(header)
         keeps_tombstones, has_later = not self._is_past_horizon(header), self._latest.has_later
         kept = [
             record

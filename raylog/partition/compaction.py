@@ -39,14 +39,15 @@ These bounds hold for a leader with P active partitions and D bytes of data in o
   additional lifetime.
 
 These rows are not rewritten: sealed rows and those before them (``raylog.partition.sealing``), rows that expire soon,
-rows from the first slot after the newest checkpoint onwards, and rows in objects that cannot be read or are too old
-(``avoid``).
+rows that log compaction holds, rows from the first slot after the newest checkpoint onwards, and rows in objects that
+cannot be read or are too old (``avoid``).
 """
 
 import itertools
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
+from enum import Flag, auto
 from operator import attrgetter
 from typing import Final, NamedTuple
 
@@ -70,8 +71,8 @@ JOB_RUNS_MAX: Final = 128 * 1024
 """The maximum number of runs per job. It bounds the job's memory, and how long updating the indexes afterwards blocks
 the leader's event loop."""
 ROUND_JOBS_MAX: Final = 256
-"""The maximum number of jobs on slots and uploads that are planned together. Log compaction waits until all have
-finished, and their output segments must be announced in the log again after each checkpoint."""
+"""The maximum number of jobs on slots and uploads that are planned together. Log compaction starts only between
+rounds, and the output segments must be announced in the log again after each checkpoint."""
 TINY_RUNS_MAX: Final = 1_000_000
 """If segments have more very short runs than this, merging them may exceed its byte budget in order to shrink the
 indexes. This many index rows take 64 MB of memory."""
@@ -133,17 +134,28 @@ class MergeBudget(NamedTuple):
         return MergeBudget(max(0, self.earned_bytes - (size_bytes - from_idle)), self.idle_bytes - from_idle)
 
 
-def plan_compaction(found: Candidates, budget: MergeBudget, limits: CompactionLimits) -> list[CompactionPlan]:
+class Due(Flag):
+    """The kinds of job to plan."""
+
+    COORDINATED = auto()
+    WINDOW = auto()
+    MERGE = auto()
+    ALL = COORDINATED | WINDOW | MERGE
+
+
+def plan_compaction(
+    found: Candidates, budget: MergeBudget, limits: CompactionLimits, due: Due = Due.ALL
+) -> list[CompactionPlan]:
     """Plan the next round of object compaction jobs: first those that rewrite slots and uploads, then those that merge
     segments. No two jobs share an index row."""
-    fresh = found.fresh_in_order()
-    coordinated = replace(limits, sources_max=min(limits.sources_max, COORDINATED_SOURCES_MAX))
-    windows = itertools.chain(
-        _windows(_only(fresh, lambda run: run.partition in found.coordinated), coordinated),
-        _windows(_only(fresh, lambda run: run.partition not in found.coordinated), limits),
-    )
-    due = (plan for window in windows for plan in _jobs(window, 1, found, limits))
-    plans = list(itertools.islice(due, ROUND_JOBS_MAX))
+    fresh = found.fresh_in_order() if due & ~Due.MERGE else []
+    coordinated = _only(fresh if Due.COORDINATED in due else (), lambda run: run.partition in found.coordinated)
+    others = _only(fresh if Due.WINDOW in due else (), lambda run: run.partition not in found.coordinated)
+    windows = itertools.chain(_windows(coordinated, coordinated_limits(limits)), _windows(others, limits))
+    jobs = (plan for window in windows for plan in _jobs(window, 1, found, limits))
+    plans = list(itertools.islice(jobs, ROUND_JOBS_MAX))
+    if Due.MERGE not in due:
+        return plans
     live_bytes = sum(sum(index.columns[3]) for index in found.indexes)
     if sum(map(len, found.tiny.values())) > max(TINY_RUNS_MAX, live_bytes // max(1, found.tiny_bytes)):
         budget = MergeBudget(0, live_bytes)
@@ -165,9 +177,22 @@ class _Window:
     partitions: set[int] = field(default_factory=set)
     load_bytes: int = 0
 
-    def full_bytes(self, limits: CompactionLimits) -> int:
-        jobs = len(self.partitions) * limits.run_bytes_min // limits.segment_bytes
-        return min(max(1, jobs), WINDOW_JOBS_MAX) * limits.segment_bytes
+
+def coordinated_limits(limits: CompactionLimits) -> CompactionLimits:
+    return replace(limits, sources_max=min(limits.sources_max, COORDINATED_SOURCES_MAX))
+
+
+def is_window_due(sources: int, runs: int, partitions: int, size_bytes: int, limits: CompactionLimits) -> bool:
+    return (
+        sources >= limits.sources_max
+        or runs >= WINDOW_RUNS_MAX * partitions
+        or (sources >= _SOURCES_MIN and size_bytes >= _full_bytes(partitions, limits))
+    )
+
+
+def _full_bytes(partitions: int, limits: CompactionLimits) -> int:
+    jobs = partitions * limits.run_bytes_min // limits.segment_bytes
+    return min(max(1, jobs), WINDOW_JOBS_MAX) * limits.segment_bytes
 
 
 def _windows(groups: Iterable[list[Run]], limits: CompactionLimits) -> Iterator[list[Run]]:
@@ -175,9 +200,9 @@ def _windows(groups: Iterable[list[Run]], limits: CompactionLimits) -> Iterator[
     enough bytes, objects or runs. The remainder waits for a later round."""
     window = _Window()
     for group in groups:
-        load_bytes = _load_bytes(group, limits)
+        group_bytes = load_bytes(group, limits)
         sources = {run.source for run in group}
-        overflows = window.load_bytes + load_bytes > window.full_bytes(limits)
+        overflows = window.load_bytes + group_bytes > _full_bytes(len(window.partitions), limits)
         has_too_many = len(window.sources) + len(sources - window.sources) > limits.sources_max
         if len(window.sources) >= _SOURCES_MIN and (overflows or has_too_many):
             yield window.runs
@@ -185,12 +210,8 @@ def _windows(groups: Iterable[list[Run]], limits: CompactionLimits) -> Iterator[
         window.runs += group
         window.sources |= sources
         window.partitions.update(run.partition for run in group)
-        window.load_bytes += load_bytes
-        if (
-            len(window.sources) >= limits.sources_max
-            or len(window.runs) >= WINDOW_RUNS_MAX * len(window.partitions)
-            or (len(window.sources) >= _SOURCES_MIN and window.load_bytes >= window.full_bytes(limits))
-        ):
+        window.load_bytes += group_bytes
+        if is_window_due(len(window.sources), len(window.runs), len(window.partitions), window.load_bytes, limits):
             yield window.runs
             window = _Window()
 
@@ -301,7 +322,7 @@ def _by_lifetime(runs: list[Run], lifetimes: list[Lifetime], spread_ms: float) -
 def _by_partition_range(runs: list[Run], limits: CompactionLimits) -> Iterator[list[Run]]:
     """Split runs, sorted by partition and offset, into object compaction jobs of about equal size. A partition's runs
     stay in one job unless that would make it too large."""
-    left_bytes = _load_bytes(runs, limits)
+    left_bytes = load_bytes(runs, limits)
     jobs_left = -(-left_bytes // limits.segment_bytes)
     job: list[Run] = []
     job_bytes = 0
@@ -334,7 +355,7 @@ def _size_bytes(runs: Iterable[Run]) -> int:
     return sum(run.size_bytes for run in runs)
 
 
-def _load_bytes(runs: Iterable[Run], limits: CompactionLimits) -> int:
+def load_bytes(runs: Iterable[Run], limits: CompactionLimits) -> int:
     """Return the runs' total size, for sizing an object compaction job. Small runs are rounded up, which limits a job
     to about ``JOB_RUNS_MAX`` runs."""
     least_bytes = limits.segment_bytes // JOB_RUNS_MAX

@@ -6,6 +6,7 @@ from bisect import bisect_left
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
+from functools import cached_property
 from itertools import compress, count, islice, repeat
 from operator import gt, lt, or_
 from typing import Final, NamedTuple
@@ -88,10 +89,13 @@ class Candidates:
         avoid: Collection[ObjectId],
         coordinated: Collection[TopicPartition] = (),
         spread_ms: float = math.inf,
+        held: Mapping[TopicPartition, int] | None = None,
+        partition_count: int = 0,
     ) -> None:
         """A partition missing from ``lifetimes`` is assumed to keep its records for ever. ``coordinated`` are the
         partitions that hold coordinators' logs. Retention times that differ by more than ``spread_ms`` are kept apart,
-        because erasure would copy their segment again."""
+        because erasure would copy their segment again. Rows below the offsets in ``held`` are left to log compaction.
+        ``partition_count`` includes the leader's partitions that ``indexes`` omits."""
         self.spread_ms = spread_ms
         self.partitions = sorted(indexes)
         self.coordinated = {bisect_left(self.partitions, partition) for partition in coordinated}
@@ -109,8 +113,34 @@ class Candidates:
         self.eligible: list[range] = []
         """For each partition, the rows that may be rewritten."""
         self._first_fresh: dict[int, int] = {}
+        self._held = held or {}
+        self._expiring_rows_max = EXPIRING_ROWS_MAX // max(1, partition_count, len(indexes))
+        self.in_slots: set[int] = set()
+        """The partitions with runs in recent slots."""
         for partition in range(len(self.partitions)):
             self._scan(partition, covered_slot)
+        self.wasteful = {slot for slot, use in self._slots.items() if use.is_wasteful}
+        """The slots whose long runs are copied too. More may be added until ``fresh`` is first read."""
+
+    @cached_property
+    def fresh(self) -> list[Run]:
+        """The runs that await their first object compaction, sorted."""
+        runs = [run for run in self._fresh if run.source not in self.wasteful]
+        runs += islice(self.runs_in(self.wasteful), FRESH_RUNS_MAX)
+        runs.sort()
+        del runs[FRESH_RUNS_MAX:]
+        return runs
+
+    def unfinished(self) -> list[TopicPartition]:
+        """Return the partitions to scan again even if they do not change, because this scan left out some rows."""
+        is_cut_off = max(len(self.fresh), len(self._fresh)) >= FRESH_RUNS_MAX
+        scans = zip(self.partitions, self.indexes, self.eligible, strict=True)
+        return [partition for partition, index, rows in scans if is_cut_off or rows.stop < len(index.sources)]
+
+    def expected_to_expire(self) -> list[TopicPartition]:
+        """Return the partitions with rows that are skipped only because of an estimate, which time may correct."""
+        scans = zip(self.partitions, self.lifetimes, self.eligible, strict=True)
+        return [partition for partition, lifetime, rows in scans if lifetime.is_estimate and rows.start]
 
     def fresh_in_order(self) -> list[list[Run]]:
         """Return the runs that await their first object compaction, grouped by the slot or upload that holds them,
@@ -119,11 +149,7 @@ class Candidates:
         Each partition's runs stay in offset order across the groups, so that neighbouring groups can be compacted
         together. A run is moved to a later group if that order requires it.
         """
-        wasteful = self._wasteful_slots()
-        runs = [run for run in self._fresh if run.source not in wasteful]
-        runs += islice(self.runs_in(wasteful), FRESH_RUNS_MAX)
-        runs.sort()
-        del runs[FRESH_RUNS_MAX:]
+        runs = self.fresh
         ranks = self._ranks(runs)
         groups: list[list[Run]] = [[] for _ in ranks]
         partition = rank = -1
@@ -136,12 +162,9 @@ class Candidates:
     def settled_ends(self) -> list[int]:
         """Return for each partition the first row that awaits its first object compaction, or may still do so."""
         ends = [self._first_fresh.get(partition, rows.stop) for partition, rows in enumerate(self.eligible)]
-        for run in self.runs_in(self._wasteful_slots()):
+        for run in self.runs_in(self.wasteful):
             ends[run.partition] = min(ends[run.partition], run.start)
         return ends
-
-    def _wasteful_slots(self) -> set[ObjectId]:
-        return {slot for slot, use in self._slots.items() if use.is_wasteful}
 
     def runs_in(self, objects: Collection[ObjectId]) -> Iterator[Run]:
         """Yield the runs in these objects that object compaction may rewrite, sorted by partition and offset. There is
@@ -164,7 +187,8 @@ class Candidates:
     def _scan(self, partition: int, covered_slot: int) -> None:
         index, lifetime = self.indexes[partition], self.lifetimes[partition]
         numbers, last_offsets = index.columns[1], index.columns[5]
-        first = min(bisect_left(last_offsets, lifetime.expiring_below), EXPIRING_ROWS_MAX // len(self.partitions))
+        first = min(bisect_left(last_offsets, lifetime.expiring_below), self._expiring_rows_max)
+        first = max(first, bisect_left(index.columns[4], self._held.get(self.partitions[partition], 0)))
         stop = len(last_offsets)
         floors = _floors(index, self._leader_id, covered_slot)
         for start, end, size_bytes, source in _runs(index, self._unsettled_rows(index, floors)):
@@ -183,6 +207,7 @@ class Candidates:
                 continue
             is_long = held_by > UPLOAD and size_bytes >= self._run_bytes_min
             if held_by > UPLOAD and not is_settled:
+                self.in_slots.add(partition)
                 self._slots[source].add(size_bytes, lifetime.duration_ms if is_eligible and is_long else 0)
             if is_eligible and not is_long:
                 self._first_fresh.setdefault(partition, start)

@@ -37,6 +37,8 @@ class _Fate(NamedTuple):
     level: int
     deletion: Hashable
     """Equal for rows that will probably be deleted at about the same time."""
+    owner: TopicPartition | None
+    """The partition, if its cleaned rows are large enough for their own segment."""
 
 
 def level_after(row: IndexEntry) -> int:
@@ -47,7 +49,9 @@ def level_after(row: IndexEntry) -> int:
 def plan_evacuation(evacuees: Iterable[Evacuee], *, segment_bytes: int, spread_ms: int) -> list[CompactionPlan]:
     """Return jobs that copy all the rows. Retention deletes the rows of one job within ``spread_ms``."""
     rows = [
-        (each, row, fate) for each in evacuees for row, fate in zip(each.rows, _fates(each, spread_ms), strict=True)
+        (each, row, fate)
+        for each in evacuees
+        for row, fate in zip(each.rows, _fates(each, spread_ms, segment_bytes // _OWN_PART), strict=True)
     ]
     sizes: Counter[tuple[_Fate, TopicId]] = Counter()
     for each, row, fate in rows:
@@ -55,6 +59,8 @@ def plan_evacuation(evacuees: Iterable[Evacuee], *, segment_bytes: int, spread_m
     groups: defaultdict[tuple[_Fate, TopicId | None], list[tuple[Evacuee, IndexEntry]]] = defaultdict(list)
     for each, row, fate in rows:
         is_large = sizes[fate, each.partition.topic_id] >= segment_bytes // _OWN_PART
+        if fate.level == CLEANED_LEVEL:  # the partitions of a topic are cleaned at different times
+            is_large = fate.owner is not None
         groups[fate, each.partition.topic_id if is_large else None].append((each, row))
     return [
         CompactionPlan(level=fate.level, pieces=tuple(Piece(partition=at, rows=tuple(chain)) for at, chain in job))
@@ -63,20 +69,21 @@ def plan_evacuation(evacuees: Iterable[Evacuee], *, segment_bytes: int, spread_m
     ]
 
 
-def _fates(evacuee: Evacuee, spread_ms: int) -> Iterator[_Fate]:
+def _fates(evacuee: Evacuee, spread_ms: int, own_bytes: int) -> Iterator[_Fate]:
     config, start = evacuee.config, evacuee.log_start_offset
     expires = config.deletable and 0 <= config.retention_ms < FOREVER_MS
     # Size retention and DeleteRecords advance at an unknown rate. With segments that double in length, a row is copied
     # again only when its distance from the start has halved.
     is_trimmed = config.deletable and (config.retention_bytes >= 0 or start > 0)
+    is_large = sum(row.size_bytes for row in evacuee.rows) >= own_bytes
     newest_ms = 0
     for row in evacuee.rows:
         newest_ms = max(newest_ms, row.max_timestamp_ms)
         level = level_after(row)
         expiry = (newest_ms + config.retention_ms) // spread_ms if expires else None
         distance = (row.last_offset - start).bit_length() if is_trimmed else None
-        cleaning = evacuee.partition if level == CLEANED_LEVEL else config.compacted
-        yield _Fate(level, (expiry, distance, cleaning))
+        owner = evacuee.partition if level == CLEANED_LEVEL and is_large else None
+        yield _Fate(level, (expiry, distance, config.compacted), owner)
 
 
 def _jobs(

@@ -60,17 +60,24 @@ def plan_sealing(
     for piece in (piece for plan in plans for piece in plan.pieces):
         number = numbers[piece.partition]
         ends[number] = min(ends[number], bisect_left(found.indexes[number].columns[5], piece.rows[0].first_offset))
-    settled = []
-    for partition, is_sealed in has_pages.items():
-        number = numbers[partition]
+    settled = list(sealable(found, has_pages, ends, limits))
+    return settled if sum(each.rows for each in settled) >= limits.seal_rows else []
+
+
+def sealable(
+    found: Candidates, has_pages: Mapping[TopicPartition, bool], ends: Sequence[int], limits: IndexLimits
+) -> Iterator[Settled]:
+    """Yield the rows that can be sealed, given each partition's first row that must stay open."""
+    for number, partition in enumerate(found.partitions):
+        if (is_sealed := has_pages.get(partition)) is None:
+            continue
         index = found.indexes[number]
         _, _, _, _, first_offsets, last_offsets, *_ = index.columns
         start = 0 if is_sealed else max(1, found.eligible[number].start, cleaned_rows(index))
         end = min(ends[number], len(last_offsets) - 1)
         if end - start >= limits.partition_rows:
             lifetime_ms = found.lifetimes[number].duration_ms
-            settled.append(Settled(partition, first_offsets[start], last_offsets[end - 1], end - start, lifetime_ms))
-    return settled if sum(each.rows for each in settled) >= limits.seal_rows else []
+            yield Settled(partition, first_offsets[start], last_offsets[end - 1], end - start, lifetime_ms)
 
 
 def _hold_mergeable(found: Candidates, ends: list[int], compaction: CompactionLimits, limits: IndexLimits) -> None:

@@ -6,7 +6,7 @@ from unittest.mock import patch
 
 from raylog.bucket import snapshot
 from raylog.deletion import marks
-from raylog.leader.maintenance.compaction import Compaction
+from raylog.leader.maintenance.rewrites import Rewrites
 from raylog.leader.maintenance.sealer import Sealer
 from raylog.leader_log import page_reader, references
 from raylog.leader_log.row_location import object_key
@@ -66,7 +66,7 @@ def nothing_is_sealed_during_a_handover() -> Iterator[None]:
     def is_hosted(self, partition) -> bool:
         return self._partitions.get(partition) is not None
 
-    with patch.object(Sealer, "_may_change", is_hosted), patch.object(Compaction, "_may_swap", is_hosted):
+    with patch.object(Sealer, "_may_change", is_hosted), patch.object(Rewrites, "may_swap", is_hosted):
         yield
 
 

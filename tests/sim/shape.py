@@ -81,7 +81,7 @@ def limits(
             levels_max=3,
             expiring_s=1.0,
             cleaning_bytes=2_000,
-            cleaning_keys_max=8,
+            cleaning_keys_max=3,
         ),
         log=LogLimits(trim_grace_s=trim_grace_s, retry_delay_s_max=1.0, tail_bytes=4096),
         controller=ControllerLimits(

@@ -23,7 +23,7 @@ from raylog.storage.erasure_objects import read_status
 from raylog.storage.key_set import KeySet
 from raylog.storage.marker_store import put_marker
 from raylog.storage.markers import Pin
-from raylog.storage.segment import LEVEL_MAX, segment_level
+from raylog.storage.segment import CLEANED_LEVEL, LEVEL_MAX, segment_level
 from tests.harness.clocks import LoopClock
 from tests.sim import cluster as sim_cluster
 from tests.sim import kafka
@@ -192,6 +192,21 @@ def test_values_that_cleaning_has_removed_are_erased(run):
         await hours(24)
         await site.expect("accounts", 39)
         await site.expect("ledger", 0)
+
+    run(scenario, LAYOUTS["slots"])
+
+
+def test_removed_values_leave_a_cleaned_segment_that_a_quiet_partition_shares(run):
+    async def scenario(site):
+        await site.create("accounts", "quiet", cleanup_policy="compact", max_compaction_lag_ms=2000)
+        await site.write(1, accounts=1, quiet=1)
+        await hours(6)
+        (shared,) = {row.number for topic in ("accounts", "quiet") for row in site.core(topic).index}
+        assert segment_level(shared) == CLEANED_LEVEL
+        await site.write(1, accounts=1)
+        await hours(24)
+        await site.expect("accounts", 7)
+        await site.expect("quiet", 3)
 
     run(scenario, LAYOUTS["slots"])
 

@@ -17,7 +17,7 @@ from raylog.partition.compaction import CompactionPlan
 from raylog.storage.slot_events import Clean, Swap
 from raylog.storage.stores.object_store import ObjectStore
 
-_CLEANING_WORK = 8
+CLEANING_WORK = 8
 """The cost per byte of log compaction, relative to object compaction."""
 
 
@@ -37,7 +37,10 @@ class CompactionJob:
     def work_bytes(self) -> int:
         """An estimate of the job's CPU cost: its input size in bytes, multiplied by a fixed factor for log compaction,
         which must decode every record."""
-        return self.plan.size_bytes * (_CLEANING_WORK if isinstance(self.plan, CleaningPlan) else 1)
+        return self.plan.size_bytes * (CLEANING_WORK if isinstance(self.plan, CleaningPlan) else 1)
+
+    def writer(self, store: ObjectStore, limits: Limits) -> SegmentWriter:
+        return SegmentWriter(store=store, limits=limits, epoch=self.epoch, writer_id=self.writer_id)
 
 
 class Compactor(Protocol):
@@ -67,7 +70,7 @@ class StoreCompactor:
     async def compact(self, job: CompactionJob) -> Swap | Clean:
         if self._large is not None and job.work_bytes > self._limits.compaction.own_bytes_max:
             return await self._large.compact(job)
-        writer = SegmentWriter(store=self._store, limits=self._limits, epoch=job.epoch, writer_id=job.writer_id)
+        writer = job.writer(self._store, self._limits)
         if isinstance(job.plan, CleaningPlan):
             return await clean_log(writer, job.plan, job.number)
         return await writer.merge(job.plan, job.number)

@@ -1,14 +1,14 @@
 """Carries out the garbage collector's erasure orders: copies live records out of objects that also hold deleted ones,
 so that those objects become garbage. See docs/design/erasure.md.
 
-It takes turns with compaction, and follows its rules (``raylog.leader.maintenance.compaction``). An order names objects
+It takes turns with compaction, and follows its rules (``raylog.leader.maintenance.rewrites``). An order names objects
 and not steps, so any leader can repeat it after a restart or a partition move.
 """
 
 import asyncio
 from collections import defaultdict, deque
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import AsyncIterator, Iterator, Sequence
+from contextlib import asynccontextmanager, contextmanager
 from functools import partial
 from typing import Final, NamedTuple
 
@@ -78,12 +78,14 @@ class Eraser:
         self._pages = pages
         self._retention = retention
         self._compaction = compaction
+        self._rewrites = compaction.rewrites
         self._sealer = sealer
         self._stopped = stopped
         self._surveyed_ms: int | None = None
         self._order = ErasureOrder()
         self._unfinished: set[TopicPartition] = set()
         """The order's partitions, except those in which a complete search has found nothing to copy."""
+        self._work = partitions.work_list()
         self._owes_checkpoint = False
         self.is_busy = False
         """Whether the leader must not be stopped for being idle."""
@@ -103,25 +105,44 @@ class Eraser:
         await self._read_order()
         own = [
             hosted
-            async for hosted in yielding(list(self._partitions) if self._unfinished else [], self._clock)
+            async for hosted in yielding(self._work.take() if self._unfinished else (), self._clock)
             if hosted.partition in self._unfinished
             and all(self._stopped.allows(work, hosted.partition) for work in (Work.ERASURE, Work.SEALING))
         ]
+        self._work.add_all({hosted: None for hosted in own if not hosted.is_removed})  # they may stay unfinished
         self.is_busy = bool(own) or self._owes_checkpoint
         if self._owes_checkpoint:
             await self._apply_retention()
-        own.sort(key=lambda hosted: hosted.partition)  # as in the objects, so that one GET serves many partitions
-        self._unfinished.difference_update(hosted.partition for hosted in own)
-        for start in range(0, len(own), _TURN_HEADS_MAX):
-            async with self._compaction.turn:
-                await self._trim_heads(own[start : start + _TURN_HEADS_MAX])
-        cursors = deque([self._cursor(hosted) async for hosted in yielding(own, self._clock)])
-        while cursors:
-            async with self._compaction.turn:
-                await self._evacuate(cursors)
+        # In the order of the objects, so that one GET serves many partitions.
+        own.sort(key=lambda hosted: (hosted.partition.topic_id.int, hosted.partition.partition))
+        # Compacted topics come last, because they may have to wait for log compaction.
+        for some in [[each for each in own if each.core.config.compacted == is_last] for is_last in (False, True)]:
+            await self._erase(some)
         if self._owes_checkpoint:
             await self._checkpoints.cover_all_slots()
             self._owes_checkpoint = False
+
+    async def _erase(self, own: Sequence[HostedPartition]) -> None:
+        partitions = {hosted.partition async for hosted in yielding(own, self._clock)}
+        self._unfinished -= partitions
+        for start in range(0, len(own), _TURN_HEADS_MAX):
+            async with self._turn(partitions):
+                await self._trim_heads(own[start : start + _TURN_HEADS_MAX])
+        cursors = deque([self._cursor(hosted) async for hosted in yielding(own, self._clock)])
+        while cursors:
+            async with self._turn(partitions):
+                await self._evacuate(cursors)
+
+    @asynccontextmanager
+    async def _turn(self, partitions: set[TopicPartition]) -> AsyncIterator[None]:
+        """Take a turn in which log compaction holds no rows of these partitions. Skipping held rows instead could
+        postpone their erasure for ever. Object compaction continues during the wait."""
+        async with self._rewrites.turn:
+            if partitions.isdisjoint(self._rewrites.held):
+                yield
+                return
+        async with self._compaction.cleaning.round, self._rewrites.turn:
+            yield
 
     async def _read_order(self) -> None:
         store = self._environment.store
@@ -134,6 +155,9 @@ class Eraser:
             order = await asyncio.get_running_loop().run_in_executor(None, ErasureOrder.decode, data)
         self._surveyed_ms, self._order, self._unfinished = status.surveyed_ms, order, set(order.ranges)
         self._owes_checkpoint |= self._environment.leader_id in status.leaders
+        async for partition in yielding(order.ranges, self._clock):
+            if (hosted := self._partitions.get_unreleased(partition)) is not None:
+                self._work.add(hosted)
 
     async def _apply_retention(self) -> None:
         """Catch up with retention, since an idle leader may be stopped again before its first regular check."""
@@ -141,7 +165,7 @@ class Eraser:
             return  # the operator wants rarer checks
         for _ in range(3):  # the open rows before the pages, the pages, and the open rows after them
             await self._retention.enforce()
-            async with self._compaction.turn:
+            async with self._rewrites.turn:
                 if not await self._sealer.unseal_due():
                     return
 
@@ -241,7 +265,7 @@ class Eraser:
 
     async def _commit(self, events: Sequence[Swap | Clean]) -> None:
         self._environment.metrics.erasure_bytes.add(sum(row.size_bytes for event in events for row in event.new_rows))
-        await self._compaction.commit(events)
+        await self._rewrites.commit(events)
 
     @contextmanager
     def _attempt(self, partition: TopicPartition) -> Iterator[None]:

@@ -1,165 +1,243 @@
-"""Runs a log compaction job: reads a compacted partition and writes the surviving records to segments, using only the
-bucket.
+"""Runs a log compaction job: reads compacted partitions and writes the surviving records to segments.
 
-The partition is read twice. The first pass collects the keys of the dirty part and the transactions of the whole log,
-and the second filters the records. However long the log is, memory holds only each key's last offset, the ranges being
-read and one output segment. ``raylog.partition.cleaning`` decides which records survive.
+The first pass over a partition collects the keys of the dirty part and the transactions of the whole log, and the last
+one filters the records. If the keys spill to disk, a pass in between collects those of the clean part. However long the
+log is, memory holds only the offset map, the ranges being read and one output segment. ``raylog.partition.cleaning``
+decides which records survive.
 """
 
 import asyncio
 from collections import deque
-from collections.abc import AsyncGenerator, Sequence
-from contextlib import aclosing
+from collections.abc import AsyncGenerator, Callable, Iterable, Mapping, Sequence
+from contextlib import aclosing, closing, suppress
+from functools import partial
+from itertools import chain
+from typing import Final
 
 from raylog.leader.maintenance.segment_writer import SegmentWriter, add_row
+from raylog.leader.maintenance.spilled_offsets import SpilledOffsets
 from raylog.leader_log.run_reader import read_rows
+from raylog.model.errors import CorruptError, NotFoundError
 from raylog.model.ids import TopicPartition
-from raylog.model.runtime.buffers import Buffer
 from raylog.model.runtime.tasks import wait_and_discard
-from raylog.partition.cleaning import BatchFilter, CleaningPlan, LatestOffsets, UnmarkedCommits
+from raylog.partition.cleaning import BatchFilter, CleaningPlan, UnmarkedCommits
 from raylog.partition.offset_index import IndexEntry
 from raylog.protocol.batch import headers, read_header
+from raylog.storage.in_parallel import in_parallel
 from raylog.storage.segment import next_number
 from raylog.storage.slot_events import Clean, CleanedSegment, SwapPart, SwapRow
 from raylog.storage.slot_format import RECORD_BYTES
-from raylog.storage.stores.object_store import ObjectStore
 
-_READ_BYTES = 8 * 1024 * 1024
+_READ_BYTES: Final = 8 * 1024 * 1024
 """The largest byte range to read in one request."""
+_GAP_BYTES_MAX: Final = 256 * 1024
+"""Small partitions' runs in one object are read with a single GET if the gap between them is at most this large."""
+
+_Runs = Mapping[IndexEntry, bytes]
+_Read = Callable[[Sequence[IndexEntry]], AsyncGenerator[_Runs, None]]
+_Batch = tuple[bytes, SwapRow]
+"""A cleaned batch with its index row, which still lacks the position."""
 
 
 async def clean_log(writer: SegmentWriter, plan: CleaningPlan, number: int) -> Clean:
-    """Run log compaction on one partition, writing the surviving records to segments numbered from ``number``. If the
-    job reaches ``cleaning_keys_max`` distinct keys, it leaves the rest of the log for a later job.
+    """Run log compaction on one partition, writing the surviving records to segments numbered from ``number``.
 
     Returns the event that the leader must log to point its index at the new segments. Raises CorruptError,
-    NotFoundError or RetryError.
+    NotFoundError, RetryError or OSError.
+    """
+    segment, written = _Segment(writer, number), []
+    async with aclosing(_surviving(writer, plan, partial(_read_in_order, writer))) as surviving:
+        async for batches in surviving:
+            for batch in batches:
+                if segment.parts and segment.size_bytes >= writer.limits.compaction.segment_bytes:
+                    await segment.put()
+                    written.append(segment.part_of(plan.partition))
+                    segment = _Segment(writer, next_number(segment.number))
+                segment.add(plan.partition, [batch])
+    await segment.put()
+    return _event(plan, (*written, segment.part_of(plan.partition)))
+
+
+async def clean_together(writer: SegmentWriter, plans: Sequence[CleaningPlan], number: int) -> list[Clean | Exception]:
+    """Run log compaction on small partitions, reading each run once and writing the single segment ``number``.
+
+    Returns each partition's event, or the error that concerns only that partition. Raises RetryError if the bucket is
+    unavailable.
     """
     run = asyncio.get_running_loop().run_in_executor
-    store, limits = writer.store, writer.limits.compaction
-    latest = LatestOffsets(plan.aborted)
-    unmarked = UnmarkedCommits(latest, plan.rows[plan.clean_rows].first_offset)
-    rows: list[IndexEntry] = []
-    async with aclosing(_read_in_order(store, plan.rows, limits.reads_max)) as everything:
-        async for row, batches in everything:
-            is_dirty = len(rows) >= plan.clean_rows
-            await run(None, _scan, latest if is_dirty else None, unmarked, batches)
-            rows.append(row)
-            if len(latest) >= limits.cleaning_keys_max:
-                break
-    output = _Output(writer, plan.partition, number)
-    last_offset = rows[-1].last_offset
-    batch_filter = BatchFilter(plan, latest, unmarked, last_offset)
-    async with aclosing(_read_in_order(store, rows, limits.reads_max)) as everything:
-        async for row, batches in everything:
-            for batch in await run(None, _cleaned, batch_filter, batches):
-                await output.add(batch, row)
+    runs: dict[IndexEntry, bytes] = {}
+
+    async def prefetch(rows: Sequence[IndexEntry]) -> None:
+        with suppress(CorruptError, NotFoundError):  # separate reads will show which partitions are affected
+            runs.update(await read_rows(writer.store, rows))
+
+    async def read(rows: Sequence[IndexEntry]) -> AsyncGenerator[_Runs, None]:
+        for missing in _ranges(row for row in rows if row not in runs):
+            runs.update(await read_rows(writer.store, missing))
+        yield {row: runs[row] for row in rows}
+
+    ranges = await run(None, lambda: _ranges(sorted({row for plan in plans for row in plan.rows}), _GAP_BYTES_MAX))
+    await in_parallel(prefetch, ranges, concurrency=writer.limits.compaction.reads_max)
+    segment = _Segment(writer, number)
+    outcomes: list[Clean | Exception] = []
+    for plan in plans:
+        try:
+            surviving = [batches async for batches in _surviving(writer, plan, read)]
+            await run(None, segment.add, plan.partition, chain.from_iterable(surviving))
+            outcomes.append(_event(plan, (segment.part_of(plan.partition),)))
+        except Exception as error:  # noqa: BLE001  (returned to the caller)
+            outcomes.append(error)
+    if segment.parts:
+        await segment.put()
+    return outcomes
+
+
+def _event(plan: CleaningPlan, segments: tuple[CleanedSegment, ...]) -> Clean:
+    last_offset = segments[-1].rows[-1].last_offset  # the last batch of a job always stays
+    rows = [row for row in plan.rows if row.last_offset <= last_offset]
+    assert rows[-1].last_offset == last_offset, (rows[-1], last_offset)
     return Clean(
         partition=plan.partition,
         first_offset=rows[0].first_offset,
         last_offset=last_offset,
         size_bytes=sum(row.size_bytes for row in rows),
         record_count=sum(row.record_count for row in rows),
-        segments=await output.close(),
+        segments=segments,
     )
 
 
-def _scan(latest: LatestOffsets | None, unmarked: UnmarkedCommits, batches: bytes) -> None:
-    for header in headers(batches):
-        unmarked.add(batches, header)
-        if latest is not None:
-            latest.add(batches, header)
+async def _surviving(writer: SegmentWriter, plan: CleaningPlan, read: _Read) -> AsyncGenerator[list[_Batch], None]:
+    """Yield a partition's cleaned batches. If its keys can neither stay in memory nor spill, the log's end is left for
+    a later job."""
+    run = asyncio.get_running_loop().run_in_executor
+    keys_max = writer.limits.compaction.cleaning_keys_max
+    with closing(SpilledOffsets(plan, keys_max=keys_max, salt=writer.writer_id)) as latest:
+        scan = _Scan(plan, latest)
+        async with aclosing(read(plan.rows)) as everything:
+            async for runs in everything:
+                if not await run(None, scan.add, runs):
+                    break
+        if latest.has_spilled:
+            async with aclosing(read(plan.rows[: plan.clean_rows])) as clean_part:
+                async for runs in clean_part:
+                    await run(None, scan.add_clean_keys, runs)
+            await run(None, latest.find_survivors)
+        rows = plan.rows[: scan.rows]
+        batch_filter = BatchFilter(plan, latest, scan.unmarked, rows[-1].last_offset)
+        async with aclosing(read(rows)) as everything:
+            async for runs in everything:
+                yield await run(None, _cleaned, batch_filter, runs)
 
 
-def _cleaned(batch_filter: BatchFilter, batches: bytes) -> list[bytes]:
-    """Apply log compaction to ``batches``, and return the batches that remain.
+class _Scan:
+    """Collects a log's keys and transactions."""
+
+    def __init__(self, plan: CleaningPlan, latest: SpilledOffsets) -> None:
+        self._clean_rows = plan.clean_rows
+        self._latest = latest
+        self.unmarked = UnmarkedCommits(latest, plan.rows[plan.clean_rows].first_offset)
+        self.rows = 0
+
+    def add(self, runs: _Runs) -> bool:
+        """Scan the next runs, and return whether the offset map had room for all of them."""
+        for batches in runs.values():
+            if not self._latest.make_room():
+                return False
+            for header in headers(batches):
+                self.unmarked.add(batches, header)
+                if self.rows >= self._clean_rows:
+                    self._latest.add(batches, header)
+            self.rows += 1
+        return True
+
+    def add_clean_keys(self, runs: _Runs) -> None:
+        for batches in runs.values():
+            self._latest.make_room()
+            for header in headers(batches):
+                self._latest.add(batches, header)
+
+
+def _cleaned(batch_filter: BatchFilter, runs: _Runs) -> list[_Batch]:
+    """Apply log compaction to the runs, and return the batches that remain.
 
     They are copied, because memoryviews would keep the whole input in memory until the output segment is written.
     """
-    found = (batch_filter.cleaned(batches, header) for header in headers(batches))
-    return [bytes(batch) for batch in found if batch is not None]
+    return [
+        _with_row(bytes(batch), source)
+        for source, batches in runs.items()
+        for header in headers(batches)
+        if (batch := batch_filter.cleaned(batches, header)) is not None
+    ]
 
 
-class _Output:
-    """Packs cleaned batches into segments, in offset order."""
+def _with_row(batch: bytes, source: IndexEntry) -> _Batch:
+    header = read_header(batch)
+    # Records without timestamps keep their age, or each cleaning would restart their retention time.
+    newest_ms = header.max_timestamp_ms if header.max_timestamp_ms >= 0 else source.max_timestamp_ms
+    return batch, SwapRow(
+        header.base_offset,
+        header.last_offset,
+        0,
+        header.size_bytes,
+        newest_ms if header.record_count else 0,  # a search by time must not find an empty batch
+        header.record_count,
+        source.leader_epoch,
+    )
 
-    def __init__(self, writer: SegmentWriter, partition: TopicPartition, number: int) -> None:
+
+class _Segment:
+    """Collects the cleaned batches of one segment, one partition after another."""
+
+    def __init__(self, writer: SegmentWriter, number: int) -> None:
         self._writer = writer
-        self._partition = partition
-        self._number = number
-        self._row_bytes_max = writer.limits.leader.plan_run_bytes_max
-        self._segment_bytes = writer.limits.compaction.segment_bytes
-        self._body: list[Buffer] = []
-        self._rows: list[SwapRow] = []
-        self._position = RECORD_BYTES
-        self._segments: list[CleanedSegment] = []
+        self._body: list[bytes] = []
+        self.number = number
+        self.parts: dict[TopicPartition, list[SwapRow]] = {}
+        self.size_bytes = RECORD_BYTES
 
-    async def add(self, batch: bytes, source: IndexEntry) -> None:
-        header = read_header(batch)
-        # Records without timestamps keep their age, or each cleaning would restart their retention time.
-        newest_ms = header.max_timestamp_ms if header.max_timestamp_ms >= 0 else source.max_timestamp_ms
-        row = SwapRow(
-            header.base_offset,
-            header.last_offset,
-            self._position,
-            header.size_bytes,
-            newest_ms if header.record_count else 0,  # a search by time must not find an empty batch
-            header.record_count,
-            source.leader_epoch,
-        )
-        add_row(self._rows, row, self._row_bytes_max)
-        self._body.append(batch)
-        self._position += header.size_bytes
-        if self._position >= self._segment_bytes:
-            await self._put()
+    def add(self, partition: TopicPartition, batches: Iterable[_Batch]) -> None:
+        rows = self.parts.setdefault(partition, [])
+        for batch, row in batches:
+            add_row(rows, row._replace(position=self.size_bytes), self._writer.limits.leader.plan_run_bytes_max)
+            self._body.append(batch)
+            self.size_bytes += len(batch)
 
-    async def close(self) -> tuple[CleanedSegment, ...]:
-        """Write the last segment, and return all segments with their index rows."""
-        if self._rows:
-            await self._put()
-        return tuple(self._segments)
+    def part_of(self, partition: TopicPartition) -> CleanedSegment:
+        return CleanedSegment(self.number, tuple(self.parts[partition]))
 
-    async def _put(self) -> None:
-        rows = tuple(self._rows)
-        await self._writer.put(self._number, [SwapPart(self._partition, rows)], self._body)
-        self._segments.append(CleanedSegment(self._number, rows))
-        self._number = next_number(self._number)
-        self._body, self._rows, self._position = [], [], RECORD_BYTES
+    async def put(self) -> None:
+        parts = [SwapPart(partition, tuple(rows)) for partition, rows in self.parts.items()]
+        await self._writer.put(self.number, parts, self._body)
 
 
-async def _read_in_order(
-    store: ObjectStore, rows: Sequence[IndexEntry], reads_max: int
-) -> AsyncGenerator[tuple[IndexEntry, bytes], None]:
-    """Read and validate the batches that each index entry in ``rows`` points to, and yield (entry, batches) in order.
-
-    Up to ``reads_max`` bucket reads run ahead of the caller.
-    """
+async def _read_in_order(writer: SegmentWriter, rows: Sequence[IndexEntry]) -> AsyncGenerator[_Runs, None]:
+    """Read, validate and yield the runs of ``rows`` in order. Up to ``reads_max`` reads run ahead of the caller."""
     loop = asyncio.get_running_loop()
     reading: deque[asyncio.Task[dict[IndexEntry, bytes]]] = deque()
     ranges = iter(_ranges(rows))
     try:
         while True:
-            while len(reading) < reads_max and (wanted := next(ranges, None)) is not None:
-                reading.append(loop.create_task(read_rows(store, wanted)))
+            while len(reading) < writer.limits.compaction.reads_max and (wanted := next(ranges, None)) is not None:
+                reading.append(loop.create_task(read_rows(writer.store, wanted)))
             if not reading:
                 return
-            for row, batches in (await reading.popleft()).items():
-                yield row, batches
+            yield await reading.popleft()
     finally:
         for task in reading:
             task.cancel()
         await wait_and_discard(reading)
 
 
-def _ranges(rows: Sequence[IndexEntry]) -> list[list[IndexEntry]]:
-    """Group consecutive index entries whose batches are adjacent in one object, so that one ranged GET can read each
-    group."""
+def _ranges(rows: Iterable[IndexEntry], gap_bytes_max: int = 0) -> list[list[IndexEntry]]:
+    """Group consecutive index entries whose batches follow each other in one object, so that one ranged GET can read
+    each group."""
     ranges: list[list[IndexEntry]] = []
     for row in rows:
         last = ranges[-1][-1] if ranges else None
         if (
             last is not None
-            and (last.source, last.number, last.position + last.size_bytes) == (row.source, row.number, row.position)
+            and (last.source, last.number) == (row.source, row.number)
+            and 0 <= row.position - (last.position + last.size_bytes) <= gap_bytes_max
             and row.position + row.size_bytes - ranges[-1][0].position <= _READ_BYTES
         ):
             ranges[-1].append(row)

@@ -21,7 +21,7 @@ async def test_coordinators_and_retention_begin_once_the_settings_are_known(clus
     starting = asyncio.create_task(cluster.start())
     await controller.until(lambda: len(controller.registered) > registered)
     groups = cluster.parts.coordinators.groups
-    judges = {"Retention.run", "Compaction.run"}
+    judges = {"Retention.run", "Compaction.run", "Cleaning.run"}
     assert not groups._runtimes
     assert not judges & begun(cluster)
     controller.may_answer.set()

@@ -61,8 +61,9 @@ class CompactedLog:
     def plan(self, covered_slot=None, avoid=()):
         return plan_compaction(self.candidates(covered_slot, avoid), self.allowance.budget, self.limits)
 
-    def candidates(self, covered_slot=None, avoid=()):
-        snapshots = {TopicPartition(TOPIC, number): index.snapshot() for number, index in self.indexes.items()}
+    def candidates(self, covered_slot=None, avoid=(), only=None):
+        numbers = only or self.indexes
+        snapshots = {TopicPartition(TOPIC, number): self.indexes[number].snapshot() for number in numbers}
         soon_ms = int(self.limits.expiring_s * 1000)
         return Candidates(
             snapshots,
@@ -77,7 +78,7 @@ class CompactedLog:
             covered_slot=self.slot if covered_slot is None else covered_slot,
             limits=self.limits,
             avoid=avoid,
-            coordinated=[TopicPartition(TOPIC, number) for number in self.coordinated],
+            coordinated=[TopicPartition(TOPIC, number) for number in self.coordinated if number in numbers],
         )
 
     def compact(self):

@@ -56,3 +56,8 @@ def test_a_segment_that_is_deleted_row_by_row_is_copied_a_few_times():
         segments[:1] = map(offsets_of, plans(evacuee(rest, start=start)))
         copied += len(rest)
     assert copied <= 4 * 128
+
+
+def test_only_large_cleaned_partitions_get_their_own_segments():
+    small = (evacuee([0], level=CLEANED_LEVEL, topic=topic) for topic in range(1, 21))
+    assert [len(plan.pieces) for plan in plans(evacuee(range(10), level=CLEANED_LEVEL, topic=0), *small)] == [1, 20]

@@ -112,13 +112,13 @@ async def test_a_long_log_is_in_several_segments(cluster, kit):
     assert len(await read(cluster, client, kit)) == 20
 
 
-async def test_more_keys_than_a_job_remembers_are_cleaned_by_several(wal_url, make_cluster, kit):
+async def test_more_keys_than_fit_into_memory_are_cleaned_by_one_job(wal_url, make_cluster, kit):
     cluster = make_cluster(wal_url)
     cluster.limits = replace(LIMITS, compaction=replace(LIMITS.compaction, cleaning_keys_max=3))
     client = await cluster.lead(kit.assignment(**{**COMPACTED, "min.cleanable.dirty.ratio": "0"}))
     await put(cluster, client, kit, "ab ac ad ae af")
-    while await clean(cluster):
-        cluster.validate()
+    assert await clean(cluster) == 1
+    cluster.validate()
     assert [value for _, _, value in await read(cluster, client, kit)] == [
         b"ab1",
         b"ac1",
@@ -146,17 +146,15 @@ async def test_a_timestamp_is_found_in_a_cleaned_log(cluster, kit):
 async def test_a_log_whose_start_moves_meanwhile_is_cleaned_at_the_next_look(cluster, kit):
     client = await cluster.lead(kit.assignment(**{"cleanup.policy": "compact,delete"}))
     await put(cluster, client, kit, "abc abc abc")
-    compaction = cluster.parts.maintenance.compaction
-    compact = compaction._compactor.compact
+    rewrites = cluster.parts.maintenance.compaction.rewrites
 
-    async def late(job: Any) -> Any:
-        event = await compact(job)
-        compaction._compactor.compact = compact
+    async def late(events: Any) -> Any:
+        del rewrites.commit
         answer = await client.ask(kit.delete_records_request(0, 4))
         assert not answer.topics[0].partitions[0].error_code
-        return event
+        return await rewrites.commit(events)
 
-    compaction._compactor.compact = late
+    rewrites.commit = late
     await clean(cluster)
     cluster.validate()
     assert len(await read(cluster, client, kit, 4)) == 5

@@ -333,7 +333,7 @@ async def test_the_log_protects_the_segment_before_and_after_the_swap_which_bloc
     checkpoints = cluster.parts.checkpoints
     named: list[bool] = []
     hand = use(cluster)
-    write = compaction_of(cluster)._write
+    write = compaction_of(cluster).rewrites._write
 
     async def swap(event: Any) -> None:
         await write(event)
@@ -349,7 +349,7 @@ async def test_the_log_protects_the_segment_before_and_after_the_swap_which_bloc
         assert (key in marked.mark.announced) != (key in marked.mark.references)
 
     hand.meanwhile = run_due_jobs
-    compaction_of(cluster)._write = swap  # type: ignore[method-assign]
+    compaction_of(cluster).rewrites._write = swap  # type: ignore[method-assign]
     assert await compaction_of(cluster).run_due_jobs() == 1
     assert named == [True, False]
 

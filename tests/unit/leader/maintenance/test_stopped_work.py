@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from raylog.leader.maintenance import compaction, compactor, eraser, sealer, segment_writer
+from raylog.leader.maintenance import cleaning, compaction_planner, eraser, log_cleaner, sealer, segment_writer
 from raylog.leader.maintenance.retention import RecordAges
 from raylog.leader.maintenance.stopped_work import culprits
 from raylog.leader_log.row_location import object_key
@@ -62,10 +62,11 @@ def stopped(cluster):
 @pytest.mark.parametrize(
     ("work", "target"),
     [
-        ("object compaction", (compaction, "Candidates", lambda indexes, *_: indexes)),
+        ("object compaction", (compaction_planner, "Candidates", lambda indexes, *_: indexes)),
         ("object compaction", (segment_writer, "arrange", lambda pieces, *_: [one.partition for one in pieces])),
-        ("log compaction", (compaction, "plan_cleaning", lambda partition, *_: [partition])),
-        ("log compaction", (compactor, "clean_log", lambda _, plan, *__: [plan.partition])),
+        ("log compaction", (cleaning, "plan_cleaning", lambda partition, *_: [partition])),
+        ("log compaction", (log_cleaner, "BatchFilter", lambda plan, *_: [plan.partition])),
+        ("log compaction", (log_cleaner._Segment, "put", lambda segment: segment.parts)),
     ],
 )
 async def test_compaction_stops_for_the_failing_partition_only(cluster, kit, break_partition_1, work, target):
