@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Final
 
-from raylog.gateway.broker.cluster_view import MetadataCache
+from raylog.gateway.broker.metadata_cache import MetadataCache
 from raylog.gateway.broker.telemetry import ClientMeasures, Telemetry
 from raylog.gateway.metrics import GatewayMetrics
 from raylog.model.admin import ControllerClient

@@ -13,22 +13,17 @@ Any gateway can serve any partition, so Metadata may advertise any broker as the
 Metadata shows as many replicas as the user requested, because Kafka's tools check the count. All replicas are in sync.
 The advertised leader comes first, unless a user has assigned the replicas in another order. If there are fewer brokers
 than replicas, brokers are repeated, so that clients never see a nonexistent broker.
-
-``MetadataCache`` caches each topic's partition metadata, which takes 16 µs per partition to build. Every client
-requests all partitions of its topics every few minutes, and all clients do so together after a failover. An entry is
-invalidated by a change to the topic's route, the leaders, the brokers, ``min.insync.replicas`` or this gateway's
-reachability.
 """
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Sequence
 from itertools import chain, cycle, islice
 from typing import Final
 
 from kio.schema.errors import ErrorCode
 
-from raylog.gateway.leaders.routing import OutOfReach, RouteIndex
-from raylog.model.ids import BROKER_ID_NONE, BrokerId, LeaderId, TopicId
-from raylog.model.routing import REPLICAS_SHOWN_MAX, BrokerEndpoint, LeaderEndpoint, RoutingTable, TopicRoute
+from raylog.gateway.leaders.routing import RouteIndex
+from raylog.model.ids import BROKER_ID_NONE, BrokerId, LeaderId
+from raylog.model.routing import REPLICAS_SHOWN_MAX, BrokerEndpoint, RoutingTable, TopicRoute
 from raylog.protocol.kafka.topics import MetadataResponsePartition
 from raylog.protocol.values import broker_id, broker_ids, i32
 
@@ -98,9 +93,13 @@ def broker_of(routes: RouteIndex, topic: TopicRoute, index: int, zone: str | Non
 
     A ``zone`` of None means that any zone will do.
     """
-    # The byte sum of the topic id spreads partition 0 of different topics, and is the same in every process.
-    broker = broker_for(routes, topic.partitions[index].leader_id, zone, sum(topic.topic_id.bytes) + index)
+    broker = broker_for(routes, topic.partitions[index].leader_id, zone, first_place(topic) + index)
     return BROKER_ID_NONE if broker is None else broker.broker_id
+
+
+def first_place(topic: TopicRoute) -> int:
+    """Return the number that spreads partition 0 of different topics over brokers. It is the same in every process."""
+    return sum(topic.topic_id.bytes)
 
 
 def broker_for(routes: RouteIndex, leader_id: LeaderId, zone: str | None, place: int) -> BrokerEndpoint | None:
@@ -122,67 +121,3 @@ def broker_for(routes: RouteIndex, leader_id: LeaderId, zone: str | None, place:
         return beside
     brokers = in_zone or routes.reachable_brokers
     return brokers[place % len(brokers)] if brokers else None
-
-
-MakePartitions = Callable[[RouteIndex, TopicRoute, str | None, int], tuple[MetadataResponsePartition, ...]]
-"""Builds a topic's partition metadata for a given client zone and number of virtual broker ids."""
-
-
-class MetadataCache:
-    """Caches each topic's partition entries for Metadata responses, because they are expensive to build.
-
-    When the cache would exceed its limit on partitions, it is cleared entirely. Evicting single topics would gain
-    little, because that happens only in a cluster that is too large for the limit.
-    """
-
-    def __init__(self, partitions_max: int) -> None:
-        self._partitions_max = partitions_max
-        self._leaders: Mapping[LeaderId, LeaderEndpoint] = {}
-        self._brokers: tuple[BrokerEndpoint, ...] = ()
-        self._out_of_reach = OutOfReach()
-        self._kept: dict[
-            tuple[str | None, int, int, TopicId], tuple[TopicRoute, tuple[MetadataResponsePartition, ...]]
-        ] = {}
-        self.partitions = 0
-        """The number of partitions in the cache."""
-
-    def partitions_of(
-        self,
-        routes: RouteIndex,
-        topic: TopicRoute,
-        zone: str | None,
-        make: MakePartitions,
-        *,
-        ids: int = 1,
-    ) -> tuple[MetadataResponsePartition, ...]:
-        """Return a topic's partition entries for a Metadata response. If the cached entries are missing or stale, call
-        ``make`` to build them.
-
-        ``zone`` is the client's zone, which must have brokers, or None for any zone. ``ids`` is normally 1. For a
-        producer that uses virtual broker ids, it is the number of ids per zone (``gateway.broker.producer_view``).
-        """
-        table = routes.table
-        if table.leaders is not self._leaders or table.brokers is not self._brokers:
-            if table.leaders != self._leaders or table.brokers != self._brokers:
-                self._forget()
-            self._leaders, self._brokers = table.leaders, table.brokers
-        if routes.out_of_reach is not self._out_of_reach:
-            self._forget()
-            self._out_of_reach = routes.out_of_reach
-        key = (zone, ids, in_sync_min(table, topic), topic.topic_id)
-        known = self._kept.get(key)
-        if known is not None and known[0] is topic:
-            return known[1]
-        made = make(routes, topic, zone, ids)
-        if known is not None:
-            self.partitions -= len(known[1])
-        if self.partitions + len(made) > self._partitions_max:
-            self._forget()
-        if len(made) <= self._partitions_max:
-            self._kept[key] = topic, made
-            self.partitions += len(made)
-        return made
-
-    def _forget(self) -> None:
-        self._kept.clear()
-        self.partitions = 0

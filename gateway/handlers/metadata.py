@@ -7,79 +7,96 @@
   seconds.
 - A request for all topics, or by topic id, creates nothing.
 - Producers that opt in see virtual broker ids (``gateway.broker.producer_view``).
-- A response with thousands of partitions is built in steps, so that other requests are served in between.
+- Topics are encoded in steps and cached (``gateway.broker.metadata_cache``).
 """
 
-from collections.abc import Sequence
-from typing import Final
+from collections.abc import Hashable, Iterable, Sequence
+from dataclasses import replace
+from typing import Any
 from uuid import UUID
 
 from kio.schema.errors import ErrorCode
 from kio.schema.types import TopicName
 
 from raylog.gateway.broker.balancer_view import with_spare_ids
-from raylog.gateway.broker.cluster_view import partition_view
-from raylog.gateway.broker.producer_view import broker_view, views_for_producers
+from raylog.gateway.broker.metadata_cache import Audience, TopicEncoder
+from raylog.gateway.broker.producer_view import broker_view
 from raylog.gateway.context import RequestContext
 from raylog.gateway.handlers.common.topic_creation import create_topics
-from raylog.gateway.leaders.routing import RouteIndex
 from raylog.gateway.registry import handles
-from raylog.model.acls import Resource
+from raylog.model.acls import Operation, Resource
 from raylog.model.routing import BrokerEndpoint, TopicRoute
 from raylog.model.settings.topic_config import topic_name_fault
+from raylog.protocol.frame_memory import SIZE_BYTES
+from raylog.protocol.gather import in_memory
 from raylog.protocol.kafka.topics import (
     MetadataRequest,
     MetadataRequestTopic,
     MetadataResponse,
     MetadataResponseBroker,
-    MetadataResponsePartition,
     MetadataResponseTopic,
 )
 from raylog.protocol.values import NO_THROTTLE, broker_id, i32, topic_name
-
-_STEP_PARTITIONS: Final = 1_000
+from raylog.protocol.wire import encode_response
 
 
 @handles(MetadataRequest, 0, 13)
-async def metadata(context: RequestContext, request: MetadataRequest) -> MetadataResponse:
+async def metadata(context: RequestContext, request: MetadataRequest) -> MetadataResponse | bytes:
     zone = await context.client_zone()
-    if request.topics is None:
-        found: Sequence[TopicRoute | MetadataResponseTopic] = list(context.table.topics.values())
-    else:
-        found = await _asked_for(context, request.topics, may_create=request.allow_auto_topic_creation)
+    found = await _asked_for(context, request.topics or (), may_create=request.allow_auto_topic_creation)
     routes, broker = context.shown_routes, context.services.broker
     cache = broker.balancer_metadata_cache if context.client.listener.is_load_balanced else broker.metadata_cache
     version, configured = context.head.api_version, routes.config.raylog_producer_brokers
     view = broker_view(context.client, context.client_id, request, api_version=version, configured=configured)
-    topics, made = [], 0
-    for topic in found:
-        if isinstance(topic, TopicRoute):
-            operations = context.allowed(
-                Resource.TOPIC, topic.name, is_asked=request.include_topic_authorized_operations
-            )
-            topic = MetadataResponseTopic(
-                error_code=ErrorCode.none,
-                name=topic_name(topic.name),
-                topic_id=topic.topic_id,
-                is_internal=topic.internal,
-                partitions=cache.partitions_of(routes, topic, zone, _partitions, ids=view.ids_for(routes, topic)),
-                topic_authorized_operations=operations,
-            )
-        topics.append(topic)
-        made += len(topic.partitions)
-        if made >= _STEP_PARTITIONS:
-            made = 0
-            await context.services.clock.sleep(0)
+    audience = Audience(version, zone, view)
+    encoder = cache.encoder(routes, audience, context.services.clock)
     operations = context.allowed(Resource.CLUSTER, is_asked=request.include_cluster_authorized_operations)
-    return MetadataResponse(
+    response = MetadataResponse(
         throttle_time=NO_THROTTLE,
         brokers=_brokers(context, view.brokers(routes)),
         cluster_id=routes.table.cluster_id,
         controller_id=broker_id(routes.table.controller_broker),
-        topics=tuple(topics),
+        topics=(),
         cluster_authorized_operations=operations,
         error_code=ErrorCode.none,
     )
+    if request.topics is not None:
+        return replace(response, topics=await _entries(context, request, encoder, found))
+    key = audience, _principal(context), response.brokers, operations, request.include_topic_authorized_operations
+    if (frame := cache.listing(routes, key)) is not None:
+        return frame
+    topics = await _entries(context, request, encoder, routes.table.topics.values())
+    response = replace(response, topics=topics)
+    if any(topic.partitions for topic in topics):
+        return response  # the connection would not see the error codes in a frame
+    frame = cache.listing(routes, key) or b"".join(in_memory(encode_response(0, response, version)))[SIZE_BYTES:]
+    cache.keep_listing(routes, key, frame)
+    return frame
+
+
+def _principal(context: RequestContext) -> Hashable:
+    """Return everything about the client that authorization depends on."""
+    client = context.client
+    return client.listener.is_registry, (client.user, client.host) if context.services.has_acls else None
+
+
+async def _entries(
+    context: RequestContext,
+    request: MetadataRequest,
+    encoder: TopicEncoder,
+    topics: Iterable[TopicRoute | MetadataResponseTopic],
+) -> tuple[Any, ...]:
+    """Return the response's topics. A request for all topics gets only those that the client may describe."""
+    is_filtered = request.topics is None and context.services.has_acls
+    is_asked, resource = request.include_topic_authorized_operations, Resource.TOPIC
+    entries: list[object] = []
+    for topic in topics:
+        if not isinstance(topic, TopicRoute):
+            entries.append(topic)
+        elif not is_filtered or context.may(Operation.DESCRIBE, resource, topic.name):
+            entries.append(await encoder.topic(topic, context.allowed(resource, topic.name, is_asked=is_asked)))
+        await encoder.count(1)
+    return tuple(entries)
 
 
 def _brokers(context: RequestContext, brokers: Sequence[BrokerEndpoint]) -> tuple[MetadataResponseBroker, ...]:
@@ -121,10 +138,3 @@ async def _asked_for(
 
 def _missing(error: ErrorCode, name: TopicName | None, topic_id: UUID | None) -> MetadataResponseTopic:
     return MetadataResponseTopic(error_code=error, name=name, topic_id=topic_id, partitions=())
-
-
-def _partitions(
-    routes: RouteIndex, topic: TopicRoute, zone: str | None, ids: int
-) -> tuple[MetadataResponsePartition, ...]:
-    views = (partition_view(routes, topic, index, zone) for index in range(len(topic.partitions)))
-    return tuple(views_for_producers(routes, topic, views, ids) if ids > 1 else views)

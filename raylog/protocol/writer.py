@@ -34,6 +34,20 @@ class Written:
         self.end = end
 
 
+class WrittenTopic(Written):
+    """An already encoded topic of a Metadata response. ``partitions`` is not written. It holds only samples of the
+    partitions with errors, so that the gateway can count and log their error codes."""
+
+    __slots__ = ("name", "partitions")
+
+    def __init__(
+        self, start: Buffer, records: Buffer | RecordsParts, end: bytes, name: str, partitions: tuple[Any, ...]
+    ) -> None:
+        super().__init__(start, records, end)
+        self.name = name
+        self.partitions = partitions
+
+
 Write = Callable[[GatherBuffer, Any], None]
 """``write(buffer, entity)``, or ``write(buffer, value)`` for a field's value."""
 
@@ -133,7 +147,7 @@ def _element(shape: FieldShape, *, is_flexible: bool) -> Write:
 
 def _entity_or_written(write: Write) -> Write:
     def write_either(buffer: GatherBuffer, value: Any) -> None:
-        if type(value) is Written:
+        if isinstance(value, Written):
             buffer.small += value.start
             if value.records:
                 buffer.write(value.records)

@@ -2,10 +2,13 @@
 
 import asyncio
 from dataclasses import replace
+from unittest.mock import patch
 
 import pytest
 from kio.schema.errors import ErrorCode
 
+from raylog.gateway.broker.metadata_cache import TopicEncoder
+from raylog.model.acls import Acl, Operation, Pattern, Permission, Resource
 from raylog.model.ids import LeaderId
 from raylog.protocol.messages import request_types
 from raylog.protocol.values import topic_name
@@ -291,3 +294,30 @@ async def test_the_client_id_takes_precedence_over_the_broker_setting(see) -> No
 )
 async def test_librdkafka_before_2_10_and_kafkajs_never_see_virtual_ids(see, software, version, client_id) -> None:
     assert await see(software, client_id, version=version, has_producer_id=True) == REAL
+
+
+def publish(desk, **changes) -> None:
+    desk.routes.offer(replace(desk.routes.table, version=desk.routes.table.version + 1, **changes))
+
+
+async def test_a_repeated_request_for_all_topics_visits_none_until_the_routes_change(desk) -> None:
+    first = await ask(desk, 12, None)
+    with patch.object(TopicEncoder, "topic", side_effect=AssertionError):
+        assert await ask(desk, 12, None) == first
+    assert told(await ask(desk, 4, None)) == told(first)
+    publish(desk, topics={"beta": desk.routes.table.topics["beta"]})
+    assert list(told(await ask(desk, 12, None))) == ["beta"]
+
+
+async def test_a_cached_list_of_topics_follows_the_user_the_host_and_the_acls(desk) -> None:
+    async def listed(user: str, host: str) -> list[str | None]:
+        desk.client.user, desk.client.host = user, host
+        return list(told(await ask(desk, 12, None)))
+
+    acl = Acl(Resource.TOPIC, "alpha", Pattern.LITERAL, "User:ann", "127.0.0.1", Operation.DESCRIBE, Permission.ALLOW)
+    assert await listed("bob", "127.0.0.1") == ["alpha", "beta"]
+    publish(desk, acls=(acl,), broker_configs={"allow.everyone.if.no.acl.found": "true"})
+    assert await listed("ann", "127.0.0.1") == ["alpha", "beta"]
+    assert await listed("bob", "127.0.0.1") == await listed("ann", "127.0.0.2") == ["beta"]
+    publish(desk, acls=(acl._replace(principal="User:bob"),))
+    assert await listed("ann", "127.0.0.1") == ["beta"]
