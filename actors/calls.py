@@ -6,8 +6,9 @@ with the class name and message, because Ray would wrap and pickle a raised exce
 Calls must be idempotent (raylog/model/admin.py): a call may have run even if Ray reports the actor as unavailable.
 """
 
+import pickle
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, Final
 
 from raylog.model.errors import (
     AlreadyExistsError,
@@ -19,6 +20,14 @@ from raylog.model.errors import (
     RetryError,
     StaleRouteError,
 )
+from raylog.model.route_deltas import RouteDelta
+from raylog.model.routing import RoutingTable
+
+WIRE_NAMES: Final = {"watch_routes": "watch_route_deltas", "watch_legacy_routes": "watch_routes"}
+"""The calls that are sent under another name. Earlier releases send ``watch_routes`` and cannot read a ``RouteDelta``,
+so that name keeps its meaning between processes."""
+PORT_NAMES: Final = {sent: name for name, sent in WIRE_NAMES.items()}
+_PICKLES_MAX: Final = 32
 
 _ERRORS: dict[str, type[RaylogError]] = {
     cls.__name__: cls
@@ -62,3 +71,33 @@ class Outcome:
         if self.error:
             raise _ERRORS[self.error](self.message)
         return self.value
+
+
+class Pickled:
+    """A value that is pickled only once, however often it is sent. Any release receives the value itself."""
+
+    def __init__(self, value: object) -> None:
+        self.value = value
+        self._data = pickle.dumps(value)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return pickle.loads, (self._data,)
+
+
+class RoutePickles:
+    """Keeps the pickles of the newest routing updates, which hundreds of subscribers receive."""
+
+    def __init__(self) -> None:
+        self._version = 0
+        self._by_identity: dict[int, Pickled] = {}
+
+    def shared(self, result: object) -> object:
+        """Return what to send for the result of any call."""
+        if not isinstance(result, RoutingTable | RouteDelta):
+            return result
+        if id(result) not in self._by_identity:
+            if result.version > self._version or len(self._by_identity) >= _PICKLES_MAX:
+                self._version = result.version
+                self._by_identity.clear()
+            self._by_identity[id(result)] = Pickled(result)
+        return self._by_identity[id(result)]

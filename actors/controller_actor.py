@@ -28,7 +28,7 @@ from raylog.model.runtime.logs import fields
 from raylog.protocol.handshake import NO_SECRET
 
 # Relative, because this file is also installed as ``actors.*`` for upgrades from 0.1 (docs/decisions/0001).
-from .calls import Outcome, no_method
+from .calls import PORT_NAMES, Outcome, RoutePickles, no_method
 from .garbage import RayCollection, RayPast
 from .launcher import RayLauncher
 
@@ -56,6 +56,7 @@ class ControllerActor:
             secret = None if secret else NO_SECRET
         self._secret = secret
         self._controller: Any = None
+        self._pickles = RoutePickles()
         self._thread = LoopThread("controller")
         self._thread.run_role(self._live(), self._setup.run_dir, self._setup.log)
 
@@ -162,12 +163,14 @@ class ControllerActor:
     async def call(self, method: str, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Outcome:
         """Call the named ``ControllerClient`` method on the controller, and return its value or error as an
         ``Outcome``."""
+        method = PORT_NAMES.get(method, method)
         if method not in CALLS:
             return Outcome.of_error(RaylogError(no_method(method)))
         if self._controller is None:
             return Outcome.of_error(RetryError("The controller is replaying its metadata log."))
         try:
-            return Outcome(value=await self._thread.call(getattr(self._controller, method)(*args, **kwargs)))
+            result = await self._thread.call(getattr(self._controller, method)(*args, **kwargs))
+            return Outcome(value=self._pickles.shared(result))
         except RaylogError as error:
             return Outcome.of_error(error)
 

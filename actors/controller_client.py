@@ -16,7 +16,7 @@ from ray.exceptions import RayError
 
 from raylog.actors import ray_internals
 from raylog.actors.asking import actor_names, ask_ray, find_actor, in_a_thread, results_within
-from raylog.actors.calls import Outcome, no_method
+from raylog.actors.calls import WIRE_NAMES, Outcome, no_method
 from raylog.actors.settings import CONTROLLER_NAME, GATEWAY_PREFIX, LEADER_PREFIX, NAMESPACE
 from raylog.actors.this_node import name_of
 from raylog.model.admin import CALLS, TimeoutPolicy
@@ -132,8 +132,9 @@ class RayControllerClient:
     async def _call_once(
         self, method: str, args: tuple[object, ...], kwargs: dict[str, object], within_s: float | None
     ) -> Any:
+        name = WIRE_NAMES.get(method, method)
         try:
-            response = asyncio.wrap_future((await self._find()).call.remote(method, args, kwargs).future())
+            response = asyncio.wrap_future((await self._find()).call.remote(name, args, kwargs).future())
             response.add_done_callback(_mark_retrieved)
             await asyncio.wait((response,), timeout=within_s)
             if not response.done():  # do not cancel the future: Ray would still set its result
@@ -144,7 +145,9 @@ class RayControllerClient:
             raise RetryError(
                 f"The controller is not responding ({type(error).__name__}); it is being restarted."
             ) from error
-        if outcome.message == no_method(method):
+        if outcome.message == no_method(name):
+            if method == "watch_routes":  # each poll asks for a delta first, because the controller may be upgraded
+                return await self._call_once("watch_legacy_routes", args, kwargs, within_s)
             raise RetryError(
                 "The controller runs an earlier version of Raylog that does not support this operation: upgrade its "
                 "node."

@@ -133,7 +133,7 @@ class Parts:
     def committed(self, slot: int, records: Sequence[Record], changes: MetadataChanges) -> None:
         """Notify the components that a slot of the metadata log is durable."""
         affected = frozenset(changes.leaders)
-        self.routes.committed(slot, records)
+        self.routes.committed(slot, records, changes)
         self.leaders.committed(slot, affected)
         self.balancer.committed(records)
         self.links.committed(slot, records)

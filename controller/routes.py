@@ -1,21 +1,32 @@
 """Builds the routing table from the metadata, and serves it to gateways and leader processes.
 
-A topic's route is rebuilt only when the topic changes. Callers that already have a table receive only a delta, because
-a large cluster's table takes megabytes and has thousands of subscribers.
+A large cluster's table takes megabytes and has hundreds of subscribers. So each slot of the metadata log becomes a step
+that holds only the changed entries, and a subscriber receives the steps since its version. It receives the full table
+only if those are unknown: it is new, it lags far behind, or its table came from an earlier controller.
 """
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from typing import Final, Generic, NamedTuple, TypeVar
+from functools import lru_cache
+from typing import Any, Final, TypeVar
 
 from raylog.controller.context import Context
 from raylog.controller.leaders.leader_watch import LeaderWatch
+from raylog.controller.metadata.changes import MetadataChanges
 from raylog.controller.metadata.entities import PartitionState, TopicState
-from raylog.controller.metadata.records import ProducerIdsAllocated, Record
+from raylog.controller.metadata.records import (
+    AclsChanged,
+    ClientQuotasSet,
+    GroupConfigured,
+    ProducerIdsAllocated,
+    Record,
+    ScramCredentialSet,
+)
 from raylog.controller.metadata.state import MetadataState
 from raylog.controller.placement.node_leaders import shown_brokers
 from raylog.controller.placement.rules import ClusterRules
 from raylog.model.ids import BROKER_ID_NONE, BrokerId, LeaderId, TopicId
+from raylog.model.route_deltas import History, RouteDelta, RouteStep, TopicDelta
 from raylog.model.routing import (
     EMPTY_ROUTING_TABLE,
     BrokerEndpoint,
@@ -28,180 +39,240 @@ from raylog.model.routing import (
 
 K = TypeVar("K")
 V = TypeVar("V")
-_GONE_MAX: Final = 10_000
 
-
-class Versioned(Generic[K, V]):
-    """A map that tracks the version in which each entry changed. Values are immutable, so they are compared by
-    identity."""
-
-    def __init__(self) -> None:
-        self._values: dict[K, tuple[V, int]] = {}
-        """Each value, with the version in which it last changed."""
-        self._gone: dict[K, int] = {}
-        """Removed keys with the version of their removal, oldest first."""
-        self.known_since = 0
-        """The oldest version from which a delta can still be computed."""
-
-    def replace_all(self, values: Mapping[K, V], version: int) -> None:
-        """Replace the contents with ``values``. ``version`` must be higher than all previous versions."""
-        for key in [key for key in self._values if key not in values]:
-            del self._values[key]
-            self._gone[key] = version
-        for key, value in values.items():
-            known = self._values.get(key)
-            if known is None or known[0] is not value:
-                self._values[key] = value, version
-                self._gone.pop(key, None)
-        while len(self._gone) > _GONE_MAX:
-            self.known_since = self._gone.pop(next(iter(self._gone)))
-
-    def since(self, version: int) -> tuple[dict[K, V], tuple[K, ...]]:
-        """Return the entries that were added or changed since ``version``, and the keys that were removed."""
-        changed = {key: value for key, (value, came) in self._values.items() if came > version}
-        return changed, tuple(key for key, went in self._gone.items() if went > version)
+_shared_route: Final = lru_cache(maxsize=4096)(PartitionRoute)
+"""Makes equal routes one object. Most partitions of a leader have the same route, which is then pickled only once."""
 
 
 class RouteService:
-    """Implements the routing calls of ``raylog.model.admin.ControllerClient``. Versions are slot numbers of the
-    metadata log."""
+    """Implements the routing calls of ``raylog.model.admin.ControllerClient``.
+
+    Versions are slot numbers of the metadata log, so they start above any that an earlier controller can have sent.
+    """
 
     def __init__(self, context: Context, watch: LeaderWatch) -> None:
-        self._metadata = context.metadata
+        self._metadata = metadata = context.metadata
         self._watch = watch
         self._poll_s_max = context.limits.controller.poll_s_max
-        self._maker = RouteMaker(context.rules, has_earlier_roles=context.has_earlier_roles)
-        self._table = EMPTY_ROUTING_TABLE
-        self.version = context.metadata.slot
-        """The routing table version. It starts above any that an earlier controller can have sent."""
+        self._has_earlier_roles = context.has_earlier_roles
+        self._maker = RouteMaker(context.rules, metadata.durable, metadata.slot, metadata.version)
 
-    def committed(self, slot: int, records: Sequence[Record]) -> None:
+    @property
+    def version(self) -> int:
+        return self._maker.version
+
+    def committed(self, slot: int, records: Sequence[Record], changes: MetadataChanges) -> None:
         """Advance the routing table's version to ``slot``, which has just become durable in the metadata log.
 
         Gateways then fetch the change. A slot that only allocates producer ids is skipped, because it does not affect
         routing.
         """
         if any(not isinstance(record, ProducerIdsAllocated) for record in records):
-            self.version = slot
+            self._maker.advance(slot, records, changes, self._metadata.version)
 
     async def route_version(self) -> int:
         return self.version
 
-    async def watch_routes(self, version: int) -> RoutingTable:
+    async def watch_routes(self, version: int) -> RoutingTable | RouteDelta:
+        await self._wait_for_newer(version)
+        return self._maker.delta(version) or self._maker.table()
+
+    async def watch_legacy_routes(self, version: int) -> RoutingTable:
+        await self._wait_for_newer(version)
+        return self._maker.legacy_update(version, lists_unchanged=self._has_earlier_roles)
+
+    async def _wait_for_newer(self, version: int) -> None:
         await self._metadata.wait_until(lambda: self.version > version, self._poll_s_max * self._watch.stretch)
-        if self._table.version != self.version:
-            table = self._maker.table(self._metadata.durable, self.version)
-            self._table = replace(table, metadata_version=self._metadata.version)
-        return self._maker.since(self._table, version)
 
 
 class RouteMaker:
-    """Builds routing tables and deltas, reusing the routes of unchanged topics."""
+    """Follows the changes of ``state``, and builds routing updates. Callers with the same version share one."""
 
-    def __init__(self, rules: ClusterRules, *, has_earlier_roles: bool = False) -> None:
+    def __init__(self, rules: ClusterRules, state: MetadataState, version: int, metadata_version: int) -> None:
         self._rules = rules
-        self._has_earlier_roles = has_earlier_roles
-        self._made: dict[TopicId, _CachedRoute] = {}
-        self._first_version: int | None = None
-        self._brokers: Versioned[BrokerId, BrokerEndpoint] = Versioned()
-        self._leaders: Versioned[LeaderId, LeaderEndpoint] = Versioned()
-        self._topics: Versioned[str, TopicRoute] = Versioned()
-        self._deltas: dict[int, RoutingTable] = {}
-        """Cached deltas to the newest table, by base version. Most callers have the previous version."""
+        self._state = state
+        self._history: History[RouteStep] = History(version)
+        self._brokers, self._leaders = _brokers(state), _leaders(state)
+        self._values = self._small_sections(metadata_version)
+        self._table = EMPTY_ROUTING_TABLE
+        """The full table, which catches up only when a subscriber needs it."""
+        self._deltas: dict[int, RouteDelta] = {}
+        """The deltas to the current version, by base version. Most callers have the previous version."""
+        self._legacy_updates: dict[int, RoutingTable] = {}
 
-    def table(self, state: MetadataState, version: int) -> RoutingTable:
-        """Build the full routing table from the cluster metadata, and note what changed in this ``version`` so that
-        deltas can be served. The table omits leaders that have not registered, and brokers that are not advertised to
-        clients."""
-        self._made = {topic_id: self._route(topic, state) for topic_id, topic in state.topics.items()}
-        topics = {made.route.name: made.route for made in self._made.values()}
-        brokers = shown_brokers(state)
-        leaders: dict[LeaderId, LeaderEndpoint] = {
-            leader_id: leader.endpoint for leader_id, leader in state.leaders.items() if leader.endpoint is not None
-        }
-        if self._first_version is None:
-            self._first_version = version
-        self._brokers.replace_all({broker.broker_id: broker for broker in brokers}, version)
-        self._leaders.replace_all(leaders, version)
-        self._topics.replace_all(topics, version)
-        self._deltas.clear()
-        return RoutingTable(
-            version=version,
-            cluster_id=state.cluster_id,
-            # Any broker forwards requests to the controller, but clients need a controller id.
-            controller_broker=brokers[0].broker_id if brokers else BROKER_ID_NONE,
-            brokers=tuple(brokers),
-            leaders=leaders,
+    @property
+    def version(self) -> int:
+        return self._history.version
+
+    def advance(self, version: int, records: Sequence[Record], changes: MetadataChanges, metadata_version: int) -> None:
+        """Start a new version, after ``records`` have been applied to the state."""
+        state, entries = self._state, _named_entries(self._state, records)
+        if changes.sections:
+            brokers, leaders = _brokers(state), _leaders(state)
+            entries |= {"brokers": _difference(self._brokers, brokers), "leaders": _difference(self._leaders, leaders)}
+            self._brokers, self._leaders = brokers, leaders
+        previous, self._values = self._values, self._small_sections(metadata_version)
+        deleted, topics = _topic_deltas(state, changes)
+        step = RouteStep(
+            deleted_topics=deleted,
             topics=topics,
-            broker_configs=self._rules.merged_broker_configs(state),
-            static_broker_configs=self._rules.broker_configs,
-            cluster_broker_configs=state.broker_configs,
-            own_broker_configs=dict(state.own_broker_configs),
-            client_metrics=dict(state.client_metrics),
+            entries={name: changed for name, changed in entries.items() if changed},
+            values={name: value for name, value in self._values.items() if value != previous[name]},
+        )
+        self._history.append(version, step, step.size)
+        self._deltas.clear()
+        self._legacy_updates.clear()
+
+    def delta(self, version: int) -> RouteDelta | None:
+        """Return the changes since ``version``, or None if they are unknown."""
+        if version not in self._deltas and (steps := self._history.since(version)) is not None:
+            self._deltas[version] = RouteDelta(base=version, version=self.version, steps=tuple(steps))
+        return self._deltas.get(version)
+
+    def table(self) -> RoutingTable:
+        """Return the full routing table. It omits leaders that have not registered, and brokers that are not advertised
+        to clients."""
+        if self._table.version != self.version:
+            delta = self.delta(self._table.version)
+            self._table = self._new_table() if delta is None else delta.over(self._table)
+        return self._table
+
+    def legacy_update(self, version: int, *, lists_unchanged: bool) -> RoutingTable:
+        """Return the changes since ``version`` for a release without ``RouteDelta``, as whole topics and sections.
+        ``lists_unchanged`` selects the form of Raylog 0.1."""
+        table, delta = self.table(), self.delta(version)
+        if delta is None:
+            return table
+        if version not in self._legacy_updates:
+            self._legacy_updates[version] = _legacy_update(table, delta, lists_unchanged=lists_unchanged)
+        return self._legacy_updates[version]
+
+    def _new_table(self) -> RoutingTable:
+        state = self._state
+        return RoutingTable(
+            version=self.version,
+            brokers=tuple(self._brokers.values()),
+            leaders=self._leaders,
+            topics={
+                topic.name: _topic_route(state, topic, tuple(map(_partition_route, topic.partitions)))
+                for topic in state.topics.values()
+            },
             group_configs=dict(state.group_configs),
             client_quotas=tuple(state.client_quotas.values()),
             acls=tuple(state.acls),
             scram_credentials=dict(state.scram_credentials),
-            wals=self._rules.wal_urls,
+            **self._values,
         )
 
-    def since(self, table: RoutingTable, version: int) -> RoutingTable:
-        """Return the changes between the caller's routing table ``version`` and the newest ``table``.
+    def _small_sections(self, metadata_version: int) -> dict[str, Any]:
+        state, rules = self._state, self._rules
+        return {
+            "cluster_id": state.cluster_id,
+            # Any broker forwards requests to the controller, but clients need a controller id.
+            "controller_broker": next(iter(self._brokers), BROKER_ID_NONE),
+            "broker_configs": rules.merged_broker_configs(state),
+            "static_broker_configs": rules.broker_configs,
+            "cluster_broker_configs": state.broker_configs,
+            "own_broker_configs": dict(state.own_broker_configs),
+            "client_metrics": dict(state.client_metrics),
+            "metadata_version": metadata_version,
+            "wals": rules.wal_urls,
+        }
 
-        The full table is returned if those changes are unknown, for example because ``version`` predates this
-        controller's start.
-        """
-        assert self._first_version is not None, "table() must be called first"
-        known = (self._brokers, self._leaders, self._topics)
-        if version < max(self._first_version, *(each.known_since for each in known)):
-            return table
-        if (delta := self._deltas.get(version)) is None:
-            brokers, gone_brokers = self._brokers.since(version)
-            leaders, gone_leaders = self._leaders.since(version)
-            topics, gone_topics = self._topics.since(version)
-            if self._has_earlier_roles:
-                delta = replace(table, topics=topics, unchanged=tuple(table.topics.keys() - topics.keys()))
-                self._deltas[version] = delta
-                return delta
-            delta = self._deltas[version] = replace(
-                table,
-                completes=version,
-                brokers=tuple(brokers.values()),
-                leaders=leaders,
-                topics=topics,
-                gone=Gone(brokers=gone_brokers, leaders=gone_leaders, topics=gone_topics),
+
+def _brokers(state: MetadataState) -> dict[BrokerId, BrokerEndpoint]:
+    return {broker.broker_id: broker for broker in shown_brokers(state)}
+
+
+def _leaders(state: MetadataState) -> dict[LeaderId, LeaderEndpoint]:
+    return {leader_id: leader.endpoint for leader_id, leader in state.leaders.items() if leader.endpoint is not None}
+
+
+def _difference(old: Mapping[K, V], new: Mapping[K, V]) -> dict[K, V | None]:
+    return {key: new.get(key) for key in (*old, *new) if old.get(key) is not new.get(key)}
+
+
+def _named_entries(state: MetadataState, records: Sequence[Record]) -> dict[str, dict[Any, Any]]:
+    """Return the current values of the ACLs, quotas, credentials and group settings that the records name."""
+    found: dict[str, dict[Any, Any]] = {"acls": {}, "client_quotas": {}, "scram_credentials": {}, "group_configs": {}}
+    for record in records:
+        match record:
+            case AclsChanged():
+                found["acls"] |= {acl: acl if acl in state.acls else None for acl in (*record.deleted, *record.created)}
+            case ClientQuotasSet():
+                found["client_quotas"][record.entity] = state.client_quotas.get(record.entity)
+            case ScramCredentialSet():
+                key = record.user, record.mechanism
+                found["scram_credentials"][key] = state.scram_credentials.get(key)
+            case GroupConfigured():
+                found["group_configs"][record.group] = state.group_configs.get(record.group)
+    return found
+
+
+def _topic_deltas(state: MetadataState, changes: MetadataChanges) -> tuple[tuple[str, ...], dict[str, TopicDelta]]:
+    """Return the names of the deleted topics, and the deltas of the new and changed ones."""
+    touched: dict[TopicId, list[int]] = {}
+    for topic_id, number in changes.partitions:
+        touched.setdefault(topic_id, []).append(number)
+    deleted, deltas = [], {}
+    for topic_id, old in changes.topics.items():
+        new = state.topics.get(topic_id)
+        # Within one slot, a topic can be deleted and then restored under another name, or with fewer partitions.
+        if old is not None and (new is None or new.name != old.name or len(new.partitions) < len(old.partitions)):
+            deleted.append(old.name)
+        if new is not None:
+            numbers = sorted(number for number in touched.get(topic_id, ()) if number < len(new.partitions))
+            header = _topic_route(state, new, ())
+            is_known = old is not None and topic_id not in changes.reconfigured and _wal(state, old) == header.wal
+            deltas[new.name] = TopicDelta(
+                header=None if is_known else header,
+                partitions={number: _partition_route(new.partitions[number]) for number in numbers},
             )
-        return delta
-
-    def _route(self, topic: TopicState, state: MetadataState) -> "_CachedRoute":
-        known = self._made.get(topic.topic_id)
-        if known is not None and known.state is topic:
-            return known
-        route = TopicRoute(
-            topic_id=topic.topic_id,
-            name=topic.name,
-            partitions=tuple(_partition_route(partition) for partition in topic.partitions),
-            configs=topic.published_configs,
-            internal=topic.internal,
-            replication_factor=topic.replication_factor,
-            wal="" if topic.next_wal else state.wal_class(topic),
-        )
-        return _CachedRoute(topic, route)
+    return tuple(deleted), deltas
 
 
-class _CachedRoute(NamedTuple):
-    """A topic's route, and the state that it was made from."""
+def _topic_route(state: MetadataState, topic: TopicState, partitions: tuple[PartitionRoute, ...]) -> TopicRoute:
+    return TopicRoute(
+        topic_id=topic.topic_id,
+        name=topic.name,
+        partitions=partitions,
+        configs=topic.published_configs,
+        internal=topic.internal,
+        replication_factor=topic.replication_factor,
+        wal=_wal(state, topic),
+    )
 
-    state: TopicState
-    route: TopicRoute
+
+def _wal(state: MetadataState, topic: TopicState) -> str:
+    return "" if topic.next_wal else state.wal_class(topic)
 
 
 def _partition_route(partition: PartitionState) -> PartitionRoute:
-    return PartitionRoute(
+    return _shared_route(
         leader_id=partition.leader_id,
         epoch_base=partition.epoch_base or 0,
         adopted=partition.epoch_base is not None,
         moving_to=partition.moving_to,
         moving_from=partition.taken_from.leader_id if partition.taken_from is not None else None,
         replicas=partition.replicas,
+    )
+
+
+def _legacy_update(table: RoutingTable, delta: RouteDelta, *, lists_unchanged: bool) -> RoutingTable:
+    names = delta.touched_topics()
+    topics = {name: table.topics[name] for name in names if name in table.topics}
+    if lists_unchanged:
+        return replace(table, topics=topics, unchanged=tuple(name for name in table.topics if name not in topics))
+    brokers, leaders = delta.entries_of("brokers"), delta.entries_of("leaders")
+    return replace(
+        table,
+        completes=delta.base,
+        brokers=tuple(filter(None, brokers.values())),
+        leaders={leader_id: leader for leader_id, leader in leaders.items() if leader is not None},
+        topics=topics,
+        gone=Gone(
+            brokers=tuple(broker_id for broker_id, broker in brokers.items() if broker is None),
+            leaders=tuple(leader_id for leader_id, leader in leaders.items() if leader is None),
+            topics=tuple(name for name in names if name not in topics),
+        ),
     )

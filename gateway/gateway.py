@@ -46,7 +46,7 @@ from raylog.model.config import HostPort
 from raylog.model.errors import RetryError
 from raylog.model.limits import Limits
 from raylog.model.load import ProcessUsage, process_usage
-from raylog.model.routing import BrokerEndpoint, RoutingTable
+from raylog.model.routing import EMPTY_ROUTING_TABLE, BrokerEndpoint, RoutingTable
 from raylog.model.runtime.clock import Clock, Random
 from raylog.model.runtime.logs import fields, role_logger
 from raylog.model.runtime.tasks import wait_for_cancelled
@@ -401,7 +401,7 @@ class Gateway:
         while True:
             try:
                 if len(self._listeners) > 1:
-                    self._require_own_ports(await self._controller.watch_routes(0))
+                    self._require_own_ports((await self._controller.watch_routes(0)).over(EMPTY_ROUTING_TABLE))
                 return await self._controller.register_broker(
                     place.node_id, advertised.host, advertised.port or self.port, place.rack
                 )

@@ -194,7 +194,7 @@ async def delete_topics(context: RequestContext, request: DeleteTopicsRequest) -
     except RetryError as error:
         results += [_refused(each.name or "", ErrorCode.request_timed_out, str(error), each.topic_id) for each in good]
     gone = {result.topic_id for result in results if result.error_code == ErrorCode.none}
-    await wait_for_routes(context, lambda table: not any(topic.topic_id in gone for topic in table.topics.values()))
+    await wait_for_routes(context, lambda _: not any(map(context.router.topic_by_id, gone)))
     responses = tuple(
         DeletableTopicResult(
             name=topic_name(result.name) if result.name else None,

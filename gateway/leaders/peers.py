@@ -18,6 +18,7 @@ from raylog.model.admin import ControllerClient
 from raylog.model.errors import RetryError
 from raylog.model.ids import LeaderId
 from raylog.model.limits import GatewayLimits
+from raylog.model.route_changes import RouteChanges
 from raylog.model.routing import RoutingTable, TransactionsTopic
 from raylog.model.runtime.clock import Clock, Random
 from raylog.model.runtime.logs import RoleLogger
@@ -56,6 +57,9 @@ class LeaderPeers:
     async def routes_after(self, version: int, timeout_s: float) -> RoutingTable:
         await self._have_routes()
         return await self._routes.newer_than(version, timeout_s)
+
+    def route_changes(self, version: int) -> RouteChanges | None:
+        return self._routes.changes_since(version)
 
     async def leaders_of(self, places: Iterable[Place]) -> dict[LeaderId | None, list[Place]]:
         await self._have_routes()

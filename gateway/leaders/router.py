@@ -79,7 +79,7 @@ class Router:
         return self._routes.index.table.topics.get(name)
 
     def topic_by_id(self, topic_id: UUID | None) -> TopicRoute | None:
-        return self._routes.index.topics_by_id.get(topic_id)
+        return self._routes.index.topic_by_id(topic_id)
 
     def find(self, name: str | None, topic_id: UUID | None) -> TopicRoute | None:
         """Look up a topic by name, or by id for request versions that carry no name."""

@@ -21,6 +21,8 @@ from raylog.model.client_quotas import QUOTA_KEYS, QuotaTable
 from raylog.model.client_zones import ZoneMap, zone_subnets
 from raylog.model.errors import RetryError
 from raylog.model.ids import BALANCER_BROKER_ID, BrokerId, LeaderId
+from raylog.model.route_changes import RouteChanges, apply_update
+from raylog.model.route_deltas import SECTIONS, History, RouteDelta
 from raylog.model.routing import (
     EMPTY_ROUTING_TABLE,
     BrokerEndpoint,
@@ -58,6 +60,17 @@ BALANCER_BROKER: Final = BrokerEndpoint(broker_id=BALANCER_BROKER_ID, host="", p
 _NOTHING: Final = OutOfReach()
 _NO_ERROR: Final = ErrorCode.none
 """An alias for the hot path: looking up an enum member costs as much as three function calls."""
+_DERIVED_FROM: Final = {
+    ("brokers",): ("brokers", "broker_places", "brokers_by_node", "zone_sizes", "has_zones"),
+    ("brokers", "out_of_reach"): ("reachable_brokers", "brokers_by_zone", "other_brokers"),
+    ("brokers", "leaders"): ("other_brokers_without_leaders",),
+    ("broker_configs",): ("config", "zone_subnets", "quota_window_s", "_settings"),
+    ("broker_configs", "acls"): ("authorizer",),
+    ("client_quotas",): ("quotas",),
+    ("wals",): ("object_wals",),
+    ("wals", "topics"): ("clients_write_to_bucket",),
+}
+"""The cached properties of ``RouteIndex`` that the next index inherits, by the sources that must be unchanged."""
 
 
 @dataclass(frozen=True)
@@ -69,6 +82,24 @@ class RouteIndex:
     """The name of this process's node."""
     out_of_reach: OutOfReach = _NOTHING
 
+    def after(self, table: RoutingTable, changes: RouteChanges, out_of_reach: OutOfReach) -> "RouteIndex":
+        """Return the index of a later table, with all cached values that ``changes`` leave valid."""
+        index = RouteIndex(table, self.own_node, out_of_reach)
+        is_same = {name: getattr(table, name) is getattr(self.table, name) for name in SECTIONS}
+        is_same |= {"out_of_reach": out_of_reach is self.out_of_reach, "topics": not changes.topics}
+        cached, inherited = vars(self), vars(index)
+        for sources, names in _DERIVED_FROM.items():
+            if all(is_same[source] for source in sources):
+                inherited.update((name, cached[name]) for name in names if name in cached)
+        if len(index._settings) > 2 * len(table.topics):  # most entries belong to deleted topics
+            index._settings.clear()
+        if "_topic_names" in cached:
+            by_id = inherited["_topic_names"] = self._topic_names.copy() if changes.topics else self._topic_names
+            for topic_id in changes.topic_ids:
+                by_id.pop(topic_id.int, None)
+            by_id.update((table.topics[name].topic_id.int, name) for name in changes.topics if name in table.topics)
+        return index
+
     @cached_property
     def as_one_broker(self) -> "RouteIndex":
         """A view of the cluster with a single broker, as shown to clients behind a load balancer.
@@ -77,10 +108,14 @@ class RouteIndex:
         """
         return RouteIndex(replace(self.table, brokers=(BALANCER_BROKER,), controller_broker=BALANCER_BROKER_ID))
 
+    def topic_by_id(self, topic_id: UUID | None) -> TopicRoute | None:
+        """Look up a topic. kio decodes the all-zero id, which no topic has, as None."""
+        name = None if topic_id is None else self._topic_names.get(topic_id.int)
+        return None if name is None else self.table.topics[name]
+
     @cached_property
-    def topics_by_id(self) -> dict[UUID | None, TopicRoute]:
-        """The topics by id. Lookups may pass None, which is how kio decodes the all-zero id that no topic has."""
-        return {topic.topic_id: topic for topic in self.table.topics.values()}
+    def _topic_names(self) -> dict[int, str]:
+        return {topic.topic_id.int: name for name, topic in self.table.topics.items()}
 
     @cached_property
     def brokers(self) -> list[BrokerEndpoint]:
@@ -165,9 +200,10 @@ class RouteIndex:
 
     def settings(self, topic: TopicRoute) -> TopicConfig:
         known = self._settings.get(topic.topic_id.int)
-        if known is None:
-            known = self._settings[topic.topic_id.int] = effective(topic.configs, self.table.broker_configs)
-        return known
+        if known is None or known[0] is not topic.configs:
+            known = topic.configs, effective(topic.configs, self.table.broker_configs)
+            self._settings[topic.topic_id.int] = known
+        return known[1]
 
     @cached_property
     def object_wals(self) -> frozenset[str]:
@@ -180,8 +216,8 @@ class RouteIndex:
         return any(topic.wal in self.object_wals for topic in self.table.topics.values() if not topic.internal)
 
     @cached_property
-    def _settings(self) -> dict[int, TopicConfig]:
-        """The cache of effective topic settings, keyed by the topic id as an integer, which is faster to hash."""
+    def _settings(self) -> dict[int, tuple[dict[str, str], TopicConfig]]:
+        """Each topic's overrides and effective settings, keyed by its id as an integer, which is faster to hash."""
         return {}
 
     @cached_property
@@ -232,6 +268,7 @@ class RouteFollower:
         self._rng = rng
         self._log = log
         self._changed = asyncio.Event()
+        self._history: History[RouteChanges] = History(0)
         self.index = RouteIndex(EMPTY_ROUTING_TABLE, own_node)
 
     @property
@@ -243,7 +280,7 @@ class RouteFollower:
         failures = 0
         while True:
             try:
-                table = await self._controller.watch_routes(self.table.version)
+                update = await self._controller.watch_routes(self.table.version)
             except RetryError as error:
                 failures += 1
                 if failures == 3:
@@ -254,22 +291,29 @@ class RouteFollower:
                 await self._clock.sleep(self._back_off(failures))
                 continue
             if failures >= 3:
-                self._log.info("the controller is available again", extra=fields(version=table.version))
+                self._log.info("the controller is available again", extra=fields(version=update.version))
             failures = 0
-            self.offer(table)
+            self.offer(update)
 
-    def offer(self, table: RoutingTable) -> None:
-        """Replace the current routing table if ``table`` is newer, and wake the tasks that wait for a new table."""
-        if table.version <= self.table.version:
+    def offer(self, update: RoutingTable | RouteDelta) -> None:
+        """Apply ``update`` if it is newer than the current table, and wake the tasks that wait for a new one."""
+        if update.version <= self.table.version:
             return
-        self.index = replace(self.index, table=table.over(self.table))
+        table, changes = apply_update(self.table, update)
+        self._history.append(table.version, changes, changes.size)
+        self.index = self.index.after(table, changes, self.index.out_of_reach)
         changed, self._changed = self._changed, asyncio.Event()
         changed.set()
+
+    def changes_since(self, version: int) -> RouteChanges | None:
+        """Return what has changed since this process's table had ``version``, or None if that is no longer known."""
+        found = self._history.since(version)
+        return None if found is None else RouteChanges.union(found)
 
     def note_out_of_reach(self, lost: OutOfReach) -> None:
         """Publish the currently unreachable nodes and leaders in ``index``."""
         if lost != self.index.out_of_reach:
-            self.index = replace(self.index, out_of_reach=_NOTHING if lost == _NOTHING else lost)
+            self.index = self.index.after(self.table, RouteChanges(), _NOTHING if lost == _NOTHING else lost)
 
     async def newer_than(self, version: int, timeout_s: float) -> RoutingTable:
         """Wait for a routing table newer than ``version`` and return it. On timeout, return the current table."""

@@ -10,12 +10,15 @@ from typing import Final
 
 from raylog.model.acls import CLUSTER_NAME, Authorizer, Operation, Resource
 from raylog.model.ids import TopicId
+from raylog.model.route_changes import RouteChanges
 from raylog.model.routing import RoutingTable, TopicRoute
 from raylog.model.settings import broker_config
 from raylog.model.text.patterns import compiled
 
 _PATTERNS_MAX: Final = 256
 """The maximum number of patterns whose matches are cached. Members may keep sending new patterns."""
+_UNCHECKED_MAX: Final = 100
+"""The number of changed topics after which the matches of an unused pattern are discarded."""
 
 
 class KnownTopics:
@@ -29,10 +32,11 @@ class KnownTopics:
         self.version = version
         """The version of the first routing table that had these topics."""
         self.by_name = by_name
-        self._matches: dict[str, frozenset[str]] = {}
+        self._matches: dict[str, tuple[frozenset[str], frozenset[str]]] = {}
+        """Each pattern's matches, and the topics that have changed since they were found."""
 
     @cached_property
-    def by_id(self) -> Mapping[TopicId, TopicRoute]:
+    def by_id(self) -> dict[TopicId, TopicRoute]:
         return {topic.topic_id: topic for topic in self.by_name.values()}
 
     def ids_of(self, names: Iterable[str]) -> frozenset[TopicId]:
@@ -47,13 +51,15 @@ class KnownTopics:
     def matching(self, pattern: str) -> frozenset[str]:
         """Return the topic names that fully match an RE2 pattern. Internal topics are excluded, as they are by
         consumers that match patterns on the client. Raises InvalidError if the pattern is invalid."""
-        found = self._matches.get(pattern)
-        if found is None:
-            fits = compiled(pattern).fullmatch
-            found = frozenset([name for name, topic in self.by_name.items() if not topic.internal and fits(name)])
+        if pattern in self._matches:
+            found, unchecked = self._matches[pattern]
+            if unchecked:
+                found = (found - unchecked) | _matching(pattern, filter(None, map(self.by_name.get, unchecked)))
+        else:
+            found = _matching(pattern, self.by_name.values())
             if len(self._matches) >= _PATTERNS_MAX:
                 self._matches.clear()
-            self._matches[pattern] = found
+        self._matches[pattern] = found, frozenset()
         return found
 
     def fingerprint(self, names: Iterable[str]) -> int:
@@ -66,13 +72,24 @@ class KnownTopics:
                 digest.update(b"%s:%d;" % (topic.topic_id.bytes, len(topic.partitions)))
         return int.from_bytes(digest.digest(), "big", signed=True)
 
-    def after(self, table: RoutingTable) -> "KnownTopics":
-        """Return the topics of a later routing table, or ``self`` if no topic was created, deleted or expanded."""
-        if len(table.topics) == len(self.by_name) and all(
-            _is_same(self.by_name.get(name), topic) for name, topic in table.topics.items()
-        ):
+    def after(self, table: RoutingTable, changes: RouteChanges | None) -> "KnownTopics":
+        """Return the topics of a later routing table, or ``self`` if no topic was created, deleted or expanded.
+        Without ``changes``, all topics are compared."""
+        names = {*self.by_name, *table.topics} if changes is None else changes.topics
+        changed = {name for name in names if _identity(self.by_name.get(name)) != _identity(table.topics.get(name))}
+        if not changed:
             return self
-        return KnownTopics(table.version, table.topics)
+        later = KnownTopics(table.version, table.topics)
+        present = [table.topics[name] for name in sorted(changed) if name in table.topics]
+        if "by_id" in vars(self):
+            later.by_id = self.by_id.copy()
+            for topic_id in self.ids_of(changed):
+                del later.by_id[topic_id]
+            later.by_id.update((topic.topic_id, topic) for topic in present)
+        for pattern, (found, unchecked) in self._matches.items():
+            if len(unchecked) + len(changed) <= _UNCHECKED_MAX:
+                later._matches[pattern] = found, unchecked | changed
+        return later
 
 
 class KnownCluster:
@@ -83,8 +100,16 @@ class KnownCluster:
         self._table = table
 
     @classmethod
-    def of(cls, table: RoutingTable, before: "KnownCluster | None" = None) -> "KnownCluster":
-        return cls(table, KnownTopics(table.version, table.topics) if before is None else before.topics.after(table))
+    def of(
+        cls, table: RoutingTable, before: "KnownCluster | None" = None, changes: RouteChanges | None = None
+    ) -> "KnownCluster":
+        """Build the metadata of a table, reusing the parts of ``before`` that the ``changes`` since leave valid."""
+        if before is None:
+            return cls(table, KnownTopics(table.version, table.topics))
+        cluster = cls(table, before.topics.after(table, changes))
+        if changes is not None and not changes.affects_access and "_authorizer" in vars(before):
+            cluster._authorizer = before._authorizer
+        return cluster
 
     def visible(self, names: frozenset[str], user: str | None, host: str) -> frozenset[str]:
         """Return the topics in ``names`` that the user may describe. A user of None is unrestricted."""
@@ -105,7 +130,10 @@ class KnownCluster:
         return broker_config.effective(self._table.broker_configs).authorizer(self._table.acls)
 
 
-def _is_same(before: TopicRoute | None, now: TopicRoute) -> bool:
-    return before is now or (
-        before is not None and before.topic_id == now.topic_id and len(before.partitions) == len(now.partitions)
-    )
+def _identity(topic: TopicRoute | None) -> tuple[TopicId, int] | None:
+    return None if topic is None else (topic.topic_id, len(topic.partitions))
+
+
+def _matching(pattern: str, topics: Iterable[TopicRoute]) -> frozenset[str]:
+    fits = compiled(pattern).fullmatch
+    return frozenset([topic.name for topic in topics if not topic.internal and fits(topic.name)])

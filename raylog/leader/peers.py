@@ -11,6 +11,7 @@ from kio.static.protocol import Payload
 from raylog.coordination.effects import Place
 from raylog.model.errors import RetryError
 from raylog.model.ids import LeaderId
+from raylog.model.route_changes import RouteChanges
 from raylog.model.routing import RoutingTable
 
 RESPONSE_S_MAX: Final = 10.0
@@ -30,6 +31,10 @@ class Peers(Protocol):
 
         Raises RetryError if the controller is unavailable and no table has ever been received.
         """
+        ...
+
+    def route_changes(self, version: int) -> RouteChanges | None:
+        """Return what has changed since the routing table had ``version``, or None if that is no longer known."""
         ...
 
     async def leaders_of(self, places: Iterable[Place]) -> dict[LeaderId | None, list[Place]]:

@@ -20,6 +20,7 @@ from raylog.model.features import RoleVersion
 from raylog.model.ids import BrokerId, Changes, LeaderId, LogEpoch, TopicId, TopicPartition
 from raylog.model.links import Copied, Link, LinkDeletion, LinkedGroup, Promotion, Return
 from raylog.model.load import LoadReport
+from raylog.model.route_deltas import RouteDelta
 from raylog.model.routing import BrokerEndpoint, GatewayEndpoint, LeaderEndpoint, RoutingTable, ZoneGateways
 from raylog.model.security import CredentialAlteration
 from raylog.model.sent import sent
@@ -329,11 +330,16 @@ class ControllerClient(Protocol):
     """
 
     @_waits(TimeoutPolicy.LONG_POLL)
-    async def watch_routes(self, version: int) -> RoutingTable:
+    async def watch_routes(self, version: int) -> RoutingTable | RouteDelta:
         """Long-poll for a routing table newer than the caller's ``version``. On timeout, the same version is returned.
 
-        The result may contain only the changes since ``version``; merge it with ``RoutingTable.over``.
+        The result may contain only the changes since ``version``; apply it with its method ``over``.
         """
+        ...
+
+    @_waits(TimeoutPolicy.LONG_POLL)
+    async def watch_legacy_routes(self, version: int) -> RoutingTable:
+        """Serve ``watch_routes`` to or from a release without ``RouteDelta`` (``actors.calls.WIRE_NAMES``)."""
         ...
 
     @_waits(TimeoutPolicy.ONCE)

@@ -190,7 +190,7 @@ class RoutingTable:
     """The settings of consumer groups, by group."""
     completes: int = 0
     """If non-zero, the base version of a delta: brokers, leaders and topics contain only the changes since that
-    version. See ``over``."""
+    version. See ``over``. Used only with releases that lack ``RouteDelta``."""
     gone: Gone | None = None
     """The entries that a delta removes, if any."""
     metadata_version: int = METADATA_VERSION

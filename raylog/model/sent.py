@@ -16,7 +16,8 @@ Layouts cannot show when a value is sent, or what it means, so these rules need 
 
 - An earlier release fails on an unknown class or enum member, even inside a field that it ignores, and on an unknown
   call or argument. Send them only in response to a request for them, or from a new metadata version on (features.py).
-  ``RayControllerClient`` omits keyword arguments that are None.
+  ``RayControllerClient`` omits keyword arguments that are None, and ``actors.calls.WIRE_NAMES`` can give a call's new
+  form its own name.
 - The same applies to a field that changes the meaning of others. A leader that ignored a flag for "only the changes"
   would release all its other partitions. So send a delta only to a receiver that is known to understand it, and always
   accept a complete value in its place.

@@ -12,6 +12,7 @@ from typing import Any
 from raylog.model.errors import RaylogError, RetryError
 from raylog.testing._supervisor import as_it_travels
 from tests.sim.loop import Process, SimLoop, this_process
+from tests.sim.routes import RouteCheck
 from tests.sim.trace import Trace
 
 _DELAY_S = (0.0005, 0.01)
@@ -31,6 +32,9 @@ class ControllerSeat:
         self._cut_until: dict[str, float] = {}
         self.process: Process | None = None
         self.loss = 0.0
+        self.route_check = RouteCheck(loop.errors)
+        self.has_legacy_routes = False
+        """Whether half of the routing updates have the form of earlier releases."""
 
     def cut_off(self, node: str, seconds: float) -> None:
         """Silently hold a node's calls for this long."""
@@ -74,11 +78,16 @@ class ControllerSeat:
         answer: asyncio.Future[Any] = loop.create_future()
         self._pending[answer] = process
         is_answered = fate >= self.loss
+        is_route_poll = name == "watch_routes"
+        if is_route_poll and self.has_legacy_routes and args[0] % 2:
+            name = "watch_legacy_routes"
 
         async def there() -> None:
             result, error = None, None
             try:
                 result = as_it_travels(await getattr(process.role, name)(*as_it_travels(args), **as_it_travels(kwargs)))
+                if is_route_poll:
+                    self.route_check.note_sent(process.role, result.version)
             except RaylogError as caught:
                 error = caught
             if is_answered:

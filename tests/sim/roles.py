@@ -117,7 +117,7 @@ class Roles:
 
     def gateway(self, process: Process, host: str, port: int, store: RetryingStore) -> Gateway:
         address = HostPort(host=host, port=port)
-        return Gateway(
+        gateway = Gateway(
             store=store,
             controller=ControllerClient(self._seat),
             clock=self.clock(process),
@@ -138,24 +138,28 @@ class Roles:
             other_nodes=OtherNodes(host=host, secret=self._settings.secret),
             usage=lambda: ProcessUsage(0.0, 0),
         )
+        self._seat.route_check.watch(process.name, gateway._leaders.routes)
+        return gateway
 
     def leader(
         self, process: Process, leader_id: LeaderId, wal_class: str, disk: SimDisk, store: RetryingStore
     ) -> Leader:
+        peers = LeaderPeers(
+            controller=ControllerClient(self._seat),
+            connect=LeaderSockets(process.node, self._settings.secret),
+            clock=self.clock(process),
+            rng=self.rng(process),
+            limits=self._shape.limits.gateway,
+            log=role_logger("leader"),
+        )
+        self._seat.route_check.watch(process.name, peers._routes)
         return Leader(
             leader_id=leader_id,
             node_id=process.node,
             store=store,
             wal=self._wal(process, leader_id, wal_class, disk),
             controller=ControllerClient(self._seat),
-            peers=LeaderPeers(
-                controller=ControllerClient(self._seat),
-                connect=LeaderSockets(process.node, self._settings.secret),
-                clock=self.clock(process),
-                rng=self.rng(process),
-                limits=self._shape.limits.gateway,
-                log=role_logger("leader"),
-            ),
+            peers=peers,
             clock=self.clock(process),
             rng=self.rng(process),
             limits=self._shape.limits,

@@ -113,6 +113,7 @@ class Run:
             self._extremes += [ExtremeTopic(self.shape, self.world, self.client(f"extreme-{i}")) for i in range(3)]
         if self.shape.has_crowd:
             self._extremes.append(Crowd(self.shape, self.world, self.client("crowd")))
+        self.cluster.seat.has_legacy_routes = Random(f"{seed}/routes").random() < 0.2
         self.anomalies: list[str] = []
 
     def execute(self) -> Report:

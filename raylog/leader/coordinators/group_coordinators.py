@@ -19,6 +19,7 @@ from raylog.leader.coordinators.topic_coordinators import TopicCoordinators
 from raylog.leader.partitions.hosted import HostedPartition
 from raylog.model.errors import RetryError
 from raylog.model.ids import TopicPartition
+from raylog.model.route_changes import RouteChanges
 from raylog.model.routing import GroupsTopic, RoutingTable
 from raylog.model.runtime.logs import fields
 
@@ -112,12 +113,17 @@ class GroupRuntime(CoordinatorRuntime[GroupSettings, GroupCoordinator]):
         This includes topics that were deleted before this coordinator loaded. A topic that is missing from this
         leader's cached metadata may merely be new, so the controller must confirm the deletion first. It is asked once
         per deletion, regardless of the number of groups.
+
+        A new table requires a check of only the changed topics. All topics are checked periodically, because a commit
+        can arrive after its topic's deletion.
         """
-        version = 0
+        version, full_check_s = 0, 0.0
         while True:
             try:
                 table = await self._context.peers.routes_after(version, _DELETION_CHECK_S)
-                missing = [topic for topic in (self.core.topics if self.core else ()) if not _has_topic(table, topic)]
+                now_s = self._clock.monotonic()
+                changes = self._context.peers.route_changes(version) if now_s < full_check_s else None
+                missing = [topic for topic in self._topics_among(changes) if not _has_topic(table, topic)]
                 asked = [TopicPartition(topic_id, 0) for _, topic_id in missing if topic_id is not None]
                 gone = (
                     {each.topic_id for each in await self._context.controller.deleted_of(asked)} if missing else set()
@@ -126,9 +132,17 @@ class GroupRuntime(CoordinatorRuntime[GroupSettings, GroupCoordinator]):
                 await self._clock.sleep(RETRY_S)
                 continue
             version = table.version
+            if changes is None:
+                full_check_s = now_s + _DELETION_CHECK_S
             # An entry without a topic id predates this process, so its topic cannot be too new for the table.
             if deleted := frozenset(topic for topic in missing if topic[1] is None or topic[1] in gone):
                 self._handle(DropTopics(deleted))
+
+    def _topics_among(self, changes: RouteChanges | None) -> list[KnownTopic]:
+        """Return the topics with committed offsets that have changed, or all of them if ``changes`` is None."""
+        if self.core is None or (changes is not None and not changes.topics):
+            return []
+        return [topic for topic in self.core.topics if changes is None or topic[0] in changes.topics]
 
 
 def _has_topic(table: RoutingTable, topic: KnownTopic) -> bool:
@@ -155,7 +169,8 @@ class GroupCoordinators(TopicCoordinators[GroupSettings, GroupCoordinator]):
         which keeps the conversion cheap even with ten thousand partitions.
         """
         if self._cluster is None or table.version > self._version:
-            self._version, self._cluster = table.version, KnownCluster.of(table, self._cluster)
+            changes = self._context.peers.route_changes(self._version)
+            self._version, self._cluster = table.version, KnownCluster.of(table, self._cluster, changes)
         return self._cluster
 
     def offsets(self) -> list[tuple[str, GroupOffsets | ShareGroup]]:

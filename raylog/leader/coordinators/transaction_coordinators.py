@@ -99,8 +99,11 @@ async def _write_markers(
             left.difference_update(*await gather(*asked))
         if left and tries:
             with suppress(RetryError):
-                table = await context.controller.watch_routes(0)
-                left = {place for place in left if table.has_partition(*place)}
+                table = await context.peers.routes_after(0, _ROUTES_S_MAX)
+                # A partition that this process does not know may merely be new, so the controller decides.
+                if not all(table.has_partition(*place) for place in left):
+                    table = (await context.controller.watch_routes(0)).over(table)
+                    left = {place for place in left if table.has_partition(*place)}
         if not left:
             return
         if tries == _TRIES_BEFORE_WARNING:

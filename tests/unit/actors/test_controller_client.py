@@ -1,14 +1,21 @@
 """Calls to the controller when a response is lost or the controller runs an older version."""
 
+import asyncio
+import pickle
 from concurrent.futures import Future
+from dataclasses import replace
 from types import SimpleNamespace
+from unittest.mock import AsyncMock, patch
 
 import pytest
 
 from raylog.actors import controller_client
-from raylog.actors.calls import Outcome, no_method
+from raylog.actors.calls import Outcome, RoutePickles, no_method
+from raylog.actors.controller_actor import ControllerActor
 from raylog.actors.controller_client import RayControllerClient
 from raylog.model.errors import RaylogError, RetryError
+from raylog.model.route_deltas import RouteDelta
+from raylog.model.routing import EMPTY_ROUTING_TABLE
 from raylog.model.runtime.clock import SystemClock
 
 
@@ -65,3 +72,51 @@ async def test_the_report_of_traffic_between_zones_does_not_wait_for_an_older_co
     with pytest.raises(RetryError, match="upgrade its node"):
         await client.crossings()
     assert calls == ["crossings"]
+
+
+DELTA, TABLE = RouteDelta(base=1, version=2), replace(EMPTY_ROUTING_TABLE, version=2, completes=1)
+
+
+@pytest.fixture
+def new_controller():
+    actor = ControllerActor.__new__(ControllerActor)
+    actor._pickles, actor._thread = RoutePickles(), SimpleNamespace(call=lambda coroutine: coroutine)
+    actor._controller = SimpleNamespace(
+        watch_routes=AsyncMock(return_value=DELTA), watch_legacy_routes=AsyncMock(return_value=TABLE)
+    )
+
+    async def call(*request):
+        return pickle.loads(pickle.dumps(await actor.call(*request)))
+
+    return call
+
+
+async def old_controller(method, args, kwargs):
+    assert (args, kwargs) == ((1,), {})
+    return Outcome(value=TABLE) if method == "watch_routes" else Outcome.of_error(RaylogError(no_method(method)))
+
+
+def handle_of(call):
+    def remote(*request):
+        return SimpleNamespace(future=lambda: asyncio.ensure_future(call(*request)))
+
+    return SimpleNamespace(call=SimpleNamespace(remote=remote))
+
+
+async def test_route_deltas_follow_the_controllers_upgrade_and_rollback(new_controller) -> None:
+    client = RayControllerClient(SystemClock(), patience_s=0.0)
+    for controller, update in ((old_controller, TABLE), (new_controller, DELTA), (old_controller, TABLE)):
+        client._handle = handle_of(controller)
+        assert await client.watch_routes(1) == update
+
+
+async def test_an_older_subscriber_gets_no_class_that_it_lacks(new_controller) -> None:
+    assert await new_controller("watch_routes", (1,), {}) == Outcome(value=TABLE)
+    assert b"Pickled" not in pickle.dumps(RoutePickles().shared(TABLE))
+
+
+async def test_a_routing_update_is_pickled_once_for_all_subscribers(new_controller) -> None:
+    with patch.object(RouteDelta, "__getstate__", autospec=True, side_effect=RouteDelta.__getstate__) as pickled:
+        for _ in range(3):
+            assert (await new_controller("watch_route_deltas", (1,), {})).value == DELTA
+    assert pickled.call_count == 1

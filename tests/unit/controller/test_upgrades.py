@@ -55,7 +55,7 @@ async def test_what_needs_the_newer_version_waits_for_the_end_of_the_upgrade(clu
     assert "raylog upgrade finish" in (await configured(earlier, "workers")).error_message
     before = await earlier.watch_routes(0)
     await earlier.finish_upgrade()
-    assert (await earlier.watch_routes(before.version)).metadata_version == METADATA_VERSION
+    assert (await earlier.watch_routes(before.version)).over(before).metadata_version == METADATA_VERSION
     assert (await configured(earlier, "workers")).error_code == 0
     controller = await cluster.restart()
     assert (await controller.watch_routes(0)).metadata_version == METADATA_VERSION
@@ -89,7 +89,7 @@ async def test_followers_of_the_earlier_version_are_told_of_topics_as_they_know_
     await controller.create_topics([NewTopic(name="first", partitions=1)])
     first = await controller.watch_routes(0)
     await controller.create_topics([NewTopic(name="second", partitions=1)])
-    news = await controller.watch_routes(first.version)
+    news = await controller.watch_legacy_routes(first.version)
     assert (news.completes, news.gone) == (0, None), "the earlier version knows neither"
     assert "second" in news.topics
     assert "first" in news.unchanged

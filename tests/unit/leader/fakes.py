@@ -208,6 +208,9 @@ class FakePeers:
     async def run(self) -> None:
         pass
 
+    def route_changes(self, version: int) -> None:
+        return None
+
     async def routes_after(self, version: int, timeout_s: float) -> Any:
         if self.routes.version <= version:
             await asyncio.Event().wait()

@@ -59,10 +59,16 @@ class LinkedTopics:
         table = await self._peers.routes_after(known, timeout_s or _FIRST_S_MAX)
         if table is self._table:
             return False
-        self._table, before = table, self._links
-        topics = table.topics.items()
-        self._links = {name: topic.configs[LINK] for name, topic in topics if LINK in topic.configs}
-        return self._links != before
+        changes, has_changed = self._peers.route_changes(self._table.version), False
+        self._table = table
+        for name in (*self._links, *table.topics) if changes is None else sorted(changes.topics):
+            link = table.topics[name].configs.get(LINK) if name in table.topics else None
+            has_changed |= link != self._links.get(name)
+            if link is None:
+                self._links.pop(name, None)
+            else:
+                self._links[name] = link
+        return has_changed
 
     @property
     def version(self) -> int:

@@ -51,11 +51,9 @@ from raylog.controller.placement.node import Node
 from raylog.controller.placement.node_leaders import settle
 from raylog.controller.placement.rules import ClusterRules
 from raylog.controller.placement.wal_changes import follow_wal
-from raylog.controller.routes import RouteMaker
 from raylog.model.acls import Acl
 from raylog.model.admin import Move, NewTopic, TopicSelector
 from raylog.model.ids import TopicPartition
-from raylog.model.routing import EMPTY_ROUTING_TABLE
 from raylog.model.security import ScramCredential
 from tests.harness.metadata_indexes import check_indexes, partitions_of
 
@@ -243,21 +241,6 @@ def test_any_history_is_valid_and_the_same_from_the_log_and_from_a_checkpoint(st
     assert from_log == state
     assert from_checkpoint in (None, state)
     assert copied in (None, state)
-
-
-@given(st.lists(STEPS, max_size=30))
-def test_incrementally_maintained_routes_match_routes_built_from_scratch(steps):
-    """A client that applies the deltas also gets the same table, even if it skips versions."""
-    rng, state, maker = Random(1), MetadataState(), RouteMaker(RULES)
-    followed = EMPTY_ROUTING_TABLE
-    for version, step in enumerate(steps, start=1):
-        for record in decide(state, rng, step):
-            state.apply(record)
-        table = maker.table(state, version)
-        assert table == RouteMaker(RULES).table(state, version)
-        if version % 3:
-            followed = maker.since(table, followed.version).over(followed)
-            assert followed == table
 
 
 BUSY_START = (

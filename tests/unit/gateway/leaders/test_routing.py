@@ -57,7 +57,7 @@ def test_a_partition_has_a_leader_once_it_is_adopted_by_one_that_is_up():
     ]
     assert index.leader_of(t, 3)[0] is ErrorCode.unknown_topic_or_partition
     assert index.leader_of(t, -1)[0] is ErrorCode.unknown_topic_or_partition
-    assert index.topics_by_id == {t.topic_id: t}
+    assert (index.topic_by_id(t.topic_id), index.topic_by_id(None)) == (t, None)
 
 
 def test_a_group_belongs_to_the_partition_that_kafka_hashes_it_to():
@@ -106,15 +106,15 @@ async def test_the_last_table_is_kept_through_a_long_controller_outage(followed)
     controller, follower = followed
     first = table(topic("t", (1, True)))
     controller.news.put_nowait(first)
-    assert await follower.newer_than(0, 5) is first
+    assert await follower.newer_than(0, 5) == first
     for _ in range(1100):  # a backoff of 2.0 ** 1024 would overflow
         controller.news.put_nowait(RetryError("away"))
     second = replace(first, version=2)
     controller.news.put_nowait(second)
     waiting = asyncio.create_task(follower.newer_than(1, 30))
     await asyncio.sleep(0)
-    assert follower.table is first
-    assert await waiting is second
+    assert follower.table == first
+    assert await waiting == second
     assert controller.asked[0] == 0
     assert set(controller.asked[1:]) == {1, 2} or set(controller.asked[1:]) == {1}
 
@@ -125,7 +125,7 @@ async def test_an_older_table_is_not_taken(followed):
     controller.news.put_nowait(newer)
     await follower.newer_than(0, 5)
     controller.news.put_nowait(replace(table(), version=6))
-    assert await follower.newer_than(7, 0.01) is newer
+    assert await follower.newer_than(7, 0.01) == newer
 
 
 async def test_waiting_for_news_ends_with_its_time(followed):

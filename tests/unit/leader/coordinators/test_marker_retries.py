@@ -1,6 +1,7 @@
 """How a transaction coordinator sends markers to other leaders, and which responses make it send them again."""
 
 import logging
+from dataclasses import replace
 from random import Random
 from types import SimpleNamespace
 
@@ -10,9 +11,14 @@ from kio.schema.errors import ErrorCode
 from raylog.coordination.effects import Place
 from raylog.leader.coordinators.transaction_coordinators import _write_markers
 from raylog.model.errors import RetryError, StaleRouteError
+from raylog.model.routing import EMPTY_ROUTING_TABLE
 from raylog.protocol.markers import EndMarker
 from raylog.protocol.refusals import refused
 from tests.harness.clocks import ManualClock
+
+
+def table_with(partitions):
+    return replace(EMPTY_ROUTING_TABLE, topics={"orders": SimpleNamespace(partitions=range(partitions))})
 
 
 class Leaders:
@@ -21,6 +27,7 @@ class Leaders:
     def __init__(self, *failures, leaderless_rounds=0, partitions=3):
         self.failures, self.leaderless_rounds, self.partitions = list(failures), leaderless_rounds, partitions
         self.requests = []
+        self.known_partitions, self.full_tables = partitions, 0
 
     async def leaders_of(self, places):
         self.leaderless_rounds -= 1
@@ -30,7 +37,11 @@ class Leaders:
         return found
 
     async def watch_routes(self, version):
-        return SimpleNamespace(has_partition=lambda topic, number: number < self.partitions)
+        self.full_tables += 1
+        return table_with(self.partitions)
+
+    async def routes_after(self, version, timeout_s):
+        return table_with(self.known_partitions)
 
     async def ask(self, leader_id, request, **options):
         self.requests.append(request.markers[0].topics[0].partition_indexes)
@@ -60,3 +71,11 @@ async def test_a_written_or_outdated_marker_is_sent_once_to_each_leader(code):
 async def test_a_marker_waits_for_a_leader_unless_its_partition_is_deleted():
     assert await Leaders(leaderless_rounds=5).write() == [(0, 1), (2,)]
     assert await Leaders(leaderless_rounds=5, partitions=2).write() == [(0, 1)]
+
+
+@pytest.mark.parametrize("known", [2, 3])
+async def test_the_controller_is_asked_only_about_a_partition_that_this_process_does_not_know(known):
+    leaders = Leaders(leaderless_rounds=5)
+    leaders.known_partitions = known
+    assert await leaders.write() == [(0, 1), (2,)]
+    assert bool(leaders.full_tables) == (known == 2)

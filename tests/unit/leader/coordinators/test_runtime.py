@@ -105,6 +105,9 @@ class Topics:
         self._changed = asyncio.Event()
         await everybody_runs()
 
+    def route_changes(self, version: int) -> None:
+        return None
+
     async def routes_after(self, version: int, timeout_s: float) -> Any:
         while self._table.version <= version and timeout_s > 1:  # Shorter timeouts expire immediately.
             await self._changed.wait()

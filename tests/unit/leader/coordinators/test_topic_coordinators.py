@@ -54,6 +54,9 @@ def hosted(number: int, topic: str = "__consumer_offsets") -> Any:
 class SilentPeers:
     """Nothing changes in the cluster."""
 
+    def route_changes(self, version: int) -> None:
+        return None
+
     async def routes_after(self, version: int, timeout_s: float) -> Any:
         if timeout_s > 1:  # Shorter times are over at once.
             await asyncio.Event().wait()

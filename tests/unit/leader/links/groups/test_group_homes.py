@@ -46,6 +46,9 @@ class Cluster:
         self.topics = LinkedTopics(self, self.sources)
         self.homes = GroupHomes(self.sources, self.topics, self)
 
+    def route_changes(self, version: int) -> None:
+        return None
+
     async def routes_after(self, version, timeout_s):
         configs = {name: {LINK: self.linked[name]} if name in self.linked else {} for name in IDS}
         topics = {
