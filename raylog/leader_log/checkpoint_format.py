@@ -18,9 +18,9 @@ import json
 import struct
 from array import array
 from collections.abc import Iterable, Sequence
-from itertools import groupby
+from itertools import accumulate, groupby, islice, pairwise
 from operator import itemgetter
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 from uuid import UUID
 
 import pyarrow as pa
@@ -69,11 +69,47 @@ _NO_BATCH: Final = ProducerBatch(-1, -1, -1, -1, -1)
 
 
 _NOTHING_RELEASED: Final = ReleasesSnapshot()
+_END_OF_STREAM: Final = b"\xff\xff\xff\xff\0\0\0\0"
+_BATCHES_DECODED_TOGETHER: Final = 1024
+
+
+class EncodedPartition(NamedTuple):
+    """A partition's part of a checkpoint. It lacks the ``row`` columns, so that it fits any position."""
+
+    version: int
+    """The oldest format version that can hold the partition."""
+    head: bytes
+    index_rows: int
+    index_before: bytes
+    index_after: bytes
+    """The Arrow message with the index rows, before and after the values of its ``row`` column."""
+    producers: bytes
+    """The producers' rows, one after another."""
+
+    @property
+    def size_bytes(self) -> int:
+        return len(self.head) + len(self.index_before) + len(self.index_after) + len(self.producers)
+
+
+def encode_partition(led: LedSnapshot) -> EncodedPartition:
+    index = led.state.index
+    return EncodedPartition(
+        _lowest_version(index),
+        _JSON.encode(_head(led)).encode(),
+        len(index.sources),
+        *_encode_index(index),
+        _encode_producers(led.state.producers),
+    )
 
 
 def encode_checkpoint(partitions: Sequence[LedSnapshot], releases: ReleasesSnapshot = _NOTHING_RELEASED) -> bytes:
     """Encode a leader's partition states and releases as the body of a checkpoint or handover. The arguments are copies
     of the live state, so this is safe to run in a thread."""
+    return join_checkpoint([encode_partition(led) for led in partitions], releases)
+
+
+def join_checkpoint(partitions: Sequence[EncodedPartition], releases: ReleasesSnapshot) -> bytes:
+    """Build the body of a checkpoint from encoded partitions. ``bytes.join`` releases the GIL for the large copies."""
     rest = {
         "first_slot_handed_over": releases.first_slot,
         "wal_position": [releases.wal_position.epoch, releases.wal_position.lsn],
@@ -82,19 +118,20 @@ def encode_checkpoint(partitions: Sequence[LedSnapshot], releases: ReleasesSnaps
             for partition, release in releases.unconfirmed
         ],
     }
-    # A single call would hold the GIL, and so block the event loop, until all partitions are encoded.
-    heads = ",".join(_JSON.encode(_head(led)) for led in partitions)
-    head = f'{{"partitions":[{heads}],{_JSON.encode(rest)[1:]}'
-    parts = (head.encode(), _encode_index(partitions), _encode_producers(partitions))
-    envelope = _ENVELOPE.pack(_MAGIC, _lowest_version(partitions), 0, *map(len, parts))
-    return b"".join([envelope, *(each for part in parts for each in (part, bytes(-len(part) % _ALIGNMENT)))])
+    head = [b'{"partitions":[', b",".join([each.head for each in partitions]), b"],", _JSON.encode(rest)[1:].encode()]
+    parts = (head, _index_stream(partitions), _producers_stream(partitions))
+    sizes = [sum(map(len, part)) for part in parts]
+    version = max((each.version for each in partitions), default=_VERSION_WITHOUT_STAMPS)
+    pieces = [_ENVELOPE.pack(_MAGIC, version, 0, *sizes)]
+    for part, size in zip(parts, sizes, strict=True):
+        pieces += [*part, bytes(-size % _ALIGNMENT)]
+    return b"".join(pieces)
 
 
-def _lowest_version(partitions: Sequence[LedSnapshot]) -> int:
-    if any(led.state.index.sealed for led in partitions):
+def _lowest_version(index: IndexSnapshot) -> int:
+    if index.sealed:
         return VERSION
-    has_stamps = any(STAMPED_UPLOAD in led.state.index.sources for led in partitions)
-    return _VERSION_WITHOUT_PAGES if has_stamps else _VERSION_WITHOUT_STAMPS
+    return _VERSION_WITHOUT_PAGES if STAMPED_UPLOAD in index.sources else _VERSION_WITHOUT_STAMPS
 
 
 def decode_checkpoint_state(data: bytes) -> LogSnapshot:
@@ -121,9 +158,10 @@ def decode_checkpoint_state(data: bytes) -> LogSnapshot:
         epoch, lsn = head.get("wal_position", (0, 0))
         indexes = _decode_index(parts[1])
         producers = _decode_producers(parts[2])
+        topic_ids = {text: TopicId(UUID(text)) for text in {led["topic_id"] for led in head["partitions"]}}
         return LogSnapshot(
             partitions=tuple(
-                _led(led, indexes.get(row) or IndexSnapshot(), producers.get(row, ()))
+                _led(led, topic_ids[led["topic_id"]], indexes.get(row) or IndexSnapshot(), producers.get(row, ()))
                 for row, led in enumerate(head["partitions"])
             ),
             releases=ReleasesSnapshot(
@@ -168,9 +206,11 @@ def _head(led: LedSnapshot) -> dict[str, object]:
     } | ({"sealed": state.index.sealed} if state.index.sealed else {})
 
 
-def _led(head: dict[str, Any], index: IndexSnapshot, producers: tuple[ProducerSnapshot, ...]) -> LedSnapshot:
+def _led(
+    head: dict[str, Any], topic_id: TopicId, index: IndexSnapshot, producers: tuple[ProducerSnapshot, ...]
+) -> LedSnapshot:
     return LedSnapshot(
-        partition=TopicPartition(TopicId(UUID(head["topic_id"])), head["partition"]),
+        partition=TopicPartition(topic_id, head["partition"]),
         topic_name=head["topic_name"],
         epoch_base=head["epoch_base"],
         configs=head["configs"],
@@ -189,22 +229,36 @@ def _led(head: dict[str, Any], index: IndexSnapshot, producers: tuple[ProducerSn
     )
 
 
-def _encode_index(partitions: Sequence[LedSnapshot]) -> bytes:
-    batches = []
-    for row, led in enumerate(partitions):
-        columns = led.state.index.columns
-        if not len(columns[0]):
-            continue
-        rows = array("i", [row]) * len(columns[0])
-        batches.append(_INDEX.batch((rows, *columns)))
-    return _stream(_INDEX_SCHEMA, batches)
+def _encode_index(index: IndexSnapshot) -> tuple[bytes, bytes]:
+    if not index.sources:
+        return b"", b""
+    rows = array("i", [0]) * len(index.sources)
+    message = _INDEX.batch((rows, *index.columns)).serialize()
+    body_at = message.size - pa.ipc.read_message(message).body.size  # the body begins with the first column
+    view = memoryview(message)
+    return bytes(view[:body_at]), bytes(view[body_at + len(rows) * rows.itemsize :])
+
+
+def _index_stream(partitions: Sequence[EncodedPartition]) -> list[bytes]:
+    pieces: list[bytes] = []
+    for row, each in enumerate(partitions):
+        if each.index_rows:
+            pieces += (each.index_before, struct.pack("i", row) * each.index_rows, each.index_after)
+    return _stream(_INDEX_SCHEMA, pieces)
 
 
 def _decode_index(data: memoryview) -> dict[int, IndexSnapshot]:
+    """Decode one batch per partition. Many are joined first, because pyarrow is slow to return a batch's columns."""
     found: dict[int, IndexSnapshot] = {}
-    for batch in _batches(data):
-        rows, *columns = batch.columns
-        found[rows[0].as_py()] = IndexSnapshot(columns=tuple(map(_column, COLUMN_TYPES, columns)))
+    batches = iter(_batches(data))
+    while some := list(islice(batches, _BATCHES_DECODED_TOGETHER)):
+        bounds = list(pairwise(accumulate(map(len, some), initial=0)))
+        columns = []
+        for code, chunks in zip("i" + COLUMN_TYPES, pa.Table.from_batches(some).columns, strict=True):
+            values = _column(code, chunks.combine_chunks())
+            columns.append([values[start:end] for start, end in bounds])
+        for own in zip(*columns, strict=True):
+            found[own[0][0]] = IndexSnapshot(columns=own[1:])
     return found
 
 
@@ -215,20 +269,28 @@ def _column(code: str, column: Any) -> "array[int]":
     return values if values.typecode == code else array(code, values)
 
 
-def _encode_producers(partitions: Sequence[LedSnapshot]) -> bytes:
-    rows = [
-        (row, p.producer_id, p.producer_epoch, p.coordinator_epoch, p.transaction_first_offset, *batch)
-        for row, led in enumerate(partitions)
-        for p in led.state.producers
-        for batch in (p.batches or (_NO_BATCH,))
-    ]
+def _encode_producers(producers: Sequence[ProducerSnapshot]) -> bytes:
+    values = array("q")
+    for p in producers:
+        for batch in p.batches or (_NO_BATCH,):
+            values.extend((p.producer_id, p.producer_epoch, p.coordinator_epoch, p.transaction_first_offset, *batch))
+    return values.tobytes()
+
+
+def _producers_stream(partitions: Sequence[EncodedPartition]) -> list[bytes]:
+    rows, values, width = array("q"), array("q"), len(_PRODUCERS_SCHEMA) - 1
+    for row, each in enumerate(partitions):
+        if each.producers:
+            values.frombytes(each.producers)
+            rows += array("q", [row]) * (len(values) // width - len(rows))
     if not rows:
-        return b""
-    return _stream(_PRODUCERS_SCHEMA, [_PRODUCERS.batch(zip(*rows, strict=True))])
+        return []
+    batch = _PRODUCERS.batch([rows, *(values[column::width] for column in range(width))])
+    return _stream(_PRODUCERS_SCHEMA, [batch.serialize().to_pybytes()])
 
 
 def _decode_producers(data: memoryview) -> dict[int, tuple[ProducerSnapshot, ...]]:
-    columns = [column.to_pylist() for batch in _batches(data) for column in batch.columns]
+    columns = [_column("q", column) for batch in _batches(data) for column in batch.columns]
     rows = zip(*columns, strict=True)
     head = itemgetter(*range(len(_PRODUCER_COLUMNS)))
     found: dict[int, list[ProducerSnapshot]] = {}
@@ -246,14 +308,8 @@ def _decode_producers(data: memoryview) -> dict[int, tuple[ProducerSnapshot, ...
     return {row: tuple(producers) for row, producers in found.items()}
 
 
-def _stream(schema: Any, batches: Sequence[Any]) -> bytes:
-    if not batches:
-        return b""
-    sink = pa.BufferOutputStream()
-    with pa.ipc.new_stream(sink, schema) as writer:
-        for batch in batches:
-            writer.write_batch(batch)
-    return bytes(sink.getvalue().to_pybytes())
+def _stream(schema: Any, messages: Sequence[bytes]) -> list[bytes]:
+    return [schema.serialize().to_pybytes(), *messages, _END_OF_STREAM] if messages else []
 
 
 def _batches(data: memoryview) -> Iterable[Any]:

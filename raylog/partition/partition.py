@@ -299,6 +299,12 @@ class Partition(PartitionView):
         self._flushed.producers.expire(now_ms, self.config.producer_id_expiration_ms)
         return self._producers.expire(now_ms, self.config.producer_id_expiration_ms)
 
+    def next_producer_expiry_ms(self, now_ms: int) -> int:
+        """Return the earliest time at which ``expire_producers`` changes the live or the flushed state."""
+        expiration_ms = self.config.producer_id_expiration_ms
+        flushed_ms = self._flushed.producers.next_expiry_ms(now_ms, expiration_ms)
+        return min(flushed_ms, self._producers.next_expiry_ms(now_ms, expiration_ms))
+
     def rank_producers(self, now_ms: int) -> None:
         """After a recovery or a move, restore the order in which producers are evicted."""
         self._producers.rank(now_ms)

@@ -162,11 +162,6 @@ class PartitionView:
         known = self._producers.get(producer_id)
         return known is not None and known.last_offset >= offset
 
-    @property
-    def idle_producer_ms(self) -> int:
-        """A lower bound of the times in ``idle_producers``, which is cheaper to find."""
-        return self._producers.oldest_ms()
-
     def idle_producers(self) -> Iterator[tuple[int, int]]:
         """Yield the last append time and the id of each producer that may be evicted, longest-idle first."""
         return self._producers.idle(min(self._flushed.end_offset, self._high_watermark))

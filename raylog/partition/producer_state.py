@@ -177,6 +177,14 @@ class ProducerStates:
             del self._entries[producer_id]
         return len(idle)
 
+    def next_expiry_ms(self, now_ms: int, expiration_ms: int) -> int:
+        """Return the earliest time at which ``expire`` drops a producer, or ``UNLIMITED``. Like that method, this
+        starts the idle time of producers without batches."""
+        if self._first_expiry_ms < 0:
+            self._first_expiry_ms = now_ms
+        times = [self._idle_since_ms(entry) for entry in self._entries.values() if entry.transaction_first_offset < 0]
+        return min(times) + expiration_ms if times else UNLIMITED
+
     def rank(self, now_ms: int) -> None:
         """Order recovered producers by their last append, which a slot's rows do not. None counts as active later than
         ``now_ms``, even if the previous leader's clock was ahead."""
@@ -191,13 +199,6 @@ class ProducerStates:
         for producer_id, entry in self._entries.items():
             if entry.transaction_first_offset < 0 and entry.last_offset < end_offset:
                 yield entry.last_timestamp_ms, producer_id
-
-    def oldest_ms(self) -> int:
-        """Return the last append time of the longest-idle producer without an open transaction, or ``UNLIMITED``."""
-        for entry in self._entries.values():
-            if entry.transaction_first_offset < 0:
-                return entry.last_timestamp_ms
-        return UNLIMITED
 
     def evict(self, producer_id: int) -> None:
         self._entries.pop(producer_id, None)

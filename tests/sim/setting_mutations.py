@@ -3,9 +3,9 @@
 from collections.abc import Iterator, Sequence
 from unittest.mock import patch
 
-from raylog.leader.maintenance import maintenance
 from raylog.partition import cleaning
 from raylog.partition.partition import Partition
+from raylog.partition.producer_limit import ProducerLimit
 from tests.sim.detection.mutation import mutation
 
 
@@ -30,10 +30,11 @@ def cleaning_stops_at_the_first_young_run() -> Iterator[None]:
 def idle_producers_are_evicted_first() -> Iterator[None]:
     """The partitions with the most producers evict theirs instead, however recently those have written."""
 
-    def share_equally(partitions: Sequence[Partition], count_max: int) -> None:
-        for _ in range(sum(partition.producer_count for partition in partitions) - count_max):
-            fullest = max(partitions, key=lambda partition: partition.producer_count)
+    def share_equally(self: ProducerLimit) -> Iterator[Partition]:
+        for _ in range(self._total - self._count_max):
+            fullest = max(self._counts, key=lambda partition: partition.producer_count)
             fullest.evict_producer(fullest.producers()[0].producer_id)
+            yield fullest
 
-    with patch.object(maintenance, "limit_producers", share_equally):
+    with patch.object(ProducerLimit, "evict", share_equally):
         yield

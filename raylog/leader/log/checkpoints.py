@@ -2,18 +2,21 @@
 
 The leader keeps serving while its partitions' states are copied one by one, so each copy records the last slot that it
 includes. Encoding runs in a thread. A failed checkpoint only lengthens recovery, and is retried after the next slot.
+
+A partition that has not changed keeps its encoding from an earlier checkpoint. The slot in that encoding is older than
+the new checkpoint, which is harmless because no slot in between affects the partition.
 """
 
 import asyncio
 import math
-from collections.abc import AsyncIterator, Collection
+from collections.abc import AsyncIterator, Collection, Mapping
 from contextlib import asynccontextmanager
 
 from raylog.leader.environment import Environment
 from raylog.leader.flush.flusher import Flusher
 from raylog.leader.log.recovery import Recovered
 from raylog.leader.partitions.hosted import HostedPartition, HostedPartitions
-from raylog.leader_log.checkpoint_format import ROW_BYTES, encode_checkpoint
+from raylog.leader_log.checkpoint_format import ROW_BYTES, EncodedPartition, encode_partition, join_checkpoint
 from raylog.leader_log.log_state import LedSnapshot
 from raylog.model.errors import RetryError
 from raylog.model.ids import LeaderId
@@ -36,6 +39,10 @@ _TOO_LARGE = (
     "the index is too large for a checkpoint, so recovery gets slower and no slot is deleted: run 'raylog upgrade "
     "finish' to move it to index pages"
 )
+_REUSED_BYTES_MAX = 16 * 1024
+"""A partition's encoding is kept up to this size, so that a large index is not in memory twice."""
+_COPIES_MAX = 256
+"""The partitions that are copied and encoded together. Many live copies would slow Python's garbage collector down."""
 _FREED_BYTES = 1 << 20
 _INTERVAL_FACTOR = 20
 """A checkpoint triggered by deletions waits for at least this multiple of the previous checkpoint's duration."""
@@ -55,6 +62,8 @@ class Checkpoints:
         self._logger = environment.logger
         self._log = recovered.log
         self._partitions = partitions
+        self._encoded: dict[HostedPartition, EncodedPartition] = {}
+        self._outdated = partitions.work_list(self._forget)
         self._flusher = flusher
         self._releases = recovered.releases
         self._slots = recovered.slots
@@ -172,15 +181,15 @@ class Checkpoints:
         await self._announce(tuple(self._announced))  # repeat the announcements in slots after the checkpoint
         self._rows_covered += self._rows
         self._rows = 0
-        snapshots = await self._copy()
-        releases = self._releases.snapshot()  # taken last, to cover partitions that left during the snapshots
-        state_rows = sum(len(led.state.index.sources) for led in snapshots)
+        state_rows = sum([len(hosted.core.index) async for hosted in yielding(list(self._partitions), self._clock)])
         if state_rows > _STATE_ROWS_MAX:
             self._slots_due = state_rows * ROW_BYTES // SLOT_READ_BYTES
             self._rows_due = state_rows // STATE_ROWS_PER_REPLAYED
             self._logger.error(_TOO_LARGE, extra=fields(rows=state_rows))
             return
-        state = await asyncio.get_running_loop().run_in_executor(None, encode_checkpoint, snapshots, releases)
+        encoded = await self._encode_partitions()
+        releases = self._releases.snapshot()  # taken last, to cover partitions that left during the snapshots
+        state = await asyncio.get_running_loop().run_in_executor(None, join_checkpoint, encoded, releases)
         await self._log.write_checkpoint(slot, state)
         self.newest_slot = slot
         self._rows_covered = 0
@@ -188,13 +197,33 @@ class Checkpoints:
         self._slots_due = max(self._limits.checkpoint_slots, len(state) // SLOT_READ_BYTES)
         self._logger.info("checkpointed the leader log", extra=fields(slot=slot))
 
-    async def _copy(self) -> list[LedSnapshot]:
-        snapshots = []
+    async def _encode_partitions(self) -> list[EncodedPartition]:
+        async for hosted in yielding(self._outdated.take(), self._clock):
+            self._forget(hosted)
+        encoded: list[EncodedPartition] = []
+        copies: dict[HostedPartition, LedSnapshot] = {}
         async for hosted in yielding(list(self._partitions), self._clock):
-            if self._partitions.get_unreleased(hosted.partition) is not hosted or not hosted.is_adopted:
+            if hosted.is_removed or not hosted.is_adopted:
                 continue  # released or taken over meanwhile, as later slots will record
-            snapshots.append(snapshot_of(hosted, self._settled_slot))
-        return snapshots
+            if hosted in self._encoded:
+                encoded.append(self._encoded[hosted])
+                continue
+            copies[hosted] = snapshot_of(hosted, self._settled_slot)
+            if len(copies) == _COPIES_MAX:
+                encoded += await self._encode(copies)
+                copies = {}
+        return encoded + await self._encode(copies)
+
+    async def _encode(self, copies: Mapping[HostedPartition, LedSnapshot]) -> list[EncodedPartition]:
+        loop = asyncio.get_running_loop()
+        encoded = await loop.run_in_executor(None, lambda: [encode_partition(led) for led in copies.values()])
+        for hosted, each in zip(copies, encoded, strict=True):
+            if each.size_bytes <= _REUSED_BYTES_MAX and not hosted.is_removed:
+                self._encoded[hosted] = each
+        return encoded
+
+    def _forget(self, hosted: HostedPartition) -> None:
+        self._encoded.pop(hosted, None)
 
     def _wake_if_due(self) -> None:
         if (

@@ -7,19 +7,19 @@ from raylog.leader.log.checkpoints import Checkpoints
 from raylog.leader.maintenance.compaction import Compaction
 from raylog.leader.maintenance.compactor import Compactor
 from raylog.leader.maintenance.eraser import Eraser
+from raylog.leader.maintenance.idle_producers import IdleProducers
 from raylog.leader.maintenance.retention import Retention
 from raylog.leader.maintenance.sealer import Sealer
-from raylog.leader.maintenance.stopped_work import StoppedWork, Work
+from raylog.leader.maintenance.stopped_work import StoppedWork
 from raylog.leader.partitions.hosted import HostedPartitions
 from raylog.leader.partitions.load_meter import LoadMeter
 from raylog.leader.read.batch_reader import BatchReader
 from raylog.leader.write.write_path import WritePath
 from raylog.model.ids import LogEpoch
-from raylog.partition.producer_limit import limit_producers
 
 _ROUND_SECONDS = 1.0
 _EXPIRY_ROUNDS = 60
-"""Producer expiry is spread over this many rounds, each of which checks a share of the partitions."""
+"""Producer expiry runs once in this many rounds."""
 
 
 class Maintenance:
@@ -45,13 +45,13 @@ class Maintenance:
     ) -> None:
         self._clock = environment.clock
         self._metrics = environment.metrics
-        self._producers_max = environment.limits.leader.producers_max
         self._partitions = partitions
         self._write = write
         self._coordinators = coordinators
         self._checkpoints = checkpoints
         self._loads = loads
         self._stopped = stopped = StoppedWork(environment, partitions)
+        self.producers = IdleProducers(environment, partitions, stopped)
         self.retention = Retention(environment, partitions, reader, write.log_starts, stopped)
         sealer = Sealer(environment, partitions, log_epoch, flusher, checkpoints, reader.pages, stopped)
         self.compaction = Compaction(
@@ -81,8 +81,10 @@ class Maintenance:
             self._write.admission.recheck_capacity()
             self._coordinators.retry()
             self._checkpoints.check_due()
-            self._loads.sample()
-            self._expire_producers(round_number % _EXPIRY_ROUNDS)
+            await self._loads.sample()
+            if round_number % _EXPIRY_ROUNDS == 0:
+                await self.producers.expire()
+            await self.producers.evict()
             round_number += 1
 
     def publish(self) -> None:
@@ -96,11 +98,3 @@ class Maintenance:
         self._metrics.replay_rows.set(self._checkpoints.replay_rows)
         self._stopped.refresh()
         self._metrics.publish()
-
-    def _expire_producers(self, share: int) -> None:
-        now_ms = self._clock.wall_ms()
-        for number, hosted in enumerate(self._partitions):
-            if number % _EXPIRY_ROUNDS == share and self._stopped.allows(Work.PRODUCER_EXPIRY, hosted.partition):
-                with self._stopped.guard(Work.PRODUCER_EXPIRY, hosted.partition):
-                    hosted.core.expire_producers(now_ms)
-        limit_producers([hosted.core for hosted in self._partitions], self._producers_max)

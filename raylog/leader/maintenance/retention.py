@@ -5,10 +5,11 @@ DeleteRecords. Objects remain until the garbage collector finds them unreference
 """
 
 import asyncio
+import math
 import sys
 from collections import defaultdict
-from collections.abc import Mapping
-from typing import Final
+from collections.abc import Mapping, Sequence
+from typing import Final, NamedTuple
 
 from raylog.leader.environment import Environment
 from raylog.leader.maintenance.stopped_work import StoppedWork, Work
@@ -22,8 +23,10 @@ from raylog.model.runtime.clock import yielding
 from raylog.model.runtime.logs import fields
 from raylog.model.runtime.tasks import gather
 from raylog.model.settings.broker_config_keys import BROKER_CONFIGS
+from raylog.partition.config import PartitionConfig
 from raylog.partition.offset_index import SEGMENT, STAMPED_UPLOAD, UPLOAD, IndexEntry
 from raylog.partition.outcomes import NO_TIMESTAMP_MS
+from raylog.partition.partition import Partition
 from raylog.partition.retention import UNLIMITED
 from raylog.protocol.batch import headers
 from raylog.protocol.record_spans import newest_timestamp_ms
@@ -218,6 +221,24 @@ def _newest_of(batches: Buffer) -> int:
 CHECK_INTERVAL = "log.retention.check.interval.ms"
 
 
+def _next_expiry_ms(core: Partition) -> float:
+    """Return the wall-clock time before which retention has nothing more to do, unless the partition changes."""
+    index, config = core.index, core.config
+    if index.is_sealed(core.log_start_offset) or index.undated():
+        return 0  # unknown until the first rows are unsealed, or all have timestamps
+    first = index.row_of(core.log_start_offset)
+    if first == len(index) or not config.deletable or config.retention_ms < 0:
+        return math.inf
+    return index[first].max_timestamp_ms + config.retention_ms
+
+
+class _Move(NamedTuple):
+    hosted: HostedPartition
+    config: PartitionConfig
+    """The settings that require the move."""
+    target: int
+
+
 class Retention:
     def __init__(
         self,
@@ -228,7 +249,9 @@ class Retention:
         stopped: StoppedWork,
     ) -> None:
         self._ages = RecordAges(environment.store, reader)
-        self._partitions = partitions
+        self._work = partitions.work_list()
+        self._enforcing = asyncio.Lock()
+        """Makes a check wait for the partitions that a concurrent check has taken from the work list."""
         self._log_starts = log_starts
         self._stopped = stopped
         self._clock = environment.clock
@@ -261,22 +284,40 @@ class Retention:
         Waits until the new offsets are durable, and returns the number of partitions affected. Raises FencedError if
         this leader has been replaced.
         """
-        moves: list[asyncio.Future[None]] = []
-        async for hosted in yielding(list(self._partitions), self._clock):
-            if hosted.is_linked:
-                continue  # keep everything the source has, since groups may move here with offsets from there
-            target = hosted.core.log_start_offset
-            if self._stopped.allows(Work.RETENTION, hosted.partition):
+        moves: list[_Move] = []
+        count = 0
+        async with self._enforcing:
+            async for hosted in yielding(self._work.take(self._clock.wall_ms()), self._clock):
+                # A linked partition keeps everything the source has, since groups may move here with its offsets.
+                if hosted.is_linked or not self._stopped.allows(Work.RETENTION, hosted.partition):
+                    continue
                 with self._stopped.guard(Work.RETENTION, hosted.partition):
-                    target = await self._target(hosted)
-            if hosted.is_serving and target > hosted.core.log_start_offset:
-                moves.append(self._log_starts.begin(hosted, target))
-                if len(moves) % _MOVES_PER_SLOT_MAX == 0:
-                    await asyncio.shield(moves[-1])
-        await gather(*map(asyncio.shield, moves))
-        if moves:
-            self._logger.info("retention removed expired records", extra=fields(partitions=len(moves)))
-        return len(moves)
+                    move = _Move(hosted, hosted.core.config, await self._target(hosted))
+                    if move.target > hosted.core.log_start_offset:
+                        moves.append(move)
+                    else:
+                        self._work.add_at(hosted, _next_expiry_ms(hosted.core))
+                if len(moves) == _MOVES_PER_SLOT_MAX:
+                    count += await self._move(moves)
+                    moves = []
+            count += await self._move(moves)
+        if count:
+            self._logger.info("retention removed expired records", extra=fields(partitions=count))
+        return count
+
+    async def _move(self, moves: Sequence[_Move]) -> int:
+        """Log the moves that are still valid, and return their number. Logging them one by one would make producers
+        wait, because an event that follows a batch needs a new slot."""
+        written = [
+            self._log_starts.begin(hosted, target)
+            for hosted, config, target in moves
+            if hosted.is_serving
+            and not hosted.is_linked
+            and hosted.core.config is config
+            and target > hosted.core.log_start_offset
+        ]
+        await gather(*map(asyncio.shield, written))
+        return len(written)
 
     async def _target(self, hosted: HostedPartition) -> int:
         """Return the log start offset that retention requires, or the current one if the records' age cannot be
@@ -289,6 +330,7 @@ class Retention:
                 "cannot determine the age of records, so they are kept",
                 extra=fields(topic=hosted.topic_name, partition=hosted.partition.partition, error=error),
             )
+            self._work.add(hosted)
             return hosted.core.log_start_offset
 
     async def _interval_has_passed(self) -> bool:

@@ -46,7 +46,8 @@ _UNSEALED_FOR_CLEANING: Final = 4096
 """The rows per event if all must be unsealed, because the topic has become compacted."""
 _READS_MAX: Final = 16
 _UNSEALINGS_MAX: Final = 8
-"""Each takes up to 2 ms of CPU time, and all may run in one iteration of the event loop."""
+_UNSEALINGS_PER_SLOT_MAX: Final = 64
+"""Encoding or applying this many events blocks the event loop for a few milliseconds."""
 
 
 @dataclass(slots=True, kw_only=True)
@@ -82,6 +83,8 @@ class Sealer:
         self._checkpoint_rows = environment.limits.leader.checkpoint_rows
         self._logger = environment.logger
         self._partitions = partitions
+        self._to_unseal = partitions.work_list()
+        self._starting = asyncio.Lock()
         self._epoch = log_epoch
         self._flusher = flusher
         self._checkpoints = checkpoints
@@ -219,16 +222,14 @@ class Sealer:
     async def unseal_due(self) -> int:
         """Unseal the oldest rows of the partitions whose log begins with sealed rows, or whose topic has become
         compacted. Return the number of partitions. Raises FencedError if this leader has been replaced."""
-        due = [
-            hosted.core
-            async for hosted in yielding(list(self._partitions), self._clock)
-            if hosted.core.index.sealed is not None
-            and (hosted.core.config.compacted or hosted.core.index.is_sealed(hosted.core.log_start_offset))
-            and self._may_change(hosted.partition)
-        ]
+        due = []
+        async for hosted in yielding(self._to_unseal.take(), self._clock):
+            if _needs_unsealing(hosted.core) and self._may_change(hosted.partition):
+                due.append(hosted.core)
+                self._to_unseal.add(hosted)  # this attempt may fail
         done = 0
-        for start in range(0, len(due), _JOB_PARTITIONS_MAX):
-            some = due[start : start + _JOB_PARTITIONS_MAX]
+        for start in range(0, len(due), _UNSEALINGS_PER_SLOT_MAX):
+            some = due[start : start + _UNSEALINGS_PER_SLOT_MAX]
             events = filter(None, await in_parallel(self._plan_unsealing, some, concurrency=_UNSEALINGS_MAX))
             written = [self._flusher.write(event) for event in events if self._may_change(event.partition)]
             await gather(*map(asyncio.shield, written))
@@ -237,7 +238,8 @@ class Sealer:
 
     async def _plan_unsealing(self, core: Partition) -> Unseal | None:
         rows_max = _UNSEALED_FOR_CLEANING if core.config.compacted else self._limits.partition_rows
-        await self._clock.sleep(0)  # reading cached pages never yields
+        async with self._starting:  # one per iteration of the event loop, because reading cached pages never yields
+            await self._clock.sleep(0)
         with self._stopped.guard(Work.SEALING, core.partition):
             try:
                 return await _oldest_rows(self._pages, core, rows_max)
@@ -248,6 +250,10 @@ class Sealer:
     def _may_change(self, partition: TopicPartition) -> bool:
         hosted = self._partitions.get(partition)
         return hosted is not None and not hosted.is_leaving and self._stopped.allows(Work.SEALING, partition)
+
+
+def _needs_unsealing(core: Partition) -> bool:
+    return core.index.sealed is not None and (core.config.compacted or core.index.is_sealed(core.log_start_offset))
 
 
 def _write_trees(

@@ -225,7 +225,7 @@ class HostedPartitions:
         self._work_lists: list[WorkList[HostedPartition]] = []
         self._on_removed: list[Callable[[HostedPartition], object]] = []
         self.active: dict[HostedPartition, None] = {}
-        """The partitions with recent requests. The load meter removes those whose load has become negligible."""
+        """The partitions that are new or have recent requests. The load meter removes those with negligible load."""
 
     def __len__(self) -> int:
         return len(self._all)
@@ -272,6 +272,7 @@ class HostedPartitions:
             _active=self.active,
         )
         hosted.mark_changed()
+        self.active[hosted] = None
         self._all[hosted.partition] = hosted
         topic_id, number = hosted.partition
         of_topic = self._serving.setdefault(topic_id, {})

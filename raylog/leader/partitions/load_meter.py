@@ -1,12 +1,12 @@
 """Measures a leader's load. Every few seconds it builds a report of smoothed per-partition rates, which is sent to the
 controller with the next poll for assignments."""
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 
-from raylog.leader.partitions.hosted import HostedPartition
+from raylog.leader.partitions.hosted import HostedPartitions
 from raylog.model.limits import BalanceLimits
 from raylog.model.load import CpuRate, LoadReport, PartitionLoad, ProcessUsage, newest_share
-from raylog.model.runtime.clock import Clock
+from raylog.model.runtime.clock import Clock, yielding
 
 
 class LoadMeter:
@@ -17,7 +17,7 @@ class LoadMeter:
 
     def __init__(
         self,
-        partitions: Iterable[HostedPartition],
+        partitions: HostedPartitions,
         clock: Clock,
         limits: BalanceLimits,
         usage: Callable[[], ProcessUsage],
@@ -29,7 +29,7 @@ class LoadMeter:
         ``requests`` returns the total number of requests received. ``is_busy`` returns whether the leader has work that
         must continue even without requests, such as an open transaction.
         """
-        self._partitions = partitions
+        self._active = partitions.active
         self._clock = clock
         self._limits = limits
         self._usage = usage
@@ -42,7 +42,7 @@ class LoadMeter:
         """The smoothed CPU usage, or None before the first sample."""
         self._report: LoadReport | None = None
 
-    def sample(self) -> None:
+    async def sample(self) -> None:
         """Build a new report if one is due."""
         now_s = self._clock.monotonic()
         if self._cpu is None:
@@ -52,22 +52,27 @@ class LoadMeter:
         if seconds < self._limits.report_s:
             return
         self._sampled_s = now_s
-        share = newest_share(seconds, self._limits.half_life_s)
+        loads = await self._partition_loads(seconds)
         requests = self._requests()
         is_idle = requests == self._requests_seen and not self._is_busy()
         self._idle_s = self._idle_s + seconds if is_idle else 0.0
         self._requests_seen = requests
         usage = self._usage()
         self._report = LoadReport(
-            partitions=tuple(
-                PartitionLoad(hosted.partition, *rates)
-                for hosted in self._partitions
-                if (rates := hosted.work.sample(seconds, share)) is not None
-            ),
+            partitions=loads,
             cpu=self._cpu.sample(seconds, usage.cpu_s),
             memory_bytes=usage.memory_bytes,
             idle_s=self._idle_s,
         )
+
+    async def _partition_loads(self, seconds: float) -> tuple[PartitionLoad, ...]:
+        share, loads = newest_share(seconds, self._limits.half_life_s), []
+        async for hosted in yielding(list(self._active), self._clock):
+            if (rates := hosted.work.sample(seconds, share)) is None:
+                self._active.pop(hosted, None)
+            else:
+                loads.append(PartitionLoad(hosted.partition, *rates))
+        return tuple(loads)
 
     def take(self) -> LoadReport | None:
         """Return the latest report, or None if it was already taken. A lost report is simply superseded by the next."""

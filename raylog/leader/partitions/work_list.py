@@ -2,52 +2,11 @@
 
 import math
 from collections.abc import Callable, Iterator
-from heapq import heapify, heappop, heappush
-from typing import Final, Generic, TypeVar
+from typing import Generic, TypeVar
+
+from raylog.model.runtime.deadlines import Deadlines
 
 T = TypeVar("T")
-
-_STALE_ENTRIES_MIN: Final = 64
-
-
-class Deadlines(Generic[T]):
-    """A priority queue with at most one deadline per item. Equal deadlines keep the order in which they were set."""
-
-    def __init__(self) -> None:
-        self._heap: list[tuple[float, int]] = []
-        """Deadlines with their serial numbers. An entry is stale if its number is not in ``_items``."""
-        self._items: dict[int, T] = {}
-        self._entries: dict[T, tuple[float, int]] = {}
-        self._serial = 0
-
-    def get(self, item: T) -> float:
-        """Return the item's deadline, or infinity if it has none."""
-        entry = self._entries.get(item)
-        return math.inf if entry is None else entry[0]
-
-    def set(self, item: T, deadline: float) -> None:
-        """Replace the item's deadline. Infinity removes the item."""
-        if deadline == self.get(item):
-            return
-        if (stale := self._entries.pop(item, None)) is not None:
-            del self._items[stale[1]]
-        if deadline == math.inf:
-            return
-        if len(self._heap) > 2 * len(self._entries) + _STALE_ENTRIES_MIN:
-            self._heap = list(self._entries.values())
-            heapify(self._heap)
-        self._serial += 1
-        self._items[self._serial] = item
-        entry = self._entries[item] = deadline, self._serial
-        heappush(self._heap, entry)
-
-    def pop(self, until: float = math.inf) -> T | None:
-        """Remove and return the item with the earliest deadline, or return None if that is later than ``until``."""
-        while self._items and self._heap[0][0] <= until:
-            if (item := self._items.pop(heappop(self._heap)[1], None)) is not None:
-                del self._entries[item]
-                return item
-        return None
 
 
 class WorkList(Generic[T]):
@@ -98,7 +57,8 @@ class WorkList(Generic[T]):
                 visited.add(item)
                 yield item
         self._ready = dict(self._ready)  # a dict does not shrink, and iterating over it scans its deleted entries
-        while (due := self._deadlines.pop(now)) is not None:
+        while (due := self._deadlines.first(now)) is not None:
+            self.discard(due)
             if due in visited:
                 self._ready[due] = None
             else:

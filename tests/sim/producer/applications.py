@@ -101,6 +101,7 @@ class Producers(Listener):
                 if (hosted.topic_name, hosted.partition.partition) == part:
                     later_ms = self.world.clock.wall_ms() + 2 * hosted.core.config.producer_id_expiration_ms
                     self.world.trace.event("expired", f"{part} {hosted.core.expire_producers(later_ms)} producers")
+                    hosted.mark_changed()
 
     def needs_keys(self, part: Part) -> bool:
         return part.topic in self.world.history.compacted

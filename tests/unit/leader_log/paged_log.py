@@ -36,8 +36,8 @@ class RecordingStore(MemoryStore):
 
 
 class _Hosted(dict):
-    def __iter__(self):
-        return iter(self.values())
+    def work_list(self):
+        return SimpleNamespace(take=self.values, add=lambda _: None)
 
 
 class PagedLog:

@@ -221,7 +221,7 @@ async def test_a_leader_that_copies_is_not_idle(linked: Any, kit: Any) -> None:
 
     def idle_s() -> float:
         for _ in range(3):  # the first sample may include requests
-            loads.sample()
+            await loads.sample()
         return float(loads.take().idle_s)
 
     assert idle_s() == 0

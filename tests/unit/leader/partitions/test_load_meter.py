@@ -1,16 +1,20 @@
 """Rates of partitions, as a leader measures and reports them."""
 
+import asyncio
 import pickle
 from types import SimpleNamespace
 from uuid import UUID
 
 import pytest
 
-from raylog.leader.partitions.hosted import PartitionWork
+from raylog.leader.partitions.hosted import HostedPartitions
 from raylog.leader.partitions.load_meter import LoadMeter
+from raylog.leader.partitions.tail_cache import TailCache
 from raylog.model.ids import TopicId, TopicPartition
 from raylog.model.limits import BalanceLimits
 from raylog.model.load import REQUEST_BYTES, LoadReport, PartitionLoad, ProcessUsage
+from raylog.partition.config import PartitionConfig
+from raylog.partition.partition import Partition
 
 TOPIC = TopicId(UUID(int=7))
 LIMITS = BalanceLimits(report_s=10.0, half_life_s=10.0)
@@ -22,25 +26,31 @@ class Bench:
     def __init__(self, partitions=2):
         self.now_s = 100.0
         self.used = ProcessUsage(5.0, 1000)
-        self.hosted = [
-            SimpleNamespace(partition=TopicPartition(TOPIC, n), work=PartitionWork()) for n in range(partitions)
-        ]
-        clock = SimpleNamespace(monotonic=lambda: self.now_s)
+        clock = SimpleNamespace(monotonic=lambda: self.now_s, wall_ms=int)
+        self.hosted = HostedPartitions(clock, TailCache(0))
+        for number in range(partitions):
+            self.open(number)
         self.requests = 0
         self.is_busy = False
         self.meter = LoadMeter(
             self.hosted, clock, LIMITS, lambda: self.used, lambda: self.requests, lambda: self.is_busy
         )
 
+    def open(self, number):
+        core = Partition(partition=TopicPartition(TOPIC, number), topic_name="t", config=PartitionConfig())
+        self.hosted.open(core, epoch_base=0, configs={})
+
     def work(self, number, *, bytes_in=0, bytes_out=0, requests=1):
-        work = self.hosted[number].work
+        hosted = self.hosted.find(TOPIC, number)
+        work = hosted.work
         work.bytes_in += bytes_in
         work.bytes_out += bytes_out
-        work.requests += requests
+        for _ in range(requests):
+            hosted.count_request()
 
     def report_after(self, seconds):
         self.now_s += seconds
-        self.meter.sample()
+        asyncio.run(self.meter.sample())
         return self.meter.take()
 
 
@@ -48,7 +58,7 @@ class Bench:
 def bench():
     """After its first interval, of which nothing is known."""
     made = Bench()
-    made.meter.sample()
+    made.report_after(0)
     made.work(0, bytes_in=10**9)
     assert made.report_after(10).partitions == ()
     return made
@@ -78,10 +88,13 @@ def test_what_has_become_idle_is_not_reported_any_more(bench):
     for _ in range(5):
         report = bench.report_after(10)
     assert report.partitions == ()
+    assert not bench.hosted.active
+    bench.work(0, bytes_in=100_000)
+    assert rates(bench.report_after(10))
 
 
 def test_a_partition_that_came_in_the_middle_of_an_interval_is_not_counted_for_it(bench):
-    bench.hosted.append(SimpleNamespace(partition=TopicPartition(TOPIC, 2), work=PartitionWork()))
+    bench.open(2)
     bench.work(2, bytes_in=500_000)
     assert rates(bench.report_after(10)) == {}
     bench.work(2, bytes_in=500_000)
