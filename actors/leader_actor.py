@@ -13,7 +13,8 @@ import ray
 
 from raylog.actors.asking import actor_names
 from raylog.actors.controller_client import RayControllerClient
-from raylog.actors.loop_thread import LoopThread, freeze_heap
+from raylog.actors.large_heap import keep_collections_short
+from raylog.actors.loop_thread import LoopThread
 from raylog.actors.role import other_nodes, set_up_role
 from raylog.actors.settings import newest_incarnation
 from raylog.actors.this_node import this_node
@@ -27,10 +28,6 @@ from raylog.protocol.handshake import NO_SECRET
 if TYPE_CHECKING:
     from raylog.protocol.handshake import ClusterSecret
     from raylog.protocol.node_listener import OtherNodes
-
-_BUSY_S = 1.0
-"""How long to defer freezing the heap after startup, when all the clients that waited for the leader arrive
-together."""
 
 
 class LeaderActor:
@@ -116,8 +113,8 @@ class LeaderActor:
         try:
             await self._leader.start()
             await finding
-            await asyncio.wait((self._leader.closed,), timeout=_BUSY_S)
-            freeze_heap()
+            collecting = start_background(keep_collections_short(self._leader.partition_count, setup.clock))
+            self._leader.closed.add_done_callback(lambda _: collecting.cancel())
             await self._leader.closed
         finally:
             silence.cancel()

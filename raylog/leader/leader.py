@@ -134,6 +134,9 @@ class Leader:
         if self.closed.done():
             self.closed.result()
 
+    def partition_count(self) -> int:
+        return 0 if self._parts is None else len(self._parts.partitions)
+
     def fail(self, error: Exception) -> None:
         """Stop immediately, without sending any further response. ``closed`` raises the first error passed here."""
         if self.closed.done():
