@@ -32,10 +32,11 @@ class Position(NamedTuple):
 
 def positions(of: GroupOffsets | ShareGroup) -> Iterator[Position]:
     """Yield how far a group has consumed each partition, one topic after another. The argument is either a group's
-    committed offsets or a share group."""
+    committed offsets or a share group. The group may change between two positions."""
     if isinstance(of, GroupOffsets):
-        for topic, partition, committed in of.items():
-            yield Position(Place(topic, partition), committed.offset, committed.offset)
+        for topic, partitions in of.committed.copy().items():
+            for partition, committed in partitions.copy().items():
+                yield Position(Place(topic, partition), committed.offset, committed.offset)
         return
     for at, own in sorted(of.partitions.items(), key=lambda each: each[1].topic):
         locked, dead = record_count(own.locked()), record_count(own.dead())

@@ -1,15 +1,15 @@
 """Measures the consumer lag of the groups that this leader coordinates, for its metrics.
 
-Each round asks the partitions' leaders for their offset ranges. It then asks for the timestamp of the first uncommitted
-record, but only for the groups that lag most. The cost therefore depends on the number of partitions, and hardly on the
-number of groups.
+Each round asks the partitions' leaders for their end offsets, and for their start offsets where a group is behind. It
+then asks for the timestamp of the first uncommitted record, but only for the groups that lag most. The cost therefore
+depends on the number of partitions, and hardly on the number of groups.
 
 - No request waits for a measurement. If a leader does not respond in time, its last known offsets are used.
 - Nothing is measured if the cluster stops idle leaders, because the queries would keep them running.
 """
 
 from collections.abc import Iterable, Mapping
-from itertools import groupby
+from itertools import groupby, islice
 from typing import Any, Final
 
 from kio.schema.errors import ErrorCode
@@ -53,7 +53,7 @@ class GroupLagMeter:
         self._peers = peers
         self._stops_idle_leaders = False
         self._readable: dict[Place, range] = {}
-        """The range of readable offsets in each partition."""
+        """The range of readable offsets in each partition. It omits them if all groups have finished them."""
         self._times_ms: dict[Query, int] = {}
         """The cached timestamps of first uncommitted records. They stay valid until the group advances or the log is
         compacted."""
@@ -72,20 +72,15 @@ class GroupLagMeter:
 
     async def measure(self) -> None:
         groups = [] if self._stops_idle_leaders else self._groups.offsets()
-        places: dict[Place, None] = {}
-        async for _, own in yielding(groups, self._clock):
-            places |= dict.fromkeys(at.place for at in positions(own))
-        responses = await self._ask([(place, spec) for place in places for spec in (EARLIEST, LATEST)])
-        found = {
-            place: range(responses[place, EARLIEST].offset, responses[place, LATEST].offset)
-            for place in places
-            if (place, EARLIEST) in responses and (place, LATEST) in responses
-        }
-        self._readable = {place: there for place, there in self._readable.items() if place in places} | found
+        lowest: dict[Place, int] = {}
+        async for at in yielding((at for _, own in groups for at in positions(own)), self._clock):
+            lowest[at.place] = min(at.finished, lowest.get(at.place, at.finished))
+        await self._measure_ranges(lowest)
         lags: list[TopicLag] = []
         count = self._limits.group_lags_max
-        async for group, own in yielding(groups, self._clock):
-            lags += topic_lags(group, positions(own), self._readable)
+        found = (lag for group, own in groups for lag in topic_lags(group, positions(own), self._readable))
+        async for lag in yielding(found, self._clock):
+            lags.append(lag)
             if len(lags) > 10 * count:
                 lags = largest(lags, count)
         lags = largest(lags, count)
@@ -95,11 +90,24 @@ class GroupLagMeter:
             {(lag.group, lag.topic): (lag.records, self._seconds(lag, now_ms), lag.locked, lag.dead) for lag in lags}
         )
 
+    async def _measure_ranges(self, lowest: Mapping[Place, int]) -> None:
+        """Update the readable offsets, given the slowest group's position in each partition."""
+        ends = await self._ask((place, LATEST) for place in lowest)
+        starts = await self._ask((place, EARLIEST) for (place, _), end in ends.items() if lowest[place] < end.offset)
+        readable = {}
+        async for place, position in yielding(lowest.items(), self._clock):
+            start, end = starts.get((place, EARLIEST)), ends.get((place, LATEST))
+            if end is not None and (start is not None or position >= end.offset):
+                readable[place] = range((end if start is None else start).offset, end.offset)
+            elif place in self._readable:
+                readable[place] = self._readable[place]
+        self._readable = readable
+
     async def _measure_times(self, lags: list[TopicLag]) -> None:
         self._rounds += 1
         if self._rounds % _KNOWN_ROUNDS == 0:
             self._times_ms.clear()
-        wanted = [(place, first_from(offset)) for lag in lags for place, offset in lag.behind][:_TIMES_MAX]
+        wanted = [*islice(((place, first_from(offset)) for lag in lags for place, offset in lag.behind), _TIMES_MAX)]
         new = [query for query in dict.fromkeys(wanted) if self._times_ms.get(query, NO_TIMESTAMP_MS) < 0]
         responses = await self._ask(new)
         known = self._times_ms | {query: response.timestamp for query, response in responses.items()}
@@ -114,29 +122,30 @@ class GroupLagMeter:
             return float("nan")
         return max([0.0, *((now_ms - time_ms) / 1000 for time_ms in known if time_ms >= 0)])
 
-    async def _ask(self, queries: list[Query]) -> dict[Query, Any]:
+    async def _ask(self, queries: Iterable[Query]) -> dict[Query, Any]:
         """Send ListOffsets queries to the partitions' leaders, and return the results by query. Queries that fail or
         time out are omitted."""
-        if not queries:
-            return {}
-        try:
-            leaders = await self._peers.leaders_of(dict.fromkeys(place for place, _ in queries))
-        except RetryError:
-            return {}
-        leader_of = {place: leader_id for leader_id, places in leaders.items() for place in places}
         by_leader: dict[LeaderId, list[Query]] = {}
-        for query in queries:
-            leader_id = leader_of[query[0]]
-            if leader_id is not None:
-                by_leader.setdefault(leader_id, []).append(query)
-        found = await gather(*(self._ask_leader(*each) for each in by_leader.items()))
-        return {query: response for responses in found for query, response in responses.items()}
+        remaining = iter(queries)
+        while some := list(islice(remaining, _QUERIES_PER_REQUEST)):
+            try:
+                leaders = await self._peers.leaders_of(dict.fromkeys(place for place, _ in some))
+            except RetryError:
+                return {}
+            leader_of = {place: leader_id for leader_id, places in leaders.items() for place in places}
+            for query in some:
+                if (leader_id := leader_of[query[0]]) is not None:
+                    by_leader.setdefault(leader_id, []).append(query)
+            await self._clock.sleep(0)
+        found: dict[Query, Any] = {}
+        for responses in await gather(*(self._ask_leader(*each) for each in by_leader.items())):
+            found |= responses
+        return found
 
     async def _ask_leader(self, leader_id: LeaderId, queries: list[Query]) -> dict[Query, Any]:
         found: dict[Query, Any] = {}
-        queries.sort()
         for first in range(0, len(queries), _QUERIES_PER_REQUEST):
-            some = queries[first : first + _QUERIES_PER_REQUEST]
+            some = sorted(queries[first : first + _QUERIES_PER_REQUEST])
             try:
                 response = await self._peers.ask(leader_id, _request(some), timeout_s=_RESPONSE_S_MAX)
             except (RetryError, StaleRouteError):

@@ -158,7 +158,9 @@ async def test_many_groups_need_few_lookups_and_few_series():
     shown = await setting.measured()
     assert {records for records, _ in shown.values()} == {END}
     assert len(shown) == 5
-    assert len(setting.leaders.questions) == 5, "both ends of two partitions, and one time for all five"
+    assert len(setting.leaders.questions) == 4, (
+        "two end offsets, the start where groups are behind, and one time for all five"
+    )
 
 
 @pytest.mark.parametrize(("idle_ms", "asks"), [("0", True), ("60000", False)])
