@@ -35,11 +35,13 @@ from tests.sim.request_faults import RequestFaults
 from tests.sim.roles import Roles, Settings
 from tests.sim.shape import Shape
 from tests.sim.trace import Trace
+from tests.sim.work_lists import overlooked_work
 
 _CLOSE_S = 0.25
 """How long a role may take to shut down before it is killed."""
 _LOOK_AT_NODES_S = 1.0
 _MEMORY_CHECK_S = 0.5
+_WORK_CHECK_S = 0.7
 _BUCKET_S_MAX = 3.0
 
 
@@ -129,6 +131,7 @@ class SimCluster:
         for index in range(self.shape.gateways):
             self.gateways.append(self._start_gateway(index))
         self._check_memory(MemoryCheck(self.shape.limits, self.network))
+        self._check_work_lists()
 
     def gateway_address(self, index: int) -> tuple[str, int]:
         return (f"gateway-{index}", 9092)
@@ -159,6 +162,15 @@ class SimCluster:
                 self.failures.append(excess)
                 return
         self.loop.later(_MEMORY_CHECK_S, self._check_memory, check)
+
+    def _check_work_lists(self) -> None:
+        """Repeats until a leader's periodic work has overlooked a partition."""
+        running = [process for process in self.leaders.values() if not process.is_dead]
+        if found := [f"{each} in {process.name}" for process in running for each in overlooked_work(process.role)]:
+            self.trace.event("odd", found[0])
+            self.failures += found
+        else:
+            self.loop.later(_WORK_CHECK_S, self._check_work_lists)
 
     # Fault injection
 

@@ -42,6 +42,7 @@ from tests.sim.upload_scenarios import (
     zones,
 )
 from tests.sim.wal_scenarios import ZONE_TAKEOVERS_SHAPE, ZONE_WALS_SHAPE, zone_takeovers, zone_wals
+from tests.sim.work_list_scenarios import quiet_partitions, quiet_shape
 from tests.sim.zone_scenarios import lost_zones, zoned_shape
 
 _IDS = 400
@@ -391,6 +392,7 @@ SCENARIOS = {
     "unreadable_pages": (page_scenarios.paged_shape, page_scenarios.unreadable_pages),
     "trimmed_while_sealing": (page_scenarios.paged_shape, trimmed_while_compacting),
     "slow_handovers": (page_scenarios.slow_handovers_shape, page_scenarios.slow_handovers),
+    "quiet_partitions": (quiet_shape, quiet_partitions),
     "short_tails": (SHORT_TAILS_SHAPE, short_tails),
     "outage": (OUTAGE_SHAPE, outage),
     "full_disk": (FULL_DISK_SHAPE, full_disk),

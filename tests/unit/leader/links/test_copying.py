@@ -219,16 +219,16 @@ async def test_a_leader_that_copies_is_not_idle(linked: Any, kit: Any) -> None:
     client = await linked.begin()
     loads = linked.cluster.parts.loads
 
-    def idle_s() -> float:
+    async def idle_s() -> float:
         for _ in range(3):  # the first sample may include requests
             await loads.sample()
         return float(loads.take().idle_s)
 
-    assert idle_s() == 0
+    assert await idle_s() == 0
     await linked.assign(1, is_linked=False)
     while linked.cluster.parts.links.partitions:
         await client.ask(kit.fetch_request({}))
-    assert idle_s() > 0
+    assert await idle_s() > 0
 
 
 async def test_a_link_respects_its_rate_limit(linked: Any, kit: Any) -> None:
