@@ -5,7 +5,7 @@ The gateway validates the structure of a request. The controller validates the v
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Final, TypeVar
+from typing import Any, Final, TypeVar
 
 from kio.schema.errors import ErrorCode
 
@@ -18,11 +18,13 @@ from raylog.model.errors import RetryError
 from raylog.model.ids import BALANCER_BROKER_ID, broker_named
 from raylog.model.links import LINK
 from raylog.model.routing import BrokerEndpoint, RoutingTable
+from raylog.model.runtime.clock import yielding
 from raylog.model.settings import broker_config, client_metrics, group_config, topic_config
 from raylog.model.settings.broker_config import of_broker
 from raylog.model.settings.config_key import DELETE, SET, ConfigEntry, ResourceType
 from raylog.model.settings.topic_config import topic_name_fault
 from raylog.model.text.urls import redact
+from raylog.protocol.gather import GatherBuffer
 from raylog.protocol.kafka.configs import (
     AlterConfigsRequest,
     AlterConfigsResourceResponse,
@@ -40,7 +42,9 @@ from raylog.protocol.kafka.configs import (
     ListConfigResourcesRequest,
     ListConfigResourcesResponse,
 )
+from raylog.protocol.messages import response_types
 from raylog.protocol.values import NO_THROTTLE, i8
+from raylog.protocol.writer import Written, entity_writer
 
 T = TypeVar("T")
 Resource = tuple[int, str]
@@ -199,8 +203,48 @@ async def describe_configs(context: RequestContext, request: DescribeConfigsRequ
     (``gateway.handlers.common.reports``). A broker's result combines its own settings, the cluster-wide settings, and
     the read-only values of the responding gateway. As in Kafka, an empty or null list of keys requests all keys.
     """
-    results = [await _result(context, request, each) for each in request.resources]
+    topics, resources = _TopicResults(context, request), yielding(request.resources, context.services.clock)
+    results = [topics.encode(each) or await _result(context, request, each) async for each in resources]
     return DescribeConfigsResponse(throttle_time=NO_THROTTLE, results=tuple(results))
+
+
+class _TopicResults:
+    """Encodes the topics of one DescribeConfigs response. Tools such as MirrorMaker describe thousands of topics at a
+    time, most of which have the same settings, so each distinct list of settings is built and encoded only once."""
+
+    def __init__(self, context: RequestContext, request: DescribeConfigsRequest) -> None:
+        self._context = context
+        self._request = request
+        self._types = response_types(context.head.api_key, context.head.api_version)
+        self._configs: dict[object, tuple[Any, ...]] = {}
+
+    def encode(self, resource: DescribeConfigsResource) -> Any:
+        """Return the encoded result, or None if the resource is not an existing topic."""
+        kind, name, wanted = resource.resource_type, resource.resource_name, resource.configuration_keys
+        topic = self._context.table.topics.get(name) if kind == ResourceType.TOPIC else None
+        if topic is None:
+            return None
+        key = frozenset(topic.configs.items()), wanted
+        if key not in self._configs:
+            self._configs[key] = tuple(
+                _written(self._types.DescribeConfigsResourceResult, _config(self._request, entry))
+                for entry in _entries(self._context, kind, name)
+                if not wanted or entry.name in wanted
+            )
+        result = DescribeConfigsResult(
+            error_code=ErrorCode.none,
+            error_message=None,
+            resource_type=kind,
+            resource_name=name,
+            configs=self._configs[key],
+        )
+        return _written(self._types.DescribeConfigsResult, result)
+
+
+def _written(schema: Any, entity: object) -> Written:
+    buffer = GatherBuffer()
+    entity_writer(schema)(buffer, entity)
+    return Written(buffer.small, b"", b"")  # only records and other byte fields are kept outside ``small``
 
 
 async def _result(

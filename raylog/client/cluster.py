@@ -10,7 +10,8 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from concurrent.futures import Future
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
-from functools import cached_property
+from functools import cache, cached_property
+from itertools import islice
 from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
 from raylog.client.connection import CLIENT_ID, ClosedError, Servers, check_connection
@@ -57,6 +58,8 @@ _PROTECTIONS: Final = {
 }
 """Explanations that replace the remedy, by resource and Kafka error name. The responses carry only the code."""
 _PAUSE_S: Final = 0.2
+_RESOURCES_PER_REQUEST: Final = 1000
+"""librdkafka searches a request for each of its results, so its CPU time is quadratic in the request's size."""
 
 
 class PassingError(RetryError):
@@ -166,27 +169,59 @@ class Cluster(Servers):
             return future.result(self.timeout_s + 5)
 
     def request_each(
-        self, request: "Callable[[list[K]], Mapping[K, Future[T]]]", about: Iterable[K], what: Callable[[K], str]
+        self,
+        request: "Callable[[list[K]], Mapping[K, Future[T]]]",
+        about: Iterable[K],
+        what: Callable[[K], str],
+        *,
+        needs_leaders: bool = False,
     ) -> dict[K, T | RaylogError]:
         """Send an admin request for several resources, such as topics, and return each one's result or error. Transient
         errors are retried until the timeout.
 
         ``about`` holds the resources. ``request`` sends the request for a list of them, and returns a future for each.
-        ``what`` names a resource for error messages.
+        ``what`` names a resource for error messages. With ``needs_leaders``, the metadata is refreshed before a retry.
+
+        Many resources are split over successive requests, each with the whole timeout. Once a resource has stayed
+        unavailable, the remaining requests are sent together, so that their timeouts do not add up.
         """
+        tried: set[K] = set()
 
         def ask(left: list[K]) -> dict[K, T | RaylogError]:
+            if needs_leaders and left[0] in tried:
+                self.metadata()  # otherwise librdkafka keeps using stale leaders and epochs
+            tried.update(left)
+            futures: dict[K, Future[T]] = {}
             with self.errors():
-                futures = request(left)
-            found: dict[K, T | RaylogError] = {}
-            for each, future in futures.items():
-                try:
-                    found[each] = self.result(future, what(each))
-                except RaylogError as error:
-                    found[each] = error
-            return found
+                for start in range(0, len(left), _RESOURCES_PER_REQUEST):
+                    futures |= request(left[start : start + _RESOURCES_PER_REQUEST])
+            return self._results(futures, what)
 
-        return retry_transient(ask, about, self.timeout_s)
+        found: dict[K, T | RaylogError] = {}
+        remaining = iter(about)
+        size: int | None = _RESOURCES_PER_REQUEST
+        while results := retry_transient(ask, islice(remaining, size), self.timeout_s):
+            found |= results
+            if any(isinstance(result, RetryError) for result in results.values()):
+                size = None
+        return found
+
+    def _results(self, futures: "Mapping[K, Future[T]]", what: Callable[[K], str]) -> dict[K, T | RaylogError]:
+        """Wait for each resource's result or error. Missing responses share one diagnosis, which needs a connection."""
+        from confluent_kafka import KafkaException
+
+        diagnose = cache(self._diagnose_no_response)
+        found: dict[K, T | RaylogError] = {}
+        for each, future in futures.items():
+            failure = future.exception() if future.done() else None
+            if isinstance(failure, KafkaException) and _is_missing_response(failure.args[0]):
+                found[each] = diagnose()
+                continue
+            try:
+                found[each] = self.result(future, what(each))
+            except RaylogError as error:
+                found[each] = error
+        return found
 
     def request_one(self, request: "Callable[[], Future[T]]", what: str = "") -> T:
         """Send a single admin request, retrying transient errors, and return its result or raise its error."""
@@ -213,14 +248,7 @@ class Cluster(Servers):
         """
         from confluent_kafka import KafkaError
 
-        if error.code() in (
-            KafkaError._TRANSPORT,
-            KafkaError._ALL_BROKERS_DOWN,
-            KafkaError._TIMED_OUT,
-            KafkaError._TIMED_OUT_QUEUE,
-            KafkaError._MSG_TIMED_OUT,
-            KafkaError._RESOLVE,
-        ):
+        if _is_missing_response(error):
             return self._diagnose_no_response()
         if error.code() == KafkaError._INVALID_ARG:
             return InvalidError(
@@ -340,3 +368,16 @@ def pairs_of(texts: list[str] | None, option: str) -> dict[str, str]:
             raise InvalidError(f"'{text}' is not a value for {option}: write it as NAME=VALUE.")
         pairs[name] = value
     return pairs
+
+
+def _is_missing_response(error: "KafkaError") -> bool:
+    from confluent_kafka import KafkaError
+
+    return error.code() in (
+        KafkaError._TRANSPORT,
+        KafkaError._ALL_BROKERS_DOWN,
+        KafkaError._TIMED_OUT,
+        KafkaError._TIMED_OUT_QUEUE,
+        KafkaError._MSG_TIMED_OUT,
+        KafkaError._RESOLVE,
+    )

@@ -1,7 +1,6 @@
 """Queries the offsets and sizes of partitions in bulk."""
 
 from collections.abc import Iterable
-from itertools import count
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from raylog.client.cluster import Cluster, no_topic, raise_first
@@ -79,16 +78,15 @@ def list_offsets(
     asked = [TopicPartition(topic, number) for topic, number in partitions]
     spec = OffsetSpec.for_timestamp(at_ms)
     level = IsolationLevel.READ_COMMITTED if read_committed else IsolationLevel.READ_UNCOMMITTED
-    attempts = count()
 
     def request(left: list[TopicPartition]) -> "dict[TopicPartition, Future[Any]]":
-        if next(attempts):
-            cluster.metadata()  # otherwise librdkafka keeps using stale leaders and epochs
         return cluster.admin.list_offsets(
             dict.fromkeys(left, spec), request_timeout=cluster.timeout_s, isolation_level=level
         )
 
-    responses = cluster.request_each(request, asked, lambda place: f"Partition {place.topic}-{place.partition}")
+    responses = cluster.request_each(
+        request, asked, lambda place: f"Partition {place.topic}-{place.partition}", needs_leaders=True
+    )
     if not only_known:
         raise_first(responses.values())
     return {(at.topic, at.partition): own.offset for at, own in responses.items() if not isinstance(own, RaylogError)}

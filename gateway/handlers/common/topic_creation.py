@@ -5,7 +5,7 @@ leaderless. If the leaders stay unavailable beyond the wait, the creation is sti
 """
 
 import asyncio
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Final
 
@@ -42,17 +42,26 @@ async def wait_for_leaders(context: RequestContext, counts: Mapping[str, int], u
     second ends by the monotonic time ``until_s``. A timeout raises no error.
     """
 
-    def are_there(table: RoutingTable) -> bool:
-        return all(name in table.topics and len(table.topics[name].partitions) >= counts[name] for name in counts)
+    def is_there(table: RoutingTable, name: str) -> bool:
+        return name in table.topics and len(table.topics[name].partitions) >= counts[name]
 
-    def are_led(table: RoutingTable) -> bool:
-        topics = (table.topics.get(name) for name in counts)
-        return all(
-            context.routes.index.is_led(part) for topic in topics if topic is not None for part in topic.partitions
-        )
+    def is_led(table: RoutingTable, name: str) -> bool:
+        return name not in table.topics or all(map(context.routes.index.is_led, table.topics[name].partitions))
 
-    if await wait_for_routes(context, are_there):
-        await wait_for_routes(context, are_led, until_s - context.services.clock.monotonic())
+    if await wait_for_routes(context, _for_all(counts, is_there)):
+        await wait_for_routes(context, _for_all(counts, is_led), until_s - context.services.clock.monotonic())
+
+
+def _for_all(names: Iterable[str], holds: Callable[[RoutingTable, str], bool]) -> Callable[[RoutingTable], bool]:
+    """Return a check that passes once ``holds`` has been true of each topic. It skips topics that have passed."""
+    waiting = list(names)
+
+    def check(table: RoutingTable) -> bool:
+        while waiting and holds(table, waiting[-1]):
+            waiting.pop()
+        return not waiting
+
+    return check
 
 
 _BEING_CREATED: Final = ErrorCode.leader_not_available

@@ -304,7 +304,7 @@ def _sample_cluster(cluster: Cluster, metrics: Sequence[str] | None, seconds: fl
             name: Topic(
                 partitions=len(topic.partitions),
                 replicas=min((len(part.replicas) for part in topic.partitions.values()), default=0),
-                leaderless=sorted(number for found, number in leaderless if found == name),
+                leaderless=sorted(number for number in topic.partitions if (name, number) in leaderless),
                 settings={key: entry.value or "" for key, entry in settings.get(name, {}).items()},
                 own_settings=frozenset(key for key, entry in settings.get(name, {}).items() if is_override(entry)),
             )

@@ -1,6 +1,7 @@
 """Settings as admin tools see and change them."""
 
 import asyncio
+from unittest.mock import patch
 
 import pytest
 from kio.schema.errors import ErrorCode
@@ -325,3 +326,11 @@ async def test_resources_are_listed(desk) -> None:
     assert await listed(1) == (ErrorCode.none, brokers | topics)
     assert await listed(1, TOPIC) == (ErrorCode.none, topics)
     assert await listed(1, TOPIC, 99) == (ErrorCode.unsupported_version, set())
+
+
+async def test_equal_settings_are_built_once_per_request(desk) -> None:
+    resources = [(TOPIC, "alpha", None), (TOPIC, "beta", None), (TOPIC, "alpha", ("retention.ms",)), (TOPIC, "?", None)]
+    singly = tuple([(await describe(desk, 4, resource)).results[0] for resource in resources])
+    with patch.object(configs, "_entries", wraps=configs._entries) as built:
+        assert (await describe(desk, 4, *resources * 5)).results == singly * 5
+    assert built.call_count == 3
