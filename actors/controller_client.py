@@ -36,6 +36,10 @@ _POLL_S_MAX = 120.0
 thousands of pollers. Repeating a poll that timed out is harmless."""
 
 
+class _UnknownCallError(RetryError):
+    """The controller runs an earlier version, which lacks the call."""
+
+
 def role_versions() -> list[RoleVersion]:
     """Return the newest metadata version that each gateway, leader and controller process supports, which shows whether
     it has been upgraded. The version is 0 for a process that does not respond."""
@@ -106,7 +110,9 @@ class RayControllerClient:
         while True:
             try:
                 return await self._call_once(method, args, known, within_s)
-            except RetryError:
+            except RetryError as error:
+                if isinstance(error, _UnknownCallError) and method == "watch_assignment_changes":
+                    raise  # the leader must register with the rolled-back controller before its heartbeat is overdue
                 if self._clock.monotonic() + backoff_s > deadline:
                     raise
                 await self._clock.sleep(backoff_s)
@@ -148,7 +154,7 @@ class RayControllerClient:
         if outcome.message == no_method(name):
             if method == "watch_routes":  # each poll asks for a delta first, because the controller may be upgraded
                 return await self._call_once("watch_legacy_routes", args, kwargs, within_s)
-            raise RetryError(
+            raise _UnknownCallError(
                 "The controller runs an earlier version of Raylog that does not support this operation: upgrade its "
                 "node."
             )

@@ -17,7 +17,7 @@ import ray
 from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
 from raylog.actors import ray_internals
-from raylog.actors.asking import actor_names, ask_ray, find_actor
+from raylog.actors.asking import actor_names, ask_ray, find_actor, results_within
 from raylog.actors.nodes import ANY_NODE, RAY_ID_LABEL, SOME_RESOURCE, Placement, RayNode, RayNodes
 from raylog.actors.settings import (
     CLOSE_S_MAX,
@@ -39,7 +39,7 @@ from raylog.storage.wals.wal_class import parse_wal_class
 
 # Relative, because this file is also installed as ``actors.*`` for upgrades from 0.1 (docs/decisions/0001).
 from .gateway_actor import GatewayActor
-from .leader_actor import LeaderActor
+from .leader_actor import IDLE_RESPONSE_S_MAX, LeaderActor, close_if_idle
 
 _STARTING = frozenset({"DEPENDENCIES_UNREADY", "PENDING_CREATION", "RESTARTING"})
 """The Ray states of an actor that is waiting to start, and is neither ALIVE nor DEAD."""
@@ -88,6 +88,20 @@ class RayLauncher:
     async def end_leader(self, leader_id: LeaderId) -> None:
         """Shut down the leader, which first writes its unflushed records to the bucket. Ray does not restart it."""
         await ask_ray(self._close, [], [leader_id])
+
+    async def end_idle_leader(self, leader_id: LeaderId, version: int) -> bool:
+        """Shut down the leader if it agrees, and return whether it did."""
+        return await ask_ray(self._end_if_idle, leader_id, version)
+
+    def _end_if_idle(self, leader_id: LeaderId, version: int) -> bool:
+        actor = find_actor(leader_name(leader_id, newest_incarnation(actor_names(), leader_id)))
+        if actor is None:
+            return False
+        request = ray_internals.call_in_actor(actor, close_if_idle, version)
+        if not results_within([request], IDLE_RESPONSE_S_MAX).get(request):
+            return False
+        self._close([], [leader_id])
+        return True
 
     def _start_leader(self, leader_id: LeaderId, site: LeaderSite, step: int) -> None:
         placement = self._leader_placement(site)

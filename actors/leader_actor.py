@@ -29,6 +29,9 @@ if TYPE_CHECKING:
     from raylog.protocol.handshake import ClusterSecret
     from raylog.protocol.node_listener import OtherNodes
 
+IDLE_RESPONSE_S_MAX = 5.0
+"""How long a leader may take to say whether it stops for being idle."""
+
 
 class LeaderActor:
     """Runs one ``raylog.leader.Leader`` until it is fenced or closed."""
@@ -134,3 +137,19 @@ class LeaderActor:
     async def close(self) -> None:
         """Stop serving, flush to the bucket, close the WAL."""
         await self._thread.call(self._leader.close())
+
+
+def close_if_idle(actor: LeaderActor, version: int) -> bool:
+    """Call ``Leader.close_if_idle`` from the actor's own thread.
+
+    This is not an actor method, because an actor keeps the methods of the release that created it, and a node of an
+    earlier release cannot start an actor that has an unknown method.
+    """
+    if not hasattr(actor, "_leader"):  # it is starting
+        return False
+    leader = actor._leader
+
+    async def ask() -> bool:
+        return leader.close_if_idle(version)
+
+    return asyncio.run_coroutine_threadsafe(ask(), leader.closed.get_loop()).result(IDLE_RESPONSE_S_MAX)

@@ -134,7 +134,7 @@ class Parts:
         """Notify the components that a slot of the metadata log is durable."""
         affected = frozenset(changes.leaders)
         self.routes.committed(slot, records, changes)
-        self.leaders.committed(slot, affected)
+        self.leader_keeper.assignments.committed(slot, changes)
         self.balancer.committed(records)
         self.links.committed(slot, records)
         if any(isinstance(record, TopicDeleted) for record in records):

@@ -53,6 +53,15 @@ class LeaderEnder(Protocol):
         """Shut the leader down after it flushes its WAL to the bucket. It is not restarted automatically."""
         ...
 
+    async def end_idle_leader(self, leader_id: LeaderId, version: int) -> bool:
+        """Ask the leader to stop, and shut it down like ``end_leader`` if it agrees. ``version`` is that of its latest
+        assignments.
+
+        Returns False if the leader refuses or does not respond. If it agrees too late, its heartbeats end, and the
+        controller replaces it.
+        """
+        ...
+
 
 class NodeLauncher(Protocol):
     async def ensure_gateways(self, node: str) -> None:

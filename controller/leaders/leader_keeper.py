@@ -7,11 +7,11 @@ from collections.abc import Collection, Iterable
 from typing import Final
 
 from raylog.controller.context import Context
+from raylog.controller.leaders.assignments import Assignments
 from raylog.controller.leaders.leader_loads import LeaderLoads
 from raylog.controller.leaders.leader_watch import LeaderWatch
 from raylog.controller.metadata.entities import LeaderState
 from raylog.controller.metadata.records import LeaderPlaced
-from raylog.controller.metadata.state import MetadataState
 from raylog.controller.placement.node import waits_for_a_node
 from raylog.controller.placement.node_leaders import home, surplus
 from raylog.controller.placement.rules import unneeded_leaders
@@ -19,10 +19,8 @@ from raylog.controller.ports import LeaderSite
 from raylog.model.errors import RetryError
 from raylog.model.features import INDEX_PAGES_SINCE
 from raylog.model.ids import LeaderId
-from raylog.model.routing import GroupsTopic
 from raylog.model.runtime.logs import fields
 from raylog.model.runtime.tasks import gather
-from raylog.model.standby import PRIMARY_LINK, Primary, Stage
 from raylog.storage.keys import DELETIONS_PREFIX
 from raylog.storage.stores.object_store import first_object
 
@@ -38,7 +36,8 @@ class LeaderKeeper:
     """Starts the leader processes that are needed, retrying on failure, and stops the others. Its background tasks are
     ``run`` and ``run_shutdowns``.
 
-    An idle leader can be *suspended*: its process is stopped once all its data is in the bucket. It is restarted when
+    An idle leader can be *suspended*: its process is stopped once all its data is in the bucket. The controller only
+    asks for that, and the leader refuses if it has work (``raylog.leader.maintenance.idle_stop``). It is restarted when
     the controller has work for it, or when a gateway with a request reports it unreachable. If it is still shutting
     down at that point, it is restarted as soon as it has exited. Suspension is not persisted, so a new controller
     starts every leader that has partitions and detects the idle ones again.
@@ -63,6 +62,7 @@ class LeaderKeeper:
         silence_s_max = context.limits.controller.leader_silence_s_max
         self.watch = LeaderWatch(self._launcher, self.startable_sites, context.clock, silence_s_max, context.log)
         """Replaces hung leaders."""
+        self.assignments = Assignments(context, self.watch.is_live)
         self._ensured: set[LeaderId] = set()
         self._suspended: set[LeaderId] = set()
         self._releasing: set[LeaderId] = set()
@@ -220,36 +220,44 @@ class LeaderKeeper:
         if not idle_s_min:
             self._wake_up(list(self._suspended))
             return
-        state = self._metadata.durable
-        await self.suspend(id_ for id_, leader in state.leaders.items() if self._may_suspend(state, leader, idle_s_min))
+        leaders = self._metadata.durable.leaders
+        await self.suspend(id_ for id_, leader in leaders.items() if self._is_worth_asking(leader, idle_s_min))
 
-    def _may_suspend(self, state: MetadataState, leader: LeaderState, idle_s_min: float) -> bool:
-        leader_id, report = leader.leader_id, self.loads.of(leader.endpoint)
-        return (
-            report is not None
-            and report.idle_s >= idle_s_min
-            and self.watch.is_live(leader_id)
-            and (state.is_needed(leader_id) or leader_id in self._woken_to_release)
-            and leader_id not in self._releasing
-            and leader.node not in state.draining
-            and _is_settled(state, leader_id)
-            and not _replicates(state, leader_id)
-            and not _polls_source_groups(state, leader_id)
-            and not _is_being_promoted(state)
-        )
+    def _is_worth_asking(self, leader: LeaderState, idle_s_min: float) -> bool:
+        """Return whether the leader was idle at its last report, and is not kept ready for partition moves or new
+        partitions. The leader itself checks whether it can stop."""
+        state, leader_id, report = self._metadata.durable, leader.leader_id, self.loads.of(leader.endpoint)
+        if report is None or report.idle_s < idle_s_min or not self.watch.is_live(leader_id):
+            return False
+        is_spare = not state.is_needed(leader_id) and leader_id not in self._woken_to_release
+        return not (is_spare or state.expected(leader_id) or leader.node in state.draining)
 
     async def suspend(self, leaders: Iterable[LeaderId]) -> None:
-        """Stop idle leaders, which keep their partitions and restart on demand, and wait until they have exited."""
-        idle = [leader_id for leader_id in leaders if leader_id not in self._suspended]
-        self._suspended.update(idle)
-        self._woken_to_release.difference_update(idle)
-        await gather(*(self._suspend_one(leader_id) for leader_id in idle))
+        """Ask leaders to stop, and wait until each has exited or refused. They keep their partitions, and restart on
+        demand."""
+        asked = [leader_id for leader_id in leaders if leader_id not in self._suspended]
+        self._suspended.update(asked)  # before the request, so that any later work restarts them
+        await gather(*(self._suspend_one(leader_id) for leader_id in asked))
 
     async def _suspend_one(self, leader_id: LeaderId) -> None:
-        if not await self._end(leader_id, "an idle leader"):
+        assert self._ender is not None
+        version = self.assignments.version(leader_id)
+        try:
+            has_stopped = await self._ender.end_idle_leader(leader_id, version)
+        except RetryError as error:
+            self._log.warning("failed to stop an idle leader, retrying", extra=fields(leader=leader_id, error=error))
             self._suspended.discard(leader_id)
-        # This restarts a leader that was woken meanwhile, or that may have exited although the call failed.
-        self.mark_stopped(leader_id)
+            self.mark_stopped(leader_id)  # it may have exited although the call failed
+            return
+        if not has_stopped:
+            self._suspended.discard(leader_id)
+            self._wake.set()
+            return
+        self._log.info("stopped an idle leader", extra=fields(leader=leader_id))
+        if version == self.assignments.version(leader_id):
+            self._woken_to_release.discard(leader_id)
+            self.mark_caught_up(leader_id)  # its last poll may not have arrived
+        self.mark_stopped(leader_id)  # restarts a leader that was woken meanwhile
 
     async def end_surplus(self) -> None:
         """Stop leaders that have no partitions and that the cluster does not need, and unassign them from their nodes
@@ -263,48 +271,20 @@ class LeaderKeeper:
         for leader_id in sorted(surplus(state, self._context.nodes).union(idle)):
             if state.is_needed(leader_id) or self._must_release(state.leaders[leader_id]):
                 continue
-            has_ended = await self._end(leader_id, "a surplus leader")
+            has_ended = await self._end(leader_id)
             planned = self._metadata.planned
             if has_ended and not planned.is_needed(leader_id):
                 mount = planned.leaders[leader_id].mount
                 self._metadata.submit([LeaderPlaced(leader_id=leader_id, node="", mount=mount)])
             self.mark_stopped(leader_id)
 
-    async def _end(self, leader_id: LeaderId, what: str) -> bool:
-        """Stop a leader, and return False on a transient failure. ``what`` describes the leader in log messages."""
+    async def _end(self, leader_id: LeaderId) -> bool:
+        """Stop a surplus leader, and return False on a transient failure."""
         assert self._ender is not None
         try:
             await self._ender.end_leader(leader_id)
         except RetryError as error:
-            self._log.warning(f"failed to stop {what}, retrying", extra=fields(leader=leader_id, error=error))
+            self._log.warning("failed to stop a surplus leader, retrying", extra=fields(leader=leader_id, error=error))
             return False
-        self._log.info(f"stopped {what}", extra=fields(leader=leader_id))
+        self._log.info("stopped a surplus leader", extra=fields(leader=leader_id))
         return True
-
-
-def _replicates(state: MetadataState, leader_id: LeaderId) -> bool:
-    """Return whether the leader replicates a partition from or to another cluster. Its load report may predate that
-    work, and no client request would restart it."""
-    topics = (state.topics[partition.topic_id] for partition in state.led_by(leader_id))
-    return any(topic.link or topic.followed_by for topic in topics)
-
-
-def _polls_source_groups(state: MetadataState, leader_id: LeaderId) -> bool:
-    """Return whether the leader copies group offsets from a link's source cluster and moves those groups. Their clients
-    may still use the source, so no request would restart it."""
-    groups = state.topic(GroupsTopic)
-    return any(name != PRIMARY_LINK for name in state.links) and groups is not None and leader_id in groups.leaders
-
-
-def _is_being_promoted(state: MetadataState) -> bool:
-    """Return whether this standby cluster's promotion has begun, which waits for a report from each coordinator."""
-    link = state.links.get(PRIMARY_LINK)
-    return link is not None and Primary.of(link).stage is not Stage.FOLLOWING
-
-
-def _is_settled(state: MetadataState, leader_id: LeaderId) -> bool:
-    """Return whether the leader has adopted all its partitions and has no incoming or outgoing moves."""
-    led = [state.partition(partition) for partition in state.led_by(leader_id)]
-    return not state.expected(leader_id) and all(
-        partition is not None and partition.epoch_base is not None and partition.moving_to is None for partition in led
-    )

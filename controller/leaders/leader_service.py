@@ -1,10 +1,11 @@
 """Handles calls from leader processes, which register, poll for assignments, and report adoptions and releases.
 
 A leader gets a new log epoch each time it opens its log. Once an epoch is registered, the controller rejects calls with
-earlier epochs. Assignment versions are slot numbers of the metadata log, so they increase across controller restarts.
+earlier epochs.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
+from dataclasses import replace
 
 from raylog.controller.admin.moves import releases
 from raylog.controller.context import Context
@@ -20,7 +21,6 @@ from raylog.controller.metadata.records import (
 from raylog.controller.metadata.state import MetadataState
 from raylog.model.admin import Adopted, Assignment, HandoverOffer, LeaderAssignments, Released
 from raylog.model.errors import FencedError, InvalidError, RetryError
-from raylog.model.features import HANDOVER_CONFIGS_SINCE, INDEX_PAGES_SINCE, LINKS_SINCE
 from raylog.model.ids import LeaderId, LogEpoch, TopicPartition
 from raylog.model.load import LoadReport
 from raylog.model.routing import LeaderEndpoint
@@ -99,14 +99,7 @@ class LeaderService:
         self._watch = leaders.watch
         self._loads = leaders.loads
         self._offers = HandoverOffers(context, leaders.watch)
-        self._first_version = context.metadata.slot
-        """The initial assignment version, higher than any that an earlier controller can have sent."""
-        self._versions: dict[LeaderId, int] = {}
-
-    def committed(self, slot: int, affected: Iterable[LeaderId]) -> None:
-        """Record that this metadata log slot changed the partition assignments of the ``affected`` leaders, so that
-        their long polls return the new assignments."""
-        self._versions.update(dict.fromkeys(affected, slot))
+        self._assignments = leaders.assignments
 
     async def register_leader(self, endpoint: LeaderEndpoint) -> LeaderAssignments:
         if endpoint.metadata_version < self._metadata.version:
@@ -118,29 +111,44 @@ class LeaderService:
         if endpoint != known:
             self._metadata.submit([LeaderRegistered.at(endpoint)])
         self._record_heartbeat(endpoint.leader_id)
+        await self._keeper.wake_leader(endpoint.leader_id)  # a new process has not agreed to a stop that is in flight
         await self._metadata.settled()
-        return self._assignments(endpoint.leader_id)
+        return self._assignments.full(endpoint.leader_id)
 
     async def watch_assignments(
         self, leader_id: LeaderId, log_epoch: LogEpoch, version: int, load: LoadReport | None = None
     ) -> LeaderAssignments | None:
+        if load is not None:
+            load = replace(load, idle_s=0.0)  # a leader of an earlier version cannot be asked to stop
+        has_news = await self._poll(leader_id, log_epoch, version, load)
+        return self._assignments.full(leader_id) if has_news else None
+
+    async def watch_assignment_changes(
+        self, leader_id: LeaderId, log_epoch: LogEpoch, version: int, load: LoadReport | None = None
+    ) -> LeaderAssignments | None:
+        has_news = await self._poll(leader_id, log_epoch, version, load)
+        return self._assignments.since(leader_id, version) if has_news else None
+
+    async def _poll(self, leader_id: LeaderId, log_epoch: LogEpoch, version: int, load: LoadReport | None) -> bool:
+        """Record a leader's poll, and wait for assignments newer than ``version``. Returns False on timeout."""
+
         def news() -> bool:
             if registration(self._metadata.durable, leader_id, log_epoch) is None:
                 raise RetryError(f"Leader {leader_id} has not registered at epoch {log_epoch}.")
-            return self._version(leader_id) > version
+            return self._assignments.version(leader_id) > version
 
         if not news():  # raises for an unregistered or fenced caller, whose call must not count as a heartbeat
             self._keeper.mark_caught_up(leader_id)
+        self._assignments.acknowledge(leader_id, version)
         self._record_heartbeat(leader_id)
         if load is not None:
             self._loads.report(leader_id, log_epoch, load)
         poll_s_max = self._context.limits.controller.leader_poll_s_max * self._watch.stretch
-        is_news = await self._metadata.wait_until(news, poll_s_max)
-        return self._assignments(leader_id) if is_news else None
+        return await self._metadata.wait_until(news, poll_s_max)
 
     async def pending_takeovers(self, leader_id: LeaderId) -> list[Assignment]:
         await self._metadata.settled()
-        return [one for one in self._assignments(leader_id).partitions if one.taken_from and not one.adopted]
+        return self._assignments.pending_takeovers(leader_id)
 
     async def time_and_slot(self, leader_id: LeaderId, log_epoch: LogEpoch) -> tuple[int, int]:
         registration(self._metadata.planned, leader_id, log_epoch)  # reject a fenced leader
@@ -190,24 +198,6 @@ class LeaderService:
         if is_new and (expected := self._metadata.planned.expected(leader_id)):
             moves = tuple(Destination(*partition, leader_id) for partition in expected)
             self._metadata.submit([PartitionsMoving(moves=moves)])
-
-    def _version(self, leader_id: LeaderId) -> int:
-        return self._versions.get(leader_id, self._first_version)
-
-    def _assignments(self, leader_id: LeaderId) -> LeaderAssignments:
-        state = self._metadata.durable
-        partitions, handing_over = state.assignments(leader_id, self._watch.is_live)
-        handover_configs = {each.topic_id: state.topics[each.topic_id].led_configs for each in handing_over}
-        return LeaderAssignments(
-            version=self._version(leader_id),
-            partitions=partitions,
-            handing_over=handing_over,
-            broker_configs=self._context.rules.merged_broker_configs(state),
-            links=tuple(state.links.values()),
-            next_producer_id=state.next_producer_id if self._metadata.version >= LINKS_SINCE else 0,
-            seals_rows=self._metadata.version >= INDEX_PAGES_SINCE,
-            handover_configs=handover_configs if self._metadata.version >= HANDOVER_CONFIGS_SINCE else {},
-        )
 
 
 def registration(state: MetadataState, leader_id: LeaderId, log_epoch: LogEpoch) -> LeaderEndpoint | None:

@@ -4,7 +4,7 @@
 validate each change beforehand against the state to which its record will be applied.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, fields, replace
 from functools import lru_cache
 from typing import NamedTuple, TypeVar
@@ -17,7 +17,7 @@ from raylog.controller.metadata.indexes import Indexes, Trait, collision_key
 from raylog.controller.metadata.link_state import apply_to_links, forget_topic
 from raylog.controller.metadata.records import Record, like
 from raylog.model.acls import Acl
-from raylog.model.admin import Assignment, TakenFrom
+from raylog.model.admin import TakenFrom
 from raylog.model.client_quotas import ClientQuotas, Entity
 from raylog.model.ids import BrokerId, LeaderId, TopicId, TopicPartition
 from raylog.model.links import Link
@@ -169,32 +169,6 @@ class MetadataState:
     def is_needed(self, leader_id: LeaderId) -> bool:
         """Return whether the leader has any current or incoming partitions."""
         return bool(self._indexes.led.of(leader_id) or self._indexes.expected.of(leader_id))
-
-    def assignments(
-        self, leader_id: LeaderId, has_successor: Callable[[LeaderId], bool]
-    ) -> tuple[tuple[Assignment, ...], tuple[TopicPartition, ...]]:
-        """Split a leader's partitions into those that it must keep serving and those that it must hand over now.
-
-        A moving partition stays in the first group until ``has_successor`` reports that its target leader is running.
-        """
-        kept: list[Assignment] = []
-        handing_over: list[TopicPartition] = []
-        for partition in self._indexes.led.of(leader_id):
-            topic = self.topics[partition.topic_id]
-            state = topic.partitions[partition.partition]
-            if state.moving_to is not None and has_successor(state.moving_to):
-                handing_over.append(partition)
-                continue
-            kept.append(
-                Assignment(
-                    partition=partition,
-                    topic_name=topic.name,
-                    configs=topic.led_configs,
-                    adopted=state.epoch_base is not None,
-                    taken_from=state.taken_from,
-                )
-            )
-        return tuple(kept), tuple(handing_over)
 
     def partition(self, partition: TopicPartition) -> PartitionState | None:
         topic = self.topics.get(partition.topic_id)

@@ -11,6 +11,7 @@ from raylog.leader.environment import Environment
 from raylog.leader.links.primary_copier import OpenPrimary
 from raylog.leader.log.recovery import recover
 from raylog.leader.maintenance.compactor import Compactor, StoreCompactor
+from raylog.leader.maintenance.idle_stop import may_stop
 from raylog.leader.maintenance.lost_wal.repair import LostWalRepair
 from raylog.leader.metrics import LeaderMetrics
 from raylog.leader.parts import LeaderParts
@@ -25,6 +26,7 @@ from raylog.model.load import ProcessUsage, process_usage
 from raylog.model.routing import LeaderEndpoint, leader_socket
 from raylog.model.runtime.clock import Clock, Random
 from raylog.model.runtime.logs import fields, role_logger
+from raylog.model.runtime.tasks import start_background
 from raylog.protocol.node_listener import OtherNodes
 from raylog.source.cluster import SourceCluster
 from raylog.storage.stores.object_store import ObjectStore
@@ -98,6 +100,7 @@ class Leader:
         self._parts: LeaderParts | None = None
         self._is_configured = False
         self._is_closing = False
+        self._idle_close: asyncio.Task[None] | None = None
         self.closed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         """Resolves to None after ``close``. After a failure it raises the cause, such as FencedError or a WAL I/O
         error, and the process must exit."""
@@ -151,6 +154,15 @@ class Leader:
         # Mark the exception as retrieved, so that asyncio does not report it before the owner awaits ``closed``.
         self.closed.exception()
 
+    def close_if_idle(self, version: int) -> bool:
+        """Begin to close and return True, unless the leader has work, or its assignments are not at ``version``."""
+        parts = self._parts
+        if parts is None or self.closed.done() or not may_stop(parts.loads, parts.leadership, version):
+            return False
+        parts.listener.stop_reading()  # in the same step as the decision, because a request could bring work
+        self._idle_close = self._idle_close or start_background(self.close())
+        return True
+
     async def close(self) -> None:
         """Stop serving, flush to the bucket, close the WAL. Idempotent."""
         if self._is_closing:
@@ -179,10 +191,8 @@ class Leader:
         requests can be acknowledged. If the flush times out, a warning is logged and the shutdown continues."""
         parts.listener.stop_reading()
         await parts.links.finish(parts.partitions)
-        open_transactions = parts.coordinators.transactions.open_count
         for hosted in list(parts.partitions):
             parts.partitions.stop_serving(hosted)
-        await parts.idle_stop.ask_for_restart(open_transactions)
         try:
             async with asyncio.timeout(_FLUSH_ON_CLOSE_S_MAX):
                 await parts.flush.flusher.flush()

@@ -1,6 +1,6 @@
 """Builds and connects a leader's components after recovery, from the lowest layer up."""
 
-from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping, Sequence
 from typing import Any
 
 from raylog.leader.context import LeaderContext
@@ -17,10 +17,9 @@ from raylog.leader.log.checkpoints import Checkpoints
 from raylog.leader.log.recovery import Recovered
 from raylog.leader.maintenance.compactor import Compactor
 from raylog.leader.maintenance.group_lags import GroupLagMeter
-from raylog.leader.maintenance.idle_stop import IdleStop
 from raylog.leader.maintenance.maintenance import Maintenance
 from raylog.leader.moments import SnapshotParticipant
-from raylog.leader.partitions.hosted import HostedPartitions
+from raylog.leader.partitions.hosted import HostedPartition, HostedPartitions
 from raylog.leader.partitions.load_meter import LoadMeter
 from raylog.leader.partitions.tail_cache import TailCache
 from raylog.leader.peers import Peers
@@ -91,7 +90,6 @@ class LeaderParts:
             requests=lambda: environment.metrics.total_requests,
             is_busy=self._is_busy,
         )
-        self.idle_stop = IdleStop(environment, controller)
         self.leadership = Leadership(
             environment,
             controller,
@@ -142,15 +140,16 @@ class LeaderParts:
         self._open_recovered(recovered)
 
     def _is_busy(self) -> bool:
-        return self.coordinators.transactions.open_count > 0 or self.links.has_work or self.maintenance.eraser.is_busy
+        """Return whether a component has work that continues without requests, so that the leader must not stop."""
+        return self.coordinators.transactions.has_work or self.links.has_work or self.maintenance.eraser.is_busy
 
     def _ask_transaction_coordinator(self, name: str, request: object) -> Awaitable[Any]:
         """Call the local transaction coordinator. The write path needs this indirection because it is built before the
         coordinators."""
         return self.coordinators.transactions.ask_for_leader(name, request)
 
-    def _apply_assignments(self, assignments: LeaderAssignments) -> None:
-        self.links.configure(assignments)
+    def _apply_assignments(self, assignments: LeaderAssignments, reconfigured: Sequence[HostedPartition]) -> None:
+        self.links.configure(assignments, reconfigured)
         if assignments.seals_rows:
             self.maintenance.compaction.allow_pages()
 
@@ -188,7 +187,6 @@ class LeaderParts:
         self.coordinators.configure(broker_configs)
         self.maintenance.retention.configure(broker_configs)
         self._lags.configure(broker_configs)
-        self.idle_stop.configure(broker_configs)
 
     def stop(self, error: Exception) -> None:
         """Stop all components, so that nothing more is acknowledged, applied or flushed. Idempotent."""

@@ -104,5 +104,22 @@ class Sources:
         task.add_done_callback(self._closing.discard)
 
 
+def changed_topics(before: Iterable[Link], after: Iterable[Link]) -> list[TopicId]:
+    """Return the topics whose promotion or failback differs between two versions of the links, and those that must be
+    replicated back through a new client."""
+    old_links, new_links = ({link.name: link for link in links} for links in (before, after))
+    changed: set[TopicId] = set()
+    for name in old_links.keys() | new_links.keys():
+        absent = Link(name=name, bootstrap="")
+        old, new = old_links.get(name, absent), new_links.get(name, absent)
+        if old is new:
+            continue
+        changed.update(old.held ^ new.held, old.promoted ^ new.promoted)
+        changed.update(old.kept ^ new.kept, old.returned ^ new.returned)
+        if _connection(old) != _connection(new):
+            changed.update(new.kept)
+    return sorted(changed)
+
+
 def _connection(link: Link) -> tuple[object, ...]:
     return link.bootstrap, dict(link.settings)

@@ -153,7 +153,10 @@ class Assignment:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LeaderAssignments:
-    """The controller's list of all partitions that one leader process must lead. The leader releases all others."""
+    """The partitions that one leader process must lead: either the full list, or a delta since the leader's version.
+
+    A partition that the full list lacks is no longer assigned. One that a delta does not name is unchanged.
+    """
 
     version: int
     partitions: tuple[Assignment, ...]
@@ -170,9 +173,19 @@ class LeaderAssignments:
     handover_configs: dict[TopicId, dict[str, str]] = field(default_factory=dict)
     """The overrides of the topics in ``handing_over``. A leader serves those partitions until it releases them, and
     after a restart it has only the outdated settings from its log."""
+    offers_deltas: bool = False
+    """Whether the controller has ``watch_assignment_changes``. Only that call sets the following fields."""
+    is_delta: bool = False
+    """Whether ``partitions`` omits unchanged partitions. ``handing_over`` is always complete."""
+    removed: tuple[TopicPartition, ...] = ()
+    """The partitions that have moved away or were deleted. The leader may never have heard of them."""
+    topic_configs: dict[TopicId, dict[str, str]] = field(default_factory=dict)
+    """The overrides of the topics whose settings have changed. They apply to all of the topics' partitions."""
+    omits_links: bool = False
+    """Whether ``links`` was left empty because the links are unchanged. A link may name thousands of topics."""
 
     def partition_configs(self) -> Iterator[tuple[TopicPartition, dict[str, str]]]:
-        """Yield each partition with its topic's overrides, including the partitions to hand over."""
+        """Yield each listed partition with its topic's overrides, including the partitions to hand over."""
         for assigned in self.partitions:
             yield assigned.partition, assigned.configs
         for partition in self.handing_over:
@@ -366,6 +379,14 @@ class ControllerClient(Protocol):
         ``version``, or None on timeout. ``load`` reports the leader's load, if measured since its last poll."""
         ...
 
+    @_waits(TimeoutPolicy.LONG_POLL)
+    async def watch_assignment_changes(
+        self, leader_id: LeaderId, log_epoch: LogEpoch, version: int, load: LoadReport | None = None
+    ) -> LeaderAssignments | None:
+        """Long-poll like ``watch_assignments``, but accept a delta since ``version``. A leader that uses this call can
+        also be asked to stop when it is idle. Needs ``LeaderAssignments.offers_deltas``."""
+        ...
+
     async def pending_takeovers(self, leader_id: LeaderId) -> list[Assignment]:
         """Return the partitions that have moved to a leader process, and whose adoption it has not reported. A leader
         that has lost its WAL needs them before it registers."""
@@ -382,8 +403,7 @@ class ControllerClient(Protocol):
         """Restart a leader that was stopped for being idle, possibly after this call returns. Other leaders are
         unaffected.
 
-        Called by a gateway that cannot connect to the leader, or by a leader that shuts down with unfinished
-        transactions.
+        Called by a gateway that cannot connect to the leader.
         """
         ...
 

@@ -50,7 +50,7 @@ class LoadReport:
     """CPU seconds of the leader's process, per second."""
     memory_bytes: int = 0
     idle_s: float = 0.0
-    """How long the leader has been without requests."""
+    """How long the leader has been without requests and other work."""
 
     def __reduce__(self) -> tuple[Any, ...]:
         """Pickle by topic, with 16 bytes for each partition. The report is sent every few seconds, with up to thousands

@@ -148,6 +148,13 @@ class Supervisor:
             await wait_and_discard([keeper])
         self.leaders.pop(leader_id, None)
 
+    async def end_idle_leader(self, leader_id: LeaderId, version: int) -> bool:
+        leader = self.leaders.get(leader_id)
+        if leader is None or not leader.close_if_idle(version):
+            return False
+        await self.end_leader(leader_id)
+        return True
+
     async def find_topic(self, name: str, at_ms: int, topic_id: TopicId) -> PastTopic:
         options = self._options
         assert self._store is not None

@@ -88,7 +88,6 @@ class SimCluster:
         self.network = infrastructure.network
         self.bucket = infrastructure.bucket
         self.wal_buckets = infrastructure.wal_buckets
-        self.seat = ControllerSeat(loop, Random(f"{seed}/control"), trace)
         self.faults = RequestFaults(loop.time, Random(f"{seed}/request faults"), trace)
         self.disks = infrastructure.disks
         self.leaders: dict[LeaderId, Process] = {}
@@ -97,6 +96,9 @@ class SimCluster:
         self.everyone: list[Process] = []
         self.failures: list[str] = []
         """Roles that exited with an unexpected error, or exceeded their memory limits."""
+        self.seat = ControllerSeat(loop, Random(f"{seed}/control"), trace, self.failures)
+        self.stops_busy_leaders = False
+        """Whether a leader that is asked to stop cannot refuse."""
         self._sites: dict[LeaderId, LeaderSite] = {}
         self._cleared: set[str] = set()
         """Nodes that have no gateway because they are draining."""
@@ -286,6 +288,25 @@ class SimCluster:
             raise RetryError("The launcher is away.")
         self.trace.event("rest", f"leader-{leader_id}")
         await self._close(*self._take_off([leader_id]))
+
+    async def end_idle_leader(self, leader_id: LeaderId, version: int) -> bool:
+        if self.stops_busy_leaders:
+            await self.end_leader(leader_id)
+            return True
+        await asyncio.sleep(self._rng.uniform(0, 0.05))
+        process, asking, fate = self.leaders.get(leader_id), this_process(), self._rng.random()
+        if fate < 0.05:
+            raise RetryError("The launcher is away.")
+        if process is None or process.is_dead or process.is_paused or process.role is None:
+            return False
+        if not process.context().run(process.role.close_if_idle, version):
+            return False
+        self.seat.assignments.stopping(process, asking and asking.role, leader_id, version)
+        if fate < 0.1:
+            return False  # the response is lost
+        self.trace.event("rest", f"leader-{leader_id}")
+        await self._close(*self._take_off([leader_id]))
+        return True
 
     def _take_off(self, leaders: Sequence[LeaderId]) -> list[Process]:
         """Remove these leaders so that they are not restarted, and return their processes."""

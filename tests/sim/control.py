@@ -11,6 +11,7 @@ from typing import Any
 
 from raylog.model.errors import RaylogError, RetryError
 from raylog.testing._supervisor import as_it_travels
+from tests.sim.assignment_check import AssignmentCheck
 from tests.sim.loop import Process, SimLoop, this_process
 from tests.sim.routes import RouteCheck
 from tests.sim.trace import Trace
@@ -24,7 +25,8 @@ class ControllerSeat:
     """Routes calls to the current controller. ``loss`` is the probability of losing a call; half of the lost calls take
     effect first."""
 
-    def __init__(self, loop: SimLoop, rng: Random, trace: Trace) -> None:
+    def __init__(self, loop: SimLoop, rng: Random, trace: Trace, failures: list[str]) -> None:
+        self.assignments = AssignmentCheck(failures)
         self._loop = loop
         self._rng = rng
         self._trace = trace
@@ -48,6 +50,8 @@ class ControllerSeat:
 
     async def call(self, name: str, *args: Any, **kwargs: Any) -> Any:
         caller = this_process()
+        if caller is not None:
+            self.assignments.calling(caller, name)
         call = partial(self._call_with_retries, name, args, kwargs)
         fault = caller.fault(f"controller {name} {caller.kind}") if caller else None
         return await (call() if fault is None else fault.apply(call))
@@ -81,13 +85,16 @@ class ControllerSeat:
         is_route_poll = name == "watch_routes"
         if is_route_poll and self.has_legacy_routes and args[0] % 2:
             name = "watch_legacy_routes"
+        controller, full_list = process.role, None
 
         async def there() -> None:
+            nonlocal full_list
             result, error = None, None
             try:
                 result = as_it_travels(await getattr(process.role, name)(*as_it_travels(args), **as_it_travels(kwargs)))
                 if is_route_poll:
                     self.route_check.note_sent(process.role, result.version)
+                full_list = self.assignments.full_list(controller, name, args, result)
             except RaylogError as caught:
                 error = caught
             if is_answered:
@@ -97,9 +104,12 @@ class ControllerSeat:
         if not is_answered:
             loop.later(_LOST_AFTER_S, settle, answer, None, RetryError("The answer was lost."))
         try:
-            return await answer
+            response = await answer
         finally:
             del self._pending[answer]
+        if asking is not None and full_list is not None:
+            self.assignments.received(asking, full_list)
+        return response
 
 
 def settle(answer: "asyncio.Future[Any]", result: Any, error: RaylogError | None) -> None:

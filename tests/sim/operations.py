@@ -65,6 +65,7 @@ async def cut_power(cluster: SimCluster, rng: Random) -> None:
 
 async def suspend_leaders(cluster: SimCluster, rng: Random) -> None:
     """Stop leaders as if they were idle. Clients wake them immediately, often before they have exited."""
+    cluster.stops_busy_leaders = True
     while True:
         await asyncio.sleep(rng.uniform(0.2, 2.0))
         controller = cluster.controller

@@ -10,6 +10,7 @@ from raylog.controller.controller import Controller
 from raylog.leader.leader import Leader
 from tests.harness.clocks import LoopClock
 from tests.sim import operations, page_scenarios, share_members, streams_members
+from tests.sim.assignment_scenarios import ASSIGNMENTS_SHAPE, missed_assignments, outdated_idle_leader
 from tests.sim.branch_scenarios import BRANCHED_SHAPE, FLUSHED_SHAPE, branched, branched_file_wals, sleeping_creator
 from tests.sim.control import ControllerClient
 from tests.sim.cut_scenarios import CUT_OFF_SHAPE, CUT_OFF_ZONES_SHAPE, cut_off, without_bucket
@@ -381,6 +382,8 @@ SCENARIOS = {
     "sleeping_collector": (SLEEPING_COLLECTOR_SHAPE, sleeping_collector),
     "interrupted_release": (INTERRUPTED_RELEASE_SHAPE, interrupted_release),
     "interrupted_take_over": (MOVES_SHAPE, interrupted_take_over),
+    "missed_assignments": (ASSIGNMENTS_SHAPE, missed_assignments),
+    "outdated_idle_leader": (ASSIGNMENTS_SHAPE, outdated_idle_leader),
     "returning": (MOVES_SHAPE, returning),
     "pipelined": (PIPELINED_SHAPE, pipelined),
     "slow_leaders": (SLOW_LEADERS_SHAPE, slow_leaders),

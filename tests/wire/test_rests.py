@@ -104,7 +104,7 @@ def test_a_transaction_that_begins_after_the_last_load_report_still_times_out(ma
     keeper = cluster._running.controller._controller._parts.leader_keeper
     coordinator = cluster.leader_of("__transaction_state", 0)
     cluster.run(keeper.suspend([coordinator]))
-    until(lambda: coordinator in cluster.leader_ids, "the coordinator starts again without a request")
+    assert coordinator in cluster.leader_ids
 
     def committed():
         return [one.value() for one in whole_log(cluster.bootstrap, topic, [0], isolation_level="read_committed")]

@@ -198,6 +198,11 @@ class TransactionCoordinators(TopicCoordinators[TransactionSettings, Transaction
         """The number of open transactions, each of which may have to be aborted when it times out."""
         return sum(core.open_count for core in self.cores().values())
 
+    @property
+    def has_work(self) -> bool:
+        """Whether a transaction is open, or a coordinator is still loading and may find one."""
+        return any(runtime.core is None or runtime.core.open_count for runtime in self._runtimes.values())
+
     async def ask_for_leader(self, name: str, request: object) -> Any:
         """Call the coordinator of transactional id ``name`` within this process, and return its response.
 

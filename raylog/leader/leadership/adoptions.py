@@ -11,6 +11,8 @@ durable.
 
 import asyncio
 from collections.abc import Callable, Iterable, Mapping
+from itertools import groupby
+from operator import itemgetter
 
 from raylog.leader.environment import Environment
 from raylog.leader.flush.flusher import Flusher
@@ -18,9 +20,9 @@ from raylog.leader.partitions.hosted import HostedPartition, HostedPartitions
 from raylog.leader.write.append import Appender
 from raylog.leader_log.handover_reader import takeover_event
 from raylog.leader_log.releases import Releases
-from raylog.model.admin import Assignment, TakenFrom
+from raylog.model.admin import Assignment, LeaderAssignments, TakenFrom
 from raylog.model.errors import InvalidError
-from raylog.model.ids import LeaderEpoch, LogEpoch, TopicPartition
+from raylog.model.ids import LeaderEpoch, LogEpoch
 from raylog.model.runtime.logs import fields
 from raylog.partition.config import PartitionConfig, config_of
 from raylog.partition.flushed_state import PartitionSnapshot
@@ -50,22 +52,32 @@ class Adoptions:
         """Topics whose invalid settings have already been logged."""
 
     def configure(
-        self,
-        partition_configs: Iterable[tuple[TopicPartition, Mapping[str, str]]],
-        broker_configs: Mapping[str, str],
-        on_broker_configs: Callable[[Mapping[str, str]], None],
-    ) -> None:
-        """Apply the current topic and broker settings. Calls ``on_broker_configs`` the first time, and whenever the
-        broker settings change."""
-        has_broker_change = broker_configs != self._broker_configs
-        if has_broker_change:
-            self._broker_configs = dict(broker_configs)
+        self, assignments: LeaderAssignments, on_broker_configs: Callable[[Mapping[str, str]], None]
+    ) -> list[HostedPartition]:
+        """Apply the topic and broker settings in ``assignments``, and return the partitions whose topic settings have
+        changed. Calls ``on_broker_configs`` the first time, and whenever the broker settings change."""
+        changed: dict[HostedPartition, dict[str, str]] = {}
+        for topic_id, configs in assignments.topic_configs.items():
+            changed.update(dict.fromkeys(self._partitions.of_topic(topic_id).values(), configs))
+        for partition, configs in assignments.partition_configs():
+            hosted = self._partitions.get(partition)
+            if hosted is not None and hosted.configs != configs:
+                changed[hosted] = configs
+        if assignments.broker_configs == self._broker_configs:
+            self._apply_configs(changed.items())
+        else:
+            self._broker_configs = dict(assignments.broker_configs)
             self._invalid_topics.clear()
             on_broker_configs(self._broker_configs)
-        for partition, configs in partition_configs:
-            hosted = self._partitions.get(partition)
-            if hosted is not None and (has_broker_change or hosted.configs != configs):
-                hosted.configure(configs, self._config(hosted.topic_name, configs))
+            self._apply_configs((each, changed.get(each, each.configs)) for each in self._partitions if each.is_serving)
+        return list(changed)
+
+    def _apply_configs(self, partitions: Iterable[tuple[HostedPartition, dict[str, str]]]) -> None:
+        for configs, run in groupby(partitions, itemgetter(1)):
+            alike = [hosted for hosted, _ in run]
+            config = self._config(alike[0].topic_name, configs)
+            for hosted in alike:
+                hosted.configure(configs, config)
 
     def adopt(self, a: Assignment) -> asyncio.Future[None]:
         """Write the adoption of a newly created partition, at leader epoch 0, to this leader's fenced log. Return a

@@ -29,7 +29,7 @@ from raylog.leader.log.checkpoints import first_slot_of, snapshot_of
 from raylog.leader.log.recovery import Recovered
 from raylog.leader.partitions.hosted import HostedPartition, HostedPartitions
 from raylog.leader_log.checkpoint_format import encode_checkpoint
-from raylog.model.admin import ControllerClient, Released
+from raylog.model.admin import ControllerClient, LeaderAssignments, Released
 from raylog.model.errors import RetryError
 from raylog.model.ids import TopicPartition
 from raylog.model.runtime.logs import fields
@@ -136,15 +136,19 @@ class Handovers:
             if p in unconfirmed
         ]
 
-    def forget_all_but(self, partitions: Collection[TopicPartition]) -> None:
-        """Stop tracking the partition releases that the controller has recorded.
+    def forget_confirmed(self, assignments: LeaderAssignments, mine: Collection[TopicPartition]) -> None:
+        """Stop tracking the partition releases that the controller has recorded, according to ``assignments``.
 
-        ``partitions`` are those that the controller still lists under this leader. Their releases are kept, to be
-        reported again. All other releases are forgotten.
+        ``mine`` are the partitions that they list as still adopted by this leader. Their releases are kept, to be
+        reported again. So are those of partitions that a delta does not name.
         """
         if self._releases.unconfirmed:
-            still = frozenset(partitions)
-            self._releases.confirm([p for p in self._releases.unconfirmed if p not in still])
+            still = frozenset(mine)
+            if assignments.is_delta:
+                known = [*assignments.removed, *(assigned.partition for assigned in assignments.partitions)]
+            else:
+                known = list(self._releases.unconfirmed)
+            self._releases.confirm([partition for partition in known if partition not in still])
 
     def _stop(self, leaving: Sequence[HostedPartition]) -> None:
         for hosted in leaving:

@@ -1,6 +1,7 @@
 """Applies the controller's partition assignments to this leader process."""
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import replace
 
 from raylog.leader.backoff import Retries
 from raylog.leader.environment import Environment
@@ -17,6 +18,7 @@ from raylog.leader.write.write_path import WritePath
 from raylog.model.admin import Adopted, Assignment, ControllerClient, LeaderAssignments
 from raylog.model.errors import CorruptError, RetryError
 from raylog.model.ids import TopicPartition
+from raylog.model.links import Link
 from raylog.model.routing import LeaderEndpoint
 from raylog.model.runtime.clock import yielding
 from raylog.model.runtime.logs import fields
@@ -27,6 +29,8 @@ class Leadership:
     """Reconciles the hosted partitions with the controller's assignments. The leader registers, then long-polls for
     changes.
 
+    - Registration returns the full list. A poll usually returns a delta, and only the partitions that it names are
+      visited. If an update fails halfway, the leader registers again, so a delta never follows a partial update.
     - A new partition is adopted through an event in the leader log. Once the event is durable, the partition is served
       and reported to the controller.
     - A partition that had a previous leader is taken over. It starts from the state in that leader's handover, and is
@@ -56,13 +60,14 @@ class Leadership:
         before_stop: Callable[[Sequence[HostedPartition]], Awaitable[None]],
         on_stopped: Callable[[HostedPartition], None],
         on_broker_configs: Callable[[Mapping[str, str]], None],
-        on_assignments: Callable[[LeaderAssignments], None],
+        on_assignments: Callable[[LeaderAssignments, Sequence[HostedPartition]], None],
     ) -> None:
         """Create the component that adopts and releases partitions as the controller assigns them.
 
         - ``before_stop`` is awaited just before this leader stops serving partitions that it is handing over.
         - ``on_stopped`` is called for each partition that stops being served.
-        - ``on_assignments`` receives every assignment update, for the cluster's links and features.
+        - ``on_assignments`` receives every assignment update, for the cluster's links and features, and the
+          partitions whose topic settings it has changed.
         """
         self._leader_id = environment.leader_id
         self._log_epoch = epoch = recovered.log.epoch
@@ -88,6 +93,16 @@ class Leadership:
         )
         self._unreported: list[HostedPartition] = []
         """Adopted partitions that have not yet been reported to the controller."""
+        self._unassigned: Sequence[HostedPartition] = ()
+        """Partitions that are not assigned to this leader, but whose deletion the controller has not confirmed."""
+        self._links: tuple[Link, ...] = ()
+        self._polls_for_deltas = False
+        self._applied_version: int | None = None
+        """The version of the assignments in effect, or None until an update is completely applied."""
+
+    def has_applied(self, version: int) -> bool:
+        """Return whether the assignments are at ``version``, and all their adoptions and releases are reported."""
+        return self._applied_version == version and not self._unreported
 
     async def register(self, endpoint: LeaderEndpoint, version: int = -1) -> int:
         """Register this leader's endpoint with the controller, apply its partition assignments, and return their
@@ -118,9 +133,7 @@ class Leadership:
         """
         while True:
             try:
-                assignments = await self._controller.watch_assignments(
-                    self._leader_id, self._log_epoch, version, self._loads.take()
-                )
+                assignments = await self._poll(version)
                 self.successor_watch.note_controller_response(timed_out=assignments is None)
                 if assignments is not None:
                     await self._follow(assignments)
@@ -132,25 +145,48 @@ class Leadership:
                 # A restarted controller may not know this leader.
                 version = await self.register(endpoint, version)
 
+    async def _poll(self, version: int) -> LeaderAssignments | None:
+        load = self._loads.take()
+        if self._polls_for_deltas:
+            return await self._controller.watch_assignment_changes(self._leader_id, self._log_epoch, version, load)
+        if load is not None:
+            load = replace(load, idle_s=0.0)  # a controller of an earlier version stops idle leaders without asking
+        return await self._controller.watch_assignments(self._leader_id, self._log_epoch, version, load)
+
     async def _follow(self, assignments: LeaderAssignments) -> None:
         """Apply an assignment update from the controller. First apply its topic settings, broker settings and links.
         Then hand over, release and adopt partitions to match it. Completed handovers are reported to the controller."""
+        self._applied_version = None
         wanted = {assigned.partition: assigned async for assigned in yielding(assignments.partitions, self._clock)}
-        self.adoptions.configure(assignments.partition_configs(), assignments.broker_configs, self._on_broker_configs)
-        self._on_assignments(assignments)
-        handing_over = dict.fromkeys(assignments.handing_over)
+        self._configure(assignments)
+        handing_over = assignments.handing_over
         mine = [*handing_over, *(partition for partition, assigned in wanted.items() if assigned.adopted)]
         await self._check_known(mine, wanted)
-        self.handovers.forget_all_but(mine)
+        self.handovers.forget_confirmed(assignments, mine)
         await self._report_released(mine)  # partitions released by a previous incarnation have no leader yet
         if handing_over:
-            await self.handovers.hand_over([hosted for hosted in self._partitions if hosted.partition in handing_over])
+            await self.handovers.hand_over([self._partitions[p] for p in handing_over if p in self._partitions])
             await self._report_released(mine)
-        all_hosted = yielding(list(self._partitions), self._clock)
-        await self._release_deleted([hosted async for hosted in all_hosted if hosted.partition not in wanted])
+        candidates = yielding(self._possibly_unassigned(assignments), self._clock)
+        await self._release_deleted([hosted async for hosted in candidates if hosted.partition not in wanted])
         await self._adopt([a for a in assignments.partitions if not a.adopted and a.partition not in self._partitions])
-        if not wanted and not handing_over:
+        if not mine and len(self._partitions) == len(self._unassigned):
             await self._checkpoint_when_empty()
+        self._applied_version = assignments.version
+
+    def _configure(self, assignments: LeaderAssignments) -> None:
+        self._polls_for_deltas = assignments.offers_deltas
+        if assignments.omits_links:
+            assignments = replace(assignments, links=self._links, omits_links=False)
+        self._links = assignments.links
+        self._on_assignments(assignments, self.adoptions.configure(assignments, self._on_broker_configs))
+
+    def _possibly_unassigned(self, assignments: LeaderAssignments) -> list[HostedPartition]:
+        """Return the hosted partitions that are unassigned unless ``assignments`` lists them."""
+        if not assignments.is_delta:
+            return list(self._partitions)
+        named = dict.fromkeys((*assignments.removed, *(hosted.partition for hosted in self._unassigned)))
+        return [self._partitions[partition] for partition in named if partition in self._partitions]
 
     async def _checkpoint_when_empty(self) -> None:
         """Write a checkpoint once no partitions remain.
@@ -163,15 +199,16 @@ class Leadership:
             await self._retries.run(self._checkpoints.write, "cannot write a checkpoint, retrying")
 
     async def _release_deleted(self, unassigned: Sequence[HostedPartition]) -> None:
+        self._unassigned = unassigned
         if not unassigned:
             return
         deleted = frozenset(await self._controller.deleted_of([hosted.partition for hosted in unassigned]))
-        for hosted in unassigned:
-            if hosted.partition not in deleted:
-                self._logger.error(
-                    "continuing to serve a partition that is unassigned although its topic exists",
-                    extra=fields(topic=hosted.topic_name, partition=hosted.partition.partition),
-                )
+        self._unassigned = [hosted for hosted in unassigned if hosted.partition not in deleted]
+        for hosted in self._unassigned:
+            self._logger.error(
+                "continuing to serve a partition that is unassigned although its topic exists",
+                extra=fields(topic=hosted.topic_name, partition=hosted.partition.partition),
+            )
         await self.handovers.release([hosted for hosted in unassigned if hosted.partition in deleted])
         if deleted and len(self._partitions):
             self._checkpoints.request()  # before this leader becomes idle

@@ -25,13 +25,14 @@ from raylog.leader.links.transactions import CoordinatedTransactions, LinkedTran
 from raylog.leader.partitions.hosted import HostedPartition, HostedPartitions
 from raylog.leader.peers import Peers
 from raylog.leader.read.batch_reader import BatchReader
-from raylog.leader.sources import Sources
+from raylog.leader.sources import Sources, changed_topics
 from raylog.leader.write.write_path import WritePath
 from raylog.model.admin import ControllerClient, LeaderAssignments
 from raylog.model.errors import RetryError
 from raylog.model.ids import LogEpoch, TopicPartition
 from raylog.model.links import LINK, Copied
-from raylog.model.standby import PRIMARY_LINK
+from raylog.model.routing import GroupsTopic
+from raylog.model.standby import PRIMARY_LINK, Stage
 
 _Copies = tuple[str, bool]
 """A link name and a direction of replication: from the source (False) or back to it (True)."""
@@ -77,8 +78,16 @@ class Links:
 
     @property
     def has_work(self) -> bool:
-        """Whether this leader replicates any partition from or to a source cluster."""
+        """Whether this leader replicates partitions or consumer groups, or takes part in a standby's promotion."""
+        primary = self.sources.primary
+        is_being_promoted = primary is not None and primary.stage is not Stage.FOLLOWING
+        return self._replicates() or self._polls_source_groups() or is_being_promoted
+
+    def _replicates(self) -> bool:
         return bool(self.partitions or self._record_sync.partitions)
+
+    def _polls_source_groups(self) -> bool:
+        return bool(self.sources.links() and self._hosted.of_topic(GroupsTopic))
 
     def background(self) -> Iterator[Coroutine[Any, Any, None]]:
         """Yield the background tasks that run for the leader's lifetime."""
@@ -87,16 +96,17 @@ class Links:
         yield self._record_sync.run()
         yield self._offset_sync.run()
 
-    def configure(self, assignments: LeaderAssignments) -> None:
+    def configure(self, assignments: LeaderAssignments, reconfigured: Iterable[HostedPartition]) -> None:
         """Start, stop or update replication to match the links in the controller's latest ``assignments``. The topic
-        settings in those assignments must already have been applied to the partitions."""
-        links = assignments.links
-        has_news = not self.sources.has_received_links or links != self.sources.links()
+        settings in those assignments must already have been applied, and have changed for ``reconfigured``."""
+        links, before, is_first = assignments.links, self.sources.links(), not self.sources.has_received_links
+        has_news = is_first or links != before
         self.sources.configure(links, assignments.version, assignments.next_producer_id)
         self._primary.configure(self.sources.primary)
-        # Skip the scan of all partitions if no link is involved.
         if links or self.produce.has_partitions or self._record_sync.partitions:
-            for hosted in self._hosted:
+            topics = changed_topics(before, self.sources.links())
+            relinked = (hosted for topic_id in topics for hosted in self._hosted.of_topic(topic_id).values())
+            for hosted in self._hosted if is_first else dict.fromkeys((*reconfigured, *relinked)):
                 if hosted.is_serving:
                     self._follow(hosted)
             self.produce.retry_waiting()
@@ -138,7 +148,7 @@ class Links:
         environment = self._environment
         while True:
             with suppress(TimeoutError):
-                has_any = self.has_work or self._has_lag_series
+                has_any = self._replicates() or self._has_lag_series
                 async with asyncio.timeout(environment.limits.links.report_s if has_any else None):
                     await self._report_due.wait()
             self._report_due.clear()

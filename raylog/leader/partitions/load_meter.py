@@ -74,6 +74,11 @@ class LoadMeter:
                 loads.append(PartitionLoad(hosted.partition, *rates))
         return tuple(loads)
 
+    @property
+    def is_idle(self) -> bool:
+        """Whether the leader was idle at the last sample, has received no request since, and has no work now."""
+        return self._idle_s > 0 and self._requests() == self._requests_seen and not self._is_busy()
+
     def take(self) -> LoadReport | None:
         """Return the latest report, or None if it was already taken. A lost report is simply superseded by the next."""
         report, self._report = self._report, None

@@ -40,7 +40,7 @@ class Deployment(SimCluster):
     roles_class = _BranchAwareRoles
     is_stopped = False
     before_leader_stop: Callable[[LeaderId], Awaitable[None]] | None = None
-    """Awaited between the controller's decision to stop a leader and the stop, as if the launcher were slow."""
+    """Awaited between the controller's decision to stop an idle leader and its request, to delay the request."""
     _unavailable: Collection[LeaderId] = ()
 
     def gateway_address(self, index: int) -> tuple[str, int]:
@@ -71,10 +71,10 @@ class Deployment(SimCluster):
         else:
             super()._start_leader(leader_id)
 
-    async def end_leader(self, leader_id: LeaderId) -> None:
+    async def end_idle_leader(self, leader_id: LeaderId, version: int) -> bool:
         if self.before_leader_stop is not None:
             await self.before_leader_stop(leader_id)
-        await super().end_leader(leader_id)
+        return await super().end_idle_leader(leader_id, version)
 
     async def stop(self, *, in_order: bool) -> None:
         """Stop the cluster, like ``raylog stop`` or like ``kill -9`` of every process."""

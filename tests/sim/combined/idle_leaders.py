@@ -11,7 +11,7 @@ from tests.sim.combined.site import RECOVERY_S_MAX, Site
 
 async def abandon_a_transaction(estate: Estate, site: Site) -> None:
     """A producer begins a transaction and crashes, after the controller has decided to stop the idle coordinator's
-    leader and before that leader closes.
+    leader and before that leader is asked.
 
     The clients use only the dedicated topic, because a request for another partition of that leader would restart it.
     """

@@ -11,13 +11,13 @@ from raylog.branches import deleted_topic, detach, manage, unflushed
 from raylog.bucket import parent_link
 from raylog.bucket.source import Source
 from raylog.controller.admin import inherited_retention, past_topics
-from raylog.controller.leaders import leader_keeper
 from raylog.controller.leaders.leader_keeper import LeaderKeeper
 from raylog.controller.links import standby
 from raylog.deletion import collector, past
 from raylog.deletion.marks import DeletedTopics
+from raylog.leader import leader
+from raylog.leader.links.links import Links
 from raylog.leader.links.partition_copy import PartitionCopy
-from raylog.leader.maintenance.idle_stop import IdleStop
 from raylog.leader.maintenance.lost_wal.repair import LostWalRepair
 from raylog.model.admin import LeaderAssignments
 from raylog.model.errors import NotFoundError
@@ -102,7 +102,7 @@ def a_moving_partition_gets_current_settings() -> Iterator[None]:
 
 @mutation(anomaly="does not move", combined=True, directed="combined/idle_link")
 def a_link_keeps_group_coordinators_running() -> Iterator[None]:
-    yield from _patched((leader_keeper, "_polls_source_groups", _returns(False)))
+    yield from _patched((Links, "_polls_source_groups", _returns(False)))
 
 
 @mutation(anomaly="WAL of another cluster", combined=True, directed="combined/parents_wal")
@@ -189,7 +189,8 @@ def a_branch_reads_moving_coordinators() -> Iterator[None]:
 
 @mutation(anomaly="stalls", combined=True, directed="combined/idle_coordinator")
 def idle_coordinators_finish_their_transactions() -> Iterator[None]:
-    yield from _patched((IdleStop, "ask_for_restart", _resolves_to(None)))
+    """A leader stops whenever the controller asks."""
+    yield from _patched((leader, "may_stop", _returns(True)))
 
 
 @mutation(anomaly="stalls", combined=True, directed="combined/backup_after_a_crash")

@@ -57,8 +57,9 @@ async def test_an_empty_optional_argument_is_omitted_for_older_controllers(monke
         client.close  # noqa: B018
 
 
-async def test_the_report_of_traffic_between_zones_does_not_wait_for_an_older_controller() -> None:
-    """``raylog doctor`` asks for it during an upgrade."""
+@pytest.mark.parametrize("call", ["crossings", "watch_assignment_changes"])
+async def test_some_calls_do_not_wait_for_an_older_controller(call) -> None:
+    """``raylog doctor`` makes the first during an upgrade, and leaders the second during a rollback."""
     calls = []
 
     def refuse(method: str, *_: object) -> SimpleNamespace:
@@ -70,8 +71,8 @@ async def test_the_report_of_traffic_between_zones_does_not_wait_for_an_older_co
     client = RayControllerClient(SystemClock(), patience_s=1.0)
     client._handle = SimpleNamespace(call=SimpleNamespace(remote=refuse))
     with pytest.raises(RetryError, match="upgrade its node"):
-        await client.crossings()
-    assert calls == ["crossings"]
+        await getattr(client, call)()
+    assert calls == [call]
 
 
 DELTA, TABLE = RouteDelta(base=1, version=2), replace(EMPTY_ROUTING_TABLE, version=2, completes=1)

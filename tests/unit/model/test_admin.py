@@ -35,6 +35,11 @@ def test_assignments_arrive_as_they_were_in_their_order():
         next_producer_id=1 << 33,
         seals_rows=True,
         handover_configs={TopicId(UUID(int=3)): {"retention.ms": "-1"}},
+        offers_deltas=True,
+        is_delta=True,
+        removed=(TopicPartition(TopicId(UUID(int=4)), 0),),
+        topic_configs={TopicId(UUID(int=5)): {}},
+        omits_links=True,
     )
     defaults = LeaderAssignments(version=0, partitions=())
     assert all(getattr(sent, f.name) != getattr(defaults, f.name) for f in fields(sent)), "each field is to be seen"

@@ -1,17 +1,14 @@
 """The controller stops idle leaders, and restarts them on demand."""
 
 import asyncio
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 
 import pytest
 
-from raylog.controller.metadata.records import LinkConfigured, LinkDeleted
 from raylog.model.admin import ConfigAlteration, ConfigChange, Move, NewTopic
 from raylog.model.errors import RetryError
 from raylog.model.ids import LeaderId, LogEpoch
-from raylog.model.links import Link
 from raylog.model.load import LoadReport
-from raylog.model.standby import PRIMARY_LINK, Primary, Stage
 
 CONFIGS = {
     "offsets.topic.num.partitions": "2",
@@ -27,14 +24,18 @@ class Ender:
 
     ended: list[int] = field(default_factory=list)
     refusals: int = 0
+    is_busy: bool = False
     may_end: asyncio.Event = field(default_factory=asyncio.Event)
 
-    async def end_leader(self, leader_id: LeaderId) -> None:
+    async def end_idle_leader(self, leader_id: LeaderId, version: int) -> bool:
         await self.may_end.wait()
+        if self.is_busy:
+            return False
         if self.refusals:
             self.refusals -= 1
             raise RetryError("Ray is away.")
         self.ended.append(leader_id)
+        return True
 
 
 @pytest.fixture
@@ -63,7 +64,7 @@ class World:
 
     async def report(self, leader_id, idle_s):
         load = LoadReport(idle_s=idle_s)
-        await self.controller.watch_assignments(LeaderId(leader_id), EPOCH, 0, load)
+        await self.controller.watch_assignment_changes(LeaderId(leader_id), EPOCH, 0, load)
 
     async def run_round(self):
         """Yield to the controller, which checks continuously because its clock never sleeps."""
@@ -141,44 +142,40 @@ async def test_a_new_assignment_wakes_a_leader(world):
     assert await world.resting() == []
 
 
-async def test_the_source_and_target_of_a_move_are_woken_and_keep_running(world):
+async def test_the_source_and_target_of_a_move_are_woken_and_the_target_keeps_running(world):
     table = await world.controller.watch_routes(0)
     [mine] = [n for n, p in enumerate(table.topics["__consumer_offsets"].partitions) if p.leader_id == 1]
     await world.suspend(1, 2)
     await world.controller.move_partitions([Move(topic="__consumer_offsets", partition=mine, to_leader=LeaderId(2))])
     await world.starts(1)
     await world.starts(2)
-    await world.suspend(1, 2)
-    assert await world.resting() == [], "and does not rest before that has arrived"
+    await world.suspend(2)
+    assert await world.resting() == []
 
 
-@pytest.mark.parametrize("direction", ["link", "followed_by"])
-async def test_a_leader_that_replicates_is_not_stopped_on_an_outdated_report(world, direction):
-    topics = world.controller._parts.metadata.durable.topics
-    topics.update({topic_id: replace(topic, **{direction: "source"}) for topic_id, topic in topics.items()})
-    await world.suspend(1, 2)
+async def test_a_leader_that_refuses_stays_live_and_is_asked_again(world):
+    world.ender.is_busy = True
+    await world.suspend(1)
+    await world.report(1, 0.0)
+    await world.run_round()
+    assert (world.ender.ended, await world.resting(), world.started()) == ([], [], [])
+    world.ender.is_busy = False
+    await world.suspend(1)
+    assert world.ender.ended == [1]
+
+
+async def test_a_leader_of_an_earlier_version_is_not_stopped(world):
+    await world.controller.watch_assignments(LeaderId(1), EPOCH, 0, LoadReport(idle_s=60.0))
+    await world.run_round()
     assert world.ender.ended == []
 
 
-async def test_group_coordinators_run_for_as_long_as_a_link_exists(world, monkeypatch):
-    monkeypatch.setattr("raylog.controller.links.links.Links.committed", lambda *_: None)  # no source is polled
+async def test_a_process_that_registers_during_the_stop_is_started_again(world, leader_endpoint):
+    world.ender.may_end.clear()
     await world.suspend(1)
-    metadata = world.controller._parts.metadata
-    metadata.submit([LinkConfigured.of(Link(name="source", bootstrap="127.0.0.1:1"))])
+    await world.controller.register_leader(leader_endpoint(1, log_epoch=2))
+    world.ender.may_end.set()
     await world.starts(1)
-    await world.suspend(2)
-    assert await world.resting() == []
-    metadata.submit([LinkDeleted(name="source")])
-    await metadata.wait_until(lambda: not metadata.durable.links, 60)
-    await world.suspend(2)
-    assert world.ender.ended[-1] == 2
-
-
-@pytest.mark.parametrize("stage", list(Stage))
-async def test_no_leader_is_stopped_during_a_standbys_promotion(world, stage):
-    world.controller._parts.metadata.durable.links[PRIMARY_LINK] = Primary(url="s3://primary", stage=stage).link
-    await world.suspend(1, 2)
-    assert bool(world.ender.ended) == (stage is Stage.FOLLOWING)
 
 
 async def test_a_new_controller_starts_all_stopped_leaders(world):

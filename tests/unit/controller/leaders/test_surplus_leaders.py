@@ -33,6 +33,7 @@ class World:
     forgotten: list[int] = field(default_factory=list)
     fails: bool = False
     topics: int = 0
+    slot: int = 0
 
     @property
     def planned(self):

@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 
 from raylog.controller.admin.moves import move_partitions
 from raylog.controller.admin.topics import Refused, add_partitions, create_topic, delete_topic
+from raylog.controller.leaders.assignments import split
 from raylog.controller.metadata.changes import MetadataChanges
 from raylog.controller.metadata.records import (
     AclsChanged,
@@ -207,12 +208,14 @@ def decide(state, rng, step):
 
 def assigned(state, leader_id, has_successor=lambda _: True):
     """Return the partitions assigned to a leader."""
-    return state.assignments(leader_id, has_successor)[0]
+    return split(state, state.led_by(leader_id), has_successor)[0]
 
 
 def told(state, leader_id):
     """Return the state whose changes a leader must be notified of. Adoption is excluded: the leader reports it."""
-    kept, handing_over = state.assignments(leader_id, lambda successor: state.leaders[successor].endpoint is not None)
+    kept, handing_over = split(
+        state, state.led_by(leader_id), lambda successor: state.leaders[successor].endpoint is not None
+    )
     return [*(replace(one, adopted=False, taken_from=None) for one in kept), *sorted(handing_over)]
 
 
@@ -317,8 +320,8 @@ def test_a_released_partition_passes_to_the_next_leader_and_late_adoption_by_the
     state.apply(PartitionsAdopted(leader_id=1, adopted=(Adoption(*partition, -4),)))
     for record in move_partitions(state, [Move(topic="a", partition=0, to_leader=2)])[0]:
         assert state.apply(record) == {1}
-    assert state.assignments(1, lambda _: False)[1] == ()
-    assert state.assignments(1, lambda _: True) == ((), (partition,))
+    assert split(state, state.led_by(1), lambda _: False)[1] == ()
+    assert split(state, state.led_by(1), lambda _: True) == ((), (partition,))
     departure = Departure(*partition, 77, 3)
     assert state.apply(PartitionsReleased(leader_id=1, released=(departure,))) == {1, 2}
     [waiting] = assigned(state, 2)

@@ -3,12 +3,14 @@
 import asyncio
 from dataclasses import replace
 from typing import Any
+from unittest.mock import AsyncMock, patch
 from uuid import UUID
 
 import pytest
 from kio.schema.errors import ErrorCode
 
-from raylog.model.errors import CorruptError, FencedError
+from raylog.model.admin import LeaderAssignments
+from raylog.model.errors import CorruptError, FencedError, RetryError
 from tests.unit.leader.client import Client
 
 
@@ -176,3 +178,41 @@ async def test_controller_that_was_replaced_and_does_not_know_it_takes_no_partit
     await controller.until(lambda: len(controller.registered) == 4)
     assert not controller.stale_answers
     assert (await produce(client, kit)).base_offset == 1
+
+
+async def test_a_delta_visits_only_the_partitions_that_it_names(cluster: Any, kit: Any) -> None:
+    deleted, changed, new = (kit.assignment(0, topic_id=UUID(int=number)) for number in (1, 2, 3))
+    moved, kept = kit.assignment(0), kit.assignment(1)
+    await cluster.lead(deleted, changed, moved, kept)
+    partitions, scanners = cluster.parts.partitions, []
+    scan = type(partitions).__iter__
+
+    def note_scan(self: Any) -> Any:
+        scanners.append(asyncio.current_task())
+        return scan(self)
+
+    delta = LeaderAssignments(
+        version=2,
+        is_delta=True,
+        partitions=(new,),
+        handing_over=(moved.partition,),
+        removed=(deleted.partition,),
+        topic_configs={changed.partition.topic_id: {"retention.ms": "5"}},
+    )
+    with patch.object(type(partitions), "__iter__", note_scan):
+        await cluster.parts.leadership._follow(delta)
+    assert asyncio.current_task() not in scanners
+    led = {hosted.partition: hosted.configs for hosted in partitions}
+    assert led == {kept.partition: {}, new.partition: {}, changed.partition: {"retention.ms": "5"}}
+
+
+async def test_leader_returns_to_full_lists_when_the_controller_is_rolled_back(cluster: Any, kit: Any) -> None:
+    controller = cluster.controller
+    await controller.assign(kit.assignment(0))
+    controller.stale_answers = [replace(controller.assignments, offers_deltas=True)]
+    controller.watch_assignment_changes = AsyncMock(side_effect=RetryError("The controller runs an earlier version."))
+    await cluster.start(leader_limits={"register_backoff_s_max": 0.001})
+    await controller.until(lambda: len(controller.registered) == 2)
+    await controller.assign(kit.assignment(0), kit.assignment(1))
+    await controller.until(lambda: kit.assignment(1).partition in controller.adopted)
+    controller.watch_assignment_changes.assert_awaited_once()
