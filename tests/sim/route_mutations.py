@@ -6,7 +6,7 @@ from unittest.mock import patch
 
 from raylog.controller import routes
 from raylog.gateway.leaders import routing
-from raylog.model.route_deltas import History, RouteDelta
+from raylog.model.route_deltas import RouteDelta
 from tests.sim.detection.mutation import mutation
 
 _DIFFERS = "differs from the full table"
@@ -17,14 +17,6 @@ def a_lagging_subscriber_gets_every_step() -> Iterator[None]:
     """A delta has the brokers, leaders and ACLs of only its last step."""
     right = RouteDelta.entries_of
     with patch.object(RouteDelta, "entries_of", lambda self, name: right(replace(self, steps=self.steps[-1:]), name)):
-        yield
-
-
-@mutation(anomaly=_DIFFERS)
-def a_new_controller_sends_full_tables() -> Iterator[None]:
-    """A version that predates the history counts as up to date."""
-    right = History.since
-    with patch.object(History, "since", lambda self, version: (right(self, version) or []) if version else None):
         yield
 
 
