@@ -12,6 +12,7 @@ from tests.harness.clocks import LoopClock
 from tests.sim import operations, page_scenarios, share_members, streams_members
 from tests.sim.assignment_scenarios import ASSIGNMENTS_SHAPE, missed_assignments, outdated_idle_leader
 from tests.sim.branch_scenarios import BRANCHED_SHAPE, FLUSHED_SHAPE, branched, branched_file_wals, sleeping_creator
+from tests.sim.cleaning_scenarios import cleaned_together, cleaning_shape
 from tests.sim.control import ControllerClient
 from tests.sim.cut_scenarios import CUT_OFF_SHAPE, CUT_OFF_ZONES_SHAPE, cut_off, without_bucket
 from tests.sim.disk_scenarios import FULL_DISK_SHAPE, full_disk
@@ -408,6 +409,7 @@ SCENARIOS = {
     "abandoned_commits": (TRANSACTIONS_SHAPE, abandoned_commits),
     "recreated": (RECREATED_SHAPE, recreated),
     "compacted": (COMPACTED_SHAPE, compacted),
+    "cleaned_together": (cleaning_shape, cleaned_together),
     "balanced": (BALANCED_SHAPE, balanced),
     "drained": (DRAINED_SHAPE, drained),
     "lost_nodes": (LOST_NODES_SHAPE, lost_nodes),

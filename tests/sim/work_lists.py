@@ -3,6 +3,7 @@
 import json
 import math
 from collections.abc import Iterator
+from copy import copy
 
 from raylog.leader.leader import Leader
 from raylog.leader.log.checkpoints import snapshot_of
@@ -10,6 +11,8 @@ from raylog.leader.maintenance.stopped_work import Work
 from raylog.leader.partitions.hosted import HostedPartition
 from raylog.leader.parts import LeaderParts
 from raylog.leader_log.checkpoint_format import encode_partition
+from raylog.model.routing import COORDINATED_TOPICS
+from raylog.partition.cleaning import plan_cleaning
 
 
 def overlooked_work(role: object) -> Iterator[str]:
@@ -77,6 +80,31 @@ def _producer_count(parts: LeaderParts, hosted: HostedPartition) -> bool:
     return (limit._counts.get(core), limit._idle_since.get(core)) != (core.producer_count, since_ms)
 
 
+def _log_compaction(parts: LeaderParts, hosted: HostedPartition) -> bool:
+    cleaning, core = parts.maintenance.compaction.cleaning, hosted.core
+    is_exempt = not core.config.compacted or core.topic_name in COORDINATED_TOPICS or core.index.sealed
+    if is_exempt or hosted.is_leaving or not _is_allowed(parts, Work.CLEANING, hosted):
+        return False
+    if cleaning.round.locked() or cleaning._work.is_due(hosted) or hosted.partition in cleaning._avoid:
+        return False
+    until_ms = int(min(cleaning._work._deadlines.get(hosted), 2**62)) - 1
+    rules = {"limits": cleaning._limits, "stable_offset": core.last_stable_offset, "age": copy(hosted.dirty_age)}
+    return bool(plan_cleaning(core.partition, core.index.snapshot(), core.config.cleaning, now_ms=until_ms, **rules))
+
+
+def _object_compaction(parts: LeaderParts, hosted: HostedPartition) -> bool:
+    """A partition that awaits no visit has been scanned as it is now, and up to its end."""
+    compaction = parts.maintenance.compaction
+    if compaction.rewrites.turn.locked() or compaction._planner._work.is_due(hosted):
+        return False
+    if hosted.is_leaving or not _is_allowed(parts, Work.COMPACTION, hosted):
+        return False
+    sources, numbers, *_ = hosted.core.index.snapshot().after_sealed().columns
+    own = (number for source, number in zip(sources, numbers, strict=True) if source == parts.environment.leader_id)
+    scanned = compaction._planner._backlog._objects.get(hosted.partition, ())
+    return list(scanned) != list(numbers) or max(own, default=0) > parts.checkpoints.newest_slot
+
+
 def _load(parts: LeaderParts, hosted: HostedPartition) -> bool:
     return bool(hosted.work.requests or hosted.work._seen) and hosted not in parts.partitions.active
 
@@ -91,5 +119,7 @@ _CHECKS = {
     "unsealing": _unsealing,
     "producer expiry": _producer_expiry,
     "producer count": _producer_count,
+    "log compaction": _log_compaction,
+    "object compaction": _object_compaction,
     "load": _load,
 }
