@@ -16,18 +16,19 @@ The contract of a handler ``handler(context, request) -> Response``:
 - A handler whose effects must follow request order (Produce) is a plain function. It queues the request's batches
   before it returns, and returns a future of the response.
 - The connection sends responses in request order, so handlers need not order them.
-- A handler's result is a response object, a leader's response frame, or None if Kafka sends no response (Produce with
-  acks=0). A frame is sent without copying, under the client's correlation id.
+- A handler's result is a response object, an ``EncodedResponse``, a leader's response frame, or None if Kafka sends no
+  response (Produce with acks=0). A frame is sent without copying, under the client's correlation id.
 - A handler either converts RetryError and StaleRouteError into Kafka error codes, or registers ``failed`` to do so.
 - CloseConnection closes the client's connection, as Kafka does when it cannot respond. Any other exception also closes
   the connection, and is logged with the request's correlation id.
 """
 
-from collections.abc import Awaitable, Callable, Coroutine, Mapping
+from collections.abc import Awaitable, Callable, Coroutine, Mapping, Set
 from dataclasses import dataclass
 from types import MappingProxyType
 from typing import Any, TypeVar
 
+from kio.schema.errors import ErrorCode
 from kio.static.protocol import Payload
 
 from raylog.gateway.context import RequestContext
@@ -41,7 +42,16 @@ class CloseConnection(RaylogError):
     route."""
 
 
-Response = Payload | Buffer | None
+@dataclass(frozen=True, slots=True, kw_only=True)
+class EncodedResponse:
+    """A response that its handler has encoded, with error codes that are already translated for the client."""
+
+    frame: bytes
+    codes: Set[ErrorCode]
+    """The error codes in the frame, except NONE."""
+
+
+Response = Payload | Buffer | EncodedResponse | None
 
 Handler = Callable[[RequestContext, Any], Response | Awaitable[Response]]
 

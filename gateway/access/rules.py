@@ -10,11 +10,12 @@ from kio.static.protocol import Payload
 
 from raylog.gateway.context import RequestContext
 from raylog.gateway.fetch.repeated_fetch import RepeatedFetch
-from raylog.gateway.registry import Api, CloseConnection, Response
+from raylog.gateway.registry import Api, CloseConnection, EncodedResponse, Response
 from raylog.model.acls import CLUSTER_NAME, Operation, Resource
 from raylog.model.schemas_topic import SCHEMAS_PROTECTED
 from raylog.protocol.frame_memory import SIZE_BYTES
 from raylog.protocol.kafka import response_class
+from raylog.protocol.list_offsets_codec import OffsetQueries
 from raylog.protocol.refusals import item_type, refusal, response_with
 from raylog.protocol.topic_produce import TopicProduce
 from raylog.protocol.wire import encode_request, read_request, read_response, request_head
@@ -148,7 +149,7 @@ class PerItemRule:
     routing table is still the same."""
 
     def __call__(self, api: Api, context: RequestContext, request: Any) -> HandlerResult:
-        if isinstance(request, TopicProduce | RepeatedFetch):
+        if isinstance(request, OffsetQueries | TopicProduce | RepeatedFetch):
             if all(self.may(context, topic) for topic in request.topics):
                 return api.handler(context, request)
             request = read_request(context.frame, context.head)
@@ -218,6 +219,8 @@ def transform_response(context: RequestContext, response: HandlerResult, change:
     """Apply ``change`` to a handler's response once it is ready. A response of None is returned unchanged."""
     if isawaitable(response):
         return _transform_when_ready(context, response, change)
+    if isinstance(response, EncodedResponse):
+        response = response.frame
     if isinstance(response, bytes | bytearray | memoryview):
         response = read_response(context.head.api_key, context.head.api_version, response)
     return None if response is None else change(context, response)

@@ -11,11 +11,11 @@ from kio.static.protocol import Payload
 
 from raylog.gateway.authentication.mechanisms import RAW_TOKEN, encode_raw_token
 from raylog.gateway.clients.api_errors import API_ERRORS
-from raylog.gateway.registry import Api, Response
+from raylog.gateway.registry import Api, EncodedResponse, Response
 from raylog.protocol.error_codes import error_codes
 from raylog.protocol.gather import Part
 from raylog.protocol.values import ms
-from raylog.protocol.wire import RequestHead, encode_response, read_response
+from raylog.protocol.wire import RequestHead, encode_response, read_response, with_correlation_id
 
 
 def translate_errors(api_key: int, api_version: int, response: Payload) -> tuple[Payload, set[ErrorCode]]:
@@ -49,7 +49,7 @@ _NO_ERRORS: Final[AbstractSet[ErrorCode]] = frozenset()
 
 
 def encode_for_client(
-    api: Api, head: RequestHead, response: Payload | None
+    api: Api, head: RequestHead, response: Payload | EncodedResponse | None
 ) -> tuple[Sequence[Part], AbstractSet[ErrorCode]]:
     """Encode a handler's response, and return the buffers and its error codes. A response of None has no buffers.
 
@@ -57,6 +57,8 @@ def encode_for_client(
     """
     if response is None:
         return (), _NO_ERRORS
+    if isinstance(response, EncodedResponse):
+        return with_correlation_id(response.frame, head.correlation_id, request=False), response.codes
     sent, codes = translate_errors(head.api_key, head.api_version, response)
     if head is RAW_TOKEN:
         return encode_raw_token(sent), codes
@@ -66,6 +68,8 @@ def encode_for_client(
 
 def encode_throttled(head: RequestHead, response: Response, throttle_s: float) -> Sequence[Part]:
     """Encode a response with its throttle time: how long the gateway will not read from the client (KIP-219)."""
+    if isinstance(response, EncodedResponse):
+        response = response.frame
     entity: Any = response
     if isinstance(response, BUFFERS):
         entity = read_response(head.api_key, head.api_version, response)

@@ -59,11 +59,11 @@ from raylog.protocol.fetch_codec import FETCH_KEY
 from raylog.protocol.frame_memory import SIZE_BYTES
 from raylog.protocol.framing import FrameProtocol
 from raylog.protocol.internal import ERROR_BIT, PLAN_BIT
+from raylog.protocol.list_offsets_codec import read_any_request
 from raylog.protocol.topic_produce import PRODUCE, ProduceRecogniser, ProduceShapes, TopicProduce
 from raylog.protocol.turns import TurnQueue, Turns
 from raylog.protocol.wire import (
     RequestHead,
-    read_request,
     read_response,
     request_head,
     response_correlation_id,
@@ -425,7 +425,7 @@ class ClientConnection(FrameProtocol):
                 self._respond_unsupported(api, head, frame)
                 return
             known = self.last_fetch.recognise(frame, head, self._routes.index) if head.api_key == FETCH_KEY else None
-            request = known or read_request(frame, head)
+            request = known or read_any_request(frame, head)
         except InvalidError as error:
             self.refuse("request", str(error), head)
             return

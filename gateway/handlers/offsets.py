@@ -13,10 +13,12 @@ from kio.schema.errors import ErrorCode
 from raylog.coordination.internal import qualified, unqualified
 from raylog.gateway.context import RequestContext
 from raylog.gateway.handlers.common.coordinator_requests import ask_each, ask_or_error
-from raylog.gateway.handlers.partitions import LATEST, log_offsets, place_of
+from raylog.gateway.handlers.list_offsets import log_offsets
+from raylog.gateway.handlers.partitions import place_of
 from raylog.gateway.leaders.router import regrouped
 from raylog.gateway.registry import handles
 from raylog.model.acls import Operation, Resource
+from raylog.partition.list_offsets import LATEST
 from raylog.protocol.kafka.offsets import (
     OffsetCommitRequest,
     OffsetCommitResponse,

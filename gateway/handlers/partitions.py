@@ -1,7 +1,6 @@
-"""Requests that are split among the leaders of their partitions: ListOffsets, OffsetForLeaderEpoch and
-DeleteRecords."""
+"""Requests that are split among the leaders of their partitions: OffsetForLeaderEpoch and DeleteRecords."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from dataclasses import replace
 from typing import Any, Final, TypeVar
 from uuid import UUID
@@ -9,42 +8,30 @@ from uuid import UUID
 from kio.schema.errors import ErrorCode
 
 from raylog.gateway.context import RequestContext
-from raylog.gateway.handlers.common.timeouts import leader_timeout_ms
 from raylog.gateway.leaders.leader_channel import Lane
 from raylog.gateway.leaders.router import ask_together, regrouped, unanswered_code
 from raylog.gateway.registry import handles
 from raylog.model.errors import RetryError, StaleRouteError
 from raylog.model.ids import LeaderId, TopicId, TopicPartition
-from raylog.partition.list_offsets import SPECS_MIN
 from raylog.protocol.kafka.records import (
     DeleteRecordsRequest,
     DeleteRecordsResponse,
-    ListOffsetsPartition,
-    ListOffsetsRequest,
-    ListOffsetsResponse,
-    ListOffsetsTopic,
     OffsetForLeaderEpochRequest,
     OffsetForLeaderEpochResponse,
 )
 from raylog.protocol.refusals import item_type, refusal
-from raylog.protocol.values import NO_THROTTLE, broker_id, i8, i32, i64, ms, to_ms, topic_name
+from raylog.protocol.timeouts import leader_timeout_ms
+from raylog.protocol.values import NO_THROTTLE, ms, to_ms
 
 R = TypeVar("R")
-_Request = TypeVar("_Request", ListOffsetsRequest, OffsetForLeaderEpochRequest, DeleteRecordsRequest)
+_Request = TypeVar("_Request", OffsetForLeaderEpochRequest, DeleteRecordsRequest)
 
 
-async def _scatter(
-    context: RequestContext,
-    request: _Request,
-    response_type: Callable[..., R],
-    timeout_s: float,
-    version: int | None = None,
-) -> R:
+async def _scatter(context: RequestContext, request: _Request, response_type: Callable[..., R], timeout_s: float) -> R:
     """Split a request among its partitions' leaders, and merge their responses.
 
-    Leaders receive the request in ``version``, which defaults to the client's. A partition without a response from its
-    leader gets a retriable error (UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER or REQUEST_TIMED_OUT).
-    DeleteRecords on an internal topic gets INVALID_TOPIC_EXCEPTION.
+    A partition without a response from its leader gets a retriable error (UNKNOWN_TOPIC_OR_PARTITION,
+    NOT_LEADER_OR_FOLLOWER or REQUEST_TIMED_OUT). DeleteRecords on an internal topic gets INVALID_TOPIC_EXCEPTION.
     """
     is_of_epochs = isinstance(request, OffsetForLeaderEpochRequest)
     name, number = ("topic", "partition") if is_of_epochs else ("name", "partition_index")  # field names
@@ -67,7 +54,7 @@ async def _scatter(
             client_id=context.client_id,
             timeout_s=timeout_s,
             late_check=context.late_check,
-            version=context.head.api_version if version is None else version,
+            version=context.head.api_version,
         )
         for leader_id, pairs in by_leader.items()
     }
@@ -90,68 +77,6 @@ async def _scatter(
 
 
 _TIMEOUT_S: Final = 30.0
-
-
-@handles(
-    ListOffsetsRequest,
-    1,
-    11,
-    left_out="Finding the record with the largest timestamp when over 60 newer batches, or 2 MiB, have no timestamps.",
-)
-async def list_offsets(context: RequestContext, request: ListOffsetsRequest) -> ListOffsetsResponse:
-    """ListOffsets (key 2), versions 1-11: KIP-79 (by timestamp), KIP-734 (max timestamp), KIP-405, KIP-1005 and
-    KIP-1023 (tiered storage offsets), KIP-1075 (timeout).
-
-    The leaders serve this API. A lookup by timestamp may require them to read the bucket.
-    """
-    timeout_s = min(_TIMEOUT_S, leader_timeout_ms(to_ms(request.timeout)) / 1000)
-    return await _scatter(context, _without_internal_timestamps(request), ListOffsetsResponse, timeout_s)
-
-
-def _without_internal_timestamps(request: ListOffsetsRequest) -> ListOffsetsRequest:
-    """Replace the ListOffsets timestamps that are reserved for Raylog's internal use.
-
-    Leaders treat values below ``SPECS_MIN`` as special lookups, which clients must not run. Such values are changed to
-    ``SPECS_MIN`` itself, which is unused.
-    """
-    if all(part.timestamp >= SPECS_MIN for topic in request.topics for part in topic.partitions):
-        return request
-    pairs = [
-        (topic, replace(part, timestamp=i64(max(part.timestamp, SPECS_MIN))))
-        for topic in request.topics
-        for part in topic.partitions
-    ]
-    return replace(request, topics=regrouped(pairs))
-
-
-LATEST: Final = -1
-EARLIEST: Final = -2
-_OWN_VERSION: Final = 10
-_OWN_TIMEOUT_S: Final = 10
-"""The version and the timeout of ListOffsets requests that the gateway itself originates."""
-
-
-async def log_offsets(context: RequestContext, asked: Mapping[TopicPartition, int]) -> dict[TopicPartition, int]:
-    """Look up each partition's offset for a timestamp, ``LATEST`` or ``EARLIEST``.
-
-    Partitions whose lookup fails are omitted. The offset is -1 if no record is at or after the timestamp.
-    """
-    topics, ids = [], {}
-    for (topic_id, number), timestamp in asked.items():
-        if (route := context.router.topic_by_id(topic_id)) is not None:
-            partition = ListOffsetsPartition(partition_index=i32(number), timestamp=i64(timestamp))
-            topics.append(ListOffsetsTopic(name=topic_name(route.name), partitions=(partition,)))
-            ids[route.name] = topic_id
-    request = ListOffsetsRequest(
-        replica_id=broker_id(-1), isolation_level=i8(0), topics=tuple(topics), timeout=ms(_OWN_TIMEOUT_S * 1000)
-    )
-    response = await _scatter(context, request, ListOffsetsResponse, _OWN_TIMEOUT_S, _OWN_VERSION)
-    return {
-        TopicPartition(ids[topic.name], part.partition_index): part.offset
-        for topic in response.topics
-        for part in topic.partitions
-        if part.error_code is ErrorCode.none
-    }
 
 
 def place_of(topic_id: UUID | None, partition: int) -> TopicPartition:

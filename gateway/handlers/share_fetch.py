@@ -31,13 +31,15 @@ from raylog.gateway.context import RequestContext
 from raylog.gateway.fetch.share_sessions import FINAL, NEW, ShareCursor, ShareSession
 from raylog.gateway.fetch.shared_records import SharedRecords, Wanted, read_shared
 from raylog.gateway.handlers.common.coordinator_requests import UNANSWERED, ask, coordinator_code, notify_coordinator
-from raylog.gateway.handlers.partitions import EARLIEST, LATEST, log_offsets, place_of
+from raylog.gateway.handlers.list_offsets import log_offsets
+from raylog.gateway.handlers.partitions import place_of
 from raylog.gateway.registry import handles
 from raylog.model.acls import Operation, Resource
 from raylog.model.ids import TopicPartition
 from raylog.model.runtime.tasks import wait_and_discard
 from raylog.model.settings import group_config
 from raylog.model.settings.group_config import offset_reset
+from raylog.partition.list_offsets import EARLIEST, LATEST
 from raylog.protocol.gather import RecordsParts
 from raylog.protocol.kafka.share_groups import (
     AcknowledgedLeader,

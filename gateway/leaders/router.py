@@ -12,8 +12,7 @@ These rules apply to every send:
 - A request with a ``late_check`` is neither sent nor resent once it is late (``gateway.presence``).
 
 ``ask_together`` queries several leaders for one client, without letting a stuck leader block the other responses. A
-leader may be waiting for records, a disk or the bucket, so it normally gets the client's full timeout. Once another
-leader has responded, however, it gets only ``straggler_s_max`` more. Its partitions then fail, and it is pinged
+leader may be waiting for a disk or the bucket, so it gets the client's full timeout for as long as it responds to pings
 (``LeaderChannels.check_liveness``).
 """
 
@@ -21,6 +20,7 @@ import asyncio
 from collections.abc import Collection, Coroutine, Iterable, Mapping
 from copy import copy
 from dataclasses import replace
+from functools import partial
 from typing import Any, TypeVar
 from uuid import UUID
 
@@ -162,6 +162,10 @@ class Router:
         if stuck and (leader_id, lane) in stuck:
             raise StaleRouteError(f"Leader {leader_id} is stuck.")
 
+    def is_stuck(self, leader_id: LeaderId, lane: Lane) -> bool:
+        """Return whether the leader's response to a ping on this connection (``lane``) is overdue."""
+        return (leader_id, lane) in self._channels.stuck
+
     def check_liveness(self, leader_id: LeaderId, lane: Lane) -> None:
         """Ping a slow leader in the background, on the connection that ``lane`` selects.
 
@@ -236,13 +240,15 @@ class Router:
 
         The body is unchanged, but the header gets the given ``client_id``.
         """
+        encode = partial(with_client_id, frame, head, client_id)
+        return self.send_encoded(leader_id, encode, timeout_s=timeout_s, late_check=late_check)
+
+    def send_encoded(
+        self, leader_id: LeaderId, encode: Encode, *, timeout_s: float | None, late_check: LateCheck | None
+    ) -> asyncio.Future[Buffer]:
+        """Send a request other than Produce or Fetch, and return a future of the response frame."""
         channel = self._channels.channel(leader_id, Lane.OTHER)
-        response = channel.send(
-            lambda correlation_id: with_client_id(frame, head, client_id, correlation_id),
-            timeout_s=timeout_s,
-            has_records=False,
-            late_check=late_check,
-        )
+        response = channel.send(encode, timeout_s=timeout_s, has_records=False, late_check=late_check)
         self._count(channel)
         return response
 
@@ -309,9 +315,9 @@ async def ask_together(
 ) -> dict[LeaderId, T | BaseException]:
     """Run requests to several leaders concurrently, and return each leader's response or exception.
 
-    Once the first request has finished, the others get ``straggler_s_max`` more. A leader that takes longer has
-    RetryError as its result, and is pinged to find out whether it is stuck. With ``has_others``, the caller has
-    another leader's response already, so that time begins immediately.
+    Once the first request has finished, the other leaders are checked every ``straggler_s_max``. If all of them have
+    missed a ping, their results are RetryError. A Fetch gets only the first interval, because records are waiting.
+    With ``has_others``, the caller has another leader's response already, so that time begins immediately.
     """
     if not asked:
         return {}
@@ -320,8 +326,16 @@ async def ask_together(
     try:
         if not has_others:
             _, late = await asyncio.wait(late, return_when=asyncio.FIRST_COMPLETED)
-        if late:
-            _, late = await asyncio.wait(late, timeout=router.straggler_s_max)
+        while late:
+            _, late = await asyncio.wait(late, timeout=router.straggler_s_max / 2)
+            if not late:
+                break
+            for leader_id, task in tasks.items():
+                if task in late:
+                    router.check_liveness(leader_id, lane)
+            _, late = await asyncio.wait(late, timeout=router.straggler_s_max / 2)
+            if lane is Lane.FETCH or all(router.is_stuck(each, lane) for each in tasks if tasks[each] in late):
+                break
     except asyncio.CancelledError:
         late = set(tasks.values())
         raise
@@ -331,7 +345,6 @@ async def ask_together(
     responses: dict[LeaderId, T | BaseException] = {}
     for leader_id, task in tasks.items():
         if task in late:
-            router.check_liveness(leader_id, lane)
             responses[leader_id] = RetryError(f"Leader {leader_id} is blocking the responses of other leaders.")
         else:
             responses[leader_id] = task.exception() or task.result()

@@ -1,6 +1,7 @@
 """Looks up index rows and aborted transactions in a partition, reading its index pages where rows are sealed.
 
 A lookup in open rows makes no request, and does not yield to the event loop. Otherwise it reads one page per height.
+Concurrent lookups share the GETs of neighbouring pages.
 
 All methods raise NotFoundError if a page has been deleted, CorruptError if it is damaged, and RetryError if the bucket
 is unavailable. A leader's partition can change during a lookup, which then starts again.
@@ -19,6 +20,7 @@ from raylog.partition.partition import Partition
 from raylog.partition.sealing import aborted_in, children_of, rows_in
 from raylog.partition.transactions import Transactions, TransactionsSnapshot
 from raylog.storage.index_page import LEAF, Page, PageRef, decode_page
+from raylog.storage.joined_reads import JoinedReads
 from raylog.storage.keys import segment_key
 from raylog.storage.stores.object_store import ObjectStore, Priority
 
@@ -60,7 +62,7 @@ async def read_pages(store: ObjectStore, number: int, places: Iterable[tuple[int
 
 class PageReader:
     def __init__(self, store: ObjectStore, cache_bytes: int = _CACHE_BYTES) -> None:
-        self._store = store
+        self._reads = JoinedReads(store)
         self._free_bytes = cache_bytes
         self._cache: OrderedDict[tuple[int, int, int], Page] = OrderedDict()
         """By segment, position and size. The least recently used page comes first."""
@@ -159,7 +161,10 @@ class PageReader:
         if (page := self._cache.get(key)) is not None:
             self._cache.move_to_end(key)
             return page
-        page = (await read_pages(self._store, reference.number, [key[1:]]))[reference.position]
+        segment = segment_key(reference.number)
+        (data,) = await self._reads.read([(segment, reference.position, reference.page_bytes)])
+        with reading(f"'{segment}'"):
+            page = decode_page(memoryview(data))[0]
         if key not in self._cache:
             self._cache[key] = page
             self._free_bytes -= reference.page_bytes

@@ -156,8 +156,8 @@ class GatewayLimits:
     """Maximum number of distinct denials, and of distinct authentication failures, that are recorded per principal and
     interval. Further events are only counted."""
     straggler_s_max: float = 4.0
-    """How long one leader process may hold up the responses of others to the same client. The gateway then pings it.
-    Reads fail with a retriable error, and so do an idempotent producer's batches if the leader misses the ping."""
+    """How long one leader process may hold up the responses of others to the same client. Fetches then fail with a
+    retriable error. So do offset lookups and an idempotent producer's batches if the leader misses a ping."""
     upload_stall_s: float = 10.0
     """An upload to the bucket counts as stalled after this long. Batches with ``raylog.produce.path=auto`` then go
     directly to their leader processes until it succeeds."""
@@ -199,6 +199,8 @@ class LeaderLimits:
     fetch_waits_max: int = 100_000
     """Maximum number of Fetch requests that wait for records in a leader process. Additional requests return
     immediately with the records that are available."""
+    lookup_bytes_max: int = 64 * MIB
+    """Maximum size of the batches that a leader process holds to look up offsets by timestamp. Further lookups wait."""
     wal_rest_s_min: float = 10.0
     """Minimum time for which a file WAL stays bypassed, with records written directly to the bucket. The bypass ends
     early if writing a slot takes half of this time."""

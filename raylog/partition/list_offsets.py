@@ -114,12 +114,12 @@ def list_offset(
     rejected = partition.check_leader_epoch(current_leader_epoch)
     if rejected is not None:
         return rejected
-    start = partition.log_start_offset
-    end = partition.last_stable_offset if read_committed else partition.high_watermark
+    start, start_epoch = partition.earliest()
+    end, end_epoch = partition.latest(read_committed=read_committed)
     if spec == LATEST:
-        return ListedOffset(NO_TIMESTAMP_MS, end, partition.leader_epoch)
+        return ListedOffset(NO_TIMESTAMP_MS, end, end_epoch)
     if spec in (EARLIEST, EARLIEST_LOCAL):
-        return ListedOffset(NO_TIMESTAMP_MS, start, partition.epochs.epoch_at(start))
+        return ListedOffset(NO_TIMESTAMP_MS, start, start_epoch)
     if spec in (LATEST_TIERED, EARLIEST_PENDING_UPLOAD):
         return NO_SUCH_RECORD
     assert sealed_rows is not None or partition.index.sealed is None

@@ -228,6 +228,14 @@ class PartitionView:
         """Return the end offset of ``leader_epoch`` (KIP-320). The current epoch ends at the high watermark."""
         return self.check_leader_epoch(current_leader_epoch) or self._epochs.end_of(leader_epoch, self._high_watermark)
 
+    def earliest(self) -> tuple[int, int]:
+        """Return the offset and leader epoch that ListOffsets reports as the earliest."""
+        return self.log_start_offset, self.epochs.epoch_at(self.log_start_offset)
+
+    def latest(self, *, read_committed: bool) -> tuple[int, int]:
+        """Return the offset and leader epoch that ListOffsets reports as the latest."""
+        return self.last_stable_offset if read_committed else self.high_watermark, self._leader_epoch
+
     def check_leader_epoch(self, current_leader_epoch: int) -> OffsetRejected | None:
         """Return FENCED_LEADER_EPOCH or UNKNOWN_LEADER_EPOCH if the client's leader epoch is not the current one
         (KIP-320)."""

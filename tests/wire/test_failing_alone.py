@@ -88,7 +88,7 @@ def test_a_coordinator_request_beyond_a_limit(client, partitions):
     [
         (ProduceRequests, "serve", None, PRODUCE),
         (Delivery, "encoder", lambda *_: None, PRODUCE),
-        (list_offsets, "list_offset", None, LIST_OFFSETS),
+        (list_offsets, "OffsetLookups", None, LIST_OFFSETS),
         (listener, "encode_response", None, LIST_OFFSETS),
     ],
 )

@@ -15,6 +15,7 @@ from raylog.lab.history.journal import Journal
 from raylog.lab.history.verdict import events_of
 from raylog.lab.run import read_all
 from raylog.leader.handlers import list_offsets
+from raylog.leader.partitions.hosted import HostedPartitions
 from raylog.model.runtime.clock import SystemClock
 from raylog.protocol.values import ms
 
@@ -30,14 +31,14 @@ def moving_topic(shared_cluster, new_topic, monkeypatch):
     producer = Producer({"bootstrap.servers": shared_cluster.bootstrap})
     producer.produce(topic, b"record")
     assert producer.flush(30) == 0
-    lookups, look_up = count(), list_offsets._list_led
+    lookups, look_up = count(), list_offsets.OffsetLookups
 
-    async def refuse_at_first(*arguments):
+    def refuse_at_first(queries, partitions, metrics):
         if next(lookups) < REFUSALS:
-            return list_offsets.OffsetRejected(ErrorCode.not_leader_or_follower, "The partition has moved.")
-        return await look_up(*arguments)
+            partitions = HostedPartitions(SystemClock(), partitions.cache)
+        return look_up(queries, partitions, metrics)
 
-    monkeypatch.setattr(list_offsets, "_list_led", refuse_at_first)
+    monkeypatch.setattr(list_offsets, "OffsetLookups", refuse_at_first)
     yield topic
     assert next(lookups) > REFUSALS
 

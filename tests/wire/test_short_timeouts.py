@@ -6,7 +6,7 @@ import pytest
 from confluent_kafka import TopicPartition
 from confluent_kafka.admin import AdminClient
 
-from raylog.gateway.handlers.common import timeouts
+from raylog.protocol import timeouts
 from tests.harness.cluster import PATIENCE_S, running
 from tests.kafka_answers.timeouts import AMPLE_TIMEOUT_MS, TIMEOUT_ANSWERS, TIMEOUTS_MS, outcomes
 

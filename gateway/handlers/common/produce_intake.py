@@ -9,7 +9,6 @@ from collections.abc import Iterable
 from kio.schema.errors import ErrorCode
 
 from raylog.gateway.context import RequestContext
-from raylog.gateway.handlers.common.timeouts import leader_timeout_ms
 from raylog.gateway.leaders.budget import Budget
 from raylog.gateway.producers.delivery import Batch, Delivery
 from raylog.model.audit import AUDIT_PROTECTED, AUDIT_TOPIC
@@ -23,6 +22,7 @@ from raylog.protocol.batch import BatchHeader, read_header
 from raylog.protocol.batch_checks import RecordsError, accept
 from raylog.protocol.kafka.records import PartitionProduceData, ProduceRequest, ProduceResponse, TopicKey, topic_key
 from raylog.protocol.recompression import CODECS
+from raylog.protocol.timeouts import leader_timeout_ms
 from raylog.protocol.topic_produce import ProducePart, TopicProduce
 from raylog.protocol.values import to_ms
 

@@ -14,23 +14,21 @@ from raylog.leader.read.row_reads import RowReads
 from raylog.leader_log.page_reader import PageReader
 from raylog.model.errors import CorruptError, NotFoundError
 from raylog.model.runtime.buffers import Buffer
-from raylog.partition.list_offsets import NO_SUCH_RECORD, Chunk, first_record_in
+from raylog.partition.list_offsets import Chunk
 from raylog.partition.offset_index import IndexEntry
-from raylog.partition.outcomes import AbortedTransaction, ListedOffset
+from raylog.partition.outcomes import AbortedTransaction
 from raylog.protocol.batch import headers
 from raylog.storage.stores.object_store import ObjectStore
 
 _ATTEMPTS = 3
 """The number of attempts when an object is missing, since compaction may have just replaced it in the index."""
-_CHUNK_BYTES = 16 * 1024 * 1024
-"""A read size larger than any run in the tail cache, so that a chunk is always read completely."""
+_CHUNK_BYTES = 2**31
+"""A read size larger than any run, so that a chunk is read completely even if compaction has changed its rows."""
 
 
 class BatchReader:
     def __init__(self, store: ObjectStore, unflushed: UnflushedReader, pages: PageReader) -> None:
         self.pages = pages
-        self.scan_lock = asyncio.Lock()
-        """Held by the ListOffsets lookup that is decoding records."""
         self._row_reads = RowReads(store)
         self._unflushed = unflushed
 
@@ -93,34 +91,7 @@ class BatchReader:
 
     async def read_chunks(self, hosted: HostedPartition, chunks: Sequence[Chunk]) -> list[Buffer]:
         """Return one buffer of batches for each offset range in ``chunks``, possibly with some neighbouring batches."""
-        return [
-            await self.read(
-                hosted, c.first_offset, c.last_offset + 1, max(c.entry.size_bytes if c.entry else _CHUNK_BYTES, 1)
-            )
-            for c in chunks
-        ]
-
-
-async def first_record(reader: BatchReader, hosted: HostedPartition, offset: int) -> ListedOffset:
-    """Return the offset and timestamp of the first record at or after ``offset``, or NO_SUCH_RECORD.
-
-    Transaction markers are skipped, but records of open transactions count. Raises RetryError or CorruptError if the
-    batches cannot be read.
-    """
-    core = hosted.core
-    offset = max(offset, core.log_start_offset)
-    while offset < core.high_watermark:
-        batches = await reader.read(hosted, offset, core.high_watermark, 1)
-        found, end_offset = first_record_in(batches, offset)
-        if found is not None:
-            return found
-        if end_offset == offset:  # log compaction left a gap at the end of a row
-            rows = await reader.rows(hosted, offset, core.high_watermark, 1)
-            if not rows:
-                break
-            end_offset = rows[-1].last_offset + 1
-        offset = end_offset
-    return NO_SUCH_RECORD
+        return [await self.read(hosted, chunk.first_offset, chunk.last_offset + 1, _CHUNK_BYTES) for chunk in chunks]
 
 
 @contextmanager

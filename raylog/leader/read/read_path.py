@@ -5,6 +5,7 @@ from raylog.leader.flush.unflushed_reader import UnflushedReader
 from raylog.leader.partitions.hosted import HostedPartitions
 from raylog.leader.read.batch_reader import BatchReader
 from raylog.leader.read.fetch import Fetcher
+from raylog.leader.read.offset_searcher import OffsetSearcher
 from raylog.leader_log.page_reader import PageReader
 
 
@@ -13,4 +14,5 @@ class ReadPath:
         self.unflushed = unflushed
         pages = PageReader(environment.store, environment.limits.index.cache_bytes)
         self.batches = BatchReader(environment.store, unflushed, pages)
+        self.searcher = OffsetSearcher(self.batches, environment.clock, environment.limits.leader)
         self.fetcher = Fetcher(environment, partitions, unflushed, pages)

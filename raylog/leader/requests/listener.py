@@ -45,10 +45,11 @@ from raylog.protocol.internal import (
     has_error,
 )
 from raylog.protocol.kafka.records import FetchResponse
+from raylog.protocol.list_offsets_codec import read_any_request
 from raylog.protocol.node_listener import NodeListener, OtherNodes
 from raylog.protocol.topic_produce import PRODUCE, ProduceRecogniser, ProduceShapes
 from raylog.protocol.turns import SHARED_TURN_S, TurnQueue, Turns
-from raylog.protocol.wire import RequestHead, api_name, encode_response, read_request, request_head
+from raylog.protocol.wire import RequestHead, api_name, encode_response, request_head
 from raylog.storage.read_plan import is_read_plan
 
 _CLOSE_S_MAX: Final = 2.0
@@ -142,7 +143,7 @@ class LeaderConnection(CompressingProtocol):
             self._reject(head, f"Leaders do not serve version {head.api_version}.")
             return
         try:
-            request = read_request(frame, head)
+            request = read_any_request(frame, head)
         except Exception as error:  # noqa: BLE001 (any error is logged and fails this request)
             self._failed(head, error)
             return

@@ -9,7 +9,8 @@ The contract for handlers:
   which is how Produce assigns offsets in arrival order. An ``async def`` runs as a task that the connection owns.
 - Responses may be sent out of order, and are matched by correlation id.
 - Requests and responses use the classes in ``raylog.protocol.kafka``, whatever the version. A handler returns None if
-  no response is needed (acks=0), or if it keeps the call and responds later with ``call.respond``.
+  no response is needed (acks=0), or if it keeps the call and responds later with ``call.respond``. A ListOffsets
+  request arrives as ``OffsetQueries``.
 - A handler translates StaleRouteError, RetryError and InvalidError into Kafka error codes. It may raise FencedError,
   which drops the connection. An AssertionError stops the leader. Any other error fails only this request, and is
   logged with the correlation id.

@@ -4,9 +4,11 @@ from types import SimpleNamespace
 
 import pytest
 
-from raylog.leader.read.batch_reader import first_record
+from raylog.leader.read.offset_searcher import OffsetSearcher
+from raylog.model.limits import LeaderLimits
 from raylog.partition.list_offsets import NO_SUCH_RECORD
 from raylog.protocol.records import Record, encode_batch
+from tests.harness.clocks import ManualClock
 
 START, END = 5, 40
 
@@ -21,7 +23,8 @@ class Log:
 
     def __init__(self, batches):
         self.batches = batches
-        self.core = SimpleNamespace(log_start_offset=START, high_watermark=END)
+        self.core = SimpleNamespace(log_start_offset=START, high_watermark=END, flushed_end_offset=END)
+        self.tail, self.is_serving = SimpleNamespace(start_offset=END), True
 
     async def rows(self, hosted, offset, end_offset, max_bytes):
         return [SimpleNamespace(last_offset=offset // 10 * 10 + 9)]
@@ -44,5 +47,5 @@ class Log:
 async def test_the_record_is_found_past_gaps_and_within_batches(offset, found):
     whole = batch(20, 2000, 2100)
     log = Log({5: batch(5, 500), 20: whole, 21: whole})
-    record = await first_record(log, log, offset)
+    record = await OffsetSearcher(log, ManualClock(), LeaderLimits()).first_record(log, offset)
     assert record == NO_SUCH_RECORD if found is None else (record.timestamp_ms, record.offset) == found
