@@ -5,6 +5,7 @@
   eviction for a while.
 - Each piece is fetched whole only once. Otherwise every reader that arrives after its eviction would fetch it again.
 - Everything else is read in blocks. Adjacent blocks share one GET if most of them are wanted at the same time.
+- An isolated small range is read exactly, instead of its piece or block (``raylog.storage.small_reads``).
 - Freshness is estimated without a request to the bucket. A wrong estimate costs only GETs or bandwidth.
 """
 
@@ -16,9 +17,10 @@ from typing import Final
 
 from raylog.gateway.zone_cache.ranges import PIECE_BYTES, WantedRange
 from raylog.model.runtime.clock import Clock
-from raylog.storage.block_cache import blocks_of
+from raylog.storage.block_cache import SMALL_PER_BLOCK, blocks_of
 from raylog.storage.extent_cache import Extent, ExtentCache, Views
 from raylog.storage.keys import ObjectKind, object_name
+from raylog.storage.small_reads import SmallReads
 from raylog.storage.upload import uploaded_at_ms
 
 BLOCK_BYTES: Final = 1 << 20
@@ -50,19 +52,25 @@ class BucketReader:
         self._newest_slots: dict[str, int] = {}
         """The highest slot that a reader has asked for, by log."""
         self._newest_upload_ms = 0
+        self._small_fresh = SmallReads(block_bytes=self._lengths[0], small_bytes=BLOCK_BYTES // SMALL_PER_BLOCK)
+        self._small_old = SmallReads(block_bytes=BLOCK_BYTES, small_bytes=BLOCK_BYTES // SMALL_PER_BLOCK)
 
     def has(self, wanted: WantedRange) -> bool:
         """Return whether an object's byte range is already cached or being fetched, so that it needs no further GET."""
-        return next(self._missing_blocks(wanted), None) is None
+        return next(self._missing_blocks(wanted), None) is None or _exact(wanted, wanted.position) in self._extents
 
     def load(self, ranges: Sequence[WantedRange]) -> None:
         """Start GETs in the background to cache the missing parts of these byte ranges, as far as memory allows."""
         self._extents.end_protection(self._clock.monotonic())
+        for wanted in ranges:
+            self._note_wanted(wanted)
         missing = [wanted for wanted in ranges if not self.has(wanted)]
         for key in dict.fromkeys(wanted.key for wanted in missing):
             self._note_newest(key)
         groups: defaultdict[tuple[str, int, bool], set[int]] = defaultdict(set)
         for wanted in missing:
+            if self._load_exact(wanted):
+                continue
             for block in self._missing_blocks(wanted):
                 piece = _aligned(wanted.key, block * BLOCK_BYTES, self._lengths[0])
                 if piece not in self._read_whole and self._is_fresh(wanted):
@@ -84,7 +92,7 @@ class BucketReader:
         views = []
         position = wanted.position
         while position < wanted.end:
-            extent = self._find(wanted.key, position)
+            extent = self._find_from(wanted, position)
             if extent is None:
                 rest = wanted._replace(position=position, size_bytes=wanted.end - position)
                 if not self._try_load(rest):
@@ -98,9 +106,10 @@ class BucketReader:
     def try_read_into(self, views: Views, wanted: WantedRange) -> bool:
         """Resolve ``views`` with the result of ``read`` if one cached or loading extent has the whole range, as is
         usual. Return False otherwise."""
-        extent = self._find(wanted.key, wanted.position)
+        extent = self._find_from(wanted, wanted.position)
         if extent is None or extent.end < wanted.end:
             return False
+        self._note_wanted(wanted)
         self._extents.view_into(views, extent, wanted.position, wanted.end)
         return True
 
@@ -116,7 +125,30 @@ class BucketReader:
     def _try_load(self, wanted: WantedRange) -> bool:
         """Start fetching a byte range as far as memory allows. Return whether its first byte is cached or loading."""
         self.load([wanted])
-        return self._find(wanted.key, wanted.position) is not None
+        return self._find_from(wanted, wanted.position) is not None
+
+    def _note_wanted(self, wanted: WantedRange) -> None:
+        self._small_fresh.note(wanted.key, wanted.position, wanted.size_bytes)
+        self._small_old.note(wanted.key, wanted.position, wanted.size_bytes)
+
+    def _load_exact(self, wanted: WantedRange) -> bool:
+        """Return whether a range is read exactly, and if so, start its GET as far as memory allows."""
+        if not self._small_old.is_isolated(wanted.key, wanted.position):
+            return False
+        is_fresh = self._is_fresh(wanted)
+        if not (self._small_fresh if is_fresh else self._small_old).choose_exact(wanted.key, wanted.position):
+            return False
+        until_s = self._clock.monotonic() + self._protected_s if is_fresh else None
+        self._extents.load(_exact(wanted, wanted.position), protected_until_s=until_s)
+        return True
+
+    def _find_from(self, wanted: WantedRange, position: int) -> Extent | None:
+        """Return a cached or loading extent that has the bytes of ``wanted`` at ``position``, or None."""
+        found = self._find(wanted.key, position)
+        if found is not None:
+            return found
+        exact = _exact(wanted, position)
+        return exact if exact in self._extents else None
 
     def _find(self, key: str, position: int) -> Extent | None:
         """Return the object's longest byte range that contains ``position`` and is cached or being fetched, or None."""
@@ -170,6 +202,10 @@ class BucketReader:
         return (
             name.kind is ObjectKind.UPLOAD and uploaded_at_ms(name.number) > self._newest_upload_ms - _FRESH_UPLOAD_MS
         )
+
+
+def _exact(wanted: WantedRange, position: int) -> Extent:
+    return Extent(wanted.key, position, wanted.end - position)
 
 
 def _aligned(key: str, position: int, length: int) -> Extent:

@@ -90,7 +90,8 @@ class SharedCache(BlockCache):
     def prefetch(
         self, ranges: Iterable[tuple[str, int, int]], *, reader: Hashable = None, is_behind: bool = False
     ) -> None:
-        for key, block in _first_blocks(ranges, self._blocks_per_reader(reader, is_behind=is_behind)):
+        count = self._blocks_per_reader(reader, is_behind=is_behind)
+        for key, block in _first_blocks(self._small.without_isolated(ranges, count), count):
             wanted = WantedRange(key, block * BLOCK_BYTES, BLOCK_BYTES, is_behind, is_ahead=True)
             if not self._bucket.has(wanted):
                 self._ask(wanted, None)

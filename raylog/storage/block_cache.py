@@ -1,6 +1,7 @@
 """The gateway's reader of data objects. It reads aligned blocks through an ``ExtentCache``, and reads ahead for
 sequential consumers. Gateways that share their reads within a zone use the subclass in ``gateway.zone_cache``.
 
+- An isolated small range is read exactly, and not ahead (``raylog.storage.small_reads``).
 - A gateway may add an object that it has just written, for later readers.
 - If the bucket is a local folder, data in the page cache is not cached again here.
 - Read-ahead stops while GETs in flight use up the memory budget.
@@ -16,8 +17,11 @@ from prometheus_client import CollectorRegistry
 from raylog.model.runtime.buffers import Buffer
 from raylog.protocol.gather import FILE_BYTES_MIN, FileRange, Part
 from raylog.storage.extent_cache import Extent, ExtentCache, Views
+from raylog.storage.small_reads import SmallReads
 from raylog.storage.stores.object_store import ObjectStore
 
+SMALL_PER_BLOCK = 16
+"""A range is small if more than this many fit into a block."""
 _SEQUENCES_MAX = 4096
 """The number of readers whose last position is remembered."""
 
@@ -41,6 +45,7 @@ class BlockCache:
         self.has_files = store.has_files
         self._block_bytes = block_bytes
         self._extents = ExtentCache(store, capacity_bytes=capacity_bytes, block_bytes=block_bytes, registry=registry)
+        self._small = SmallReads(block_bytes=block_bytes, small_bytes=block_bytes // SMALL_PER_BLOCK)
         self._read_ahead_blocks_max = read_ahead_blocks_max
         self.read_ahead_bytes_max = read_ahead_blocks_max * block_bytes
         self._sequences: OrderedDict[tuple[str, int], int] = OrderedDict()
@@ -54,11 +59,16 @@ class BlockCache:
         ``is_behind`` hints that the consumer lags far behind the log end, so other consumers are unlikely to need the
         object soon.
         """
+        self._small.note(key, position, size_bytes)
         return asyncio.ensure_future(self._read(key, position, size_bytes))
 
     async def _read(self, key: str, position: int, size_bytes: int) -> list[memoryview]:
         numbers = blocks_of(position, size_bytes, self._block_bytes)
         blocks = [self._block(key, number) for number in numbers]
+        if len(blocks) == 1 and blocks[0] not in self._extents:
+            exact = Extent(key, position, size_bytes)
+            if exact in self._extents or self._small.choose_exact(key, position):
+                return [await self._extents.view(exact, position, exact.end)]
         for block in blocks:
             # All blocks are requested together and awaited in order, so that a large range takes the time of one
             # request.
@@ -77,7 +87,7 @@ class BlockCache:
         """
         left = self._read_ahead_blocks_max
         last = None
-        for key, position, size_bytes in ranges:
+        for key, position, size_bytes in self._small.without_isolated(ranges, left):
             for number in blocks_of(position, size_bytes, self._block_bytes):
                 block = self._block(key, number)
                 if block == last:

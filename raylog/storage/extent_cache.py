@@ -52,9 +52,10 @@ class ExtentCache:
     def __init__(
         self, store: ObjectStore, *, capacity_bytes: int, block_bytes: int, registry: CollectorRegistry
     ) -> None:
-        """Create a cache of ``capacity_bytes``. ``block_bytes`` is the smallest unit that is fetched, and so also the
+        """Create a cache of ``capacity_bytes``. ``block_bytes`` is the usual unit that is fetched, and so also the
         minimum capacity."""
         self._store = store
+        self._counted_bytes_min = min(_COUNTED_BYTES_MIN, block_bytes)
         self._free_bytes = capacity_bytes = max(block_bytes, capacity_bytes)
         self.length_max = max(block_bytes, capacity_bytes // 4)
         """No extent may be longer. At least this much of the budget is never protected."""
@@ -103,7 +104,7 @@ class ExtentCache:
             return True
         if protected_until_s is not None:
             fetch = self._fetch_protected(extent, protected_until_s)
-        elif self._take(extent.length, is_protected=False):
+        elif self._take(self._charge(extent.length), is_protected=False):
             fetch = self._fetch(extent, None)
         else:
             return False
@@ -115,7 +116,7 @@ class ExtentCache:
     def keep(self, extent: Extent, data: bytes, *, protected_until_s: float | None = None) -> bool:
         """Cache ``data`` as the content of the byte range ``extent``, without a GET. Return False if the range is
         already cached or being fetched, or if there is no memory for it."""
-        if extent in self or not self._take(_counted_bytes(extent, data), is_protected=protected_until_s is not None):
+        if extent in self or not self._take(self._charge(len(data)), is_protected=protected_until_s is not None):
             return False
         self._hold(extent, data, protected_until_s)
         return True
@@ -180,6 +181,9 @@ class ExtentCache:
         self._held_bytes.set(0)
         self._wake()
 
+    def _charge(self, size_bytes: int) -> int:
+        return max(size_bytes, self._counted_bytes_min)
+
     def _take(self, size_bytes: int, *, is_protected: bool) -> bool:
         """Reserve memory, evicting extents as needed. Return False if not enough can be evicted."""
         claimed_bytes = size_bytes if is_protected else 0
@@ -190,7 +194,7 @@ class ExtentCache:
                 return False
             oldest, _ = self._evictable.popitem(last=False)
             data = self._held.pop(oldest)
-            self._free_bytes += _counted_bytes(oldest, data)
+            self._free_bytes += self._charge(len(data))
             self._held_bytes.dec(len(data))
         self._free_bytes -= size_bytes
         self._unclaimed_bytes -= claimed_bytes
@@ -198,7 +202,7 @@ class ExtentCache:
 
     def _unprotect_oldest(self) -> None:
         extent, _ = self._protected.popitem(last=False)
-        self._unclaimed_bytes += _counted_bytes(extent, self._held[extent])
+        self._unclaimed_bytes += self._charge(len(self._held[extent]))
         self._evictable[extent] = None
 
     def _hold(self, extent: Extent, data: bytes, protected_until_s: float | None) -> None:
@@ -212,7 +216,9 @@ class ExtentCache:
     async def _fetch_protected(self, extent: Extent, protected_until_s: float) -> bytes | RaylogError:
         others_bytes_max = self._protected_loading_bytes_max - extent.length
         async with self._protected_queue:
-            while self._protected_loading_bytes > others_bytes_max or not self._take(extent.length, is_protected=True):
+            while self._protected_loading_bytes > others_bytes_max or not self._take(
+                self._charge(extent.length), is_protected=True
+            ):
                 await self._wait_for_memory()
         self._protected_loading_bytes += extent.length
         try:
@@ -224,13 +230,13 @@ class ExtentCache:
         """Fetch a byte range from the store, cache it and return its data. An error is returned instead of raised, for
         any waiting readers to raise. It is not cached, so the next reader tries again."""
         priority = Priority.CATCH_UP if protected_until_s is None else Priority.TAIL
-        unused_bytes = extent.length
+        unused_bytes = self._charge(extent.length)
         try:
             data = await self._store.get(extent.key, start=extent.start, length=extent.length, priority=priority)
         except RaylogError as error:
             return error
         else:
-            unused_bytes -= _counted_bytes(extent, data)
+            unused_bytes -= self._charge(len(data))
             self._hold(extent, data, protected_until_s)
             return data
         finally:
@@ -262,7 +268,3 @@ def _resolve(views: Views, extent: Extent, start: int, end: int, data: bytes | B
         views.set_exception(CorruptError(f"{extent.key} ends at byte {data_end}, before the range up to {end}."))
     else:
         views.set_result([unpinned(memoryview(data)[max(0, start - extent.start) : end - extent.start], len(data))])
-
-
-def _counted_bytes(extent: Extent, data: bytes) -> int:
-    return max(len(data), min(_COUNTED_BYTES_MIN, extent.length))
