@@ -73,8 +73,14 @@ class BlockCache:
             # All blocks are requested together and awaited in order, so that a large range takes the time of one
             # request.
             self._extents.load(block)
-        self._read_ahead(key, position, size_bytes, numbers.stop - 1)
-        return [await self._extents.view(block, position, position + size_bytes) for block in blocks]
+        ahead = self._read_ahead(key, position, numbers.stop - 1)
+        views = [await self._extents.view(block, position, position + size_bytes) for block in blocks]
+        # Neighbouring runs of other partitions are no sequence, if they are small or if one fetch reads them together.
+        if size_bytes * SMALL_PER_BLOCK >= self._block_bytes:
+            self._sequences[key, position + size_bytes] = ahead
+            if len(self._sequences) > _SEQUENCES_MAX:
+                self._sequences.popitem(last=False)
+        return views
 
     def prefetch(
         self, ranges: Iterable[tuple[str, int, int]], *, reader: Hashable = None, is_behind: bool = False
@@ -125,17 +131,14 @@ class BlockCache:
     def _block(self, key: str, number: int) -> Extent:
         return Extent(key, number * self._block_bytes, self._block_bytes)
 
-    def _read_ahead(self, key: str, position: int, size_bytes: int, last: int) -> None:
-        """Record where this read ends. If it starts where an earlier one ended, prefetch the object's blocks after
-        block number ``last``. The number of blocks doubles with each sequential read, up to
-        ``read_ahead_blocks_max``."""
+    def _read_ahead(self, key: str, position: int, last: int) -> int:
+        """If a read starts where an earlier one ended, prefetch the object's blocks after block number ``last``. Return
+        the number of blocks, which doubles with each sequential read, up to ``read_ahead_blocks_max``."""
         window = self._sequences.pop((key, position), None)
         ahead = 0 if window is None else min(self._read_ahead_blocks_max, max(1, 2 * window))
-        self._sequences[key, position + size_bytes] = ahead
-        if len(self._sequences) > _SEQUENCES_MAX:
-            self._sequences.popitem(last=False)
         for number in range(last, last + ahead):
             if self._extents.is_last(self._block(key, number)):
-                return
+                break
             if not self._extents.load(self._block(key, number + 1), is_ahead=True):
-                return
+                break
+        return ahead
