@@ -4,7 +4,7 @@ Group coordinators store the offsets. To compute lag, the gateway also asks the 
 offsets.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from typing import Final, TypeVar
 
@@ -44,11 +44,13 @@ from raylog.protocol.kafka.share_groups import (
 )
 from raylog.protocol.refusals import commit_response, refusal
 from raylog.protocol.values import NO_THROTTLE, i32, i64, to_ms, topic_name
+from raylog.storage.in_parallel import in_parallel
 
 _Commit = TypeVar("_Commit", OffsetCommitRequest, TxnOffsetCommitRequest)
 _FIRST_VERSION_WITH_TOPIC_IDS: Final = 10
 _FIRST_VERSION_WITH_ERROR: Final = 2
 _FIRST_VERSION_WITH_LAGS: Final = 1
+_CONCURRENT_GROUPS: Final = 16
 
 
 @handles(OffsetCommitRequest, 2, 10)
@@ -203,9 +205,11 @@ async def describe_share_group_offsets(
         name: DescribeShareGroupOffsetsRequest(groups=(replace(group, topics=None),)) for name, group in asked.items()
     }
     responses = await ask_each(context, requests)
-    groups = [
-        await _group(context, asked[group.group_id], group) for response in responses for group in response.groups
-    ]
+    groups = await in_parallel(
+        lambda group: _group(context, asked[group.group_id], group),
+        [group for response in responses for group in response.groups],
+        concurrency=_CONCURRENT_GROUPS,
+    )
     return DescribeShareGroupOffsetsResponse(throttle_time=NO_THROTTLE, groups=tuple(groups))
 
 
@@ -220,7 +224,10 @@ async def _group(
     if context.head.api_version >= _FIRST_VERSION_WITH_LAGS:
         topics = await _with_lags(context, topics)
     if asked.topics is not None:
-        topics = [_asked_topic(context, topic, topics) for topic in asked.topics]
+        known = {
+            (str(topic.topic_name), int(part.partition_index)): part for topic in topics for part in topic.partitions
+        }
+        topics = [_asked_topic(context, topic, known) for topic in asked.topics]
     return replace(group, topics=tuple(topics))
 
 
@@ -247,14 +254,13 @@ async def _with_lags(
 def _asked_topic(
     context: RequestContext,
     asked: DescribeShareGroupOffsetsRequestTopic,
-    known: list[DescribeShareGroupOffsetsResponseTopic],
+    known: Mapping[tuple[str, int], DescribeShareGroupOffsetsResponsePartition],
 ) -> DescribeShareGroupOffsetsResponseTopic:
     """Build the DescribeShareGroupOffsets result for one requested topic, from all of the group's offsets (``known``).
 
     A partition that the group has not started reading gets the offset -1. An unknown or unauthorized topic gets errors.
     """
     name = asked.topic_name
-    found = {part.partition_index: part for topic in known if topic.topic_name == name for part in topic.partitions}
     route = context.router.topic(name)
     error = ErrorCode.none if route is not None else ErrorCode.unknown_topic_or_partition
     if not context.may(Operation.DESCRIBE, Resource.TOPIC, name):
@@ -268,5 +274,5 @@ def _asked_topic(
     return DescribeShareGroupOffsetsResponseTopic(
         topic_name=topic_name(name),
         topic_id=None if route is None or error is not ErrorCode.none else route.topic_id,
-        partitions=tuple([found.get(at, missing[at]) for at in asked.partitions]),
+        partitions=tuple([known.get((name, at), missing[at]) for at in asked.partitions]),
     )

@@ -281,7 +281,7 @@ async def write_txn_markers(context: RequestContext, request: WriteTxnMarkersReq
 async def _write(context: RequestContext, writable: WritableTxnMarker) -> WritableTxnMarkerResult:
     marker = marker_of(writable)
     places = sorted(Place(topic.name, index) for topic in writable.topics for index in topic.partition_indexes)
-    protected = [place for place in places if _rejects_markers(context.router.topic(place.topic))]
+    protected = {place for place in places if _rejects_markers(context.router.topic(place.topic))}
     by_leader = context.router.leaders_of(place for place in places if place not in protected)
     asked = (_ask(context, leader_id, markers_request(marker, own)) for leader_id, own in by_leader)
     codes = {place: code for response in await gather(*asked) for place, code in marker_codes(response)}

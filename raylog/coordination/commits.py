@@ -182,8 +182,9 @@ def delete(
     if not group.knows_topics:
         raise Refused(ErrorCode.non_empty_group, "The group's members are not consumers, so their topics are unknown.")
     topics = []
+    subscribed = group.subscribed_among(topic.name for topic in request.topics)
     for topic in request.topics:
-        is_used = group.is_subscribed_to(topic.name)
+        is_used = topic.name in subscribed
         for part in () if is_used else topic.partitions:
             forget(collector, offsets, topic.name, part.partition_index)
         code = ErrorCode.group_subscribed_to_topic if is_used else ErrorCode.none
@@ -203,11 +204,11 @@ def delete_all(collector: EffectCollector, offsets: GroupOffsets) -> None:
 def expire(collector: EffectCollector, group: Group, offsets: GroupOffsets) -> None:
     """Delete the group's committed offsets whose retention has expired (KIP-211). An offset is kept while a member
     subscribes to its topic, or while an open transaction has a pending commit for its partition."""
-    for topic, partition, offset in list(offsets.items()):
-        if offsets.is_unstable(topic, partition) or group.is_subscribed_to(topic):
-            continue
-        if _is_expired(collector, group, offset):
-            forget(collector, offsets, topic, partition)
+    subscribed = group.subscribed_among(offsets.committed)
+    for topic in [topic for topic in offsets.committed if topic not in subscribed]:
+        for partition, offset in list(offsets.committed[topic].items()):
+            if _is_expired(collector, group, offset) and not offsets.is_unstable(topic, partition):
+                forget(collector, offsets, topic, partition)
 
 
 def _is_expired(collector: EffectCollector, group: Group, offset: CommittedOffset) -> bool:

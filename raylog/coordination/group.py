@@ -2,7 +2,7 @@
 ``streams`` implement it."""
 
 from abc import ABC, abstractmethod
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, ClassVar, Generic, TypeVar
 
@@ -72,6 +72,10 @@ class Group(ABC):
     @abstractmethod
     def is_subscribed_to(self, topic: str) -> bool:
         """Return whether the group is, or might be, subscribed to a topic."""
+
+    def subscribed_among(self, topics: Iterable[str]) -> set[str]:
+        """Return those of the topics for which ``is_subscribed_to`` is true, in time linear in their number."""
+        return {topic for topic in topics if self.is_subscribed_to(topic)}
 
     @abstractmethod
     def unused_since_ms(self, offset: CommittedOffset) -> int | None:

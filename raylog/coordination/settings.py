@@ -56,8 +56,10 @@ class GroupSettings(LogSettings):
     offsets_retention_ms: Annotated[int, "offsets.retention.minutes"] = 7 * 24 * 3_600_000
     offsets_retention_check_interval_ms: Annotated[int, "offsets.retention.check.interval.ms"] = 600_000
     group_record_bytes_max: int = 1_000_000
-    """The maximum size of a generation's record, which holds all members' metadata and assignments. As in Kafka, a
-    larger record is rejected."""
+    """The maximum size of one member's subscription, or of a topology. As in Kafka, a larger one is rejected."""
+    generation_bytes_max: int = 16 * MIB
+    """The maximum size of a generation's record, which holds all members' metadata and assignments. A larger one is
+    rejected. Each member that subscribes to 10,000 topics needs about 1 MB."""
     consumer_session_timeout_ms: Annotated[int, "group.consumer.session.timeout.ms"] = 45_000
     """The session timeout of consumer group members, which cannot choose their own. A group config can override it."""
     consumer_heartbeat_interval_ms: Annotated[int, "group.consumer.heartbeat.interval.ms"] = 5_000

@@ -30,7 +30,7 @@ def persist(collector: EffectCollector, group: ClassicGroup, record: bytes) -> N
 
 
 def fits(collector: EffectCollector, record: bytes) -> bool:
-    return len(record) <= collector.settings.group_record_bytes_max
+    return len(record) <= collector.settings.generation_bytes_max
 
 
 def extend_session(collector: EffectCollector, member: Member) -> None:

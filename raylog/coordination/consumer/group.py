@@ -5,7 +5,7 @@ record. Code that changes a part must also write that record with ``EffectCollec
 """
 
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any, ClassVar
 
@@ -97,6 +97,9 @@ class ConsumerGroup(ReconciledGroup[ConsumerMember]):
             for topic in request.topics
             for part in topic.partitions
         )
+
+    def subscribed_among(self, topics: Iterable[str]) -> set[str]:
+        return self.subscribed().intersection(topics)
 
     def is_subscribed_to(self, topic: str) -> bool:
         return any(topic in self.topics_of(subscription) for subscription in self.subscriptions)

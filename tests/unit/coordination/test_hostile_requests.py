@@ -165,7 +165,7 @@ def test_a_large_commit_is_appended_in_several_batches(make_driver: Any) -> None
 
 
 def test_a_generation_that_is_too_large_for_a_record_is_refused(make_driver: Any) -> None:
-    driver = make_driver(initial_rebalance_delay_ms=0, group_record_bytes_max=1_000)
+    driver = make_driver(initial_rebalance_delay_ms=0, generation_bytes_max=1_000)
     first, second = (driver.new_member() for _ in range(2))
     driver.advance(1)
     waiting = driver.sync(second[0], 1)

@@ -143,9 +143,9 @@ class GroupChecks:
         for core in self._groups.own.cores().values():
             for group_id, group in core.groups.items():
                 offsets = core.offsets.get(group_id)
-                used = set() if offsets is None else {topic for topic, _, _ in offsets.items()}
-                if _can_fail_back(core, group_id, link) and any(
-                    topic in used or (not group.is_empty and group.is_subscribed_to(topic)) for topic in returned
+                has_offsets = offsets is not None and not offsets.committed.keys().isdisjoint(returned)
+                if _can_fail_back(core, group_id, link) and (
+                    has_offsets or (not group.is_empty and group.subscribed_among(returned))
                 ):
                     yield group_id
 
