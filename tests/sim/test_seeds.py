@@ -56,6 +56,7 @@ HAPPENED = {
     "unreadable_pages": {"hidden": 3},
     "trimmed_while_sealing": {"sealed": 6},
     "slow_handovers": {"sealed": 20, "move": 6},
+    "seeks": {"sought": 6, "unfinished-seek": 3},
     "orphans": {"fenced": 3},
     "recreated": {"delay": 3},
     "pipelined": {"move": 6, "failure": 6},

@@ -1,6 +1,7 @@
 """A leader that hangs or waits for its disk, beside leaders that respond to the same client."""
 
 import asyncio
+from dataclasses import replace
 
 import pytest
 from kio.schema.errors import ErrorCode
@@ -11,6 +12,7 @@ from raylog.gateway.leaders import leader_channels
 from raylog.model.ids import LeaderId
 from raylog.protocol.records import Record, encode_batch
 from raylog.protocol.values import ms
+from tests.unit.gateway.clients.test_connection import list_offsets, offset_answer
 from tests.unit.gateway.fetch.test_fetch import Log, batch, fetch
 from tests.unit.gateway.handlers.test_produce import BATCH, produce, produced
 
@@ -123,3 +125,23 @@ async def test_a_consumer_gets_the_records_of_others(world, leaders):
     asked = len(world.leaders[STUCK].requests)
     assert await found() == expected
     assert len(world.leaders[STUCK].requests) == asked
+
+
+@pytest.mark.parametrize("hangs", [False, True])
+async def test_an_offset_lookup_waits_for_a_leader_that_responds_to_pings(world, leaders, monkeypatch, hangs):
+    if not hangs:
+        monkeypatch.setattr(leader_channels, "_PING_S_MAX", 60.0)
+    leaders[STUCK].hangs = hangs
+    first, second = (list_offsets("t", partition=number) for number in range(2))
+
+    async def respond_after_three_pings(head, request):
+        if not request.topics:
+            return await leaders[STUCK].script(head, request)
+        await world.leaders[STUCK].received(4)
+        return offset_answer(request, 5)
+
+    world.leaders[STUCK].script = respond_after_three_pings
+    world.leaders[OTHER].script = lambda _, request: offset_answer(request, 6)
+    (topic,) = (await (await world.client()).ask(replace(first, topics=first.topics + second.topics))).topics
+    slow = (ErrorCode.request_timed_out, -1) if hangs else (ErrorCode.none, 5)
+    assert {(part.error_code, part.offset) for part in topic.partitions} == {slow, (ErrorCode.none, 6)}
