@@ -10,6 +10,7 @@ from raylog.protocol.values import ms
 from tests.harness.clocks import LoopClock
 from tests.sim import kafka
 from tests.sim.kafka import Api, Client, Gone, Part, part_of
+from tests.sim.loop import Process
 from tests.sim.nemesis import Nemesis
 from tests.sim.page_scenarios import paged_shape
 from tests.sim.run import Run
@@ -30,6 +31,10 @@ def seeks_shape(seed: str) -> Shape:
 
 
 async def seeks(run: Run) -> None:
+    await Process(run.cluster.loop, "seekers", "clients").run(_write_and_seek(run))
+
+
+async def _write_and_seek(run: Run) -> None:
     client, first_ms = run.client("seeker"), LoopClock().wall_ms()
     while await run._try_create(client, _TOPIC, _PARTITIONS, "object") is not ErrorCode.none:
         await client.rest(0.5)
