@@ -37,7 +37,7 @@ class LeaderKeeper:
     ``run`` and ``run_shutdowns``.
 
     An idle leader can be *suspended*: its process is stopped once all its data is in the bucket. The controller only
-    asks for that, and the leader refuses if it has work (``raylog.leader.maintenance.idle_stop``). It is restarted when
+    asks for that, and the leader refuses if it has work (``Leader.close_if_idle``). It is restarted when
     the controller has work for it, or when a gateway with a request reports it unreachable. If it is still shutting
     down at that point, it is restarted as soon as it has exited. Suspension is not persisted, so a new controller
     starts every leader that has partitions and detects the idle ones again.

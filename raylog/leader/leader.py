@@ -11,7 +11,6 @@ from raylog.leader.environment import Environment
 from raylog.leader.links.primary_copier import OpenPrimary
 from raylog.leader.log.recovery import recover
 from raylog.leader.maintenance.compactor import Compactor, StoreCompactor
-from raylog.leader.maintenance.idle_stop import may_stop
 from raylog.leader.maintenance.lost_wal.repair import LostWalRepair
 from raylog.leader.metrics import LeaderMetrics
 from raylog.leader.parts import LeaderParts
@@ -157,7 +156,7 @@ class Leader:
     def close_if_idle(self, version: int) -> bool:
         """Begin to close and return True, unless the leader has work, or its assignments are not at ``version``."""
         parts = self._parts
-        if parts is None or self.closed.done() or not may_stop(parts.loads, parts.leadership, version):
+        if parts is None or self.closed.done() or not parts.may_stop(version):
             return False
         parts.listener.stop_reading()  # in the same step as the decision, because a request could bring work
         self._idle_close = self._idle_close or start_background(self.close())

@@ -139,6 +139,11 @@ class LeaderParts:
         self.listener = Listener(environment, context, served_apis())
         self._open_recovered(recovered)
 
+    def may_stop(self, version: int) -> bool:
+        """Return whether the leader is still idle, and has applied the controller's latest assignments, ``version``.
+        Only a request or a new assignment restarts a stopped leader, so any other work would stall."""
+        return self.loads.is_idle and self.leadership.has_applied(version)
+
     def _is_busy(self) -> bool:
         """Return whether a component has work that continues without requests, so that the leader must not stop."""
         return self.coordinators.transactions.has_work or self.links.has_work or self.maintenance.eraser.is_busy

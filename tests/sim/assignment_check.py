@@ -39,7 +39,7 @@ class AssignmentCheck:
         """Check a leader that has agreed to stop. Only a version after ``version`` would restart it."""
         if controller is not None and not controller.closed.done():
             full = _full_list(controller, leader_id)
-            # Both may have changed without a new version.
+            # Handovers and links can change without a new version.
             if full.version == version and not full.handing_over and not full.links:
                 self._compare(leader, full, "stops")
 

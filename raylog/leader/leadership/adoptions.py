@@ -23,11 +23,14 @@ from raylog.leader_log.releases import Releases
 from raylog.model.admin import Assignment, LeaderAssignments, TakenFrom
 from raylog.model.errors import InvalidError
 from raylog.model.ids import LeaderEpoch, LogEpoch
+from raylog.model.runtime.clock import yielding
 from raylog.model.runtime.logs import fields
 from raylog.partition.config import PartitionConfig, config_of
 from raylog.partition.flushed_state import PartitionSnapshot
 from raylog.partition.partition import Partition
 from raylog.storage.slot_events import Adopt, HandOver, Release, TakeOver, WalPosition
+
+_STEP_PARTITIONS = 256
 
 
 class Adoptions:
@@ -40,6 +43,7 @@ class Adoptions:
         appender: Appender,
         flusher: Flusher,
     ) -> None:
+        self._clock = environment.clock
         self._logger = environment.logger
         self._partitions = partitions
         self._releases = releases
@@ -48,6 +52,7 @@ class Adoptions:
         self._flusher = flusher
         self._broker_configs: Mapping[str, str] | None = None
         """The cluster's broker settings, or None until the controller has sent them."""
+        self._has_new_defaults = False
         self._invalid_topics: set[str] = set()
         """Topics whose invalid settings have already been logged."""
 
@@ -55,7 +60,8 @@ class Adoptions:
         self, assignments: LeaderAssignments, on_broker_configs: Callable[[Mapping[str, str]], None]
     ) -> list[HostedPartition]:
         """Apply the topic and broker settings in ``assignments``, and return the partitions whose topic settings have
-        changed. Calls ``on_broker_configs`` the first time, and whenever the broker settings change."""
+        changed. Calls ``on_broker_configs`` the first time, and whenever the broker settings change.
+        ``apply_new_defaults`` must follow."""
         changed: dict[HostedPartition, dict[str, str]] = {}
         for topic_id, configs in assignments.topic_configs.items():
             changed.update(dict.fromkeys(self._partitions.of_topic(topic_id).values(), configs))
@@ -63,14 +69,25 @@ class Adoptions:
             hosted = self._partitions.get(partition)
             if hosted is not None and hosted.configs != configs:
                 changed[hosted] = configs
-        if assignments.broker_configs == self._broker_configs:
-            self._apply_configs(changed.items())
-        else:
+        is_first = self._broker_configs is None
+        if assignments.broker_configs != self._broker_configs:
             self._broker_configs = dict(assignments.broker_configs)
+            self._has_new_defaults = not is_first
             self._invalid_topics.clear()
             on_broker_configs(self._broker_configs)
-            self._apply_configs((each, changed.get(each, each.configs)) for each in self._partitions if each.is_serving)
+        self._apply_configs(changed.items())
+        if is_first:  # without yielding, because retention starts now, and must not see the built-in defaults
+            self._apply_configs((hosted, hosted.configs) for hosted in self._partitions)
         return list(changed)
+
+    async def apply_new_defaults(self) -> None:
+        """Apply the broker settings to all partitions, if ``configure`` has received new ones. Requests are served
+        meanwhile."""
+        if self._has_new_defaults:
+            self._has_new_defaults = False
+            everything = list(self._partitions)
+            async for start in yielding(range(0, len(everything), _STEP_PARTITIONS), self._clock):
+                self._apply_configs((hosted, hosted.configs) for hosted in everything[start : start + _STEP_PARTITIONS])
 
     def _apply_configs(self, partitions: Iterable[tuple[HostedPartition, dict[str, str]]]) -> None:
         for configs, run in groupby(partitions, itemgetter(1)):

@@ -159,6 +159,7 @@ class Leadership:
         self._applied_version = None
         wanted = {assigned.partition: assigned async for assigned in yielding(assignments.partitions, self._clock)}
         self._configure(assignments)
+        await self.adoptions.apply_new_defaults()
         handing_over = assignments.handing_over
         mine = [*handing_over, *(partition for partition, assigned in wanted.items() if assigned.adopted)]
         await self._check_known(mine, wanted)

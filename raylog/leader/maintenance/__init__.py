@@ -9,5 +9,4 @@ once a second.
 - ``eraser`` copies live records out of objects that hold deleted ones, with ``head_trim`` for a partly deleted row.
 - ``stopped_work`` confines an unexpected error in any of these to one partition.
 - ``group_lags`` measures consumer lag.
-- ``idle_stop`` decides whether the leader agrees to be stopped for being idle.
 """

@@ -21,12 +21,12 @@ from raylog.coordination.effects import Place
 from raylog.coordination.lags import TopicLag, largest, positions, topic_lags
 from raylog.leader.coordinators.group_coordinators import GroupCoordinators
 from raylog.leader.environment import Environment
-from raylog.leader.maintenance.idle_stop import stops_idle_leaders
 from raylog.leader.peers import Peers
 from raylog.model.errors import RetryError, StaleRouteError
 from raylog.model.ids import LeaderId
 from raylog.model.runtime.clock import yielding
 from raylog.model.runtime.tasks import gather
+from raylog.model.settings.broker_config_keys import BROKER_CONFIGS
 from raylog.partition.list_offsets import EARLIEST, LATEST, first_from
 from raylog.partition.outcomes import NO_TIMESTAMP_MS
 from raylog.protocol.values import ms
@@ -62,7 +62,8 @@ class GroupLagMeter:
     def configure(self, broker_configs: Mapping[str, str]) -> None:
         """Disable lag measurement if the cluster stops idle leaders, and otherwise enable it. Raises InvalidError if
         the broker setting ``raylog.leader.idle.ms`` is invalid."""
-        self._stops_idle_leaders = stops_idle_leaders(broker_configs)
+        key = BROKER_CONFIGS["raylog.leader.idle.ms"]
+        self._stops_idle_leaders = key.parse(broker_configs.get(key.name, key.default or "")) != 0
 
     async def run(self) -> None:
         """Measure lag periodically, until cancelled."""

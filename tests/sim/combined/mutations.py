@@ -15,10 +15,10 @@ from raylog.controller.leaders.leader_keeper import LeaderKeeper
 from raylog.controller.links import standby
 from raylog.deletion import collector, past
 from raylog.deletion.marks import DeletedTopics
-from raylog.leader import leader
 from raylog.leader.links.links import Links
 from raylog.leader.links.partition_copy import PartitionCopy
 from raylog.leader.maintenance.lost_wal.repair import LostWalRepair
+from raylog.leader.parts import LeaderParts
 from raylog.model.admin import LeaderAssignments
 from raylog.model.errors import NotFoundError
 from raylog.partition.cleaning import BatchFilter
@@ -190,7 +190,7 @@ def a_branch_reads_moving_coordinators() -> Iterator[None]:
 @mutation(anomaly="stalls", combined=True, directed="combined/idle_coordinator")
 def idle_coordinators_finish_their_transactions() -> Iterator[None]:
     """A leader stops whenever the controller asks."""
-    yield from _patched((leader, "may_stop", _returns(True)))
+    yield from _patched((LeaderParts, "may_stop", _returns(True)))
 
 
 @mutation(anomaly="stalls", combined=True, directed="combined/backup_after_a_crash")
