@@ -44,7 +44,7 @@ class CloseConnection(RaylogError):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EncodedResponse:
-    """A response that its handler has encoded, with error codes that are already translated for the client."""
+    """A response that its handler has encoded. It is decoded only if it must be changed."""
 
     frame: bytes
     codes: Set[ErrorCode]

@@ -58,7 +58,9 @@ def encode_for_client(
     if response is None:
         return (), _NO_ERRORS
     if isinstance(response, EncodedResponse):
-        return with_correlation_id(response.frame, head.correlation_id, request=False), response.codes
+        if all(API_ERRORS[head.api_key].sent(code, head.api_version) is code for code in response.codes):
+            return with_correlation_id(response.frame, head.correlation_id, request=False), response.codes
+        return encode_for_client(api, head, read_response(head.api_key, head.api_version, response.frame))
     sent, codes = translate_errors(head.api_key, head.api_version, response)
     if head is RAW_TOKEN:
         return encode_raw_token(sent), codes

@@ -38,6 +38,8 @@ _I16: Final = struct.Struct(">h")
 _I32: Final = struct.Struct(">i")
 _REQUEST_HEAD: Final = struct.Struct(">hhih")
 _NO_REPLICA: Final = _I32.pack(-1)
+_SHORT_LENGTHS: Final = [bytes([count + 1]) for count in range(0x7F)]
+"""The lengths that take one byte in flexible versions."""
 
 
 class TopicEntries:
@@ -112,13 +114,6 @@ class ListOffsetsCodec:
             at += self.result_bytes
         return []
 
-    def replace_code(self, topic: TopicEntries, old: ErrorCode, new: ErrorCode) -> None:
-        entries = [
-            self.encode_error(entry[0], new) if entry[1] == old else self._result.pack(*entry)
-            for entry in self._result.iter_unpack(topic.entries)
-        ]
-        topic.entries = b"".join(entries)
-
     def queries_of(self, request: ListOffsetsRequest) -> OffsetQueries:
         """Convert a request that the general codec has decoded."""
         topics: list[TopicEntries] = []
@@ -185,8 +180,8 @@ class ListOffsetsCodec:
     def _length(self, count: int) -> bytes:
         if not self._is_flexible:
             return _I32.pack(count)
-        if count < 0x7F:
-            return (count + 1).to_bytes(1, "big")
+        if count < len(_SHORT_LENGTHS):
+            return _SHORT_LENGTHS[count]
         encoded = bytearray()
         append_uvarint(encoded, count + 1)
         return bytes(encoded)

@@ -2,11 +2,10 @@
 
 from kio.schema.errors import ErrorCode
 
-from raylog.gateway.clients.api_errors import API_ERRORS
 from raylog.gateway.leaders.routing import RouteIndex
 from raylog.model.ids import LeaderId
 from raylog.partition.list_offsets import SPECS_MIN
-from raylog.protocol.list_offsets_codec import LIST_OFFSETS_KEY, ListOffsetsCodec, TopicEntries
+from raylog.protocol.list_offsets_codec import ListOffsetsCodec, TopicEntries
 
 
 class SplitQueries:
@@ -22,14 +21,18 @@ class SplitQueries:
 
     def _add_topic(self, routes: RouteIndex, topic: TopicEntries) -> None:
         codec, route = self._codec, routes.table.topics.get(topic.name)
-        count = 0 if route is None else len(route.partitions)
+        partitions = () if route is None else route.partitions
+        leaders = routes.table.leaders
         led: dict[LeaderId, list[bytes]] = {}
         rejected: list[bytes] = []
         end = 0
         for number, epoch, timestamp in codec.decode_queries(topic):
             start, end = end, end + codec.query_bytes
-            partition = route.partitions[number] if route is not None and 0 <= number < count else None
-            if partition is None or not routes.is_led(partition):
+            partition = partitions[number] if 0 <= number < len(partitions) else None
+            # The usual case is checked first, to avoid calling interpreted code for each entry.
+            if partition is None or not (
+                (partition.adopted and partition.leader_id in leaders) or routes.is_led(partition)
+            ):
                 rejected.append(codec.encode_error(number, routes.leader_of(route, number)[0]))
                 continue
             entry = topic.entries[start:end]
@@ -43,7 +46,7 @@ class SplitQueries:
 
 
 class MergedResults:
-    """The results of one request, with each topic listed once, and with only the error codes that clients expect."""
+    """The results of one request, with each topic listed once."""
 
     def __init__(self, codec: ListOffsetsCodec) -> None:
         self._codec = codec
@@ -51,13 +54,8 @@ class MergedResults:
         self.codes: set[ErrorCode] = set()
 
     def add(self, results: list[TopicEntries]) -> None:
-        codec = self._codec
         for topic in results:
-            for code in codec.error_codes(topic):
-                sent = API_ERRORS[LIST_OFFSETS_KEY].sent(code, codec.version)
-                if sent is not code:
-                    codec.replace_code(topic, code, sent)
-                self.codes.add(sent)
+            self.codes.update(self._codec.error_codes(topic))
             self._entries.setdefault(topic.name, []).append(topic.entries)
 
     def fail(self, queries: list[TopicEntries], code: ErrorCode) -> None:

@@ -59,8 +59,7 @@ def test_responses(version):
 
     (topic,) = codec.decode_response(frame)
     assert (topic.name, topic.entries) == ("ü", entries)
-    codec.replace_code(topic, ErrorCode.corrupt_message, ErrorCode.unknown_server_error)
-    assert (codec.error_codes(topic), codec.decode_offsets(topic)) == ([ErrorCode.unknown_server_error], {7: 1 << 62})
+    assert (codec.error_codes(topic), codec.decode_offsets(topic)) == ([ErrorCode.corrupt_message], {7: 1 << 62})
     with pytest.raises(InvalidError):
         codec.decode_response(frame[:-3])
 

@@ -55,3 +55,19 @@ def test_the_next_coordinator_never_loads_a_partial_assignment(make_driver: Any)
         driver.crash().core.validate()
         driver.settle(1)
     driver.crash().core.validate()
+
+
+def test_expiry_and_deletion_of_offsets_read_a_subscription_once(driver: Any, monkeypatch: Any) -> None:
+    names = tuple(f"topic-{number}" for number in range(20))
+    driver.see(dict.fromkeys(names, 1))
+    driver.enter("a", topic_names=names)
+    for name in names:
+        driver.commit(5, topic=name, member_id="a", generation=1)
+    monkeypatch.setattr(driver.core, "validate", lambda: None)
+    kind, reads = type(driver.core.groups["readers"]), []
+    topics_of = kind.topics_of
+    monkeypatch.setattr(kind, "topics_of", lambda *args: reads.append(1) or topics_of(*args))
+    driver.expire()
+    driver.delete_offsets({name: [0] for name in names})
+    assert len(reads) == 2
+    assert [driver.committed(topic=name) for name in names] == [5] * len(names)
