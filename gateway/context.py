@@ -16,8 +16,8 @@ from raylog.gateway.broker.broker_probes import BrokerProbes
 from raylog.gateway.broker.client_zones import ClientZones
 from raylog.gateway.broker.connection_zone import ConnectionZone
 from raylog.gateway.broker.producer_view import MetadataClient
-from raylog.gateway.fetch.context import FetchClient, FetchContext, FetchServices
-from raylog.gateway.fetch.next_fetch import NextFetch
+from raylog.gateway.fetch.context import FetchContext, FetchServices
+from raylog.gateway.fetch.sessions import FetchSessions
 from raylog.gateway.fetch.share_sessions import ShareSessions
 from raylog.gateway.leaders.budget import Budget
 from raylog.gateway.leaders.leaders import Leaders
@@ -117,7 +117,7 @@ class GatewayServices:
         return self.broker.knows_clients or self.leaders.routes.index.config.allow_everyone_if_no_acl_found
 
 
-class Client(FetchClient, MetadataClient, Protocol):
+class Client(MetadataClient, Protocol):
     """The handlers' interface to the connection on which a request arrived."""
 
     listener: Listener
@@ -132,8 +132,7 @@ class Client(FetchClient, MetadataClient, Protocol):
     """Sends requests to leaders on this client's behalf."""
     fetch_lock: asyncio.Lock
     """The connection runs one fetch at a time, and that fetch holds this lock."""
-    next_fetch: NextFetch
-    """The response data prepared in advance for the connection's next fetch."""
+    fetch_sessions: FetchSessions
     shares: ShareSessions
     """The client's sessions as a member of share groups."""
     zone: ConnectionZone | None
@@ -290,6 +289,6 @@ class RequestContext:
             return i32(_NOT_ASKED)
         return i32(sum(1 << each for each in _OPERATIONS[resource] if self.may(each, resource, name)))
 
-    def for_fetch(self) -> FetchContext:
-        bytes_max = self.client.fetch_bytes_max(self.client_id)
-        return FetchContext(self.services.fetches, self.client, self.head, self.frame, bytes_max)
+    def for_fetch(self, max_bytes: int, *, read_committed: bool) -> FetchContext:
+        bytes_max = min(max_bytes, self.client.fetch_bytes_max(self.client_id))
+        return FetchContext(self.services.fetches, self.head, bytes_max, read_committed)

@@ -12,18 +12,19 @@ The contract of a handler ``handler(context, request) -> Response``:
 
 - Handlers are called in the order in which requests arrive on their connection. An ``async def`` handler then runs as
   its own task, concurrently with the connection's other tasks.
-- A plain function may return the response immediately, or return a coroutine, which also runs as a task (Fetch).
+- A plain function may return the response immediately, or return a coroutine, which also runs as a task.
 - A handler whose effects must follow request order (Produce) is a plain function. It queues the request's batches
   before it returns, and returns a future of the response.
 - The connection sends responses in request order, so handlers need not order them.
-- A handler's result is a response object, an ``EncodedResponse``, a leader's response frame, or None if Kafka sends no
-  response (Produce with acks=0). A frame is sent without copying, under the client's correlation id.
-- A handler either converts RetryError and StaleRouteError into Kafka error codes, or registers ``failed`` to do so.
+- A handler's result is a response object, an ``EncodedResponse``, a ``FetchOutcome``, a leader's response frame, or
+  None if Kafka sends no response (Produce with acks=0). A frame is sent without copying, under the client's correlation
+  id.
+- A handler converts RetryError and StaleRouteError into Kafka error codes.
 - CloseConnection closes the client's connection, as Kafka does when it cannot respond. Any other exception also closes
   the connection, and is logged with the request's correlation id.
 """
 
-from collections.abc import Awaitable, Callable, Coroutine, Mapping, Set
+from collections.abc import Awaitable, Callable, Mapping, Set
 from dataclasses import dataclass
 from types import MappingProxyType
 from typing import Any, TypeVar
@@ -32,7 +33,8 @@ from kio.schema.errors import ErrorCode
 from kio.static.protocol import Payload
 
 from raylog.gateway.context import RequestContext
-from raylog.model.errors import RaylogError, RetryError, StaleRouteError
+from raylog.gateway.fetch.responses import FetchOutcome
+from raylog.model.errors import RaylogError
 from raylog.model.runtime.buffers import Buffer
 from raylog.protocol.wire import api_name
 
@@ -51,16 +53,9 @@ class EncodedResponse:
     """The error codes in the frame, except NONE."""
 
 
-Response = Payload | Buffer | EncodedResponse | None
+Response = Payload | Buffer | EncodedResponse | FetchOutcome | None
 
 Handler = Callable[[RequestContext, Any], Response | Awaitable[Response]]
-
-Failed = Callable[[RequestContext, RetryError | StaleRouteError], Payload]
-"""Builds the error response when a handler, or its future, raises RetryError or StaleRouteError."""
-
-RetryHook = Callable[[RequestContext, Buffer], Coroutine[Any, Any, Response] | None]
-"""Inspects a leader's response that is large or contains an error or a read plan. Returns a coroutine that produces a
-replacement, or None to send the response unchanged."""
 
 Unsupported = Callable[[RequestContext], Payload]
 """Builds the response to an unsupported version, for APIs where Kafka responds instead of closing the connection
@@ -77,8 +72,6 @@ class Api:
     min_version: int
     max_version: int
     handler: Handler
-    failed: Failed | None
-    retry: RetryHook | None
     unsupported: Unsupported | None
     left_out: str
     """The parts of the API that are not served and why, for docs/compatibility.md; empty if all of it is served."""
@@ -95,8 +88,6 @@ def handles(
     min_version: int,
     max_version: int,
     *,
-    failed: Failed | None = None,
-    retry: RetryHook | None = None,
     unsupported: Unsupported | None = None,
     left_out: str = "",
 ) -> Callable[[_H], _H]:
@@ -113,8 +104,6 @@ def handles(
             min_version=min_version,
             max_version=max_version,
             handler=handler,
-            failed=failed,
-            retry=retry,
             unsupported=unsupported,
             left_out=left_out,
         )

@@ -4,7 +4,7 @@ As in Kafka, each API has a rule that lists the permissions it requires. If a re
 handler receives only the authorized ones, and the response gets an error for each of the others
 (``raylog.protocol.refusals``). A request for all resources returns those that the client may describe.
 
-``authorize`` is the only way from a connection to a handler, also for Produce and Fetch requests that are not decoded.
+``authorize`` is the only way from a connection to a handler, also for requests that are not decoded.
 It denies whatever it cannot check: an API without a rule is not served, and an unknown topic id gets an error.
 
 After the rule has checked the group or the transactional id, some handlers check topics with ``RequestContext.may``:
@@ -74,13 +74,18 @@ def _of_transaction(then: Rule | None = None, unnamed: Rule | None = None, **ite
     )
 
 
+def _checked_by_subscription(api: Api, context: RequestContext, request: Any) -> HandlerResult:
+    """Leave a Fetch to ``gateway.fetch.subscription``, which also checks the topics that a session's request omits."""
+    return api.handler(context, request)
+
+
 _PRODUCE: Final = replace(_topics(Operation.WRITE, "topic_data", "responses"), handler_rejects_unknown_ids=True)
 """Producers retry after UNKNOWN_TOPIC_ID, so the handler must see that failure to keep later batches in order."""
 
 
 _RULES: Final[Mapping[int, Rule]] = {
     0: _of_transaction(_PRODUCE, _PRODUCE, topic_data="responses"),
-    1: _topics(Operation.READ, "topics", "responses"),
+    1: _checked_by_subscription,
     2: _topics(Operation.DESCRIBE),
     3: special.metadata,
     8: _of_group(Operation.READ, _topics(Operation.READ), topics="topics"),

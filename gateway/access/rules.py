@@ -9,7 +9,6 @@ from kio.schema.errors import ErrorCode
 from kio.static.protocol import Payload
 
 from raylog.gateway.context import RequestContext
-from raylog.gateway.fetch.repeated_fetch import RepeatedFetch
 from raylog.gateway.registry import Api, CloseConnection, EncodedResponse, Response
 from raylog.model.acls import CLUSTER_NAME, Operation, Resource
 from raylog.model.schemas_topic import SCHEMAS_PROTECTED
@@ -149,7 +148,7 @@ class PerItemRule:
     routing table is still the same."""
 
     def __call__(self, api: Api, context: RequestContext, request: Any) -> HandlerResult:
-        if isinstance(request, OffsetQueries | TopicProduce | RepeatedFetch):
+        if isinstance(request, OffsetQueries | TopicProduce):
             if all(self.may(context, topic) for topic in request.topics):
                 return api.handler(context, request)
             request = read_request(context.frame, context.head)

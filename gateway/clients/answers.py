@@ -4,6 +4,7 @@ import math
 from collections.abc import Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import fields, is_dataclass, replace
+from functools import partial
 from typing import Any, Final
 
 from kio.schema.errors import ErrorCode
@@ -11,6 +12,7 @@ from kio.static.protocol import Payload
 
 from raylog.gateway.authentication.mechanisms import RAW_TOKEN, encode_raw_token
 from raylog.gateway.clients.api_errors import API_ERRORS
+from raylog.gateway.fetch.responses import FetchOutcome
 from raylog.gateway.registry import Api, EncodedResponse, Response
 from raylog.protocol.error_codes import error_codes
 from raylog.protocol.gather import Part
@@ -49,12 +51,14 @@ _NO_ERRORS: Final[AbstractSet[ErrorCode]] = frozenset()
 
 
 def encode_for_client(
-    api: Api, head: RequestHead, response: Payload | EncodedResponse | None
+    api: Api, head: RequestHead, response: Payload | EncodedResponse | FetchOutcome | None
 ) -> tuple[Sequence[Part], AbstractSet[ErrorCode]]:
     """Encode a handler's response, and return the buffers and its error codes. A response of None has no buffers.
 
     If the request's version is too new, the response uses the oldest version, which the client understands (KIP-511).
     """
+    if isinstance(response, FetchOutcome):
+        return _encode_fetch(head, response, 0)
     if response is None:
         return (), _NO_ERRORS
     if isinstance(response, EncodedResponse):
@@ -73,9 +77,16 @@ def encode_throttled(head: RequestHead, response: Response, throttle_s: float) -
     if isinstance(response, EncodedResponse):
         response = response.frame
     entity: Any = response
+    throttle_ms = math.ceil(throttle_s * 1000)
+    if isinstance(response, FetchOutcome):
+        return _encode_fetch(head, response, throttle_ms)[0]
     if isinstance(response, BUFFERS):
         entity = read_response(head.api_key, head.api_version, response)
     else:
         entity = translate_errors(head.api_key, head.api_version, entity)[0]
-    throttled = replace(entity, throttle_time=ms(math.ceil(throttle_s * 1000)))
+    throttled = replace(entity, throttle_time=ms(throttle_ms))
     return encode_response(head.correlation_id, throttled, head.api_version)
+
+
+def _encode_fetch(head: RequestHead, outcome: FetchOutcome, throttle_ms: int) -> tuple[list[Part], set[ErrorCode]]:
+    return outcome.encode(partial(API_ERRORS[head.api_key].sent, version=head.api_version), throttle_ms)

@@ -7,7 +7,7 @@
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Coroutine, Set
+from collections.abc import Awaitable, Coroutine, Set
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final, Protocol
@@ -32,10 +32,10 @@ from raylog.gateway.clients.quotas import QuotaUsage
 from raylog.gateway.clients.response_queue import PendingResponse, ResponseQueue
 from raylog.gateway.clients.shedding import SheddingRule
 from raylog.gateway.context import GatewayServices, RequestContext
-from raylog.gateway.fetch.next_fetch import NextFetch
-from raylog.gateway.fetch.repeated_fetch import LastFetch
+from raylog.gateway.fetch.responses import FetchOutcome
+from raylog.gateway.fetch.sessions import FetchSessions
 from raylog.gateway.fetch.share_sessions import ShareSessions
-from raylog.gateway.handlers.common.fetch_redirect import with_redirect
+from raylog.gateway.handlers.common.fetch_redirect import with_share_redirect
 from raylog.gateway.leaders.backlog import Backlog
 from raylog.gateway.leaders.budget import Budget, BudgetShare
 from raylog.gateway.leaders.zone_traffic import Link, ZoneTraffic
@@ -47,7 +47,7 @@ from raylog.gateway.registry import Api, ApiTable, CloseConnection, Response
 from raylog.model.client_quotas import FETCHED_BYTES, PRODUCED_BYTES
 from raylog.model.client_zones import Evidence
 from raylog.model.config import HostPort
-from raylog.model.errors import InvalidError, RetryError, StaleRouteError
+from raylog.model.errors import InvalidError
 from raylog.model.features import GROUPS_SINCE
 from raylog.model.runtime.buffers import Buffer
 from raylog.model.runtime.tasks import discard_error
@@ -55,10 +55,10 @@ from raylog.model.schemas_topic import REGISTRY_USER
 from raylog.model.security import ANONYMOUS, principal_mapping
 from raylog.model.settings.listeners import Listener
 from raylog.model.text.hosts import java_host
-from raylog.protocol.fetch_codec import FETCH_KEY
+from raylog.protocol.fetch_codec import FETCH_KEY, fetch_codec
 from raylog.protocol.frame_memory import SIZE_BYTES
 from raylog.protocol.framing import FrameProtocol
-from raylog.protocol.internal import ERROR_BIT, PLAN_BIT
+from raylog.protocol.internal import ERROR_BIT
 from raylog.protocol.list_offsets_codec import read_any_request
 from raylog.protocol.topic_produce import PRODUCE, ProduceRecogniser, ProduceShapes, TopicProduce
 from raylog.protocol.turns import TurnQueue, Turns
@@ -66,14 +66,13 @@ from raylog.protocol.wire import (
     RequestHead,
     read_response,
     request_head,
-    response_correlation_id,
     with_correlation_id,
 )
 
-_FETCHES: Final = (1, 78)
-"""Fetch and ShareFetch."""
-_FLAGS: Final = (ERROR_BIT | PLAN_BIT) >> 24
-"""The flags that a leader may set in the first byte of its response."""
+_SHARE_FETCH: Final = 78
+_FETCHES: Final = (FETCH_KEY, _SHARE_FETCH)
+_ERROR_FLAG: Final = ERROR_BIT >> 24
+"""``ERROR_BIT`` in the first byte of a leader's response."""
 _LOGIN_BYTES_MAX: Final = 512 * 1024
 """The maximum request size before authentication, as in Kafka (sasl.server.max.receive.size)."""
 _SAME_MACHINE_SEND_BYTES: Final = 208 * 1024
@@ -134,8 +133,7 @@ class ClientConnection(FrameProtocol):
         self.reads_to_end = True
         self.memory = services.leaders.channels.memory
         self.fetch_lock = asyncio.Lock()
-        self.next_fetch = NextFetch()
-        self.last_fetch = LastFetch()
+        self.fetch_sessions = FetchSessions()
         self.shares = ShareSessions(services.fetches.shared)
         self.presence = Presence(self, services.clock)
         self.listener = listener
@@ -173,7 +171,6 @@ class ClientConnection(FrameProtocol):
         """None until the first request. It is the same in all requests of a connection."""
         self._is_zone_counted = False
         self._is_gone = False
-        self._when_sent: Callable[[], None] | None = None
 
     # Used by the server
 
@@ -261,9 +258,6 @@ class ClientConnection(FrameProtocol):
         budget.when_below(self._released)
         self._regulate_reading()
 
-    def when_sent(self, then: Callable[[], None]) -> None:
-        self._when_sent = then
-
     async def ready_for_records(self) -> None:
         try:
             await self.drained()
@@ -340,8 +334,7 @@ class ClientConnection(FrameProtocol):
         in_flight_bytes = self._queue.size_bytes
         self._queue.clear()
         self._shared.in_flight.give_back(in_flight_bytes)
-        self._when_sent = None
-        self.next_fetch.drop()
+        self.fetch_sessions.close()
         self.shares.close()
         self.arriving.give_back()
         self.unsent_responses.give_back()
@@ -392,11 +385,6 @@ class ClientConnection(FrameProtocol):
         super().pause_writing()
         self._regulate_reading()
 
-    def files_sent(self) -> None:
-        if self._when_sent is not None and not self.is_sending_files:
-            then, self._when_sent = self._when_sent, None
-            then()
-
     # From frame to handler
 
     def _received_for_login(self, frame: bytes | memoryview, login: SaslAuthenticator) -> None:
@@ -424,14 +412,17 @@ class ClientConnection(FrameProtocol):
             ):
                 self._respond_unsupported(api, head, frame)
                 return
-            known = self.last_fetch.recognise(frame, head, self._routes.index) if head.api_key == FETCH_KEY else None
-            request = known or read_any_request(frame, head)
+            request: Any
+            if head.api_key == FETCH_KEY:
+                request = fetch_codec(head.api_version).decode_request(frame, head.body_start)
+            else:
+                request = read_any_request(frame, head)
         except InvalidError as error:
             self.refuse("request", str(error), head)
             return
         self._recogniser.learn(frame, head, request)
-        if self.zone is not None and head.api_key in _FETCHES:
-            api = with_redirect(api, self.zone, request)
+        if self.zone is not None and head.api_key == _SHARE_FETCH:
+            api = with_share_redirect(api, self.zone, request)
         self._dispatch(api, head, frame, request)
 
     def _needs_finished_upgrade(self, api: Api) -> bool:
@@ -454,7 +445,7 @@ class ClientConnection(FrameProtocol):
         try:
             response = serve_unless_late(api, context, request)
         except Exception as error:  # noqa: BLE001  (a handler's bug must close only its own connection)
-            self._failed(pending, context, error)
+            self._failed(pending, error)
             return
         if self.zone is not None and api.key == PRODUCE:
             self._urge_if_blocked(head)
@@ -510,22 +501,20 @@ class ClientConnection(FrameProtocol):
     def _done(self, pending: PendingResponse, context: RequestContext, response: asyncio.Future[Response]) -> None:
         if response.cancelled():
             if not self._is_gone:
-                self._failed(pending, context, CloseConnection("The request was cancelled."))
+                self._failed(pending, CloseConnection("The request was cancelled."))
             return
         error = response.exception()
         if self._is_gone:
             discard_error(error)
         elif error is not None:
-            self._failed(pending, context, error)
+            self._failed(pending, error)
         else:
             self._response_ready(pending, context, response.result())
 
-    def _failed(self, pending: PendingResponse, context: RequestContext, error: BaseException) -> None:
+    def _failed(self, pending: PendingResponse, error: BaseException) -> None:
         api, head = pending.api, pending.head
         self._shared.metrics.apis[api.key].failures += 1
-        if isinstance(error, StaleRouteError | RetryError) and api.failed is not None:
-            self._response_ready(pending, context, api.failed(context, error))
-        elif isinstance(error, CloseConnection | InvalidError):
+        if isinstance(error, CloseConnection | InvalidError):
             self.refuse("request", str(error), head)
         else:
             self._shared.log.failed(self.peer_name, api, head, error)
@@ -534,29 +523,22 @@ class ClientConnection(FrameProtocol):
     def _response_ready(self, pending: PendingResponse, context: RequestContext, response: Response) -> None:
         head = pending.head
         try:
-            if isinstance(response, BUFFERS) and (
-                response[0] & _FLAGS or len(response) > self._limits.answer_bytes_max
-            ):
-                # The leader's response is flagged or large, so the handler may replace it before it is sent.
-                again = None if pending.api.retry is None else pending.api.retry(context, response)
-                if again is not None:
-                    self._run(pending, context, again)
-                    return
-                if response_correlation_id(response) & ERROR_BIT:
-                    response = read_response(head.api_key, head.api_version, response)
+            if isinstance(response, BUFFERS) and response[0] & _ERROR_FLAG:
+                response = read_response(head.api_key, head.api_version, response)
             if isinstance(response, BUFFERS):
                 pending.buffers = with_correlation_id(response, head.correlation_id, request=False)
             else:
                 pending.buffers, codes = encode_for_client(pending.api, head, response)
                 if codes:
                     self._note_errors(pending, codes)
-                    self._services.audit.error_response(context, response, codes)
+                    if not isinstance(response, FetchOutcome):  # whose handler audits its denials
+                        self._services.audit.error_response(context, response, codes)
             if self._routes.index.quotas:
                 self._apply_throttle(pending, response)
         except Exception as error:  # noqa: BLE001  (kio raises many kinds of error for an invalid value)
             failure = AssertionError(f"The response cannot be encoded: {error!r}")
             failure.__cause__ = error
-            self._failed(pending, context, failure)
+            self._failed(pending, failure)
             return
         self._send_ready()
 
@@ -591,8 +573,6 @@ class ClientConnection(FrameProtocol):
         # Release the budget last, because that immediately resumes the connections that wait for it. This connection
         # may be one of them, and its next response must not overtake the responses above.
         self._shared.in_flight.give_back(request_bytes)
-        if self._when_sent is not None:
-            self._loop.call_soon(self.files_sent)
         if self._reading.is_finishing and not self._queue:
             self.close()
         elif not self.is_reading:

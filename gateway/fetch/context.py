@@ -1,13 +1,9 @@
-"""The services and the connection that a Fetch uses."""
+"""The services and limits that a Fetch uses."""
 
-from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Protocol
 
-from raylog.gateway.fetch.plan_cache import PlanCache, Reader
-from raylog.gateway.fetch.repeated_fetch import LastFetch
+from raylog.gateway.fetch.plan_cache import PlanCache
 from raylog.gateway.fetch.share_sessions import ShareCursors
-from raylog.gateway.fetch.standing_polls import StandingPolls
 from raylog.gateway.fetch.zone_tail import ZoneTail
 from raylog.gateway.leaders.budget import Budget
 from raylog.gateway.leaders.leaders import Leaders
@@ -17,10 +13,10 @@ from raylog.gateway.leaders.zone_traffic import node_zone
 from raylog.gateway.zone_cache.peers import ZonePeers
 from raylog.model.ids import LeaderId
 from raylog.model.limits import GatewayLimits
-from raylog.model.runtime.buffers import Buffer
 from raylog.model.runtime.clock import Clock, Random
 from raylog.model.runtime.logs import RoleLogger
 from raylog.model.settings.zone_prices import zone_prices
+from raylog.protocol.fetch_codec import EPOCH_MAX
 from raylog.protocol.wire import RequestHead
 from raylog.storage.block_cache import BlockCache
 
@@ -56,7 +52,13 @@ class FetchServices:
         """The memory budget for records being read from the bucket, and for responses that clients have not read
         yet."""
         self.tail = ZoneTail(leaders, peers, capacity_bytes=limits.tail_copies_bytes)
-        self.polls = StandingPolls(clock, self.response_budget, age_s_max=limits.plan_s_max)
+        self.subscribed_partitions = 0
+        self._last_number = 0
+
+    def next_number(self) -> int:
+        """Return a positive 32-bit number that identifies a new subscription."""
+        self._last_number = self._last_number % EPOCH_MAX + 1
+        return self._last_number
 
     def is_far(self, leader_id: LeaderId) -> bool:
         """Return whether the leader is in another zone and cross-zone traffic is charged for."""
@@ -73,37 +75,17 @@ class FetchServices:
         return frozenset(each.leader_id for each in leaders if node_zone(routes, each.node_id) not in (None, own_zone))
 
 
-class FetchClient(Protocol):
-    """The connection on which a fetch arrived."""
-
-    last_fetch: LastFetch
-    """The last forwarded fetch, used to recognise the next one without decoding it."""
-
-    @property
-    def host(self) -> str: ...
-
-    @property
-    def port(self) -> int: ...
-
-    def when_sent(self, then: Callable[[], None]) -> None:
-        """Call ``then`` once the current response has been sent, to use the idle time before the client's next fetch.
-
-        Only the most recently registered callback runs, and none runs after the connection has closed.
-        """
-        ...
-
-
 @dataclass(slots=True, eq=False)
 class FetchContext:
-    """The context of one Fetch request: its header and raw bytes, its connection, and the gateway's services."""
+    """The context of one Fetch request: its header and limits, and the gateway's services."""
 
     services: FetchServices
-    client: FetchClient
     head: RequestHead
-    frame: Buffer
-    """The request as received, with its header and without the length prefix."""
     bytes_max: int
     """The maximum size of the records in the response. Only the first batch may exceed it."""
+    read_committed: bool
+    reader: int = 0
+    """The number of the subscription that serves the fetch."""
 
     @property
     def router(self) -> Router:
@@ -118,7 +100,3 @@ class FetchContext:
     def is_memory_exhausted(self) -> bool:
         """Whether the memory budget for responses is exhausted, as when clients do not read their responses."""
         return self.services.response_budget.is_over
-
-    @property
-    def reader(self) -> Reader:
-        return self.client.host, self.client.port

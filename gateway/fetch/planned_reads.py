@@ -20,21 +20,10 @@ import asyncio
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
-from kio.schema.errors import ErrorCode
-
-from raylog.gateway.fetch.answers import (
-    FetchParts,
-    PartitionResponse,
-    PartitionResponses,
-    PartitionResults,
-    PlannedResponse,
-    end_offset,
-    request_order,
-    response_bytes,
-    topic_key,
-)
+from raylog.gateway.fetch.answers import PartitionResponse, PartitionResults, PlannedResponse, response_bytes
 from raylog.gateway.fetch.context import FetchContext
-from raylog.gateway.fetch.fetching import ask, failed_partition, leader_of, unreadable
+from raylog.gateway.fetch.leader_requests import fetch_again, unreadable
+from raylog.gateway.fetch.subscribed import Subscribed
 from raylog.model.errors import CorruptError, NotFoundError, RetryError
 from raylog.model.runtime.buffers import Buffer
 from raylog.model.runtime.tasks import discard_result, gather
@@ -42,7 +31,6 @@ from raylog.protocol.batch import HEADER_BYTES, BatchHeader, headers, read_bare_
 from raylog.protocol.far_fetch import is_tail_key
 from raylog.protocol.fetch_codec import PartitionKey
 from raylog.protocol.gather import FileRange, Part, RecordsParts
-from raylog.protocol.kafka.records import FetchPartition, FetchRequest, FetchTopic
 from raylog.storage.block_cache import BlockCache
 from raylog.storage.read_plan import ObjectRange, ReadPlan
 
@@ -112,19 +100,10 @@ class Ranges(NamedTuple):
         return scale * objects > _BEHIND_OBJECTS or scale * size_bytes > _BEHIND_BYTES
 
 
-class Filled(NamedTuple):
-    """Per-partition responses in which the read plans have been replaced with records."""
-
-    responses: PartitionResults
-    ends: dict[PartitionKey, int]
-    """The next fetch offset of each partition whose records came from the page cache."""
-
-
 class _Read(NamedTuple):
     """A pending read from the bucket, which supplies some or all of one partition's records for a Fetch response."""
 
-    topic: FetchTopic
-    partition: FetchPartition
+    entry: Subscribed
     response: PlannedResponse
     bounds: Bounds
     found: Ranges
@@ -132,76 +111,66 @@ class _Read(NamedTuple):
     """The maximum number of bytes to read."""
 
 
-async def fill_in(context: FetchContext, request: FetchRequest, responses: PartitionResponses) -> Filled:
-    """Replace the read plans with records, applying the request's ``max_bytes`` to the partitions in request order.
+async def fill_in(context: FetchContext, responses: dict[Subscribed, PartitionResponse]) -> PartitionResults:
+    """Replace the read plans with records, applying the request's ``max_bytes`` to the partitions in the given order.
 
     Each leader returns at least one batch however small its limit, so several leaders together can exceed
     ``max_bytes``. The excess records are removed here.
     """
-    filled, reads = _fill_from_page_cache(context, request, responses)
+    filled, reads = _fill_from_page_cache(context, responses)
     if reads:
-        filled.responses.update(await _read_all(context, request, reads))
+        filled.update(await _read_all(context, reads))
     return filled
 
 
-def fill_from_page_cache(context: FetchContext, request: FetchRequest, responses: PartitionResponses) -> Filled | None:
-    """Return the partition responses with their read plans replaced by records from the OS page cache.
-
-    Return None if the page cache is not enough, so that some records must be read from the bucket or a leader.
-    """
-    filled, reads = _fill_from_page_cache(context, request, responses)
-    return None if reads else filled
-
-
 def _fill_from_page_cache(
-    context: FetchContext, request: FetchRequest, responses: PartitionResponses
-) -> tuple[Filled, dict[PartitionKey, _Read]]:
+    context: FetchContext, responses: dict[Subscribed, PartitionResponse]
+) -> tuple[PartitionResults, dict[PartitionKey, _Read]]:
     """Replace a Fetch's read plans with records where the OS page cache has them, within the request's size limits.
 
     Return the partition responses, and the reads from the bucket that are still needed to complete them.
     """
     limits, memory = context.services.limits, context.services.response_budget
-    limit_bytes = min(request.max_bytes, context.bytes_max)
+    limit_bytes = context.bytes_max
     given_bytes = planned_bytes = 0
-    filled = Filled({}, {})
+    filled: PartitionResults = {}
     reads: dict[PartitionKey, _Read] = {}
-    for topic, partition in request_order(request):
-        key = topic_key(topic), partition.partition
-        response = responses.get(key)
-        if response is None:
-            continue
+    for entry, response in responses.items():
+        position = entry.position
+        key = position.key
         must_return_batch = given_bytes == 0
         size_bytes = response_bytes(response)
         if isinstance(response, PlannedResponse):
-            left_bytes = max(0, min(int(partition.partition_max_bytes), limit_bytes - given_bytes))
+            left_bytes = max(0, min(position.max_bytes, limit_bytes - given_bytes))
             if memory.is_over:
                 left_bytes = min(left_bytes, max(0, limits.answer_bytes_max - planned_bytes))
             bounds = Bounds(
-                partition.fetch_offset, end_offset(response.response, request), left_bytes, must_return_batch
+                position.fetch_offset,
+                response.response.end_offset(context.read_committed),
+                left_bytes,
+                must_return_batch,
             )
             found = resolve_ranges(context, response.plan, bounds)
             records = found.cached_records()
             if records is None and not reads and 2 * given_bytes >= limit_bytes:
                 records = RecordsParts()  # the response is half full, so send it without waiting for a read
             if records is not None:
-                filled.responses[key] = response.response.with_records(records)
+                filled[key] = response.response.with_records(records)
                 size_bytes = len(records)
-                if size_bytes:
-                    filled.ends[key] = found.end_offset
             else:
                 size_bytes = min(left_bytes, size_bytes)
                 planned_bytes += size_bytes
-                reads[key] = _Read(topic, partition, response, bounds, found, size_bytes)
+                reads[key] = _Read(entry, response, bounds, found, size_bytes)
         elif not must_return_batch and given_bytes + size_bytes > limit_bytes:
             size_bytes = 0
-            filled.responses[key] = response.with_records(b"")
+            filled[key] = response.with_records(b"")
         else:
-            filled.responses[key] = response
+            filled[key] = response
         given_bytes += size_bytes
     return filled, reads
 
 
-async def _read_all(context: FetchContext, request: FetchRequest, reads: dict[PartitionKey, _Read]) -> PartitionResults:
+async def _read_all(context: FetchContext, reads: dict[PartitionKey, _Read]) -> PartitionResults:
     """Read several partitions' records from the bucket concurrently, and return each partition's Fetch response.
 
     While in flight, the reads count against the gateway's memory budget for responses.
@@ -212,11 +181,11 @@ async def _read_all(context: FetchContext, request: FetchRequest, reads: dict[Pa
     try:
         results, missing = await _read_once(context, reads)
         if missing:
-            asked = [_refetch_partition(context, request, reads[key].topic, reads[key].partition) for key in missing]
+            asked = [fetch_again(context, reads[key].entry) for key in missing]
             again: dict[PartitionKey, _Read] = {}
             for key, response in zip(missing, await gather(*asked), strict=True):
                 if isinstance(response, PlannedResponse):
-                    again[key] = _with_new_plan(context, request, reads[key], response)
+                    again[key] = _with_new_plan(context, reads[key], response)
                 else:
                     results[key] = response
             found, missing = await _read_once(context, again)
@@ -257,8 +226,10 @@ async def _read_once(
     return results, missing
 
 
-def _with_new_plan(context: FetchContext, request: FetchRequest, read: _Read, response: PlannedResponse) -> _Read:
-    bounds = read.bounds._replace(end_offset=min(read.bounds.end_offset, end_offset(response.response, request)))
+def _with_new_plan(context: FetchContext, read: _Read, response: PlannedResponse) -> _Read:
+    bounds = read.bounds._replace(
+        end_offset=min(read.bounds.end_offset, response.response.end_offset(context.read_committed))
+    )
     return read._replace(response=response, bounds=bounds, found=resolve_ranges(context, response.plan, bounds))
 
 
@@ -470,32 +441,3 @@ def _part(run: Buffer, given: _Selected) -> Buffer:
     part = memoryview(run)[given.start : given.end]
     # Copy a small part, as the block cache does: a view keeps the whole run in memory until the client has read it.
     return part if 2 * len(part) >= len(run) else bytes(part)
-
-
-async def _refetch_partition(
-    context: FetchContext, request: FetchRequest, topic: FetchTopic, partition: FetchPartition
-) -> PartitionResponse:
-    """Fetch one partition again from its leader, because data in its read plan no longer exists.
-
-    Return the new read plan, records or error, and update the cache of read plans. The timeout is short, because the
-    fetch's other partitions are waiting.
-    """
-    error, leader_id = leader_of(context, topic, context.router.find(topic.topic, topic.topic_id), partition)
-    if error is not ErrorCode.none:
-        return failed_partition(partition.partition, error)
-    parts = FetchParts(by_leader={leader_id: [(topic, partition)]})
-    responses = await ask(
-        context,
-        request,
-        leader_id,
-        [(topic, partition)],
-        max_wait_ms=0,
-        min_bytes=0,
-        max_bytes=request.max_bytes,
-        grace_s=context.router.straggler_s_max,
-    )
-    context.services.plan_cache.keep(context.reader, request, parts, responses)
-    response = responses.get((topic_key(topic), partition.partition))
-    if response is None:
-        return failed_partition(partition.partition, ErrorCode.not_leader_or_follower)
-    return response

@@ -15,22 +15,16 @@ from kio.schema.fetch.v18.response import AbortedTransaction
 from raylog.coordination.share.partition import Offsets, Scan, Span
 from raylog.coordination.share.wire import UNSET
 from raylog.gateway.fetch.context import FetchContext
-from raylog.gateway.fetch.fetching import gather_responses, sort_by_leader
 from raylog.gateway.fetch.planned_reads import fill_in
 from raylog.gateway.fetch.share_sessions import ShareCursor
+from raylog.gateway.fetch.subscription import Subscription
 from raylog.model.ids import TopicPartition
 from raylog.model.runtime.buffers import Buffer
 from raylog.protocol.batch import BatchHeader, headers
-from raylog.protocol.fetch_codec import FETCH_KEY, PartitionResult
+from raylog.protocol.fetch_codec import FETCH_KEY, PartitionResult, Position, RawFetch, fetch_codec
 from raylog.protocol.gather import RecordsParts
-from raylog.protocol.kafka.records import (
-    FetchPartition,
-    FetchRequest,
-    FetchTopic,
-)
 from raylog.protocol.markers import hidden_batches
 from raylog.protocol.records import decode_records
-from raylog.protocol.values import i8, i32, i64, ms
 
 _VERSION: Final = 17
 """The version of the Fetch requests sent to leaders."""
@@ -85,16 +79,22 @@ async def read_shared(
     ``readings`` has the group's read position in each partition, and ``wanted`` limits the records and bytes. Wait up
     to ``wait_s`` for at least one record.
     """
-    version = context.head._replace(api_key=FETCH_KEY, api_version=_VERSION)
-    context = FetchContext(context.services, context.client, version, b"", context.bytes_max)
     # Copy the offsets, because other members' acknowledgements may move a cursor before the response arrives.
     offsets = {reading.place: reading.next_offset or 0 for reading in readings}
     request = _request(readings, wanted, wait_s)
-    responses = await gather_responses(context, request, sort_by_leader(context, request))
-    filled = await fill_in(context, request, responses)
+    head = context.head._replace(api_key=FETCH_KEY, api_version=_VERSION)
+    context = FetchContext(context.services, head, min(request.max_bytes, context.bytes_max), wanted.read_committed)
+    # The members of a group take turns with its partitions, so a subscription would not fit the next fetch.
+    subscription = Subscription(context, is_kept=False)
+    try:
+        await subscription.update(context, request, lambda _: True)  # the handler has checked the ACLs
+        responses = await subscription.collect(request)
+        results = subscription.quiet_results() | await fill_in(context, responses)
+    finally:
+        subscription.close()
     found, left = {}, wanted.records_max
     for reading in readings:
-        response = filled.responses.get((reading.place.topic_id.int, reading.place.partition))
+        response = results.get((reading.place.topic_id.int, reading.place.partition))
         if response is None or left <= 0:
             continue
         found[reading.place] = own = _records(
@@ -104,28 +104,17 @@ async def read_shared(
     return found
 
 
-def _request(readings: Sequence[ShareCursor], wanted: Wanted, wait_s: float) -> FetchRequest:
+def _request(readings: Sequence[ShareCursor], wanted: Wanted, wait_s: float) -> RawFetch:
     # Avoid reading much more than the member will accept.
     likely = max(reading.record_bytes for reading in readings) * wanted.records_max * 5 // 4
-
-    def partition(reading: ShareCursor) -> FetchPartition:
-        return FetchPartition(
-            partition=i32(reading.place.partition),
-            fetch_offset=i64(reading.next_offset or 0),
-            partition_max_bytes=i32(min(likely, _PARTITION_BYTES_MAX)),
+    request = RawFetch(int(wait_s * 1000), 1, min(wanted.bytes_max, likely), read_committed=wanted.read_committed)
+    request.topics = fetch_codec(_VERSION).encode_topics(
+        Position(
+            each.place.topic_id.int, each.place.partition, each.next_offset or 0, min(likely, _PARTITION_BYTES_MAX)
         )
-
-    by_topic = groupby(readings, lambda reading: reading.place.topic_id)
-    return FetchRequest(
-        max_wait=ms(int(wait_s * 1000)),
-        min_bytes=i32(1),
-        max_bytes=i32(min(wanted.bytes_max, likely)),
-        isolation_level=i8(wanted.read_committed),
-        topics=tuple(
-            [FetchTopic(topic_id=topic_id, partitions=tuple(map(partition, own))) for topic_id, own in by_topic]
-        ),
-        forgotten_topics_data=(),
+        for each in readings
     )
+    return request
 
 
 def _records(reading: ShareCursor, offset: int, response: PartitionResult, wanted: Wanted) -> SharedRecords:

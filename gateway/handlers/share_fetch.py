@@ -240,7 +240,11 @@ class _SharedFetch:
 
     async def _read(self, taken: list[ShareCursor], wait_s: float) -> dict[TopicPartition, SharedRecords]:
         readable = [reading for reading in taken if reading.next_offset is not None and reading.next_offset >= 0]
-        return await read_shared(self._context.for_fetch(), readable, self._wanted(), wait_s) if readable else {}
+        if not readable:
+            return {}
+        wanted = self._wanted()
+        context = self._context.for_fetch(wanted.bytes_max, read_committed=wanted.read_committed)
+        return await read_shared(context, readable, wanted, wait_s)
 
     async def _wait_for_records(
         self, taken: list[ShareCursor], others: list[ShareCursor], wait_s: float

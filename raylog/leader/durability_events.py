@@ -106,11 +106,12 @@ class DurabilityEvents:
     def _advance(self, hosted: HostedPartition, end_offset: int, size_bytes: int) -> None:
         """Advance a partition's high watermark to ``end_offset``, exposing ``size_bytes`` of new batches."""
         core = hosted.core
-        was_stable = core.last_stable_offset == core.high_watermark
+        stable_before = core.last_stable_offset
+        was_stable = stable_before == core.high_watermark
         core.durable(end_offset)
         hosted.mark_changed()
         stable_bytes = 0
-        if core.last_stable_offset == end_offset:
+        if core.last_stable_offset > stable_before:
             stable_bytes = size_bytes if was_stable else _UNCOUNTED_BYTES
         self._fetcher.advanced(hosted, size_bytes, stable_bytes)
 

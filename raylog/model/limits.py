@@ -92,6 +92,9 @@ class GatewayLimits:
     share_sessions_max: int = 2_000
     """Maximum number of share group members with a share session on one gateway. Additional members get
     SHARE_SESSION_LIMIT_REACHED (Kafka's ``group.share.max.share.sessions``)."""
+    subscribed_partitions_max: int = 500_000
+    """Maximum number of partitions that a gateway remembers between fetches, summed over its consumers. A consumer that
+    does not fit gets no fetch session, and each of its fetches costs CPU time for all of its partitions."""
     plan_s_max: float = 1.0
     """How long a gateway serves a consumer's subsequent fetches from a cached read plan without contacting the leader
     process. The log start and end offsets in those responses can be stale by up to this long."""
@@ -199,6 +202,9 @@ class LeaderLimits:
     fetch_waits_max: int = 100_000
     """Maximum number of Fetch requests that wait for records in a leader process. Additional requests return
     immediately with the records that are available."""
+    subscribed_partitions_max: int = 500_000
+    """Maximum number of partitions that a leader process watches for new records, summed over its consumers. For a
+    consumer that does not fit, the gateway names all partitions in every request."""
     lookup_bytes_max: int = 64 * MIB
     """Maximum size of the batches that a leader process holds to look up offsets by timestamp. Further lookups wait."""
     wal_rest_s_min: float = 10.0

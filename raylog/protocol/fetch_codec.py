@@ -1,39 +1,49 @@
-"""Encodes and decodes the Fetch messages between gateways and leader processes, for versions 4 to 18.
+"""Encodes and decodes Fetch messages in versions 4 to 18, without a message object for each partition.
 
-A Fetch names all of a consumer's partitions, and its response has an entry for each, although most have no new records.
-The general codec would build a message object per partition at every hop. This one packs the entries directly, in a
-tenth of the time. Tests compare the two.
+A Fetch may name a hundred thousand partitions, of which few differ from the previous request. A client's request is
+therefore only split into its topics' bytes, which the gateway compares before it decodes any partition. Tests compare
+this codec with the general one.
 """
 
 import struct
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from functools import cache
 from typing import Any, Final
-from uuid import UUID
 
 from kio.schema.errors import ErrorCode
 
 from raylog.model.errors import InvalidError
 from raylog.model.runtime.buffers import Buffer
 from raylog.protocol.gather import RecordsParts
-from raylog.protocol.kafka.records import AbortedTransaction, DivergingEpoch, FetchPartition, FetchTopic, PartitionData
+from raylog.protocol.guard import MAX_ELEMENTS
+from raylog.protocol.kafka.records import AbortedTransaction, DivergingEpoch, PartitionData
 from raylog.protocol.values import broker_id, i32, i64, producer_id, records
 from raylog.protocol.varints import append_uvarint, read_uvarint
 from raylog.protocol.writer import Written
 
 FETCH_KEY: Final = 1
+TOPIC_IDS_SINCE: Final = 13
+NO_SESSION: Final = 0
+NEW_SESSION_EPOCH: Final = 0
+FINAL_EPOCH: Final = -1
+FIRST_EPOCH: Final = 1
+EPOCH_MAX: Final = 2**31 - 1
+POLL_PARTITIONS_MAX: Final = 1000
+"""A poll of a subscription names at most this many partitions, and its response adds at most as many others. A large
+subscription therefore takes turns with the leader's producers."""
 
 _LOG_START_SINCE: Final = 5
 _SESSIONS_SINCE: Final = 7
 _LEADER_EPOCH_SINCE: Final = 9
 _RACKS_SINCE: Final = 11
 _FLEXIBLE_SINCE: Final = 12
-_TOPIC_IDS_SINCE: Final = 13
 _NO_REPLICA_ID_SINCE: Final = 15
 
 _I16: Final = struct.Struct(">h")
 _I32: Final = struct.Struct(">i")
 _I64: Final = struct.Struct(">q")
+_SESSION: Final = struct.Struct(">ii")
+_ERROR_AND_SESSION: Final = struct.Struct(">hi")
 _REQUEST_HEAD: Final = struct.Struct(">hhih")
 _LIMITS: Final = struct.Struct(">iiib")
 _WANTED: Final = struct.Struct(">iiqiqix")
@@ -42,9 +52,11 @@ _OFFSETS: Final = struct.Struct(">ihqqq")
 _OFFSETS_WITHOUT_START: Final = struct.Struct(">ihqq")
 _ABORTED: Final = struct.Struct(">qq")
 _EPOCH_END: Final = struct.Struct(">iq")
-_NO_SESSION: Final = struct.pack(">ii", 0, -1)
+_ONE_BYTE_LENGTHS: Final = [bytes([count + 1]) for count in range(127)]
+_READ_COMMITTED: Final = 1
 _MINUS_ONE: Final = _I32.pack(-1)
 _ID_BYTES: Final = 16
+_STRING_BYTES_MAX: Final = 32_767
 _DIVERGING_TAG: Final = 0
 _NO_ERROR: Final = ErrorCode.none
 _NO_REPLICA: Final = -1
@@ -55,6 +67,53 @@ TopicKey = str | int | None
 """Identifies a topic as the request does: by name, or by topic id as an integer. An integer is used because hashing and
 comparing a ``UUID`` runs Python code, which takes a microsecond. None is the all-zero id, which no topic has."""
 PartitionKey = tuple[TopicKey, int]
+
+
+class Position:
+    """One partition's entry in a Fetch request. It is never changed."""
+
+    __slots__ = ("current_leader_epoch", "fetch_offset", "last_fetched_epoch", "max_bytes", "partition", "topic")
+
+    def __init__(
+        self,
+        topic: TopicKey,
+        partition: int,
+        fetch_offset: int,
+        max_bytes: int,
+        current_leader_epoch: int = -1,
+        last_fetched_epoch: int = -1,
+    ) -> None:
+        self.topic = topic
+        self.partition = partition
+        self.fetch_offset = fetch_offset
+        self.max_bytes = max_bytes
+        self.current_leader_epoch = current_leader_epoch
+        self.last_fetched_epoch = last_fetched_epoch
+
+    @property
+    def key(self) -> PartitionKey:
+        return self.topic, self.partition
+
+
+class RawFetch:
+    """A Fetch request whose topics are encoded."""
+
+    def __init__(self, max_wait_ms: int, min_bytes: int, max_bytes: int, *, read_committed: bool) -> None:
+        self.max_wait_ms = max_wait_ms
+        self.min_bytes = min_bytes
+        self.max_bytes = max_bytes
+        self.read_committed = read_committed
+        self.session_id: int = NO_SESSION
+        self.session_epoch: int = FINAL_EPOCH
+        self.topics: list[bytes] = []
+        """The elements of the request's list of topics, with all tagged fields removed. A topic may have several."""
+        self.forgotten: list[PartitionKey] = []
+        self.rack_id = ""
+
+    @property
+    def is_full(self) -> bool:
+        """Whether the request names all of its partitions, unlike an incremental one."""
+        return self.session_epoch in (NEW_SESSION_EPOCH, FINAL_EPOCH)
 
 
 class PartitionResult:
@@ -97,6 +156,15 @@ class PartitionResult:
     def has_error(self) -> bool:
         return self.error_code is not _NO_ERROR
 
+    def end_offset(self, read_committed: bool) -> int:
+        return self.last_stable_offset if read_committed else self.high_watermark
+
+    def is_at_end(self, fetch_offset: int, read_committed: bool) -> bool:
+        """Return whether a consumer at this offset has nothing to receive until the partition changes."""
+        if self.has_error or self.diverging_epoch is not None:
+            return False
+        return self.end_offset(read_committed) <= fetch_offset <= self.high_watermark
+
     def with_records(self, parts: Buffer | RecordsParts) -> "PartitionResult":
         """Return a copy that has other records."""
         copy = PartitionResult(
@@ -111,6 +179,15 @@ class PartitionResult:
         return copy
 
 
+class Fetched:
+    """A leader's Fetch response."""
+
+    def __init__(self) -> None:
+        self.has_session_error = False
+        self.session_id: int = NO_SESSION
+        self.results: dict[PartitionKey, PartitionResult] = {}
+
+
 class FetchCodec:
     """The encodings of one Fetch version."""
 
@@ -118,62 +195,148 @@ class FetchCodec:
         self._version = version
         self._is_flexible = version >= _FLEXIBLE_SINCE
         self._no_tags = b"\0" if self._is_flexible else b""
-        self._no_records = self._length(0) + self._no_tags
-        """The last bytes of a partition without records."""
         no_replica = _MINUS_ONE if version >= _RACKS_SINCE else b""
         self._uncommitted = (b"\0" if self._is_flexible else _MINUS_ONE) + no_replica
         self._committed = self._length(0) + no_replica
         """This and ``_uncommitted`` are the usual fields between a partition's offsets and its records."""
+        self.topic_end = self._no_tags
+        self.position_bytes = _WANTED.size
+        """The size of one partition in a request."""
+        if not self._is_flexible:
+            self.position_bytes = 16 + 8 * (version >= _LOG_START_SINCE) + 4 * (version >= _LEADER_EPOCH_SINCE)
 
-    def encode_request(
-        self,
-        pairs: Sequence[tuple[FetchTopic, FetchPartition]],
-        correlation_id: int,
-        *,
-        client_id: str,
-        max_wait_ms: int,
-        min_bytes: int,
-        max_bytes: int,
-        isolation_level: int,
-    ) -> list[Buffer]:
-        """Encode a consumer's request without a fetch session, as buffers to send."""
-        version, name = self._version, client_id.encode()
-        parts = [_REQUEST_HEAD.pack(FETCH_KEY, version, correlation_id, len(name)), name, self._no_tags]
-        if version < _NO_REPLICA_ID_SINCE:
-            parts.append(_MINUS_ONE)
-        parts.append(_LIMITS.pack(max_wait_ms, min_bytes, max_bytes, isolation_level))
-        if version >= _SESSIONS_SINCE:
-            parts.append(_NO_SESSION)
-        topics: list[tuple[FetchTopic, list[bytes]]] = []
-        for topic, partition in pairs:
-            if not topics or topics[-1][0] is not topic:
-                topics.append((topic, []))
-            topics[-1][1].append(self._wanted(partition))
-        parts.append(self._length(len(topics)))
-        for topic, wanted in topics:
-            parts += [self._topic(topic), self._length(len(wanted)), b"".join(wanted), self._no_tags]
-        if version >= _SESSIONS_SINCE:
-            parts.append(self._length(0))  # no forgotten topics
-        if version >= _RACKS_SINCE:
-            parts.append(self._string(""))
-        parts.append(self._no_tags)
-        frame = b"".join(parts)
+    # Requests
+
+    def decode_request(self, frame: Buffer, body_start: int) -> RawFetch:
+        """Split a client's request into its topics. Raises InvalidError."""
+        try:
+            return self._split(bytes(frame), body_start)
+        except (struct.error, IndexError, ValueError) as error:
+            raise InvalidError(f"The FetchRequest cannot be read: {error}.") from error
+
+    def decode_topic(self, topic: bytes) -> tuple[TopicKey, int]:
+        """Return the name or id in one of ``RawFetch.topics``, and where its partitions start. Raises InvalidError."""
+        reader = _Reader(topic, is_flexible=self._is_flexible)
+        try:
+            key = self._topic_key(reader)
+        except UnicodeDecodeError as error:
+            raise InvalidError("A topic name in the FetchRequest is not UTF-8.") from error
+        reader.length()
+        return key, reader.at
+
+    def decode_position(self, topic: TopicKey, raw: bytes) -> Position:
+        if self._is_flexible:
+            values = _WANTED.unpack(raw)
+            return Position(topic, values[0], values[2], values[5], values[1], values[3])
+        has_epoch = self._version >= _LEADER_EPOCH_SINCE
+        offset = _I64.unpack_from(raw, 8 if has_epoch else 4)[0]
+        epoch = int32_at(raw, 4) if has_epoch else -1
+        return Position(topic, int32_at(raw, 0), offset, int32_at(raw, len(raw) - 4), epoch)
+
+    def encode_topics(self, positions: Iterable[Position]) -> list[bytes]:
+        """Encode partitions for ``RawFetch.topics``, in a flexible version."""
+        return self._grouped([(each.topic, _packed(each)) for each in positions])
+
+    def encode_request(self, request: RawFetch, client_id: str, correlation_id: int) -> list[Buffer]:
+        """Encode a request in a flexible version, as buffers to send."""
+        assert self._is_flexible, self._version
+        name = client_id.encode()
+        forgotten = self._grouped([(topic, _I32.pack(number)) for topic, number in request.forgotten])
+        frame = b"".join(
+            [
+                _REQUEST_HEAD.pack(FETCH_KEY, self._version, correlation_id, len(name)) + name + self._no_tags,
+                _MINUS_ONE if self._version < _NO_REPLICA_ID_SINCE else b"",
+                _LIMITS.pack(request.max_wait_ms, request.min_bytes, request.max_bytes, request.read_committed),
+                _SESSION.pack(request.session_id, request.session_epoch),
+                self._length(len(request.topics)),
+                *request.topics,
+                self._length(len(forgotten)),
+                *forgotten,
+                self._string(request.rack_id) + self._no_tags,
+            ]
+        )
         return [_I32.pack(len(frame)) + frame]
+
+    def _grouped(self, partitions: Sequence[tuple[TopicKey, bytes]]) -> list[bytes]:
+        topics: list[tuple[TopicKey, list[bytes]]] = []
+        for topic, encoded in partitions:
+            if not topics or topics[-1][0] != topic:
+                topics.append((topic, []))
+            topics[-1][1].append(encoded)
+        return [self.topic_start(topic, len(own)) + b"".join(own) + self._no_tags for topic, own in topics]
+
+    def _split(self, frame: bytes, body_start: int) -> RawFetch:
+        reader = _Reader(frame, is_flexible=self._is_flexible)
+        reader.at = body_start + (4 if self._version < _NO_REPLICA_ID_SINCE else 0)
+        limits = _LIMITS.unpack_from(frame, reader.skip(_LIMITS.size))
+        request = RawFetch(limits[0], limits[1], limits[2], read_committed=limits[3] == _READ_COMMITTED)
+        if self._version >= _SESSIONS_SINCE:
+            request.session_id, request.session_epoch = _SESSION.unpack_from(frame, reader.skip(_SESSION.size))
+        request.topics = [self._raw_topic(frame, reader) for _ in range(reader.count())]
+        for _ in range(reader.count() if self._version >= _SESSIONS_SINCE else 0):
+            topic = self._topic_key(reader)
+            request.forgotten += [(topic, int32_at(frame, reader.skip(4))) for _ in range(reader.count())]
+            reader.skip_tags()
+        if self._version >= _RACKS_SINCE:
+            request.rack_id = reader.string()
+        reader.skip_tags()
+        return request
+
+    def _raw_topic(self, frame: bytes, reader: "_Reader") -> bytes:
+        start, size = reader.at, self.position_bytes
+        reader.skip(_ID_BYTES if self._version >= TOPIC_IDS_SINCE else reader.string_length())
+        count = reader.count()
+        first = reader.skip(count * size)
+        end = reader.at
+        if self._is_flexible and any(frame[first + size - 1 : end : size]):
+            reader.at = first
+            parts = [frame[start:first]]
+            for _ in range(count):
+                parts.append(bytes(reader.take(size - 1)) + self._no_tags)
+                reader.skip_tags()
+            reader.skip_tags()
+            return b"".join(parts) + self._no_tags
+        reader.skip_tags()
+        return frame[start : reader.at] if reader.at <= end + 1 else frame[start:end] + self._no_tags
+
+    # Responses
+
+    def response_start(
+        self, correlation_id: int, throttle_ms: int, error: ErrorCode, session_id: int, topics: int
+    ) -> bytes:
+        """Encode a response up to its first topic, without the size prefix. It ends like a topic."""
+        session = _ERROR_AND_SESSION.pack(error, session_id) if self._version >= _SESSIONS_SINCE else b""
+        return _I32.pack(correlation_id) + self._no_tags + _I32.pack(throttle_ms) + session + self._length(topics)
+
+    def topic_start(self, topic: TopicKey, partitions: int) -> bytes:
+        name = self._string(topic) if isinstance(topic, str) else (topic or 0).to_bytes(_ID_BYTES, "big")
+        return name + self._length(partitions)
+
+    def before_records(self, result: PartitionResult, code: int = 0) -> bytes:
+        """Encode a partition of a response up to its records, with the error ``code`` that the receiver expects."""
+        if self._version >= _LOG_START_SINCE:
+            start = _OFFSETS.pack(
+                result.index, code, result.high_watermark, result.last_stable_offset, result.log_start_offset
+            )
+        else:
+            start = _OFFSETS_WITHOUT_START.pack(result.index, code, result.high_watermark, result.last_stable_offset)
+        return start + self._after_offsets(result) + self._length(len(result.records))
+
+    def after_records(self, result: PartitionResult) -> bytes:
+        diverging = result.diverging_epoch
+        if diverging is None or not self._is_flexible:
+            return self._no_tags
+        value = _EPOCH_END.pack(diverging.epoch, diverging.end_offset) + self._no_tags
+        return bytes([1, _DIVERGING_TAG, len(value)]) + value
 
     def encode_partition(self, result: PartitionResult) -> Any:
         """Return a partition's entry for a ``FetchResponse``. The general codec accepts the usual entry as ready-made
-        bytes. One with an error stays a ``PartitionData``, so that the gateway can find and translate the code."""
-        if result.has_error or result.diverging_epoch is not None or self._version < _LOG_START_SINCE:
+        bytes. One with an error stays a ``PartitionData``, so that the listener can find the code."""
+        if result.has_error:
             return _as_message(result)
-        start = _OFFSETS.pack(
-            result.index, 0, result.high_watermark, result.last_stable_offset, result.log_start_offset
-        ) + self._after_offsets(result)
-        size_bytes = len(result.records)
-        if not size_bytes:
-            return Written(start, b"", self._no_records)
-        return Written(start + self._length(size_bytes), result.records, self._no_tags)
+        return Written(self.before_records(result), result.records, self.after_records(result))
 
-    def decode_response(self, frame: Buffer) -> dict[PartitionKey, PartitionResult]:
+    def decode_response(self, frame: Buffer) -> Fetched:
         """Decode a leader's response without copying its records. Raises InvalidError."""
         try:
             return self._decoded(frame)
@@ -184,6 +347,8 @@ class FetchCodec:
         """Encode the length of an array or of records."""
         if not self._is_flexible:
             return _I32.pack(count)
+        if count < len(_ONE_BYTE_LENGTHS):
+            return _ONE_BYTE_LENGTHS[count]
         encoded = bytearray()
         append_uvarint(encoded, count + 1)
         return bytes(encoded)
@@ -192,31 +357,10 @@ class FetchCodec:
         encoded = text.encode()
         return (self._length(len(encoded)) if self._is_flexible else _I16.pack(len(encoded))) + encoded
 
-    def _topic(self, topic: FetchTopic) -> bytes:
-        if self._version < _TOPIC_IDS_SINCE:
-            return self._string(topic.topic or "")
-        topic_id: UUID | None = topic.topic_id
-        return bytes(_ID_BYTES) if topic_id is None else topic_id.bytes
-
-    def _wanted(self, part: FetchPartition) -> bytes:
-        if self._is_flexible:
-            return _WANTED.pack(
-                part.partition,
-                part.current_leader_epoch,
-                part.fetch_offset,
-                part.last_fetched_epoch,
-                part.log_start_offset,
-                part.partition_max_bytes,
-            )
-        return b"".join(
-            (
-                _I32.pack(part.partition),
-                _I32.pack(part.current_leader_epoch) if self._version >= _LEADER_EPOCH_SINCE else b"",
-                _I64.pack(part.fetch_offset),
-                _I64.pack(part.log_start_offset) if self._version >= _LOG_START_SINCE else b"",
-                _I32.pack(part.partition_max_bytes),
-            )
-        )
+    def _topic_key(self, reader: "_Reader") -> TopicKey:
+        if self._version < TOPIC_IDS_SINCE:
+            return reader.string()
+        return int.from_bytes(reader.take(_ID_BYTES), "big") or None
 
     def _after_offsets(self, result: PartitionResult) -> bytes:
         aborted = result.aborted_transactions
@@ -228,24 +372,23 @@ class FetchCodec:
             return usual[: -_I32.size] + _I32.pack(_READ_PLAN_REPLICA)
         return usual
 
-    def _decoded(self, frame: Buffer) -> dict[PartitionKey, PartitionResult]:
+    def _decoded(self, frame: Buffer) -> Fetched:
         reader = _Reader(frame, is_flexible=self._is_flexible)
         reader.at = 4  # after the correlation id
         reader.skip_tags()
-        reader.at += 10 if self._version >= _SESSIONS_SINCE else 4  # the throttle time, error code and session id
-        results: dict[PartitionKey, PartitionResult] = {}
+        reader.at += 4  # the throttle time
+        fetched = Fetched()
+        if self._version >= _SESSIONS_SINCE:
+            code, fetched.session_id = _ERROR_AND_SESSION.unpack_from(frame, reader.skip(_ERROR_AND_SESSION.size))
+            fetched.has_session_error = code != 0
         for _ in range(reader.length()):
-            key: TopicKey
-            if self._version >= _TOPIC_IDS_SINCE:
-                key = int.from_bytes(reader.take(_ID_BYTES), "big") or None
-            else:
-                key = reader.string()
+            key = self._topic_key(reader)
             for _ in range(reader.length()):
                 result = self._partition(reader)
-                results[key, result.index] = result
+                fetched.results[key, result.index] = result
             reader.skip_tags()
         reader.skip_tags()
-        return results
+        return fetched
 
     def _partition(self, reader: "_Reader") -> PartitionResult:
         if self._version >= _LOG_START_SINCE:
@@ -273,12 +416,14 @@ class FetchCodec:
 
 
 class _Reader:
-    """Reads the fields of a response in order. Raises IndexError or struct.error if it is truncated."""
+    """Reads the fields of a message in order. Raises IndexError, ValueError or struct.error if it is malformed."""
 
     def __init__(self, frame: Buffer, *, is_flexible: bool) -> None:
         self.frame = frame
         self.at = 0
         self._is_flexible = is_flexible
+        self._size_bytes = len(frame)
+        self._elements_left: int = MAX_ELEMENTS
 
     def length(self) -> int:
         """Read the length of an array or of records, which is -1 for null."""
@@ -288,14 +433,35 @@ class _Reader:
         length: int = _I32.unpack_from(self.frame, self.at - 4)[0]
         return length
 
-    def take(self, size_bytes: int) -> memoryview:
+    def count(self) -> int:
+        """Read the length of an array in a request."""
+        return self._counted(self.length())
+
+    def _counted(self, count: int) -> int:
+        if not 0 <= count <= self._elements_left:
+            raise ValueError(f"an array is null, or there are more than {MAX_ELEMENTS} array elements")
+        self._elements_left -= count
+        return count
+
+    def skip(self, size_bytes: int) -> int:
+        """Move past a field, and return its position."""
         start, self.at = self.at, self.at + size_bytes
-        if not start <= self.at <= len(self.frame):
-            raise IndexError("a field extends beyond the frame")
+        if not start <= self.at <= self._size_bytes:
+            raise IndexError("a field is null, or extends beyond the frame")
+        return start
+
+    def take(self, size_bytes: int) -> memoryview:
+        start = self.skip(size_bytes)
         return memoryview(self.frame)[start : self.at]
 
+    def string_length(self) -> int:
+        length: int = self.length() if self._is_flexible else _I16.unpack_from(self.frame, self.skip(2))[0]
+        if length > _STRING_BYTES_MAX:
+            raise ValueError(f"a name has {length} bytes, and at most {_STRING_BYTES_MAX} are allowed")
+        return length
+
     def string(self) -> str:
-        return str(self.take(self.length() if self._is_flexible else _I16.unpack(self.take(2))[0]), "utf-8")
+        return str(self.take(self.string_length()), "utf-8")
 
     def aborted(self) -> AbortedTransaction:
         producer, first_offset = _ABORTED.unpack(self.take(16))
@@ -303,7 +469,7 @@ class _Reader:
         return AbortedTransaction(producer_id=producer_id(producer), first_offset=i64(first_offset))
 
     def tag_count(self) -> int:
-        return self._uvarint() if self._is_flexible else 0
+        return self._counted(self._uvarint()) if self._is_flexible else 0
 
     def tagged(self) -> tuple[int, memoryview]:
         tag = self._uvarint()
@@ -316,6 +482,15 @@ class _Reader:
     def _uvarint(self) -> int:
         value, self.at = read_uvarint(self.frame, self.at)
         return value
+
+
+def int32_at(data: bytes, at: int) -> int:
+    """Read a signed integer. When compiled, this is several times faster than ``struct``."""
+    return ((data[at] ^ 0x80) - 0x80) * 0x1000000 + (data[at + 1] << 16 | data[at + 2] << 8 | data[at + 3])
+
+
+def _packed(at: Position) -> bytes:
+    return _WANTED.pack(at.partition, at.current_leader_epoch, at.fetch_offset, at.last_fetched_epoch, -1, at.max_bytes)
 
 
 def _as_message(result: PartitionResult) -> PartitionData:

@@ -142,10 +142,6 @@ class FrameProtocol(asyncio.BufferedProtocol):
     def connection_opened(self) -> None:
         """Handle the opening of the connection. The transport is now available."""
 
-    def files_sent(self) -> None:
-        """Called when file data that was queued behind a full socket buffer has all been sent. Subclasses may override
-        this hook."""
-
     def connection_closed(self, error: Exception | None) -> None:
         """Handle the end of the connection, with or without an error. No hook is called after this one."""
 
@@ -414,7 +410,6 @@ class FrameProtocol(asyncio.BufferedProtocol):
             return
         if not self.is_writable:
             self.resume_writing()
-        self.files_sent()
 
     def _files_failed(self, error: OSError) -> None:
         self.abort()

@@ -2,7 +2,9 @@
 
 - Gateways use correlation ids below ``PLAN_BIT`` and ``ERROR_BIT``. A leader sets these bits in the response's
   correlation id, so that the gateway can forward most responses without decoding them.
-- A Fetch with ``max_bytes`` 0 only waits. The leader responds without records as soon as ``min_bytes`` are available.
+- A Fetch with ``max_bytes`` 0 gets offsets but no records, as soon as ``min_bytes`` are available.
+- A Fetch with a positive session epoch polls a subscription (``raylog.leader.read.subscriptions``). Gateways of earlier
+  releases never send such an epoch. Leaders of earlier releases ignore it, and respond with session id 0.
 - For records that are not in its memory, a leader responds with a read plan (``raylog.storage.read_plan``), and sets
   ``preferred_read_replica`` to -2 if the version has that field.
 - A gateway offers compression (``raylog.protocol.frame_compression``) by setting ``OFFER_BIT`` in a request's

@@ -14,7 +14,7 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from kio.schema.errors import ErrorCode
 
-from raylog.gateway.fetch import fetching, zone_tail
+from raylog.gateway.fetch import leader_requests, zone_tail
 from raylog.gateway.fetch.zone_tail import ZoneTail
 from raylog.gateway.leaders.crossings import Crossings
 from raylog.gateway.zone_cache.frames import Kind
@@ -392,8 +392,7 @@ def test_polls_end_when_the_consumer_disconnects(tmp_path):
         with closing(Connection(cluster.addresses[1])) as connection:
             send_fetch(connection, dict.fromkeys(partitions, 0), max_wait_ms=3_600_000)
             until(lambda: waiting_fetches(cluster) == 2, "both far leaders are polled")
-        until(lambda: not any(state.poll for state in list(fetches.polls._states.values())), "the polls are dropped")
-        assert waiting_fetches(cluster) == 0
+        until(lambda: not waiting_fetches(cluster) and not fetches.subscribed_partitions, "the polls are dropped")
 
 
 @pytest.mark.parametrize("partitions", [1, 2])
@@ -466,7 +465,7 @@ def test_share_groups_read_like_other_consumers(tmp_path, wal_url, crossings):
 
 
 def test_before_all_roles_are_upgraded_unflushed_records_cross_for_each_consumer(tmp_path, monkeypatch, reported):
-    monkeypatch.setattr(fetching, "ZONE_PATHS_SINCE", 1_000_000)
+    monkeypatch.setattr(leader_requests, "ZONE_PATHS_SINCE", 1_000_000)
     with two_zones(tmp_path) as cluster:
         partitions = eastern_partitions(cluster)
         producer = Producer(settings(cluster, 0))

@@ -19,12 +19,10 @@ from kio.schema.errors import ErrorCode
 
 from raylog.gateway.broker.connection_zone import ConnectionZone
 from raylog.gateway.context import RequestContext
-from raylog.gateway.fetch.answers import PartitionResults, request_order, topic_key
-from raylog.gateway.fetch.fetching import build_response, failed_partition
-from raylog.gateway.fetch.repeated_fetch import RepeatedFetch
 from raylog.gateway.fetch.share_sessions import NEW
+from raylog.gateway.fetch.subscription import Subscription
 from raylog.gateway.registry import Api, Handler, Response
-from raylog.protocol.kafka.records import FetchRequest
+from raylog.protocol.fetch_codec import RawFetch
 from raylog.protocol.kafka.share_groups import (
     SharedLeader,
     SharedPartition,
@@ -34,40 +32,23 @@ from raylog.protocol.kafka.share_groups import (
 )
 from raylog.protocol.refusals import response_with
 from raylog.protocol.values import i16, i32, records
-from raylog.protocol.wire import read_request
 
 _MOVED: Final = ErrorCode.not_leader_or_follower
 
 
-def with_redirect(api: Api, zone: ConnectionZone, request: object) -> Api:
-    """Return the ``Api`` that should handle this Fetch or ShareFetch.
-
-    If the request is eligible for a redirect, the result has a handler that may send the consumer to its own zone.
-    Otherwise the result is ``api`` unchanged.
-
-    For a Fetch, also store the client's rack in ``zone``. If the Fetch names exactly one topic, store that too.
-    """
-    if isinstance(request, ShareFetchRequest):
-        # Only a new session is redirected, because it holds no records yet.
-        is_new = request.share_session_epoch == NEW
-        return replace(api, handler=partial(_redirect_share, api.handler, zone)) if is_new else api
-    if isinstance(request, FetchRequest):
-        zone.note_rack(request.rack_id)
-        zone.topic = (request.topics[0].topic or request.topics[0].topic_id) if len(request.topics) == 1 else None
-    return replace(api, handler=partial(_redirect, api.handler, zone)) if zone.take_redirect_turn() else api
+async def redirects_fetch(
+    context: RequestContext, zone: ConnectionZone, request: RawFetch, subscription: Subscription
+) -> bool:
+    """Return whether to reject a Fetch. Also store the client's rack in ``zone``, and its topic if it has only one."""
+    zone.note_rack(request.rack_id)
+    zone.topic = next(iter(subscription.topics.values())).name if len(subscription.topics) == 1 else None
+    return zone.take_redirect_turn() and not context.client.listener.is_load_balanced and await zone.is_routed_by_rack()
 
 
-async def _redirect(
-    fetch: Handler, zone: ConnectionZone, context: RequestContext, request: FetchRequest | RepeatedFetch
-) -> Response:
-    if context.client.listener.is_load_balanced or not await zone.is_routed_by_rack():
-        return await _served(fetch, context, request)
-    asked: FetchRequest = read_request(context.frame, context.head) if isinstance(request, RepeatedFetch) else request
-    responses: PartitionResults = {
-        (topic_key(topic), one.partition): failed_partition(one.partition, _MOVED)
-        for topic, one in request_order(asked)
-    }
-    return build_response(context.head.api_version, asked, responses)
+def with_share_redirect(api: Api, zone: ConnectionZone, request: ShareFetchRequest) -> Api:
+    """Return the ``Api`` for a ShareFetch. Only a new session may be redirected, because it holds no records yet."""
+    is_new = request.share_session_epoch == NEW
+    return replace(api, handler=partial(_redirect_share, api.handler, zone)) if is_new else api
 
 
 async def _redirect_share(

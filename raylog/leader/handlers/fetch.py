@@ -2,7 +2,7 @@
 v13).
 
 Unlike a Kafka broker, the leader returns a read plan instead of records when the batches must come from the bucket.
-Fetch sessions are handled by the gateway.
+Clients' fetch sessions end at the gateway, which uses the session fields for its own subscriptions.
 """
 
 from raylog.leader.context import LeaderContext

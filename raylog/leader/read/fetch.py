@@ -1,4 +1,4 @@
-"""Serves Fetch requests from gateways.
+"""Serves Fetch requests from gateways, both full fetches and polls of ``raylog.leader.read.subscriptions``.
 
 Recent batches are sent from the tail cache without copying. For older batches, the response holds a *read plan*: the
 objects and byte ranges from which the gateway reads the batches itself. There are four special cases:
@@ -20,8 +20,7 @@ Limits and waiting:
 - A fetch waits until ``min_bytes`` are available, an error occurs, or ``max_wait`` expires. As in Kafka, a partition
   with more data than its limit counts as exactly that limit, which whole batches rarely fill. A plan counts as the
   bytes that it references, and a plan for a lagging consumer ends the wait, as reading an older segment does in Kafka.
-- A gateway sets ``max_bytes`` to 0 to wait for data without receiving it. The response is sent under the same
-  conditions, with offsets but no records.
+- A fetch with ``max_bytes`` 0 waits under the same conditions, and gets offsets but no records.
 - A consumer of a linked partition may ask for an offset that is not replicated yet, and then waits for it.
 """
 
@@ -36,6 +35,7 @@ from raylog.leader.flush.unflushed_reader import Found, UnflushedReader
 from raylog.leader.partitions.hosted import HostedPartition, HostedPartitions
 from raylog.leader.read.plans import bucket_ranges, tail_after, tail_range
 from raylog.leader.read.sealed_fetch import SealedFetch
+from raylog.leader.read.subscriptions import Subscription, Subscriptions, Target, targets_of
 from raylog.leader.requests.call import Call
 from raylog.leader_log.page_reader import Leaf, PageReader
 from raylog.leader_log.row_location import object_key
@@ -44,7 +44,7 @@ from raylog.partition.fetch_waits import FetchWaits
 from raylog.partition.outcomes import NO_EPOCH, FetchBounds, FetchDiverging, FetchStart, OffsetRejected
 from raylog.partition.outcomes import AbortedTransaction as Aborted
 from raylog.protocol.far_fetch import INLINE_BYTES_MAX, FarFetch
-from raylog.protocol.fetch_codec import FETCH_KEY, PartitionResult, fetch_codec
+from raylog.protocol.fetch_codec import FETCH_KEY, FINAL_EPOCH, FIRST_EPOCH, NO_SESSION, PartitionResult, fetch_codec
 from raylog.protocol.gather import FILE_BYTES_MIN, RecordsParts
 from raylog.protocol.kafka.records import (
     AbortedTransaction,
@@ -53,9 +53,7 @@ from raylog.protocol.kafka.records import (
     FetchPartition,
     FetchRequest,
     FetchResponse,
-    FetchTopic,
     PartitionData,
-    topic_key,
 )
 from raylog.protocol.values import NO_THROTTLE, i32, i64, producer_id, to_ms
 from raylog.storage.read_plan import ObjectRange, encode_read_plan
@@ -85,13 +83,16 @@ class Fetch:
         "min_bytes",
         "read_committed",
         "sealed",
+        "subscription",
         "targets",
         "wants_batches",
         "wants_bounds",
         "wants_records",
     )
 
-    def __init__(self, call: Call, partitions: HostedPartitions, limits: LeaderLimits) -> None:
+    def __init__(
+        self, call: Call, targets: list[Target], subscription: Subscription | None, limits: LeaderLimits
+    ) -> None:
         request: FetchRequest = call.request
         self.call = call
         self.is_far = call.head.client_id in (FarFetch.PLANS, FarFetch.BOUNDS)
@@ -106,17 +107,28 @@ class Fetch:
         self.min_bytes: int = min(request.min_bytes, self.max_bytes) if self.wants_records else request.min_bytes
         self.max_wait_s = min(to_ms(request.max_wait), limits.fetch_wait_ms_max) / 1000
         self.read_committed = request.isolation_level == _READ_COMMITTED
-        self.targets: list[tuple[FetchTopic, FetchPartition, HostedPartition | None]] = [
-            (topic, part, of_topic.get(part.partition))
-            for topic in request.topics
-            for of_topic in (partitions.of_topic(topic_key(topic.topic, topic.topic_id)),)
-            for part in topic.partitions
-        ]
+        self.targets = targets
+        """The partitions that the request names."""
+        self.subscription = subscription
+
+    @property
+    def is_replaced(self) -> bool:
+        """Whether this is a poll that has been ended by a later one, or by the end of its subscription."""
+        return self.subscription is not None and self.subscription.poll is not self.call
+
+    @property
+    def may_wait(self) -> bool:
+        if self.min_bytes <= 0 or self.max_wait_s <= 0:
+            return False
+        return bool(self.targets) if self.subscription is None else not self.subscription.has_more_than_fits
+
+    def to_visit(self) -> list[Target]:
+        return self.targets if self.subscription is None else self.targets + self.subscription.first_ready()
 
     def is_at_end(self) -> bool:
         """Return whether the consumer has caught up on every partition, as most waiting consumers have. May give false
         negatives."""
-        return all(is_caught_up(part, hosted) for _, part, hosted in self.targets)
+        return all(is_caught_up(target.part, target.hosted) for target in self.to_visit())
 
 
 def is_caught_up(part: FetchPartition, hosted: HostedPartition | None) -> bool:
@@ -158,7 +170,7 @@ def _is_behind(
 class _Collected:
     """A Fetch response under construction."""
 
-    __slots__ = ("ahead", "available_bytes", "has_plan", "must_respond", "reading", "size_bytes", "topics")
+    __slots__ = ("ahead", "available_bytes", "has_plan", "must_respond", "reading", "results", "size_bytes")
 
     def __init__(self) -> None:
         self.reading: asyncio.Task[None] | None = None
@@ -172,8 +184,23 @@ class _Collected:
         """The size of the records in the response."""
         self.available_bytes = 0
         """The bytes that count towards ``min_bytes``."""
-        self.topics: list[tuple[FetchTopic, list[PartitionData]]] = []
-        """Each requested topic with its partitions' results."""
+        self.results: list[tuple[Target, PartitionResult]] = []
+
+
+def _response(fetch: Fetch, results: list[tuple[Target, PartitionResult]]) -> FetchResponse:
+    codec = fetch_codec(fetch.call.head.api_version)
+    topics: list[tuple[Target, list[PartitionData]]] = []
+    for target, result in results:
+        if not topics or topics[-1][0].topic != target.topic:
+            topics.append((target, []))
+        topics[-1][1].append(codec.encode_partition(result))
+    responses = [
+        FetchableTopicResponse(topic=at.name, topic_id=at.topic_id, partitions=tuple(own)) for at, own in topics
+    ]
+    session_id = i32(NO_SESSION if fetch.subscription is None else fetch.subscription.session_id)
+    return FetchResponse(
+        throttle_time=NO_THROTTLE, error_code=ErrorCode.none, session_id=session_id, responses=tuple(responses)
+    )
 
 
 def _aborted(hosted: HostedPartition, leaf: Leaf | None, offset: int, end_offset: int) -> Sequence[Aborted]:
@@ -201,7 +228,9 @@ class Fetcher:
         self._metrics = environment.metrics
         self._partitions = partitions
         self._unflushed = unflushed
-        self._waits: FetchWaits[HostedPartition, Fetch] = FetchWaits(self._limits.fetch_waits_max)
+        self._waits: FetchWaits[HostedPartition | Subscription, Fetch] = FetchWaits(self._limits.fetch_waits_max)
+        """A full fetch waits for its partitions, and a poll for its subscription."""
+        self._subscriptions = Subscriptions(self._clock, self._limits.subscribed_partitions_max, self._waits.failed)
         self._ready: list[Fetch] = []
         self._page_reads: set[asyncio.Task[object]] = set()
         self._timer: asyncio.TimerHandle | None = None
@@ -210,8 +239,17 @@ class Fetcher:
 
     def serve(self, call: Call) -> None:
         """Respond to a Fetch request now, or hold it until ``min_bytes`` are available or it times out."""
-        fetch = Fetch(call, self._partitions, self._limits)
-        may_wait = fetch.min_bytes > 0 and fetch.max_wait_s > 0 and bool(fetch.targets) and self._waits.has_room
+        request: FetchRequest = call.request
+        targets = targets_of(request, self._partitions)
+        subscription = None
+        if request.session_epoch >= FIRST_EPOCH:
+            subscription = self._subscriptions.begin_poll(call, targets)
+            if subscription is None:
+                return
+        elif request.session_epoch == FINAL_EPOCH:
+            self._subscriptions.close(call.connection, request.session_id)
+        fetch = Fetch(call, targets, subscription, self._limits)
+        may_wait = fetch.may_wait and self._waits.has_room
         if may_wait and fetch.is_at_end():
             self._wait(fetch, fetch.min_bytes)
             return
@@ -224,9 +262,14 @@ class Fetcher:
 
     def _wait(self, fetch: Fetch, lacking_bytes: int, ahead: Sequence[HostedPartition] = ()) -> None:
         wait_s = min(fetch.max_wait_s, _AHEAD_WAIT_S_MAX) if ahead else fetch.max_wait_s
+        sources: list[HostedPartition | Subscription]
+        if fetch.subscription is None:
+            sources = [each.hosted for each in fetch.targets if each.hosted is not None and each.hosted not in ahead]
+        else:
+            sources, fetch.subscription.ahead = [fetch.subscription], ahead
         self._waits.add(
             fetch,
-            [hosted for _, _, hosted in fetch.targets if hosted is not None and hosted not in ahead],
+            sources,
             lacking_bytes=lacking_bytes,
             deadline=self._clock.monotonic() + wait_s,
             read_committed=fetch.read_committed,
@@ -241,11 +284,16 @@ class Fetcher:
         ``respond_to_ready`` is called.
         """
         self._ready += self._waits.gained(hosted, size_bytes, stable_bytes)
+        for subscription in self._subscriptions.mark_ready(hosted):
+            if hosted not in subscription.ahead:
+                self._ready += self._waits.gained(subscription, size_bytes, stable_bytes)
 
     def failed(self, hosted: HostedPartition) -> None:
         """Complete all fetches waiting on a partition, because it has left this leader or its log start offset has
         moved."""
         self._ready += self._waits.failed(hosted)
+        for subscription in self._subscriptions.mark_ready(hosted):
+            self._ready += self._waits.failed(subscription)
         self.respond_to_ready()
 
     def respond_to_ready(self) -> None:
@@ -253,7 +301,7 @@ class Fetcher:
         if self._ready:
             ready, self._ready = self._ready, []
             for fetch in ready:
-                self._respond(fetch, self._collect(fetch))
+                self._complete(fetch)
 
     def stop(self) -> None:
         """Discard all waiting fetches. The listener drops their connections."""
@@ -281,6 +329,10 @@ class Fetcher:
         self.respond_to_ready()
         self._set_timer()
 
+    def _complete(self, fetch: Fetch) -> None:
+        if not fetch.is_replaced:
+            self._respond(fetch, self._collect(fetch))
+
     def _respond(self, fetch: Fetch, found: _Collected) -> None:
         if found.reading is not None:
             found.reading.add_done_callback(lambda reading: self._read_back(fetch, reading))
@@ -289,31 +341,25 @@ class Fetcher:
             self._page_reads.add(reading := fetch.sealed.read_wanted())
             reading.add_done_callback(lambda _: self._pages_read(fetch, reading))
             return
-        topics = [
-            FetchableTopicResponse(topic=topic.topic, topic_id=topic.topic_id, partitions=tuple(partitions))
-            for topic, partitions in found.topics
-        ]
-        response = FetchResponse(throttle_time=NO_THROTTLE, error_code=ErrorCode.none, responses=tuple(topics))
-        fetch.call.respond(response, has_plan=found.has_plan)
+        if fetch.subscription is not None:
+            self._subscriptions.end_poll(fetch.subscription, found.results, fetch.read_committed)
+        fetch.call.respond(_response(fetch, found.results), has_plan=found.has_plan)
 
     def _read_back(self, fetch: Fetch, reading: "asyncio.Task[None]") -> None:
         if self._is_stopped or reading.cancelled():
             return
         fetch.is_unreadable = reading.exception() is not None
-        self._respond(fetch, self._collect(fetch))
+        self._complete(fetch)
 
     def _pages_read(self, fetch: Fetch, reading: "asyncio.Task[object]") -> None:
         self._page_reads.remove(reading)
         if not self._is_stopped and not reading.cancelled() and reading.exception() is None:
-            self._respond(fetch, self._collect(fetch))
+            self._complete(fetch)
 
     def _collect(self, fetch: Fetch) -> _Collected:
         found = _Collected()
-        codec = fetch_codec(fetch.call.head.api_version)
-        for topic, part, hosted in fetch.targets:
-            if not found.topics or found.topics[-1][0] is not topic:
-                found.topics.append((topic, []))
-            found.topics[-1][1].append(codec.encode_partition(self._result(fetch, part, hosted, found)))
+        for target in fetch.to_visit():
+            found.results.append((target, self._result(fetch, target.part, target.hosted, found)))
         return found
 
     def _result(
@@ -321,7 +367,6 @@ class Fetcher:
     ) -> PartitionResult:
         if hosted is None or not hosted.is_serving:
             return self._error(found, part, ErrorCode.not_leader_or_follower)
-        hosted.count_request()
         if not is_caught_up(part, hosted):
             return self._partition(fetch, part, hosted, found)
         log = hosted.core
@@ -378,7 +423,7 @@ class Fetcher:
             if not is_sealed:
                 bounds = bounds._replace(end_offset=min(bounds.end_offset, index.open_end(bounds.offset)))
         if not fetch.wants_records:
-            if not is_sealed:
+            if not is_sealed and fetch.min_bytes > 0:
                 self._count(fetch, hosted, bounds, part.partition_max_bytes, found)
             return
         is_first = not found.size_bytes
@@ -390,6 +435,7 @@ class Fetcher:
             found.size_bytes += 0 if result.error_code else max(1, max_bytes)  # so that no needless page is read
             return
         size, end_offset = self._put_records(fetch, part, hosted, leaf, bounds, max_bytes, found, result)
+        hosted.count_request()
         found.size_bytes += size
         found.available_bytes += size if end_offset >= bounds.end_offset else max(size, max_bytes)
         if fetch.read_committed and size:
@@ -466,7 +512,8 @@ class Fetcher:
         index, ahead_bytes = hosted.core.index if leaf is None else leaf.rows, self._limits.plan_ahead_bytes
         if not fetch.is_far:
             return bucket_ranges(index, bounds, max_bytes + ahead_bytes)
-        ahead_bytes //= min(_FAR_PLANS_PER_LIMIT, len(fetch.targets))
+        partitions = len(fetch.targets) if fetch.subscription is None else len(fetch.subscription.targets)
+        ahead_bytes //= min(_FAR_PLANS_PER_LIMIT, partitions)
         ranges = bucket_ranges(index, bounds, max_bytes + ahead_bytes)
         if fetch.read_committed and _aborted(hosted, leaf, bounds.offset, ranges[-1].last_offset + 1):
             ranges = bucket_ranges(index, bounds, max_bytes)  # the gateway uses such a plan for one fetch only

@@ -1,5 +1,6 @@
 """Pairs a decoded request with its connection, so that a handler can respond at any later time."""
 
+import asyncio
 from collections.abc import Mapping
 from typing import Any, Protocol
 
@@ -18,6 +19,7 @@ class Responder(Protocol):
 
     order: AppendOrder
     """Keeps the batches that arrive on this connection in order."""
+    closed: asyncio.Future[None]
 
     def respond(self, head: RequestHead, response: Payload, *, has_plan: bool = False) -> None:
         """Encode and send a response. Does nothing if the connection has closed."""

@@ -1,5 +1,6 @@
 """The codec for Fetch messages between roles agrees with the general one, in every version."""
 
+from dataclasses import replace
 from uuid import UUID
 
 import pytest
@@ -18,10 +19,11 @@ from raylog.protocol.kafka.records import (
     FetchRequest,
     FetchResponse,
     FetchTopic,
+    ForgottenTopic,
     PartitionData,
 )
 from raylog.protocol.values import NO_THROTTLE, ms
-from raylog.protocol.wire import encode_request, encode_response
+from raylog.protocol.wire import encode_request, encode_response, read_request, request_head
 
 VERSIONS = st.integers(4, 18)
 NUMBERS = st.integers(-1, 2**31 - 1)
@@ -33,7 +35,9 @@ WANTED = st.builds(
     current_leader_epoch=NUMBERS,
     fetch_offset=OFFSETS,
     last_fetched_epoch=NUMBERS,
-    log_start_offset=OFFSETS,
+    log_start_offset=st.just(-1),
+    replica_directory_id=st.sampled_from([None, None, UUID(int=9)]),
+    high_watermark=st.just(2**63 - 1),
     partition_max_bytes=NUMBERS,
 )
 ABORTED = st.builds(AbortedTransaction, producer_id=OFFSETS, first_offset=OFFSETS)
@@ -89,14 +93,43 @@ def sent_fields(result, version):
     )
 
 
+def request_frame(version, by_topic, isolation_level=0):
+    request = FetchRequest(
+        max_wait=ms(500),
+        min_bytes=2,
+        max_bytes=3,
+        isolation_level=isolation_level,
+        session_id=4,
+        session_epoch=5,
+        topics=tuple(FetchTopic(**topic, partitions=tuple(own)) for topic, own in zip(TOPICS, by_topic, strict=False)),
+        forgotten_topics_data=tuple(ForgottenTopic(**topic, partitions=(-6, 7)) for topic in TOPICS),
+        rack_id="east",
+    )
+    return b"".join(encode_request(request, correlation_id=7, client_id="é", version=version))[4:]
+
+
 @given(VERSIONS, st.lists(st.lists(WANTED, min_size=1, max_size=3), max_size=2), st.integers(0, 1))
-def test_requests_equal_the_general_codecs(version, by_topic, isolation_level):
-    topics = tuple(FetchTopic(**topic, partitions=tuple(own)) for topic, own in zip(TOPICS, by_topic, strict=False))
-    limits = {"min_bytes": 2, "max_bytes": 3, "isolation_level": isolation_level}
-    request = FetchRequest(max_wait=ms(500), topics=topics, forgotten_topics_data=(), **limits)
-    pairs = [(topic, partition) for topic in topics for partition in topic.partitions]
-    encoded = fetch_codec(version).encode_request(pairs, 7, client_id="é", max_wait_ms=500, **limits)
-    assert b"".join(encoded) == b"".join(encode_request(request, correlation_id=7, client_id="é", version=version))
+def test_a_request_keeps_all_but_its_tagged_fields_on_the_way_to_a_leader(version, by_topic, isolation_level):
+    codec, frame = fetch_codec(version), request_frame(version, by_topic, isolation_level)
+    request, positions = codec.decode_request(frame, request_head(frame).body_start), []
+    for raw in request.topics:
+        (topic, start), size = codec.decode_topic(raw), codec.position_bytes
+        positions += [codec.decode_position(topic, raw[at : at + size]) for at in range(start, len(raw) - 1, size)]
+    onward = fetch_codec(max(12, version))
+    request.topics = onward.encode_topics(positions)
+    sent = b"".join(onward.encode_request(request, "é", 7))[4:]
+    untagged = [[replace(part, replica_directory_id=None) for part in own] for own in by_topic]
+    expected = request_frame(version, untagged, isolation_level)
+    assert read_request(sent, request_head(sent)) == read_request(expected, request_head(expected))
+
+
+@pytest.mark.parametrize("version", [4, 7, 11, 12, 18])
+def test_a_truncated_request_is_invalid(version):
+    frame = request_frame(version, [[FetchPartition(partition=1, fetch_offset=2, partition_max_bytes=3)]])
+    start = request_head(frame).body_start
+    for size in range(start, len(frame)):
+        with pytest.raises(InvalidError):
+            fetch_codec(version).decode_request(frame[:size], start)
 
 
 @given(VERSIONS, RESULTS)
@@ -104,7 +137,7 @@ def test_responses_equal_the_general_codecs_and_are_read_back(version, by_topic)
     codec, frame = fetch_codec(version), frame_of(version, by_topic, as_message)
     assert frame_of(version, by_topic, codec.encode_partition) == frame
     keys = [topic["topic"] if version < 13 else topic["topic_id"] and topic["topic_id"].int for topic in TOPICS]
-    assert {key: sent_fields(result, version) for key, result in codec.decode_response(frame).items()} == {
+    assert {key: sent_fields(result, version) for key, result in codec.decode_response(frame).results.items()} == {
         (key, result.index): sent_fields(result, version)
         for key, own in zip(keys, by_topic, strict=False)
         for result in own

@@ -8,11 +8,11 @@ from kio.schema.errors import ErrorCode
 
 from raylog.gateway.access.authorization import authorize
 from raylog.gateway.clients import late_requests
-from raylog.gateway.fetch.repeated_fetch import RepeatedFetch
 from raylog.gateway.handlers import served_apis
 from raylog.gateway.handlers.common.reports import COMMANDS, REPORTS
 from raylog.model.acls import Acl, Operation, Pattern, Permission, Resource
 from raylog.protocol.error_codes import error_codes
+from raylog.protocol.fetch_codec import RawFetch
 from raylog.protocol.kafka import response_class
 from raylog.protocol.topic_produce import TopicProduce
 from raylog.protocol.wire import response_schema
@@ -105,13 +105,9 @@ async def test_acls_apply_to_a_connection_on_the_fast_path(world, monkeypatch, k
     seen = []
     after_authorization(monkeypatch, seen.append)
     client, request = await world.client(), request_for(key, version, MINE)
-    if key == 1:  # a fetch with tagged fields is always decoded
-        (topic,) = request.topics
-        partition = type(topic.partitions[0])(partition=1, fetch_offset=1, partition_max_bytes=1)
-        request = replace(request, topics=(replace(topic, partitions=(partition,)),))
     for _ in range(3):
         assert not error_codes(await client.ask(request))
-    assert isinstance(seen[-1], TopicProduce | RepeatedFetch)
+    assert isinstance(seen[-1], TopicProduce | RawFetch)
     await publish(world, acls=NO_TOPICS, broker_configs=ACLS_ON)
     for _ in range(2):
         assert error_codes(await client.ask(request)) == {ErrorCode.topic_authorization_failed}

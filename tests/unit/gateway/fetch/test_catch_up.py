@@ -2,11 +2,12 @@
 
 import asyncio
 from dataclasses import replace
+from itertools import accumulate
+from random import Random
 
 import pytest
 from kio.schema.errors import ErrorCode
 
-from raylog.gateway.fetch import plan_cache
 from raylog.protocol.messages import make, response_types
 from raylog.protocol.values import to_ms
 from raylog.storage.stores.local_store import LocalStore
@@ -227,39 +228,16 @@ async def test_only_partitions_without_a_plan_are_requested_and_without_waiting(
     assert await ask(p0=5 * PER_FETCH, p1=PER_FETCH) == []
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("isolation", [0, 1])
-@pytest.mark.parametrize("has_files", [False, True])
-async def test_a_partition_at_its_end_is_not_polled_again_immediately_while_others_have_records(
-    old, tmp_path, monkeypatch, has_files, isolation
-):
-    monkeypatch.setattr(plan_cache, "_END_S", 10.0)
-    store = await LocalStore.open(tmp_path / "bucket") if has_files else None
-    world, store, log = await old(20, 3, store=store, plan_s_max=100.0)
+async def test_a_partition_at_its_end_costs_one_standing_poll_while_others_have_plans(old, isolation):
+    world, _, log = await old(20, 3, plan_s_max=100.0)
     log.ahead_bytes = 30 * BATCH_VALUE_BYTES
-    client = await world.client()
-
-    async def asks(first, second, **options):
-        """Fetch, check both partitions' records, and return whether the leader received a request."""
-        asked = log.asked
-        wanted = {("t", 0): first, ("t", 1): second}
-        answer = await client.ask(fetch(wanted, part_bytes=BLOCK, max_bytes=10 * BLOCK, isolation=isolation, **options))
-        for (_, partition), records in records_of(answer).items():
-            at = wanted["t", partition]
-            assert records == b"".join(log.contents[partition][at : at + PER_FETCH])
-        assert set(errors_of(answer).values()) == {ErrorCode.none}
-        return log.asked > asked
-
-    assert await asks(0, 3)
-    assert not await asks(PER_FETCH, 3)
-    assert await asks(2 * PER_FETCH, 2), "it has records there"
-    assert not await asks(3 * PER_FETCH, 3), "its plan led to its end"
-    assert not await asks(4 * PER_FETCH, 3)
-    world.clock.added_s += 11
-    assert await asks(5 * PER_FETCH, 3), "it may have new ones"
-    assert await asks(20, 3, max_wait_ms=0), "neither has, and the leader knows first"
-    assert await asks(20, 3, max_wait_ms=0)
-    await store.close()
+    client, leader = await world.client(), world.leaders[1]
+    for offset in range(0, 20, PER_FETCH):
+        answer = await client.ask(fetch({("t", 0): offset, ("t", 1): 3}, part_bytes=BLOCK, isolation=isolation))
+        assert records_of(answer) == {("t", 0): b"".join(log.contents[0][offset : offset + PER_FETCH]), ("t", 1): b""}
+        leader.script = lambda head, request: None
+    assert [[part.partition for part in request.topics[0].partitions] for request in leader.requests] == [[0, 1], [1]]
 
 
 async def test_a_plan_whose_object_is_gone_is_replaced_for_all_fetches_that_follow(old):
@@ -355,4 +333,50 @@ async def test_part_of_a_range_is_also_sent_directly_from_its_file(old, tmp_path
     assert await batches(2, 2, part_bytes=3 * size) == [1, 1], "no whole range fits behind it"
     assert await batches(6, 6, part_bytes=size // 2) == [1, 0], "the first one, however large, and no other"
     assert world.registry.get_sample_value("raylog_block_cache_misses_total") == 0
+    await store.close()
+
+
+def batches_of(records, batches):
+    """Return the leading batches that make up the records."""
+    ends = accumulate(map(len, batches))
+    given = [batch for batch, end in zip(batches, ends, strict=True) if end <= len(records)]
+    assert records == b"".join(given)
+    return given
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(4))
+async def test_any_sequence_of_fetches_gets_the_requested_records(old, tmp_path, seed):
+    store = await LocalStore.open(tmp_path / "bucket")
+    world, _, log = await old(30, 20, 10, store=store)
+    log.ahead_bytes = 5 * BATCH_VALUE_BYTES
+    client = await world.client()
+    rng = Random(seed)
+    offsets = {0: 0, 1: 0, 2: 0}
+    sizes = {"part_bytes": BLOCK, "max_bytes": 4 * BLOCK}
+    for _ in range(120):
+        if rng.random() < 0.1:
+            sizes = {
+                "part_bytes": rng.choice((200_000, 400_000, BLOCK, 2 * BLOCK)),
+                "max_bytes": rng.choice((BLOCK, 4 * BLOCK)),
+            }
+        if rng.random() < 0.1:
+            offsets[rng.randrange(3)] = rng.randrange(10)
+        order = rng.sample(list(offsets), rng.choice((1, 2, 3, 3, 3, 3)))
+        answer = await client.ask(fetch({("t", at): offsets[at] for at in order}, max_wait_ms=0, **sizes))
+        given_bytes = 0
+        for at in order:
+            records = records_of(answer)["t", at]
+            given = batches_of(records, log.contents[at][offsets[at] :])
+            left_bytes = min(sizes["part_bytes"], sizes["max_bytes"] - given_bytes)
+            follows = log.contents[at][offsets[at] + len(given) :][:1]
+            assert len(records) <= left_bytes or (not given_bytes and len(given) == 1)
+            is_full = all(len(records) + len(batch) > left_bytes for batch in follows)
+            assert is_full or 2 * given_bytes >= sizes["max_bytes"], (
+                "it is as much as it may be, or the answer is half full"
+            )
+            given_bytes += len(records)
+            offsets[at] += len(given)
+            if not follows:
+                offsets[at] = rng.randrange(10)
     await store.close()

@@ -209,8 +209,8 @@ async def test_a_tiny_limit_gives_one_batch_of_one_leader(world):
         assert list(records_of(answer).values()) == [batch(0), b""]
 
 
-async def test_a_fetch_over_several_leaders_wakes_when_any_of_them_has_records(world):
-    first, second = Log(), Log()
+async def test_a_fetch_over_several_leaders_wakes_when_any_of_them_has_records(make_world):
+    world, first, second = await make_world(plan_s_max=600.0), Log(), Log()
     await world.leader(1, first)
     await world.leader(2, second)
     await world.topic("t", [1, 2])
@@ -219,7 +219,7 @@ async def test_a_fetch_over_several_leaders_wakes_when_any_of_them_has_records(w
     await world.until(lambda: first.waits == second.waits == 1)
     second.append(1, batch(0))
     assert records_of((await client.receive())[1]) == {("t", 0): b"", ("t", 1): batch(0)}
-    assert (first.requests, second.requests) == (2, 3)  # the first leader had no new records
+    assert (first.requests, second.requests) == (2, 2), "the poll that waited has brought the records"
 
 
 @pytest.fixture
@@ -256,8 +256,8 @@ async def test_a_stalled_leader_does_not_hold_up_a_response_that_is_known(make_w
         assert not errors["t", 0] and errors["t", 1]
 
 
-async def test_min_bytes_is_met_by_the_sum_of_several_leaders(world):
-    first, second = Log(), Log()
+async def test_min_bytes_is_met_by_the_sum_of_several_leaders(make_world):
+    world, first, second = await make_world(plan_s_max=600.0), Log(), Log()
     await world.leader(1, first)
     await world.leader(2, second)
     await world.topic("t", [1, 2])
@@ -352,20 +352,6 @@ async def test_a_lost_leader_fails_only_its_own_partitions(world):
         ("t", 1): ErrorCode.none,
     }
     assert errors_of((await client.receive())[1]) == {("t", 0): ErrorCode.not_leader_or_follower}
-
-
-async def test_fetch_sessions_are_never_created_or_found(world):
-    log = Log()
-    log.append(0, batch(0))
-    await world.leader(1, log)
-    await world.topic("t", [1])
-    client = await world.client()
-    for epoch in (0, -1):
-        answer = await client.ask(fetch({("t", 0): 0}, epoch=epoch))
-        assert (answer.error_code, answer.session_id) == (ErrorCode.none, 0)
-    answer = await client.ask(fetch({("t", 0): 0}, epoch=1))
-    assert answer.error_code is ErrorCode.fetch_session_id_not_found
-    assert answer.responses == ()
 
 
 async def planned(world, log, partition, batches, key="o/1", per_range=2):

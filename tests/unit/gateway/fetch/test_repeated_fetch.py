@@ -1,51 +1,19 @@
-"""A repeated fetch reuses the route of the consumer's previous fetch, and returns the same result as without reuse."""
+"""A consumer's later fetches, which find its partitions subscribed, get the same responses as a first one."""
 
 from itertools import permutations
-from uuid import UUID
 
 import pytest
 from kio.schema.errors import ErrorCode
 
-from raylog.gateway.fetch.repeated_fetch import LastFetch
-from raylog.gateway.leaders.routing import RouteIndex
 from raylog.model.acls import Acl, Operation, Pattern, Permission, Resource
-from raylog.model.routing import EMPTY_ROUTING_TABLE
 from raylog.protocol.internal import PLAN_BIT
-from raylog.protocol.wire import decode_request, encode_request
+from raylog.protocol.wire import encode_request
 from tests.unit.gateway.fetch.test_fetch import Log, batch, errors_of, fetch, planned, records_of
-
-ROUTES = RouteIndex(EMPTY_ROUTING_TABLE)
-
-
-@pytest.fixture
-def recognised(monkeypatch):
-    """Whether each fetch was recognised."""
-    found, recognise = [], LastFetch.recognise
-
-    def noted(self, frame, head, routes):
-        found.append(recognise(self, frame, head, routes))
-        return found[-1]
-
-    monkeypatch.setattr(LastFetch, "recognise", noted)
-    return found
-
-
-def is_like(last, following, *, client_ids=("c", "c"), routes=ROUTES):
-    """Whether the second request is recognised after the first one."""
-    known = LastFetch()
-    frames = [
-        b"".join(encode_request(request, correlation_id=number, client_id=client_id))[4:]
-        for number, (request, client_id) in enumerate(zip((last, following), client_ids, strict=True))
-    ]
-    known.remember(frames[0], *decode_request(frames[0]), leader_id=3, routes=ROUTES)
-    found = known.recognise(frames[1], decode_request(frames[1])[0], routes)
-    assert found is None or found.leader_id == 3
-    return found is not None
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("version", range(4, 19))
-async def test_fetches_by_topic_id_are_recognised_and_others_are_still_served(world, recognised, version):
+async def test_a_client_may_reorder_its_partitions(world, version):
     log = Log()
     leader = await world.leader(1, log)
     topic_id = await world.topic("t", [1, 1, 1])
@@ -55,15 +23,14 @@ async def test_fetches_by_topic_id_are_recognised_and_others_are_still_served(wo
     for order in permutations(range(3)):
         new = order[0]
         client.send(fetch({(name, partition): ends[partition] for partition in order}, version=version))
-        await leader.received(len(recognised) or 1)
+        await leader.received(sum(ends) + 1)
         log.append(new, batch(ends[new]))
         answer = (await client.receive())[1]
         assert records_of(answer) == {(name, at): batch(ends[at]) if at == new else b"" for at in order}
         ends[new] += 1
-    assert [found is not None for found in recognised] == [False, *[version >= 13] * 5]
 
 
-async def test_records_evicted_from_the_leaders_memory_are_read_from_the_bucket(world, recognised):
+async def test_records_evicted_from_the_leaders_memory_are_read_from_the_bucket(world):
     log = Log()
     log.append(0, batch(0))
     leader = await world.leader(1, log)
@@ -76,10 +43,9 @@ async def test_records_evicted_from_the_leaders_memory_are_read_from_the_bucket(
     await planned(world, log, 0, batches)
     for _ in range(2):
         assert records_of(await client.ask(asked)) == {(topic_id, 0): b"".join(batches)}
-    assert [found is not None for found in recognised] == [False, True, False]
 
 
-async def test_a_lost_leader_is_reported_to_the_client(world, recognised):
+async def test_a_lost_leader_is_reported_to_the_client(world):
     log = Log()
     log.append(0, batch(0))
     leader = await world.leader(1, log)
@@ -90,10 +56,9 @@ async def test_a_lost_leader_is_reported_to_the_client(world, recognised):
     await leader.received(2)
     await leader.kill()
     assert errors_of((await client.receive())[1]) == {(topic_id, 0): ErrorCode.not_leader_or_follower}
-    assert recognised[1] is not None
 
 
-async def test_a_moved_partition_is_fetched_from_its_new_leader(world, recognised):
+async def test_a_moved_partition_is_fetched_from_its_new_leader(world):
     first, second = Log(), Log()
     first.append(0, batch(0))
     second.append(0, batch(0), batch(1))
@@ -105,10 +70,9 @@ async def test_a_moved_partition_is_fetched_from_its_new_leader(world, recognise
         assert records_of(await client.ask(fetch({(topic_id, 0): 0}, version=16))) == {(topic_id, 0): batch(0)}
     await world.topic("t", [2])
     assert records_of(await client.ask(fetch({(topic_id, 0): 1}, version=16))) == {(topic_id, 0): batch(1)}
-    assert [found is not None for found in recognised] == [False, True, False]
 
 
-async def test_one_fetch_runs_at_a_time_even_after_a_recognised_one(world):
+async def test_one_fetch_runs_at_a_time_after_the_first(world):
     log = Log()
     log.append(0, batch(0))
     leader = await world.leader(1, log)
@@ -125,7 +89,7 @@ async def test_one_fetch_runs_at_a_time_even_after_a_recognised_one(world):
         assert records_of((await client.receive())[1]) == {(topic_id, 0): batch(1)}
 
 
-async def test_a_client_that_loses_read_permission_gets_no_records(world, recognised):
+async def test_a_client_that_loses_read_permission_gets_no_records(world):
     log = Log()
     log.append(0, batch(0))
     leader = await world.leader(1, log)
@@ -136,7 +100,6 @@ async def test_a_client_that_loses_read_permission_gets_no_records(world, recogn
     asked = fetch({(topic_id, 0): 0}, version=16)
     for _ in range(2):
         assert records_of(await client.ask(asked)) == {(topic_id, 0): batch(0)}
-    assert recognised[1] is not None
     denial = Acl(Resource.TOPIC, "t", Pattern.LITERAL, "User:ANONYMOUS", "*", Operation.READ, Permission.DENY)
     world.controller.publish(acls=(denial,))
     await world.settled()
@@ -144,8 +107,8 @@ async def test_a_client_that_loses_read_permission_gets_no_records(world, recogn
     assert len(leader.requests) == 2
 
 
-async def test_a_recognised_fetch_gets_a_small_response_when_response_memory_runs_out(make_world, recognised):
-    """Other clients' unread responses exhaust the memory while the recognised fetch waits."""
+async def test_a_repeated_fetch_gets_a_small_response_when_response_memory_runs_out(make_world):
+    """Other clients' unread responses exhaust the memory while the repeated fetch waits."""
     world = await make_world(answer_bytes_max=10_000)
     log = Log()
     log.append(0, batch(0))
@@ -160,13 +123,12 @@ async def test_a_recognised_fetch_gets_a_small_response_when_response_memory_run
     large = [batch(offset, size=11_000) for offset in (1, 2)]
     log.append(0, *large)
     assert records_of((await client.receive())[1]) == {(topic_id, 0): large[0]}
-    assert recognised[1] is not None
     assert [request.max_bytes for request in leader.requests] == [1 << 20, 1 << 20, 10_000]
     unsent_responses.give_back(world.limits.fetch_total_bytes_max + 1)
 
 
 @pytest.mark.parametrize("partitions", [b"\x01", b"\x05", b"\xff\xff\xff\xff\x0f"])
-async def test_a_malformed_frame_that_starts_like_the_last_fetch_closes_the_connection(world, recognised, partitions):
+async def test_a_malformed_frame_that_starts_like_the_last_fetch_closes_the_connection(world, partitions):
     """The frame claims four billion topics, but has only zeros after the first two. A parser that read a null list as
     -1 partitions would jump back to a list of four, and repeat this again and again."""
     log = Log()
@@ -181,25 +143,4 @@ async def test_a_malformed_frame_that_starts_like_the_last_fetch_closes_the_conn
     hostile = start + b"\xff\xff\xff\xff\x0f" + bytes(16) + b"\x01\x00" + bytes(16) + partitions + bytes(300)
     client.writer.write(len(hostile).to_bytes(4, "big") + hostile)
     assert await client.is_closed()
-    assert recognised == [None, None]
     assert records_of(await other.ask(asked)) == {(topic_id, 0): batch(0)}
-
-
-@pytest.mark.parametrize("version", range(13, 19))
-def test_only_offsets_and_the_order_may_change(version):
-    a, b = UUID(int=1), UUID(int=2)
-
-    def asked(*places, **options):
-        return fetch({(topic, number): offset for topic, number, offset in places}, version=version, **options)
-
-    last = asked((a, 0, 5), (a, 1, 6), (b, 0, 7))
-    assert is_like(last, asked((a, 0, 9), (a, 1, 6), (b, 0, 8)))
-    assert is_like(last, asked((b, 0, 7), (a, 1, 6), (a, 0, 5)))
-    assert not is_like(last, asked((a, 0, 5), (a, 1, 6)))
-    assert not is_like(last, asked((a, 0, 5), (a, 2, 6), (b, 0, 7)))
-    assert not is_like(last, asked((a, 0, 5), (b, 1, 6), (b, 0, 7)))
-    assert not is_like(last, asked((a, 0, 5), (a, 1, 6), (b, 0, 7), isolation=1))
-    assert not is_like(last, asked((a, 0, 5), (a, 1, 6), (b, 0, 7), max_wait_ms=5))
-    assert not is_like(last, asked((a, 0, 5), (a, 1, 6), (b, 0, 7), epoch=1))
-    assert not is_like(last, last, client_ids=("c", "d"))
-    assert not is_like(last, last, routes=RouteIndex(EMPTY_ROUTING_TABLE))

@@ -1,0 +1,282 @@
+"""The work of a fetch follows what has changed. Real gateways and leaders run in virtual time."""
+
+import asyncio
+from collections import Counter
+from dataclasses import replace
+from functools import wraps
+from random import Random
+
+import pytest
+from kio.schema.errors import ErrorCode
+
+from raylog.gateway.fetch import leader_feed, subscription
+from raylog.leader.partitions.hosted import HostedPartition
+from raylog.leader.read import subscriptions
+from raylog.leader.read.fetch import Fetcher
+from raylog.protocol.batch import headers
+from raylog.protocol.fetch_codec import FetchCodec
+from raylog.protocol.values import ms
+from tests.sim import kafka, network
+from tests.sim.append_times import AppendTimes
+from tests.sim.cluster import SimCluster
+from tests.sim.kafka import Api, Connection, Part, part_of
+from tests.sim.loop import Process, SimLoop, forgotten
+from tests.sim.run import logging_to
+from tests.sim.test_coordinator_load import SHAPE
+from tests.sim.trace import Trace
+
+FETCH = Api(1, 12)
+PARTITIONS = 40
+POLL_PARTITIONS = 6
+both_clients = pytest.mark.parametrize("has_session", [False, True])
+
+
+class Consumer:
+    """Reads all partitions. Without a session it rotates them, as librdkafka does."""
+
+    def __init__(self, connection, has_session):
+        self.connection = connection
+        self.offsets = dict.fromkeys(range(PARTITIONS), 0)
+        self._sent = {}
+        self._session = {"session_id": 0, "session_epoch": 0 if has_session else -1}
+
+    async def fetch(self, *, wait_ms=2_000, min_bytes=1, max_bytes=1 << 20):
+        """Return the partitions that have records."""
+        wanted = tuple(
+            part_of(FETCH, "FetchPartition", partition=number, fetch_offset=offset, partition_max_bytes=1 << 20)
+            for number, offset in self.offsets.items()
+            if self._sent.get(number) != offset
+        )
+        topics = (part_of(FETCH, "FetchTopic", topic="t", partitions=wanted),)
+        limits = {"max_wait": ms(wait_ms), "min_bytes": min_bytes, "max_bytes": max_bytes}
+        response = await self.connection.ask(
+            FETCH, "Fetch", topics=topics, forgotten_topics_data=(), **limits, **self._session
+        )
+        results = [each for topic in response.responses for each in topic.partitions]
+        assert not any(each.error_code for each in (response, *results))
+        if response.session_id:
+            self._sent = dict(self.offsets)
+            self._session = {"session_id": response.session_id, "session_epoch": self._session["session_epoch"] + 1}
+        else:
+            assert [each.partition_index for each in results] == list(self.offsets)
+            first = next(iter(self.offsets))
+            self.offsets[first] = self.offsets.pop(first)
+        for each in results:
+            for header in headers(each.records):
+                assert header.base_offset == self.offsets[each.partition_index]
+                self.offsets[each.partition_index] += 1
+        return [each.partition_index for each in results if each.records]
+
+
+class World:
+    def __init__(self, monkeypatch, leaders):
+        self.leaders = leaders
+        self.work = Counter()
+        self.fetchers = set()
+        self.visits_max = 0
+        self.client = None
+        self._monkeypatch = monkeypatch
+        for module in (leader_feed, subscriptions):
+            monkeypatch.setattr(module, "POLL_PARTITIONS_MAX", POLL_PARTITIONS)
+        monkeypatch.setattr(subscription, "_STEP", 7)
+        monkeypatch.setattr(network, "_DELAY_S_SELDOM", 0.0)
+        self.count("polls", Fetcher, "serve")
+        self.count("visited", Fetcher, "_result")
+        self.count("decoded", FetchCodec, "decode_position")
+        self.count("encoded", FetchCodec, "before_records")
+        self.count("routed", subscription.Subscription, "_route")
+        self._observe(Fetcher, "_respond", self._responding)
+
+    def _observe(self, owner, method, observer):
+        original = getattr(owner, method)
+        self._monkeypatch.setattr(owner, method, lambda *args: observer(*args) or original(*args))
+
+    def count(self, name, owner, method):
+        self._observe(owner, method, lambda *_: self.work.update([name]))
+
+    def _responding(self, fetcher, _fetch, found):
+        self.fetchers.add(fetcher)
+        self.visits_max = max(self.visits_max, len(found.results))
+
+    @property
+    def watched(self):
+        return sum(fetcher._subscriptions.partitions for fetcher in self.fetchers)
+
+    async def start(self, cluster):
+        self.client = kafka.Client("test", [cluster.gateway_address(0)], Random(1), AppendTimes())
+        await asyncio.sleep(5)
+        assert await kafka.create_topic(self.client, "t", PARTITIONS, {}) is ErrorCode.none
+        await asyncio.sleep(2)
+
+    async def consumer(self, has_session=True):
+        consumer = Consumer(await self.client.connect(Connection), has_session)
+        assert await consumer.fetch(wait_ms=100) == []
+        assert len(self.fetchers) == self.leaders
+        return consumer
+
+    async def write(self, *partitions):
+        connection, batch = await self.client.connection(), kafka.batch_of(["x"], 0)
+        for response in [kafka.send_batch(connection, Part("t", number), batch) for number in partitions]:
+            assert kafka.produce_outcome(await response)[0] is ErrorCode.none
+
+    async def deliver(self, consumer, partition):
+        fetching = asyncio.ensure_future(consumer.fetch())
+        await asyncio.sleep(0.02)
+        await self.write(partition)
+        assert await asyncio.wait_for(fetching, 0.1) == [partition]
+
+
+@pytest.fixture(params=[1, 3])
+def world(monkeypatch, request):
+    return World(monkeypatch, request.param)
+
+
+def simulated(test):
+    @wraps(test)
+    def run(world, **arguments):
+        trace = Trace()
+        loop = SimLoop(Random(1), trace)
+        cluster = SimCluster(loop, "1", replace(SHAPE, wal_classes=("file",), leaders_per_class=world.leaders), trace)
+        with forgotten(), logging_to(trace):
+            try:
+                loop.run_until_complete(cluster.start())
+                clients = Process(loop, "clients", "clients")
+                loop.run_until_complete(clients.run(world.start(cluster)))
+                loop.run_until_complete(clients.run(test(world, **arguments)))
+            finally:
+                loop.end()
+
+    return run
+
+
+@both_clients
+@simulated
+async def test_a_record_costs_nothing_for_the_quiet_partitions(world, has_session):
+    consumer = await world.consumer(has_session)
+    world.work.clear()
+    for partition in range(10):
+        await world.deliver(consumer, partition)
+    assert world.work["decoded"] == 9
+    assert world.work["visited"] <= 20 and world.work["encoded"] <= 60
+    assert world.work["polls"] <= 10 + world.leaders
+
+
+@both_clients
+@simulated
+async def test_a_leader_serves_a_large_fetch_in_small_steps(world, has_session):
+    consumer = await world.consumer(has_session)
+    await world.write(*range(PARTITIONS))
+    assert sorted(await consumer.fetch(wait_ms=0)) == list(range(PARTITIONS))
+    assert await consumer.fetch() == []
+    assert world.visits_max <= 2 * POLL_PARTITIONS
+
+
+@simulated
+async def test_another_topics_routes_cost_a_subscription_nothing(world):
+    consumer = await world.consumer()
+    world.work.clear()
+    assert await kafka.create_topic(world.client, "other", 3, {}) is ErrorCode.none
+    await world.deliver(consumer, 5)
+    assert (world.work["routed"], world.work["visited"]) == (0, 1)
+
+
+@pytest.mark.long
+@both_clients
+@simulated
+async def test_no_partition_starves_when_only_one_batch_fits(world, has_session):
+    consumer = await world.consumer(has_session)
+    await world.write(*[*range(PARTITIONS)] * 3)
+    for _ in range(2 * PARTITIONS):
+        assert len(await consumer.fetch(max_bytes=1)) == 1
+    assert all(consumer.offsets.values())
+
+
+@pytest.mark.parametrize("partitions", [(0, 0, 0, 0), (0, 1, 2, 3), (0, 1, 0, 0)])
+@simulated
+async def test_a_fetch_returns_as_soon_as_its_leaders_together_have_min_bytes(world, partitions):
+    consumer = await world.consumer()
+    fetching = asyncio.ensure_future(consumer.fetch(min_bytes=4 * len(kafka.batch_of(["x"], 0))))
+    for partition in partitions:
+        await asyncio.sleep(0.05)
+        assert not fetching.done()
+        await world.write(partition)
+    await asyncio.wait_for(fetching, 0.1)
+    assert sum(consumer.offsets.values()) == 4
+
+
+@simulated
+async def test_a_paused_consumer_causes_no_polls_and_misses_nothing(world):
+    consumer = await world.consumer()
+    await world.deliver(consumer, 0)
+    world.work.clear()
+    await world.write(1, 2)
+    await asyncio.sleep(5)
+    assert not world.work["polls"]
+    assert await consumer.fetch() == [1, 2]
+
+
+@simulated
+async def test_a_closed_connection_leaves_nothing_in_the_leaders(world):
+    consumer = await world.consumer()
+    fetching = asyncio.ensure_future(consumer.fetch())
+    await asyncio.sleep(0.05)
+    assert world.watched == PARTITIONS
+    fetching.cancel()
+    consumer.connection.abort()
+    await asyncio.sleep(0.1)
+    assert not world.watched
+    assert not any(fetcher._waits or fetcher._subscriptions._watchers for fetcher in world.fetchers)
+
+
+@simulated
+async def test_a_subscription_is_rebuilt_after_the_connection_to_its_leader_breaks(world):
+    consumer = await world.consumer()
+    fetching = asyncio.ensure_future(consumer.fetch())
+    await asyncio.sleep(0.05)
+    for fetcher in world.fetchers:
+        for connection in list(fetcher._subscriptions._by_connection):
+            connection.abort()
+    await world.write(7)
+    assert await fetching == [7]
+    await consumer.fetch()
+    assert world.watched == PARTITIONS
+
+
+@simulated
+async def test_a_leader_drops_a_subscription_that_is_not_polled(world, monkeypatch):
+    monkeypatch.setattr(subscriptions, "_UNUSED_S", 3.0)
+    paused = await world.consumer()
+    await asyncio.sleep(4)
+    await world.consumer()
+    assert world.watched == PARTITIONS
+    await world.write(3)
+    assert await paused.fetch() == [3]
+
+
+@both_clients
+@simulated
+async def test_leaders_may_be_rolled_back_and_upgraded_under_a_consumer(world, monkeypatch, has_session):
+    consumer, serve = await world.consumer(has_session), Fetcher.serve
+
+    def ignoring_sessions(fetcher, call):
+        call.request = replace(call.request, session_epoch=-1)
+        serve(fetcher, call)
+
+    monkeypatch.setattr(leader_feed, "_SUBSCRIBE_AGAIN_S", 5.0)
+    for release, watched in ((ignoring_sessions, 0), (serve, PARTITIONS)):
+        monkeypatch.setattr(Fetcher, "serve", release)
+        await asyncio.sleep(6)
+        assert await consumer.fetch() == []
+        assert world.watched == watched
+        for partition in (0, 1, 1, 39):
+            await world.deliver(consumer, partition)
+
+
+@simulated
+async def test_quiet_partitions_are_not_counted_as_load(world):
+    world.count("load", HostedPartition, "count_request")
+    consumer = await world.consumer()
+    await consumer.fetch()
+    assert not world.work["load"]
+    await world.deliver(consumer, 0)
+    assert world.work["load"] == 2, "one append and one read"
