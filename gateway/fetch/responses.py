@@ -8,11 +8,14 @@ from kio.schema.errors import ErrorCode
 
 from raylog.gateway.fetch.subscribed import Block, Subscribed, fetch_order
 from raylog.gateway.fetch.subscription import Subscription
+from raylog.model.runtime.clock import Clock
 from raylog.protocol.fetch_codec import FetchCodec, PartitionResult, TopicKey, fetch_codec
 from raylog.protocol.gather import GatherBuffer, Part
 from raylog.protocol.wire import RequestHead
 
 _I32: Final = struct.Struct(">i")
+_STEP: Final = 5000
+"""Other clients get a turn after this many partitions without cached bytes."""
 _NO_ERROR: Final = ErrorCode.none
 
 
@@ -25,17 +28,23 @@ class FetchOutcome:
         self._session_id = session_id
         self._error = error
         self._topics = 0
+        self._steps = 0
         self._pieces: list[bytes | PartitionResult] = []
         self._encoded: list[bytes] = []
         """The bytes that follow ``_pieces``."""
 
-    def add_all(self, subscription: Subscription, results: dict[Subscribed, PartitionResult]) -> None:
+    async def add_all(
+        self, subscription: Subscription, results: dict[Subscribed, PartitionResult], clock: Clock
+    ) -> None:
         """Add every partition of a full request, in its order. Those without ``results`` are quiet."""
         for entry, result in _take_changes(subscription, results).items():
             entry.reported(result)
         for entry in results:
             entry.forget_encoding()
         for block in subscription.blocks:
+            if self._steps >= _STEP:
+                self._steps = 0
+                await clock.sleep(0)  # offsets that change meanwhile are reported again in the next response
             if block.encoded:
                 self._encoded.append(block.encoded)
             else:
@@ -47,6 +56,7 @@ class FetchOutcome:
         self._encoded.append(codec.topic_start(block.topic, len(block.entries)))
         for entry in block.entries:
             if not len(entry.encoded):
+                self._steps += 1
                 if entry in results:
                     self._add_result(results[entry])
                     continue

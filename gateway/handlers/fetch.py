@@ -62,7 +62,7 @@ async def _serve(
         context.services.audit.denied(context, Resource.TOPIC, topic.name)
     outcome = FetchOutcome(context.head, session.session_id if subscription.is_kept else NO_SESSION)
     if request.is_full:
-        outcome.add_all(subscription, results)
+        await outcome.add_all(subscription, results, context.services.clock)
     else:
         outcome.add_changes(subscription, results)
     return outcome

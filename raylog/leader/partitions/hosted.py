@@ -73,7 +73,7 @@ class PartitionWork:
         self.bytes_out = 0
         """The bytes served to consumers from memory. Reads from the bucket are not counted."""
         self.requests = 0
-        """The number of appends, plus the number of times a fetch has checked the partition."""
+        """The number of appends, plus the number of fetches that have found records."""
         self._bytes_in = self._bytes_out = self._requests = 0.0
         self._seen = 0.0
         """The total weight of real samples in the moving averages, used to correct for their initial value of zero."""

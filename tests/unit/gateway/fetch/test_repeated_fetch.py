@@ -1,5 +1,6 @@
 """A consumer's later fetches, which find its partitions subscribed, get the same responses as a first one."""
 
+from dataclasses import replace
 from itertools import permutations
 
 import pytest
@@ -144,3 +145,57 @@ async def test_a_malformed_frame_that_starts_like_the_last_fetch_closes_the_conn
     client.writer.write(len(hostile).to_bytes(4, "big") + hostile)
     assert await client.is_closed()
     assert records_of(await other.ask(asked)) == {(topic_id, 0): batch(0)}
+
+
+async def test_a_partition_that_is_named_twice_keeps_its_first_place_and_its_last_offset(world):
+    log = Log()
+    log.append(0, batch(0), batch(1))
+    await world.leader(1, log)
+    await world.topic("t", [1, 1])
+    client = await world.client()
+    early, late, other = (fetch({("t", number): at}).topics[0] for number, at in ((0, 0), (0, 1), (1, 0)))
+    both = batch(0) + batch(1)
+    for topics, expected in [
+        ((early,), [both]),
+        ((late, other, early), [both, b""]),
+        ((early, other, late), [batch(1), b""]),
+        ((early,), [both]),
+        ((early, early), [both]),
+    ]:
+        answer = await client.ask(replace(fetch({}), topics=topics))
+        assert [bytes(part.records) for topic in answer.responses for part in topic.partitions] == expected
+        assert world.gateway._server.services.fetches.subscribed_partitions == len(expected)
+
+
+@pytest.mark.parametrize("is_used", [True, False])
+async def test_records_that_arrive_between_fetches_count_against_the_memory_budget(make_world, is_used):
+    world, logs = await make_world(plan_s_max=600.0), [Log(), Log()]
+    for leader_id, log in enumerate(logs, 1):
+        await world.leader(leader_id, log)
+    await world.topic("t", [1, 2])
+    client, budget = await world.client(), world.gateway._server.services.fetches.response_budget
+    client.send(fetch({("t", 0): 0, ("t", 1): 0}))
+    await world.until(lambda: all(log.waits for log in logs))
+    logs[0].append(0, batch(0))
+    await client.receive()
+    logs[1].append(1, batch(0))
+    await world.until(lambda: budget.taken_bytes == len(batch(0)))
+    if is_used:
+        assert records_of(await client.ask(fetch({("t", 0): 1, ("t", 1): 0})))["t", 1] == batch(0)
+    else:
+        await client.close()
+    await world.until(lambda: not budget.taken_bytes)
+    assert logs[1].requests == 2
+
+
+async def test_a_consumer_beyond_the_gateways_limit_leaves_room_for_others(make_world):
+    world, log = await make_world(subscribed_partitions_max=2), Log()
+    await world.leader(1, log)
+    await world.topic("t", [1, 1, 1])
+    large, small = await world.client(), await world.client()
+    large.send(fetch({("t", number): 0 for number in range(3)}, epoch=0))
+    await world.until(lambda: log.waits)
+    assert (await small.ask(fetch({("t", 0): 0}, epoch=0, max_wait_ms=0))).session_id
+    log.append(2, batch(0))
+    answer = (await large.receive())[1]
+    assert (answer.session_id, records_of(answer)["t", 2]) == (0, batch(0))

@@ -2,20 +2,20 @@
 
 from types import SimpleNamespace
 from typing import Any
-from uuid import UUID
 
 import pytest
-from kio.schema.errors import ErrorCode
 
 from raylog.coordination.share.partition import Scan, Span
 from raylog.gateway.fetch import shared_records
+from raylog.gateway.fetch.context import FetchContext
 from raylog.gateway.fetch.share_sessions import ShareCursor
 from raylog.gateway.fetch.shared_records import Wanted, scan
-from raylog.model.ids import TopicId, TopicPartition
+from raylog.model.ids import TopicPartition
 from raylog.protocol.batch import CONTROL, headers
 from raylog.protocol.gaps import empty_batches
 from raylog.protocol.records import Record, encode_batch
 from raylog.protocol.wire import RequestHead
+from tests.unit.gateway.fetch.test_fetch import Log
 
 TRANSACTIONAL = 0x10
 WANTED = Wanted(records_max=500, is_strict=False, bytes_max=1 << 20, read_committed=True)
@@ -68,23 +68,20 @@ def test_a_member_gets_whole_batches_unless_it_has_a_strict_limit(is_strict: boo
     assert found.scan == Scan(0, last, ((0, last),))
 
 
-async def test_records_lie_where_they_were_asked_for(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_records_lie_where_they_were_asked_for(world: Any) -> None:
     """The acknowledgement of another member may move the reading before the answer comes."""
-    reading = ShareCursor(TopicPartition(TopicId(UUID(int=1)), 0))
+    log = Log()
+    log.append(0, batch(122, 2))
+    reading = ShareCursor(TopicPartition(await world.topic("t", [1]), 0))
     reading.next_offset = 122
-    part = SimpleNamespace(error_code=ErrorCode.none, records=batch(122, 2), aborted_transactions=None)
-    part.high_watermark = part.last_stable_offset = 124
 
-    async def gathered(*_: object) -> None:
+    def respond(head: Any, request: Any) -> Any:
         reading.next_offset = 105
+        return log(head, request)
 
-    async def filled(*_: object) -> object:
-        return SimpleNamespace(responses={(1, 0): part})
-
-    monkeypatch.setattr(shared_records, "sort_by_leader", lambda *_: None)
-    monkeypatch.setattr(shared_records, "gather_responses", gathered)
-    monkeypatch.setattr(shared_records, "fill_in", filled)
+    await world.leader(1, respond)
+    await world.settled()
     head = RequestHead(api_key=78, api_version=1, correlation_id=1, client_id="", body_start=0)
-    context: Any = SimpleNamespace(services=None, client=None, bytes_max=1, head=head)
+    context = FetchContext(world.gateway._server.services.fetches, head, 1, read_committed=False)
     found = await shared_records.read_shared(context, [reading], WANTED, 0.0)
     assert found[reading.place].scan == Scan(122, 123, ((122, 123),))

@@ -1,6 +1,7 @@
 """Transactions on a real leader: the first batch in a partition waits for the coordinator, and a marker ends the
 transaction."""
 
+import asyncio
 from dataclasses import replace
 from typing import Any
 from uuid import UUID
@@ -190,3 +191,14 @@ async def test_a_marker_for_a_partition_led_elsewhere_is_rejected(cluster: Any, 
         ("events", 0): ErrorCode.none,
         ("events", 5): ErrorCode.not_leader_or_follower,
     }
+
+
+async def test_a_commit_wakes_a_waiting_fetch_although_a_later_transaction_is_open(cluster: Any, kit: Any) -> None:
+    client = await cluster.lead(kit.assignment())
+    await client.ask(write(kit))
+    later = kit.batch(b"later", producer_id=PRODUCER + 1, epoch=0, sequence=0, attributes=TRANSACTIONAL)
+    await client.ask(kit.produce_request({0: later}, version=12, transactional_id="other"))
+    waiting = client.send(kit.fetch_request({0: 0}, isolation_level=1, max_wait_ms=60_000))
+    await client.ask(end())
+    (partition,) = (await asyncio.wait_for(waiting, 20)).responses[0].partitions
+    assert (partition.last_stable_offset, partition.high_watermark) == (1, 3)
