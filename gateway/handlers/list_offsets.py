@@ -6,7 +6,6 @@ from typing import Final
 
 from raylog.gateway.context import RequestContext
 from raylog.gateway.handlers.common.offset_queries import MergedResults, SplitQueries
-from raylog.gateway.leaders.leader_channel import Lane
 from raylog.gateway.leaders.router import ask_together, unanswered_code
 from raylog.gateway.registry import EncodedResponse, handles
 from raylog.model.errors import RetryError, StaleRouteError
@@ -78,7 +77,7 @@ async def _ask_leaders(context: RequestContext, queries: OffsetQueries) -> Merge
         )
         return codec.decode_response(frame)
 
-    responses = await ask_together(context.router, {each: ask(each) for each in split.by_leader}, Lane.OTHER)
+    responses = await ask_together(context.router, {each: ask(each) for each in split.by_leader})
     received: list[TopicEntries] = []
     for leader_id, response in responses.items():
         if isinstance(response, StaleRouteError | RetryError):

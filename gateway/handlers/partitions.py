@@ -8,7 +8,6 @@ from uuid import UUID
 from kio.schema.errors import ErrorCode
 
 from raylog.gateway.context import RequestContext
-from raylog.gateway.leaders.leader_channel import Lane
 from raylog.gateway.leaders.router import ask_together, regrouped, unanswered_code
 from raylog.gateway.registry import handles
 from raylog.model.errors import RetryError, StaleRouteError
@@ -59,7 +58,7 @@ async def _scatter(context: RequestContext, request: _Request, response_type: Ca
         for leader_id, pairs in by_leader.items()
     }
     topics: dict[str, list[object]] = {}
-    for leader_id, response in (await ask_together(context.router, asked, Lane.OTHER)).items():
+    for leader_id, response in (await ask_together(context.router, asked)).items():
         if isinstance(response, StaleRouteError | RetryError):
             failed += [(topic, part, unanswered_code(response)) for topic, part in by_leader[leader_id]]
         elif isinstance(response, BaseException):

@@ -311,30 +311,28 @@ def unanswered_code(error: StaleRouteError | RetryError) -> ErrorCode:
 
 
 async def ask_together(
-    router: Router, asked: Mapping[LeaderId, Coroutine[Any, Any, T]], lane: Lane, *, has_others: bool = False
+    router: Router, asked: Mapping[LeaderId, Coroutine[Any, Any, T]]
 ) -> dict[LeaderId, T | BaseException]:
     """Run requests to several leaders concurrently, and return each leader's response or exception.
 
     Once the first request has finished, the other leaders are checked every ``straggler_s_max``. If all of them have
-    missed a ping, their results are RetryError. A Fetch gets only the first interval, because records are waiting.
-    With ``has_others``, the caller has another leader's response already, so that time begins immediately.
+    missed a ping, their results are RetryError.
     """
     if not asked:
         return {}
     tasks = {leader_id: asyncio.ensure_future(one) for leader_id, one in asked.items()}
     late = set(tasks.values())
     try:
-        if not has_others:
-            _, late = await asyncio.wait(late, return_when=asyncio.FIRST_COMPLETED)
+        _, late = await asyncio.wait(late, return_when=asyncio.FIRST_COMPLETED)
         while late:
             _, late = await asyncio.wait(late, timeout=router.straggler_s_max / 2)
             if not late:
                 break
             for leader_id, task in tasks.items():
                 if task in late:
-                    router.check_liveness(leader_id, lane)
+                    router.check_liveness(leader_id, Lane.OTHER)
             _, late = await asyncio.wait(late, timeout=router.straggler_s_max / 2)
-            if lane is Lane.FETCH or all(router.is_stuck(each, lane) for each in tasks if tasks[each] in late):
+            if all(router.is_stuck(each, Lane.OTHER) for each in tasks if tasks[each] in late):
                 break
     except asyncio.CancelledError:
         late = set(tasks.values())
