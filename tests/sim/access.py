@@ -5,7 +5,7 @@ checks, and at topics that have only just been created. Those must stay as they 
 """
 
 import asyncio
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import fields
 from random import Random
@@ -28,13 +28,22 @@ from tests.sim.clients import World
 from tests.sim.cluster import SimCluster
 from tests.sim.kafka import Api, Client, Gone
 
-_CREATE_ACLS, _ALTER_QUOTAS, _ALTER_CREDENTIALS = Api(30, 3), Api(49, 1), Api(51, 0)
+_CREATE_ACLS, _DELETE_ACLS, _ALTER_QUOTAS, _ALTER_CREDENTIALS = Api(30, 3), Api(31, 3), Api(49, 1), Api(51, 0)
 _ACL_FIELDS = (
     "resource_type",
     "resource_name",
     "resource_pattern_type",
     "principal",
     "host",
+    "operation",
+    "permission_type",
+)
+_FILTER_FIELDS = (
+    "resource_type_filter",
+    "resource_name_filter",
+    "pattern_type_filter",
+    "principal_filter",
+    "host_filter",
     "operation",
     "permission_type",
 )
@@ -63,6 +72,22 @@ async def _apply(client: Client, api: Api, **values: object) -> None:
                 return
         client.hang_up()
         await client.rest(0.3)
+
+
+def switch_acls_on(cluster: SimCluster) -> None:
+    """Change the configuration as ``raylog start`` does, by restarting only the controller."""
+    cluster.trace.event("acls", "switched on")
+    cluster.shape.broker_configs[ALLOW_EVERYONE] = "true"
+    assert cluster.controller is not None
+    cluster.loop.later(0.0, cluster.kill, cluster.controller)
+
+
+async def create_acls(client: Client, acls: Iterable[Acl]) -> None:
+    await _apply(client, _CREATE_ACLS, creations=[dict(zip(_ACL_FIELDS, acl, strict=True)) for acl in acls])
+
+
+async def delete_acls(client: Client, acls: Iterable[Acl]) -> None:
+    await _apply(client, _DELETE_ACLS, filters=[dict(zip(_FILTER_FIELDS, acl, strict=True)) for acl in acls])
 
 
 class QuotaAdmin:
@@ -112,9 +137,9 @@ class AclAdmin:
         if self._shape.has_sasl:
             await self._create_user()
         else:
-            self._switch_acls_on()
+            switch_acls_on(self._cluster)
         resources = Resource.TOPIC, Resource.GROUP, Resource.CLUSTER, Resource.TRANSACTIONAL_ID
-        await self._create_acls(map(acl_for_all, resources))
+        await self._create_acls([acl_for_all(resource) for resource in resources])
         first, *later = denials(self._shape)
         self._rng.shuffle(later)
         for number, denial in enumerate((first, *later)):
@@ -127,23 +152,15 @@ class AclAdmin:
             await self._client.rest(0.3)
         self._is_done = True
 
-    def _switch_acls_on(self) -> None:
-        """Change the configuration as ``raylog start`` does, by restarting only the controller."""
-        self._world.trace.event("acls", "switched on")
-        self._cluster.shape.broker_configs[ALLOW_EVERYONE] = "true"
-        assert self._cluster.controller is not None
-        self._cluster.loop.later(0.0, self._cluster.kill, self._cluster.controller)
-
     async def _create_user(self) -> None:
         salt = self._rng.randbytes(16)
         salted = salted_password(access_denied.MECHANISM, access_denied.PASSWORD, salt, ITERATIONS)
         user = {"name": access_denied.USER, "mechanism": 1, "iterations": ITERATIONS, "salt": salt}
         await _apply(self._client, _ALTER_CREDENTIALS, deletions=[], upsertions=[user | {"salted_password": salted}])
 
-    async def _create_acls(self, acls: Iterable[Acl]) -> None:
-        creations = [dict(zip(_ACL_FIELDS, acl, strict=True)) for acl in acls]
-        await _apply(self._client, _CREATE_ACLS, creations=creations)
-        self._world.trace.event("acls", f"{len(creations)} created")
+    async def _create_acls(self, acls: Sequence[Acl]) -> None:
+        await create_acls(self._client, acls)
+        self._world.trace.event("acls", f"{len(acls)} created")
 
     async def _create_topic(self, name: str) -> None:
         while name not in self._created:

@@ -327,6 +327,12 @@ class SimNetwork:
     def is_silent(self, one: str, other: str) -> bool:
         return self._silent_until.get(frozenset((one, other)), 0.0) > self.loop.time()
 
+    @property
+    def is_delayed(self) -> bool:
+        """Whether a fault holds up any bytes or resets for longer than the network's own latency."""
+        usual_s = self.loop.time() + _DELAY_S[1] + _DELAY_S_SELDOM
+        return any(each.loses_data or each.peer._last_arrival > usual_s for each in self.open)
+
     def heal(self) -> None:
         """End all network partitions for data that is sent from now on."""
         self._silent_until.clear()

@@ -36,6 +36,9 @@ from tests.sim.operations import OPERATIONS
 from tests.sim.producer.applications import Producers
 from tests.sim.producer.crowd import Crowd
 from tests.sim.shape import SECOND_TOPIC, Shape
+from tests.sim.subscribers.phase import run_quiet_phase
+from tests.sim.subscribers.polls import checked_polls
+from tests.sim.subscribers.subscriber import Habits, Subscriber
 from tests.sim.trace import Trace
 
 RECOVERY_S_MAX = 90.0
@@ -118,7 +121,7 @@ class Run:
 
     def execute(self) -> Report:
         content: list[bytes] = []
-        with logging_to(self.trace), simulated_sockets():
+        with logging_to(self.trace), simulated_sockets(), checked_polls(self.seed, self.trace):
             try:
                 self.loop.run_until_complete(self._main())
                 content = self.loop.run_until_complete(self.cluster.bucket.content())
@@ -195,11 +198,17 @@ class Run:
             return
         if self.shape.has_lasting_clients and self._trouble is random_trouble:
             await run_phase(self.cluster, self.world, self.client, Random(f"{self.seed}/lasting"))
+        if self.shape.has_quiet_phase and self._trouble is random_trouble:
+            await run_quiet_phase(self.cluster, self.world, self.client, Random(f"{self.seed}/quiet"))
 
     def _clients(self) -> list[Any]:
         rng, world = self.rng, self.world
         clients: list[Any] = [*self.producers.applications()]
         clients += [Consumer(world, self.client(f"c{i}")) for i in range(1)]
+        if self.shape.has_subscriber:
+            client = self.client("subscriber")
+            habits = Habits.drawn(client.rng, wants_session=client.rng.random() < 0.75)
+            clients.append(Subscriber(self.cluster, world, client, habits))
         if self.shape.has_consumer_groups:
             member = partial(ConsumerMember, group="flock", uses=Uses(), processing_s_max=self.shape.processing_s_max)
             clients += [member(world, self.client(f"g{i}")) for i in range(3)]

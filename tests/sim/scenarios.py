@@ -33,6 +33,7 @@ from tests.sim.order_scenarios import (
 from tests.sim.past_scenarios import COLLECTED_PAST_SHAPE, UNKEPT_SHAPE, collected_past, overslept, unkept
 from tests.sim.run import RECOVERY_S_MAX, Run, amid_random_trouble, random_trouble
 from tests.sim.shape import EAGER_BALANCE, EAGER_BALANCE_CONFIGS, SPILLING_BYTES, Shape, limits
+from tests.sim.subscribers.scenarios import subscribers, subscribers_shape
 from tests.sim.transaction_scenarios import TRANSACTIONS_SHAPE, UNDECIDED_SHAPE, abandoned_commits, undecided
 from tests.sim.unflushed_scenarios import RECOVERED_SECONDS_SHAPE, UNFLUSHED_SHAPE, recovered_seconds, unflushed
 from tests.sim.upload_scenarios import (
@@ -409,6 +410,7 @@ SCENARIOS = {
     "undecided": (UNDECIDED_SHAPE, undecided),
     "abandoned_commits": (TRANSACTIONS_SHAPE, abandoned_commits),
     "recreated": (RECREATED_SHAPE, recreated),
+    "subscribers": (subscribers_shape, subscribers),
     "compacted": (COMPACTED_SHAPE, compacted),
     "cleaned_together": (cleaning_shape, cleaned_together),
     "balanced": (BALANCED_SHAPE, balanced),

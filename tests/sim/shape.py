@@ -156,6 +156,10 @@ class Shape:
     """Each producer writes steadily to a partition or two, so a failed batch has others in flight behind it."""
     has_lasting_clients: bool = False
     """The run ends with the phase of ``tests.sim.lasting``."""
+    has_subscriber: bool = False
+    """The workload includes a consumer of ``tests.sim.subscribers``."""
+    has_quiet_phase: bool = False
+    """The run ends with the phase of ``tests.sim.subscribers``."""
     processing_s_max: float = 0.0
     """How long a member of a consumer group (KIP-848) may take between a fetch and its commit."""
     access: AccessShape = field(default_factory=AccessShape)
@@ -214,7 +218,9 @@ class Shape:
     def drawn(cls, rng: Random, seed: str, *, is_plain: bool = False) -> "Shape":
         """Draw every property. Each group has its own generator, so a new property leaves the others as they were."""
         shape = _drawn_layout(rng)
-        costly = () if is_plain else (_with_lasting_clients, _with_workload, _with_pages, _with_erasure)
+        costly = (
+            () if is_plain else (_with_lasting_clients, _with_workload, _with_pages, _with_erasure, _with_subscribers)
+        )
         for draw in (_with_features, _with_limits, _with_faults, _with_operations, *costly):
             shape = draw(shape, Random(f"{seed}/{draw.__name__}"))
         if "/" not in seed:
@@ -394,6 +400,25 @@ def _with_workload(shape: Shape, rng: Random) -> Shape:
 
 def _with_lasting_clients(shape: Shape, rng: Random) -> Shape:
     return replace(shape, has_lasting_clients=rng.random() < 0.15)
+
+
+def _with_subscribers(shape: Shape, rng: Random) -> Shape:
+    return replace(
+        shape,
+        has_subscriber=rng.random() < 0.7,
+        has_quiet_phase=rng.random() < 0.15 and not shape.has_lasting_clients,
+        limits=with_drawn_subscriptions(shape.limits, rng),
+    )
+
+
+def with_drawn_subscriptions(base: Limits, rng: Random) -> Limits:
+    """Vary how long a gateway trusts a leader's response, and leave some consumers without a subscription."""
+    gateway, leader = replace(base.gateway, plan_s_max=rng.choice((0.4, 1.0))), base.leader
+    if rng.random() < 0.2:
+        gateway = replace(gateway, subscribed_partitions_max=rng.choice((3, 20, 30)))
+    if rng.random() < 0.3:
+        leader = replace(leader, subscribed_partitions_max=rng.choice((1, 4, 8)))
+    return replace(base, gateway=gateway, leader=leader)
 
 
 def _with_extremes(shape: Shape, rng: Random) -> Shape:

@@ -59,6 +59,7 @@ HAPPENED = {
     "seeks": {"sought": 6, "unfinished-seek": 3},
     "orphans": {"fenced": 3},
     "recreated": {"delay": 3},
+    "subscribers": {"incremental": 100, "full-fetch": 50, "quiet-append": 50, "tx-wrote": 3, "quiet-acl": 1, "move": 2},
     "pipelined": {"move": 6, "failure": 6},
     "slow_leaders": {"delay": 3},
     "expired_uploads": {"pause": 18, "delay": 6},

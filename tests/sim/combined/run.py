@@ -15,6 +15,7 @@ from tests.sim.combined.topics import check_collected
 from tests.sim.loop import Deadlock, Process, forgotten
 from tests.sim.network import simulated_sockets
 from tests.sim.run import Report, logging_to
+from tests.sim.subscribers.polls import checked_polls
 
 COMBINED = "combined"
 """The prefix of its seeds, as in ``make sim SEED=combined/17``."""
@@ -30,7 +31,7 @@ def simulate_combined(seed: str) -> Report:
 
 def _execute(env: Environment, plan: Plan) -> Report:
     began_s, broken = env.now_s, []
-    with logging_to(env.trace), env.places.mounted(), simulated_sockets():
+    with logging_to(env.trace), env.places.mounted(), simulated_sockets(), checked_polls(env.seed, env.trace):
         try:
             env.loop.run_until_complete(Process(env.loop, "operator", "clients").run(_operate(Estate(env), plan)))
         except Violation as violation:

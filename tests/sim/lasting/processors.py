@@ -74,10 +74,12 @@ class Processor:
                 offset = await self._check_offset()
                 self.has_finished = offset is not None and offset >= self._last_committed
 
-    async def _init(self) -> None:
+    async def _init(self, timeout_ms: int = TIMEOUT_MS, retried: set[ErrorCode] = _NOT_EXECUTED) -> None:
         await self._client.ask(FIND_COORDINATOR, "FindCoordinator", key=self._client.name, key_type=1)
         self._identity = {"producer_id": -1, "producer_epoch": -1}
-        self._adopt(await self._ask(kafka.INIT_PRODUCER_ID, "InitProducerId", transaction_timeout=ms(TIMEOUT_MS)))
+        self._adopt(
+            await self._ask(kafka.INIT_PRODUCER_ID, "InitProducerId", retried, transaction_timeout=ms(timeout_ms))
+        )
 
     def _adopt(self, response: Any) -> None:
         self._identity = {"producer_id": response.producer_id, "producer_epoch": response.producer_epoch}
