@@ -1,9 +1,11 @@
 """A client of one system, which hides the values that each system chooses for itself."""
 
+import copy
+import select
 import socket
 import time
 from collections.abc import Callable, Iterator
-from typing import Any
+from typing import Any, Self
 from uuid import UUID
 
 from tests.differential.batches import Batch, decode_batches
@@ -17,7 +19,7 @@ UNISSUED = 1 << 50
 """A producer id that neither system gives out."""
 
 _TIMES = {"timestamp", "max_timestamp", "last_timestamp", "log_append_time", "transaction_start_time"}
-_TRANSIENT = {
+TRANSIENT = {
     "NOT_LEADER_OR_FOLLOWER",
     "LEADER_NOT_AVAILABLE",
     "NOT_COORDINATOR",
@@ -74,7 +76,18 @@ class Client:
         self._topics = _Aliases(lambda number: UUID(int=100 + number))
         self._members = _Aliases("member-{}".format)
 
-    def ask(self, api: Api, request: Message, version: int | None = None) -> Message:
+    @property
+    def is_connected(self) -> bool:
+        """Between requests, a socket is readable only if the broker has closed it."""
+        return self._socket is not None and not select.select([self._socket], [], [], 0)[0]
+
+    def with_own_connection(self) -> Self:
+        """Return another client that shares this one's aliases."""
+        other = copy.copy(self)
+        other._socket = None
+        return other
+
+    def ask(self, api: Api, request: Message, version: int | None = None, *, retries: bool = True) -> Message:
         """Send a request, by default in its newest version, and repeat it while a leader or coordinator is busy."""
         version = api.versions[-1] if version is None else version
         frame = encode(api, version, mapped(request, self._outgoing))
@@ -83,7 +96,7 @@ class Client:
             response = decode(api, version, received) if received else {"error_code": "CONNECTION_CLOSED"}
             if not received or (api is Api.PRODUCE and errors(response)):
                 self.close()  # or else Raylog would hold back later batches until the failed one is retried
-            if not errors(response) & _TRANSIENT:
+            if not (retries and errors(response) & TRANSIENT):
                 break
         return mapped(response, self._incoming)
 

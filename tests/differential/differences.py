@@ -141,6 +141,17 @@ DIFFERENCES = (
     Difference(  # ``Logs`` opens a new connection for each read
         "The start and end offsets in a lagging consumer's Fetch responses can be `gateway.plan_s_max` old.",
     ),
+    Difference(  # ``Sessions`` opens a new session after it has lost a connection
+        "A fetch session belongs to its connection. On another connection, its id gets FETCH_SESSION_ID_NOT_FOUND.",
+    ),
+    Difference(
+        "In a fetch session, a deleted topic's id gets UNKNOWN_TOPIC_ID, as it does in a full fetch.",
+        lambda e, m: (
+            any(str(topic_id) in m.path for topic_id in e.request.get("deleted_ids", ()))
+            and m.raylog == "UNKNOWN_TOPIC_ID"
+            and m.kafka in ("UNKNOWN_TOPIC_OR_PARTITION", "INCONSISTENT_TOPIC_ID")
+        ),
+    ),
     Difference(  # ``Transactions`` adds the partition explicitly
         "An invalid batch may be rejected before its partition is added to the transaction.",
     ),

@@ -33,7 +33,7 @@ class Logs:
             }
             self._pair.raylog.close()  # drops the cached read plans
             request = _fetch_request(topic, wanted, rng.randrange(2)) | self._facts(topic, partition)
-            self._pair.read(Api.FETCH, request, view=_first_batch)
+            self._pair.read(Api.FETCH, request, view=_only_partition)
 
     def list_offset(self) -> None:
         rng, (topic, partition) = self._rng, self._topics.place()
@@ -153,13 +153,15 @@ def _visible(result: Message, offset: int) -> list[Message]:
     return visible
 
 
-def _first_batch(response: Message) -> Message:
+def first_batch(result: Message) -> Message:
     """A broker decides how many batches it returns, and may list more aborted transactions than they need."""
-    (result,) = response["responses"][0]["partitions"]
     result = result | {"records": result["records"][:1]}
-    return response | {
-        "responses": result | {"aborted_transactions": len(_visible(result, 0)) < len(result["records"])}
-    }
+    return result | {"aborted_transactions": len(_visible(result, 0)) < len(result["records"])}
+
+
+def _only_partition(response: Message) -> Message:
+    (result,) = response["responses"][0]["partitions"]
+    return response | {"responses": first_batch(result)}
 
 
 def _fetch_request(topic: Topic, wanted: Message, isolation: int) -> Message:

@@ -12,12 +12,13 @@ from tests.differential.logs import Logs
 from tests.differential.pair import Diverged, Pair
 from tests.differential.producers import Producers
 from tests.differential.removal import Removal
+from tests.differential.sessions import Sessions
 from tests.differential.subject import running_subject
 from tests.differential.topics import Topics
 from tests.differential.transactions import Transactions
 from tests.differential.wide import WideRequests
 
-_STEPS = 300
+_STEPS = 350
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -59,7 +60,7 @@ def _run_steps(pair: Pair) -> None:
     producers, groups = Producers(pair, topics), Groups(pair, topics)
     transactions, logs = Transactions(pair, topics, producers, groups), Logs(pair, topics, producers)
     wide = WideRequests(pair, topics, producers, groups)
-    removal = Removal(pair, topics, producers, logs)
+    removal, sessions = Removal(pair, topics, producers, logs), Sessions(pair, topics)
 
     def delete_topic() -> None:
         if topic := topics.delete():
@@ -84,6 +85,10 @@ def _run_steps(pair: Pair) -> None:
         logs.list_offset: 8,
         logs.delete_records: 1,
         logs.describe_producers: 2,
+        sessions.fetch: 14,
+        sessions.misuse: 1.5,
+        sessions.open: 0.5,
+        sessions.close: 0.3,
         wide.produce: 4,
         wide.list_offsets: 1,
         wide.commit: 1,
@@ -101,6 +106,8 @@ def _run_steps(pair: Pair) -> None:
     ]  # each seed has its own emphasis
     for step in rng.choices(list(steps), weights, k=_STEPS):
         step()
+    sessions.close()
+    sessions.disconnect()
     pair.disturb()
     transactions.describe()
     transactions.restart_all()
