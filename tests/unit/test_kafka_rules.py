@@ -8,7 +8,15 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[2]
-COMPONENTS = ("log", "log_validator", "cleaner", "producer_state", "transaction_coordinator", "offset_manager")
+COMPONENTS = (
+    "log",
+    "log_validator",
+    "cleaner",
+    "producer_state",
+    "transaction_coordinator",
+    "offset_manager",
+    "fetch_session",
+)
 
 
 @functools.cache
