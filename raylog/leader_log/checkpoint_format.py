@@ -18,6 +18,7 @@ import json
 import struct
 from array import array
 from collections.abc import Iterable, Sequence
+from functools import lru_cache
 from itertools import accumulate, groupby, islice, pairwise
 from operator import itemgetter
 from typing import Any, Final, NamedTuple
@@ -62,6 +63,7 @@ _PRODUCERS_SCHEMA: Final = pa.schema(
 )
 ROW_BYTES: Final = sum(field.type.byte_width for field in _INDEX_SCHEMA)
 """The size of an open index row in a checkpoint."""
+_STORED_TYPES: Final = ["i" if type_ == pa.int32() else "q" for type_ in _INDEX_TYPES]
 _INDEX: Final = BatchEncoder(_INDEX_SCHEMA)
 _PRODUCERS: Final = BatchEncoder(_PRODUCERS_SCHEMA)
 _NO_BATCH: Final = ProducerBatch(-1, -1, -1, -1, -1)
@@ -80,15 +82,14 @@ class EncodedPartition(NamedTuple):
     """The oldest format version that can hold the partition."""
     head: bytes
     index_rows: int
-    index_before: bytes
-    index_after: bytes
-    """The Arrow message with the index rows, before and after the values of its ``row`` column."""
+    index: bytes
+    """The index rows, as the body of an Arrow message: one padded column after another."""
     producers: bytes
     """The producers' rows, one after another."""
 
     @property
     def size_bytes(self) -> int:
-        return len(self.head) + len(self.index_before) + len(self.index_after) + len(self.producers)
+        return len(self.head) + len(self.index) + len(self.producers)
 
 
 def encode_partition(led: LedSnapshot) -> EncodedPartition:
@@ -97,7 +98,7 @@ def encode_partition(led: LedSnapshot) -> EncodedPartition:
         _lowest_version(index),
         _JSON.encode(_head(led)).encode(),
         len(index.sources),
-        *_encode_index(index),
+        _encode_index(index),
         _encode_producers(led.state.producers),
     )
 
@@ -229,21 +230,29 @@ def _led(
     )
 
 
-def _encode_index(index: IndexSnapshot) -> tuple[bytes, bytes]:
-    if not index.sources:
-        return b"", b""
-    rows = array("i", [0]) * len(index.sources)
-    message = _INDEX.batch((rows, *index.columns)).serialize()
-    body_at = message.size - pa.ipc.read_message(message).body.size  # the body begins with the first column
-    view = memoryview(message)
-    return bytes(view[:body_at]), bytes(view[body_at + len(rows) * rows.itemsize :])
+def _encode_index(index: IndexSnapshot) -> bytes:
+    return b"".join([_padded(array(code, column)) for code, column in zip(_STORED_TYPES, index.columns, strict=True)])
+
+
+def _padded(column: "array[int]") -> bytes:
+    return column.tobytes() + bytes(-len(column) * column.itemsize % _ALIGNMENT)
+
+
+@lru_cache(maxsize=4096)
+def _index_header(rows: int) -> bytes:
+    """Return the part of an Arrow message that precedes its body. It depends only on the number of rows."""
+    columns = [array(code, [0]) * rows for code in ("i", *_STORED_TYPES)]
+    message = _INDEX.batch(columns).serialize()
+    body_bytes = pa.ipc.read_message(message).body.size
+    assert body_bytes == sum(len(_padded(column)) for column in columns), (rows, body_bytes)
+    return bytes(memoryview(message)[:-body_bytes])
 
 
 def _index_stream(partitions: Sequence[EncodedPartition]) -> list[bytes]:
     pieces: list[bytes] = []
     for row, each in enumerate(partitions):
         if each.index_rows:
-            pieces += (each.index_before, struct.pack("i", row) * each.index_rows, each.index_after)
+            pieces += (_index_header(each.index_rows), _padded(array("i", [row]) * each.index_rows), each.index)
     return _stream(_INDEX_SCHEMA, pieces)
 
 
