@@ -7,8 +7,10 @@ Reference counting still frees a frozen object, unless it is part of a cycle. To
 collected after many freezes, but at most once an hour.
 """
 
+import asyncio
 import gc
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from typing import Final
 
 from raylog.actors.loop_thread import freeze_heap
@@ -16,6 +18,8 @@ from raylog.model.runtime.clock import Clock
 
 _BUSY_S: Final = 1.0
 """How long to defer the first collection, because all the clients that waited for the leader arrive together."""
+_RECOVERY_S_MAX: Final = 30.0
+"""Collection resumes after this time, because recovery may wait indefinitely for the bucket or the controller."""
 _PARTITIONS_MIN: Final = 1000
 _CHECK_S: Final = 0.2
 _UNFROZEN_OBJECTS_MAX: Final = 20_000
@@ -23,10 +27,22 @@ _THAW_FREEZES: Final = 100
 _THAW_S: Final = 3600.0
 
 
+@contextmanager
+def recovering(partition_count: Callable[[], int]) -> Iterator[None]:
+    """Pause collection while a leader loads its state, and freeze a large state without scanning it."""
+    gc.disable()
+    timer = asyncio.get_running_loop().call_later(_RECOVERY_S_MAX, gc.enable)
+    try:
+        yield
+        if partition_count() >= _PARTITIONS_MIN:
+            gc.freeze()
+    finally:
+        timer.cancel()
+        gc.enable()
+
+
 async def keep_collections_short(partition_count: Callable[[], int], clock: Clock) -> None:
     """Manage the heap of a leader that has just recovered, until cancelled."""
-    if partition_count() >= _PARTITIONS_MIN:
-        gc.freeze()  # without a scan of the recovered state
     await clock.sleep(_BUSY_S)
     freeze_heap()
     freezes, thawed_s = 0, clock.monotonic()

@@ -13,7 +13,7 @@ import ray
 
 from raylog.actors.asking import actor_names
 from raylog.actors.controller_client import RayControllerClient
-from raylog.actors.large_heap import keep_collections_short
+from raylog.actors.large_heap import keep_collections_short, recovering
 from raylog.actors.loop_thread import LoopThread
 from raylog.actors.role import other_nodes, set_up_role
 from raylog.actors.settings import newest_incarnation
@@ -114,7 +114,8 @@ class LeaderActor:
             open_primary=setup.open_primary,
         )
         try:
-            await self._leader.start()
+            with recovering(self._leader.partition_count):
+                await self._leader.start()
             await finding
             collecting = start_background(keep_collections_short(self._leader.partition_count, setup.clock))
             self._leader.closed.add_done_callback(lambda _: collecting.cancel())

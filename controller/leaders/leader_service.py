@@ -194,7 +194,7 @@ class LeaderService:
         metadata log again, which prompts the partitions' current leaders to hand them over.
         """
         is_new = not self._watch.is_live(leader_id)
-        self._watch.record_heartbeat(leader_id)
+        self._watch.record_heartbeat(leader_id, self._metadata.durable.partition_count(leader_id))
         if is_new and (expected := self._metadata.planned.expected(leader_id)):
             moves = tuple(Destination(*partition, leader_id) for partition in expected)
             self._metadata.submit([PartitionsMoving(moves=moves)])

@@ -5,6 +5,7 @@ A false positive is safe, because fencing does not rely on detection, but it cau
 make that rare:
 
 - A leader that has not yet contacted this controller may still be recovering, and gets extra time for that.
+- A leader with many partitions has a longer timeout, because Ray may have restarted it unnoticed.
 - With thousands of leaders, each polls less often and has a longer timeout (``stretch``).
 - Each replacement gets a longer timeout than the last, because it may have a lot to recover.
 - A controller that was itself paused, or is cut off from most nodes, replaces no leaders.
@@ -30,6 +31,7 @@ _CHECKS_PER_TIMEOUT = 5
 _FIRST_CONTACT_PART = 0.3
 """The part of a heartbeat timeout within which most leaders contact a new controller, so that Ray is not asked about
 them."""
+_PATIENCE_PER_PARTITION_S = 0.0005
 _PATIENCE_GROWTH = 3
 _PATIENCE_S_MAX = 1800.0
 _START_S_MAX = 120.0
@@ -122,11 +124,12 @@ class LeaderWatch:
         if leader_id not in self._leaders:
             self._expected[leader_id] = _Expected(self._clock.monotonic(), recovery_s)
 
-    def record_heartbeat(self, leader_id: LeaderId) -> None:
+    def record_heartbeat(self, leader_id: LeaderId, partition_count: int = 0) -> None:
         """Record a heartbeat: the leader has registered or started a poll."""
         silence_s_max = self._silence_s_max * self.stretch
         now_s = self._clock.monotonic()
-        self._leaders[leader_id] = _Leader(now_s, silence_s_max, patience_s=silence_s_max, heartbeat_at_s=now_s)
+        patience_s = silence_s_max + partition_count * _PATIENCE_PER_PARTITION_S
+        self._leaders[leader_id] = _Leader(now_s, silence_s_max, patience_s, heartbeat_at_s=now_s)
         self._expected.pop(leader_id, None)
 
     def forget(self, leader_id: LeaderId) -> None:

@@ -483,7 +483,8 @@ class ControllerLimits:
     """Maximum duration of a leader process's long poll for its assignments. Each new poll acts as a heartbeat. Above
     1,000 leaders, this limit and ``controller.leader_silence_s_max`` scale with the number of leaders."""
     leader_silence_s_max: float = 10.0
-    """The controller replaces a leader process that has not polled it for this long."""
+    """The controller replaces a leader process that has not polled it for this long, plus a second per 2,000 of its
+    partitions, which it may be recovering."""
     offer_s_max: float = 2.0
     """During a partition move, how long the current leader process waits for the next one to prefetch the handover.
     After this timeout, the move continues anyway."""

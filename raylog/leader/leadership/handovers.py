@@ -32,6 +32,7 @@ from raylog.leader_log.checkpoint_format import encode_checkpoint
 from raylog.model.admin import ControllerClient, LeaderAssignments, Released
 from raylog.model.errors import RetryError
 from raylog.model.ids import TopicPartition
+from raylog.model.runtime.clock import yielding
 from raylog.model.runtime.logs import fields
 from raylog.model.runtime.tasks import gather
 from raylog.partition.flushed_state import PartitionSnapshot
@@ -188,7 +189,9 @@ class Handovers:
         slot = self._log.acknowledged_slot
         await self._flusher.drain()
         written_s = self._clock.boottime()
-        snapshots = [snapshot_of(hosted, self._log.acknowledged_slot) for hosted in leaving]
+        snapshots = [
+            snapshot_of(hosted, self._log.acknowledged_slot) async for hosted in yielding(leaving, self._clock)
+        ]
         state = await asyncio.get_running_loop().run_in_executor(None, encode_checkpoint, snapshots)
         handover = Handover(
             leader_id=self._leader_id,

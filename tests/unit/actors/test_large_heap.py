@@ -15,6 +15,17 @@ class Cycle:
         self.own = self
 
 
+async def test_a_large_recovered_state_is_never_scanned():
+    try:
+        with large_heap.recovering(lambda: 10_000):
+            before = gc.get_stats()
+            state = [[] for _ in range(30_000)]
+            assert gc.get_stats() == before
+        assert gc.isenabled() and len(gc.get_objects()) < len(state)
+    finally:
+        gc.unfreeze()
+
+
 @pytest.mark.long
 async def test_survivors_are_frozen_and_frozen_cycles_are_collected_eventually(monkeypatch):
     monkeypatch.setattr(large_heap, "_THAW_FREEZES", 2)

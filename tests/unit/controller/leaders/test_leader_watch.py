@@ -258,3 +258,11 @@ async def test_the_wait_for_a_first_heartbeat_restarts_after_a_pause_or_a_networ
     watch.is_cut_off = False
     await clock.advance(SILENCE_S)
     assert cluster.launcher.replaced == []
+
+
+async def test_a_leader_with_many_partitions_has_time_to_recover_from_an_unnoticed_restart(cluster, clock, watch):
+    watch.record_heartbeat(1, partition_count=50_000)
+    await clock.advance(34)
+    assert not watch.is_live(1) and cluster.launcher.replaced == []
+    await clock.advance(TICK_S)
+    assert cluster.launcher.replaced == [(1, "file")]
