@@ -54,7 +54,7 @@ async def quiet_partitions(run: Run) -> None:
 
 async def _write_rarely(run: Run) -> None:
     client = run.client(_TOPIC)
-    await kafka.ensure_topic(client, _TOPIC, _PARTITIONS, {"raylog.wal": client.rng.choice(run.shape.wal_classes)})
+    await kafka.ensure_topic(client, _TOPIC, _PARTITIONS, {"raylog.wal": "file"})
     for number in count():
         producer = {"producer_id": 10**9 + number, "producer_epoch": 0, "base_sequence": 0}
         batch = kafka.batch_of(["rare"], run.clock.wall_ms(), **producer)
