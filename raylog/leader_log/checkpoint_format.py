@@ -82,14 +82,14 @@ class EncodedPartition(NamedTuple):
     """The oldest format version that can hold the partition."""
     head: bytes
     index_rows: int
-    index: bytes
+    index_body: bytes
     """The index rows, as the body of an Arrow message: one padded column after another."""
     producers: bytes
     """The producers' rows, one after another."""
 
     @property
     def size_bytes(self) -> int:
-        return len(self.head) + len(self.index) + len(self.producers)
+        return len(self.head) + len(self.index_body) + len(self.producers)
 
 
 def encode_partition(led: LedSnapshot) -> EncodedPartition:
@@ -252,7 +252,7 @@ def _index_stream(partitions: Sequence[EncodedPartition]) -> list[bytes]:
     pieces: list[bytes] = []
     for row, each in enumerate(partitions):
         if each.index_rows:
-            pieces += (_index_header(each.index_rows), _padded(array("i", [row]) * each.index_rows), each.index)
+            pieces += (_index_header(each.index_rows), _padded(array("i", [row]) * each.index_rows), each.index_body)
     return _stream(_INDEX_SCHEMA, pieces)
 
 

@@ -157,7 +157,8 @@ async def test_checkpoint_at_the_slot_of_an_adoption_or_release_has_it(cluster: 
         new = kit.assignment(number)
         await cluster.controller.assign(*(kit.assignment(n) for n in (number - 1, number)))
         await cluster.controller.until(lambda new=new: new.partition in cluster.controller.adopted)
-        await cluster.crash()
+        async with cluster.parts.checkpoints.lock:  # lets the checkpoint in progress finish
+            await cluster.crash()
         leader = await cluster.start(leader_limits={"checkpoint_slots": 1})
         led = {hosted.partition.partition for hosted in leader._parts.partitions}
         assert led == {number - 1, number}
