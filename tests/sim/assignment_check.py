@@ -6,8 +6,9 @@ from typing import Any
 from raylog.leader.parts import LeaderParts
 from raylog.model.admin import LeaderAssignments
 from raylog.model.ids import LeaderId
-from raylog.model.links import LINK
-from raylog.model.standby import PRIMARY_LINK
+from raylog.model.links import FOLLOWED, LINK
+from raylog.model.routing import GroupsTopic
+from raylog.model.standby import PRIMARY_LINK, Primary, Stage
 from raylog.partition.config import config_of
 from tests.sim.loop import Process
 
@@ -37,10 +38,12 @@ class AssignmentCheck:
 
     def stopping(self, leader: Process, controller: Any, leader_id: LeaderId, version: int) -> None:
         """Check a leader that has agreed to stop. Only a version after ``version`` would restart it."""
-        if controller is not None and not controller.closed.done():
-            full = _full_list(controller, leader_id)
-            # Handovers and links can change without a new version.
-            if full.version == version and not full.handing_over and not full.links:
+        if controller is None or controller.closed.done():
+            return
+        full = _full_list(controller, leader_id)
+        if full.version == version:
+            self._failures += [f"{leader.name} stops although {work}" for work in _link_work(full)]
+            if not full.handing_over and not full.links:  # both can change without a new version
                 self._compare(leader, full, "stops")
 
     def _compare(self, leader: Process, full: LeaderAssignments, action: str) -> None:
@@ -52,6 +55,17 @@ class AssignmentCheck:
 def _full_list(controller: Any, leader_id: LeaderId) -> LeaderAssignments:
     full: LeaderAssignments = controller._parts.leader_keeper.assignments.full(leader_id)
     return full
+
+
+def _link_work(full: LeaderAssignments) -> Iterator[str]:
+    if any(LINK in each.configs or FOLLOWED in each.configs for each in full.partitions):
+        yield "it replicates partitions"
+    for link in full.links:
+        if link.name == PRIMARY_LINK:
+            if Primary.of(link).stage is not Stage.FOLLOWING:
+                yield "its cluster is being promoted"
+        elif any(each.topic_name == GroupsTopic for each in full.partitions):
+            yield "it must poll the source's groups"
 
 
 def _differences(parts: LeaderParts, full: LeaderAssignments) -> Iterator[str]:

@@ -110,6 +110,9 @@ async def promote(estate: Estate, site: Site) -> None:
         await asyncio.gather(restart_leaders_during_moves(site), source.writer(source.topics).write_to(parts))
     await site.audit()
     await _wait_for_group_move(site)
+    if Feature.IDLE_LEADERS in env.features:  # only the link keeps the group coordinators running now
+        await site.stop_clients()
+        await asyncio.sleep(10.0)
 
 
 async def _wait_for_group_move(site: Site) -> None:

@@ -100,7 +100,7 @@ def a_moving_partition_gets_current_settings() -> Iterator[None]:
     yield from _patched((LeaderAssignments, "partition_configs", _configs_without_handovers))
 
 
-@mutation(anomaly="does not move", combined=True, directed="combined/idle_link")
+@mutation(anomaly="does not move|must poll the source's groups", combined=True, directed="combined/idle_link")
 def a_link_keeps_group_coordinators_running() -> Iterator[None]:
     yield from _patched((Links, "_polls_source_groups", _returns(False)))
 
