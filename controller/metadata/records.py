@@ -25,7 +25,7 @@ import json
 import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import MISSING, Field, dataclass, fields, replace
-from functools import cache
+from functools import cache, lru_cache
 from typing import Any, ClassVar, Final, NamedTuple, TypeVar, dataclass_transform
 from uuid import UUID
 
@@ -404,26 +404,32 @@ LinkRecord = LinkConfigured | LinkDeleted | SourceGivenUp | TopicsRecord
 """The records that change a ``Link``."""
 
 
+@lru_cache(maxsize=32_768)
+def _topic_id(text: str) -> TopicId:
+    """Parse a topic id. A checkpoint repeats it for every partition, and identical objects are faster as keys."""
+    return TopicId(UUID(text))
+
+
 def _entity(rows: Any) -> Entity:
     return tuple((kind, name) for kind, name in rows)
 
 
 _DECODED: dict[str, Callable[[Any], Any]] = {
-    "topic_id": lambda text: TopicId(UUID(text)),
-    "topic_ids": lambda texts: tuple(TopicId(UUID(text)) for text in texts),
+    "topic_id": _topic_id,
+    "topic_ids": lambda texts: tuple(_topic_id(text) for text in texts),
     "topics": tuple,
     "ignored": tuple,
     "leaders": tuple,
-    "assigned": lambda rows: tuple(ReplicaList(TopicId(UUID(row[0])), row[1], tuple(row[2])) for row in rows),
-    "adopted": lambda rows: tuple(Adoption(TopicId(UUID(topic_id)), *rest) for topic_id, *rest in rows),
-    "moves": lambda rows: tuple(Destination(TopicId(UUID(topic_id)), *rest) for topic_id, *rest in rows),
+    "assigned": lambda rows: tuple(ReplicaList(_topic_id(row[0]), row[1], tuple(row[2])) for row in rows),
+    "adopted": lambda rows: tuple(Adoption(_topic_id(topic_id), *rest) for topic_id, *rest in rows),
+    "moves": lambda rows: tuple(Destination(_topic_id(topic_id), *rest) for topic_id, *rest in rows),
     "created": lambda rows: tuple(Acl(*row) for row in rows),
     "deleted": lambda rows: tuple(Acl(*row) for row in rows),
     "acls": lambda rows: tuple(Acl(*row) for row in rows),
     "client_quotas": lambda rows: tuple(EntityQuotas(_entity(entity), quotas) for entity, quotas in rows),
     "credential": lambda row: None if row is None else ScramCredential(*row),
     "entity": _entity,
-    "released": lambda rows: tuple(Departure(TopicId(UUID(topic_id)), *rest) for topic_id, *rest in rows),
+    "released": lambda rows: tuple(Departure(_topic_id(topic_id), *rest) for topic_id, *rest in rows),
 }
 """Decoders for the fields whose types JSON cannot represent."""
 _SINCE: Final[dict[type[Record], int]] = {

@@ -386,17 +386,19 @@ class MetadataState:
     def _replace(self, changed: Mapping[TopicPartition, PartitionState], changes: MetadataChanges) -> None:
         """Update partition states, rebuilding each affected topic only once. If this completes a topic's change of WAL
         class, mark that change as finished."""
-        by_topic: dict[TopicId, list[tuple[int, PartitionState]]] = {}
+        by_topic: dict[TopicId, list[tuple[TopicPartition, PartitionState]]] = {}
         for partition, state in changed.items():
-            self._note(partition, self._state(partition), state, changes)
-            by_topic.setdefault(partition.topic_id, []).append((partition.partition, state))
+            by_topic.setdefault(partition.topic_id, []).append((partition, state))
         for topic_id, states in by_topic.items():
-            partitions = list(self.topics[topic_id].partitions)
-            for number, state in states:
-                partitions[number] = state
-            changes.topics.setdefault(topic_id, self.topics[topic_id])
-            self.topics[topic_id] = replace(self.topics[topic_id], partitions=tuple(partitions))
-            self._finish_wal_change(topic_id, changes)
+            topic = self.topics[topic_id]
+            partitions = list(topic.partitions)
+            for partition, state in states:
+                self._note(partition, partitions[partition.partition], state, changes)
+                partitions[partition.partition] = state
+            changes.topics.setdefault(topic_id, topic)
+            self.topics[topic_id] = replace(topic, partitions=tuple(partitions))
+            if topic.next_wal:
+                self._finish_wal_change(topic_id, changes)
 
     def _finish_wal_change(self, topic_id: TopicId, changes: MetadataChanges) -> None:
         """Clear the topic's ``next_wal`` if its change of WAL class is complete.

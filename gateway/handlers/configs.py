@@ -221,7 +221,7 @@ class _TopicResults:
     def encode(self, resource: DescribeConfigsResource) -> Any:
         """Return the encoded result, or None if the resource is not an existing topic."""
         kind, name, wanted = resource.resource_type, resource.resource_name, resource.configuration_keys
-        topic = self._context.table.topics.get(name) if kind == ResourceType.TOPIC else None
+        topic = self._context.table.topics.get(name) if int(kind) == ResourceType.TOPIC else None
         if topic is None:
             return None
         key = frozenset(topic.configs.items()), wanted
