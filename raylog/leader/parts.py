@@ -146,7 +146,7 @@ class LeaderParts:
 
     def _is_busy(self) -> bool:
         """Return whether a component has work that continues without requests, so that the leader must not stop."""
-        return self.coordinators.transactions.has_work or self.links.has_work or self.maintenance.eraser.is_busy
+        return self.coordinators.transactions.has_work or self.links.has_work or self.maintenance.is_busy
 
     def _ask_transaction_coordinator(self, name: str, request: object) -> Awaitable[Any]:
         """Call the local transaction coordinator. The write path needs this indirection because it is built before the

@@ -15,6 +15,7 @@ from raylog.leader.environment import Environment
 from raylog.leader.log.checkpoints import Checkpoints
 from raylog.leader.maintenance.compactor import CLEANING_WORK, CompactionJob, Compactor
 from raylog.leader.maintenance.log_cleaner import clean_together
+from raylog.leader.maintenance.retention import Retention
 from raylog.leader.maintenance.rewrites import Rewrites
 from raylog.leader.maintenance.stopped_work import StoppedWork, Work
 from raylog.leader.partitions.hosted import HostedPartition, HostedPartitions
@@ -41,6 +42,7 @@ class Cleaning:
         checkpoints: Checkpoints,
         rewrites: Rewrites,
         compactor: Compactor,
+        retention: Retention,
         stopped: StoppedWork,
     ) -> None:
         self._environment = environment
@@ -51,12 +53,15 @@ class Cleaning:
         self._checkpoints = checkpoints
         self._rewrites = rewrites
         self._compactor = compactor
+        self._retention = retention
         self._stopped = stopped
         self._avoid: dict[TopicPartition, set[ObjectId]] = {}
         """The input objects of each partition in which a job found a corrupt batch."""
         self._work = partitions.work_list(lambda hosted: self._avoid.pop(hosted.partition, None))
         self.round = asyncio.Lock()
         """Held during a round, outside which no rows are held. Acquire it before ``Rewrites.turn``."""
+        self.is_busy = False
+        """Whether a large job is running, whose work would be lost if the leader were stopped for being idle."""
 
     async def run(self) -> None:
         """Periodically clean the logs that are due, until cancelled. Raises FencedError if this leader has been
@@ -72,7 +77,7 @@ class Cleaning:
             waiting = await self._hold(await self._find_due())
             while waiting:
                 if plans := await self._next_job(waiting):
-                    done += await self._run_job(plans)
+                    done += await (self._run_job(plans) if self._is_small(plans[0]) else self._run_large_job(plans[0]))
                 for plan in plans:
                     self._release(plan.partition)
         return done
@@ -153,6 +158,15 @@ class Cleaning:
                     return replace(plan, aborted=aborted, producers=last_batches(core.producers()))
                 self._work.add_at(hosted, next_check_ms(index, config, hosted.dirty_age, now_ms))
         return None
+
+    async def _run_large_job(self, plan: CleaningPlan) -> int:
+        """Retention would void the result, so a job that outlasts its check interval might never succeed."""
+        self.is_busy = True
+        try:
+            async with self._retention.paused(plan.partition):
+                return await self._run_job([plan])
+        finally:
+            self.is_busy = False
 
     async def _run_job(self, plans: Sequence[CleaningPlan]) -> int:
         job = self._rewrites.job(plans[0])

@@ -14,6 +14,7 @@ from raylog.leader.log.checkpoints import Checkpoints
 from raylog.leader.maintenance.cleaning import Cleaning
 from raylog.leader.maintenance.compaction_planner import CompactionPlanner
 from raylog.leader.maintenance.compactor import CompactionJob, Compactor
+from raylog.leader.maintenance.retention import Retention
 from raylog.leader.maintenance.rewrites import Rewrites
 from raylog.leader.maintenance.sealer import Sealer
 from raylog.leader.maintenance.stopped_work import StoppedWork, Work
@@ -48,6 +49,7 @@ class Compaction:
         checkpoints: Checkpoints,
         compactor: Compactor,
         sealer: Sealer,
+        retention: Retention,
         stopped: StoppedWork,
     ) -> None:
         self._store = environment.store
@@ -59,7 +61,7 @@ class Compaction:
         self._limits = environment.limits.compaction
         self._logger = environment.logger
         self.rewrites = Rewrites(environment, partitions, log_epoch, flusher, checkpoints)
-        self.cleaning = Cleaning(environment, partitions, checkpoints, self.rewrites, compactor, stopped)
+        self.cleaning = Cleaning(environment, partitions, checkpoints, self.rewrites, compactor, retention, stopped)
         self._planner = CompactionPlanner(environment, partitions, self.rewrites, sealer, stopped)
         self._avoid: set[ObjectId] = set()
         """The input objects of jobs that found a corrupt batch. They are skipped until the leader restarts."""

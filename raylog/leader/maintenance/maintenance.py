@@ -55,7 +55,7 @@ class Maintenance:
         self.retention = Retention(environment, partitions, reader, write.log_starts, stopped)
         sealer = Sealer(environment, partitions, log_epoch, flusher, checkpoints, reader.pages, stopped)
         self.compaction = Compaction(
-            environment, partitions, log_epoch, flusher, checkpoints, compactor, sealer, stopped
+            environment, partitions, log_epoch, flusher, checkpoints, compactor, sealer, self.retention, stopped
         )
         self.eraser = Eraser(
             environment,
@@ -68,6 +68,11 @@ class Maintenance:
             sealer=sealer,
             stopped=stopped,
         )
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether the leader must not be stopped for being idle."""
+        return self.eraser.is_busy or self.compaction.cleaning.is_busy
 
     async def run(self) -> None:
         """Do the leader's housekeeping once a second, until cancelled. This includes publishing metrics, retrying

@@ -8,7 +8,8 @@ import asyncio
 import math
 import sys
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
+from contextlib import asynccontextmanager
 from typing import Final, NamedTuple
 
 from raylog.leader.environment import Environment
@@ -18,6 +19,7 @@ from raylog.leader.read.batch_reader import BatchReader
 from raylog.leader.write.log_start import LogStarts
 from raylog.leader_log.row_location import folder_of
 from raylog.model.errors import CorruptError, NotFoundError, RetryError
+from raylog.model.ids import TopicPartition
 from raylog.model.runtime.buffers import Buffer
 from raylog.model.runtime.clock import yielding
 from raylog.model.runtime.logs import fields
@@ -252,6 +254,8 @@ class Retention:
         self._work = partitions.work_list()
         self._enforcing = asyncio.Lock()
         """Makes a check wait for the partitions that a concurrent check has taken from the work list."""
+        self._paused: dict[TopicPartition, bool] = {}
+        """For each paused partition, whether a move has been postponed."""
         self._log_starts = log_starts
         self._stopped = stopped
         self._clock = environment.clock
@@ -305,14 +309,31 @@ class Retention:
             self._logger.info("retention removed expired records", extra=fields(partitions=count))
         return count
 
+    @asynccontextmanager
+    async def paused(self, partition: TopicPartition) -> AsyncIterator[None]:
+        """Postpone a partition's retention, and catch up afterwards, since the next check may fall into another pause.
+        Raises FencedError if this leader has been replaced."""
+        self._paused[partition] = False
+        try:
+            yield
+        finally:
+            is_overdue = self._paused.pop(partition)
+        if is_overdue:
+            await self.enforce()
+
     async def _move(self, moves: Sequence[_Move]) -> int:
         """Log the moves that are still valid, and return their number. Logging them one by one would make producers
         wait, because an event that follows a batch needs a new slot."""
+        for move in moves:
+            if move.hosted.partition in self._paused:
+                self._paused[move.hosted.partition] = True
+                self._work.add(move.hosted)
         written = [
             self._log_starts.begin(hosted, target)
             for hosted, config, target in moves
             if hosted.is_serving
             and not hosted.is_linked
+            and hosted.partition not in self._paused
             and hosted.core.config is config
             and target > hosted.core.log_start_offset
         ]

@@ -2,14 +2,15 @@
 
 import asyncio
 from dataclasses import replace
+from functools import partial
 from unittest.mock import patch
 
 import pytest
 
-from raylog.leader.maintenance import cleaning, rewrites
+from raylog.leader.maintenance import cleaning, compactor, rewrites
 from raylog.leader_log.row_location import object_key
 from raylog.model.errors import RetryError
-from raylog.model.limits import CompactionLimits, Limits
+from raylog.model.limits import BalanceLimits, CompactionLimits, Limits
 from raylog.model.runtime.clock import SystemClock
 from raylog.partition.offset_index import SEGMENT, OffsetIndex
 from raylog.protocol.records import Record, encode_batch
@@ -33,7 +34,7 @@ class Site:
     @classmethod
     async def of(cls, cluster, configs, **limits):
         self = cls()
-        cluster.limits = Limits(compaction=replace(LIMITS, **limits))
+        cluster.limits = Limits(compaction=replace(LIMITS, **limits), balance=BalanceLimits(report_s=0.0))
         assignments = [kit.assignment(number, **own) for number, own in enumerate(configs)]
         self.client = await cluster.lead(*assignments)
         self.parts, self.compaction = cluster.parts, cluster.parts.maintenance.compaction
@@ -51,14 +52,16 @@ class Site:
 
     async def clean(self, meanwhile):
         """Run a round of log compaction, and call ``meanwhile`` before each job's result is committed."""
-        right = cleaning.clean_together
 
-        async def slow(*arguments):
+        async def slow(right, *arguments):
             outcomes = await right(*arguments)
             await meanwhile()
             return outcomes
 
-        with patch.object(cleaning, "clean_together", slow):
+        with (
+            patch.object(cleaning, "clean_together", partial(slow, cleaning.clean_together)),
+            patch.object(compactor, "clean_log", partial(slow, compactor.clean_log)),
+        ):
             return await self.compaction.cleaning.run_round()
 
     def record_slots(self):
@@ -178,3 +181,39 @@ async def test_a_large_swap_takes_several_slots_and_its_segment_stays_announced(
     assert await site.compaction.run_round() == 1
     assert slots == [[SegmentPut], [Swap, SegmentPut], [Swap, SegmentPut], [Swap]]
     assert list(map(site.levels, range(5))) == [[1]] * 5
+
+
+@pytest.mark.parametrize("fails", [False, True])
+async def test_retention_waits_for_a_large_job_and_then_catches_up(cluster, fails):
+    async def meanwhile():
+        await site.write(1)
+        await site.parts.maintenance.retention.enforce()
+        during.extend(hosted.core.log_start_offset for hosted in site.hosted)
+        if fails:
+            raise RetryError("The bucket is unavailable.")
+
+    configs = [{"cleanup.policy": policy, "retention.bytes": "1"} for policy in ("compact,delete", "delete")]
+    site, during = await Site.of(cluster, configs, own_bytes_max=1), []
+    await site.write(2)
+    await site.clean(meanwhile)
+    assert during == [0, 2] and site.hosted[0].core.log_start_offset == 2
+
+
+async def test_a_large_log_is_cleaned_although_retention_is_due_during_the_job(cluster):
+    site = await Site.of(cluster, [{"cleanup.policy": "compact,delete", "retention.bytes": "100"}], own_bytes_max=1)
+    await site.write(4)
+    await site.clean(site.parts.maintenance.retention.enforce)
+    assert site.levels(0) == [CLEANED_LEVEL]
+
+
+async def test_a_leader_is_not_idle_while_it_cleans(cluster):
+    async def sample():
+        for _ in range(3):
+            await site.parts.loads.sample()
+        is_idle.append(site.parts.loads.is_idle)
+
+    site, is_idle = await Site.of(cluster, [COMPACTED], own_bytes_max=1), []
+    await site.write(2)
+    await site.clean(sample)
+    await sample()
+    assert is_idle == [False, True]
