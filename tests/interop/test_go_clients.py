@@ -9,6 +9,7 @@ import pytest
         "TestEveryCompressionRoundTrips",
         "TestRecordsKeepKeysHeadersNullsAndTimestamps",
         "TestProducerOptsInToVirtualBrokerIds",
+        "TestFetchSessionOmitsQuietPartitions",
         "TestAutoCreatedTopic",
         "TestAcksNoneAndLeader",
         "TestTransactionsAreWholeOrNotThere",

@@ -9,6 +9,7 @@ import pytest
         "compressions",
         "recompressions",
         "positions",
+        "fetch-sessions",
         "cleaned-logs",
         "cooperative-group",
         "static-member",

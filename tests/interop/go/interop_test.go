@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"os"
 	"sort"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -140,6 +141,39 @@ func TestProducerOptsInToVirtualBrokerIds(t *testing.T) {
 	ctx, client := connect(t, kgo.ConsumeTopics(topic))
 	if values := consume(t, ctx, client, 1000); len(values) != 1000 || values[999] != topic+"-000999" {
 		t.Fatalf("records differ: %v", values)
+	}
+}
+
+// fetchTraffic counts a client's fetches, and the bytes of their requests and responses.
+type fetchTraffic struct{ fetches, bytes atomic.Int64 }
+
+func (traffic *fetchTraffic) OnBrokerE2E(_ kgo.BrokerMetadata, key int16, exchange kgo.BrokerE2E) {
+	if key == kmsg.Fetch.Int16() {
+		traffic.fetches.Add(1)
+		traffic.bytes.Add(int64(exchange.BytesWritten + exchange.BytesRead))
+	}
+}
+
+// A full Fetch request or response takes over 30 bytes for each partition, so only a session stays below 5.
+func TestFetchSessionOmitsQuietPartitions(t *testing.T) {
+	const topic, partitions, rounds = "go-sessions", 200, 20
+	createTopic(t, topic, partitions)
+	produce(t, topic, partitions, kgo.RecordPartitioner(kgo.RoundRobinPartitioner()))
+	var traffic fetchTraffic
+	ctx, client := connect(t, kgo.ConsumeTopics(topic), kgo.WithHooks(&traffic), kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	expectAll(t, topic, consume(t, ctx, client, partitions))
+	for i := range int32(2 * rounds) {
+		if i == rounds {
+			traffic.fetches.Store(0)
+			traffic.bytes.Store(0)
+		}
+		must(client.ProduceSync(ctx, &kgo.Record{Topic: topic, Partition: i, Value: fmt.Append(nil, i)}).First())
+		if values := consume(t, ctx, client, 1); len(values) != 1 || values[0] != fmt.Sprint(i) {
+			t.Fatalf("partition %d gave %v", i, values)
+		}
+	}
+	if fetches, bytes := traffic.fetches.Load(), traffic.bytes.Load(); bytes >= 5*partitions*fetches {
+		t.Fatalf("%d fetches took %d bytes", fetches, bytes)
 	}
 }
 

@@ -31,6 +31,7 @@ public class Clients {
             case "compressions" -> compressions();
             case "recompressions" -> recompressions();
             case "positions" -> positions();
+            case "fetch-sessions" -> fetchSessions();
             case "cleaned-logs" -> cleanedLogs();
             case "cooperative-group" -> cooperativeGroup();
             case "static-member" -> staticMember();
@@ -115,6 +116,39 @@ public class Clients {
             while (consumer.position(partition) < end) consumer.poll(Duration.ofMillis(200)).forEach(records::add);
             return records;
         }
+    }
+
+    /** A full Fetch request or response takes over 30 bytes for each partition, so only a session stays below 5. */
+    static void fetchSessions() throws Exception {
+        String topic = "java-sessions";
+        int partitions = 200, rounds = 20;
+        createTopic(topic, partitions);
+        try (var producer = producer(Map.of()); var consumer = consumer(Map.of())) {
+            for (int i = 0; i < partitions; i++) producer.send(new ProducerRecord<>(topic, i, null, "first"));
+            producer.flush();
+            assign(consumer, topic, partitions);
+            poll(consumer, partitions);
+            double bytes = 0, fetches = 0;
+            for (int i = 0; i < 2 * rounds; i++) {
+                if (i == rounds) {
+                    bytes = total(consumer, "incoming-byte-total", "outgoing-byte-total");
+                    fetches = total(consumer, "fetch-total");
+                }
+                producer.send(new ProducerRecord<>(topic, i, null, "second")).get();
+                var records = poll(consumer, 1);
+                check(records.size() == 1 && records.get(0).partition() == i && records.get(0).offset() == 1, "partition " + i + " gave " + records);
+            }
+            bytes = total(consumer, "incoming-byte-total", "outgoing-byte-total") - bytes;
+            fetches = total(consumer, "fetch-total") - fetches;
+            check(0 < bytes && bytes < 5 * partitions * fetches, fetches + " fetches took " + bytes + " bytes");
+        }
+    }
+
+    static double total(Consumer<?, ?> consumer, String... names) {
+        return consumer.metrics().values().stream()
+            .filter(metric -> List.of(names).contains(metric.metricName().name()) && !metric.metricName().tags().containsKey("node-id"))
+            .mapToDouble(metric -> (Double) metric.metricValue())
+            .sum();
     }
 
     static void positions() throws Exception {
