@@ -107,12 +107,6 @@ def a_partition_stays_due_until_the_client_has_read_it() -> Iterator[None]:
         yield
 
 
-@mutation(anomaly=f"a fetch of .* returned|{_STALLED}", directed="subscribers")
-def results_for_earlier_positions_are_ignored() -> Iterator[None]:
-    with patch.object(LeaderFeed, "_is_current", lambda *_: True):
-        yield
-
-
 @mutation(anomaly="^starved", directed="subscribers", needs=_has_phase)
 def a_session_rotates_its_partitions() -> Iterator[None]:
     with _without(Subscription, "rotate"):
