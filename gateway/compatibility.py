@@ -31,6 +31,10 @@ generated from the source by `python -m gateway.compatibility`.
 - **Coordinator changes.** While a group's coordinator fails over or moves, OffsetFetch returns
   COORDINATOR_LOAD_IN_PROGRESS. After NOT_COORDINATOR, librdkafka would never read its newly assigned partitions. Only a
   gateway that is cut off from other nodes returns that error, to send clients to another broker.
+- **Large offset commits.** An OffsetCommit is applied in slices of up to 1,000 partitions, so a rebalance or failover
+  can fail only some of its partitions. In a group with 2,000 offsets or more, an unchanged offset is written to
+  `__consumer_offsets` only every ten minutes, unless `offsets.retention.minutes` is below a day. Its commit time can be
+  that much too old, so offsets expire ten minutes later for as long as the group is that large.
 - **Throttling.** The throttle time in a response is 0 unless the client exceeds its quota (KIP-219). If clients send
   faster than the cluster can write, Raylog applies backpressure by reading their connections more slowly.
 - **Unsupported requests.** As in Kafka, a request for an unsupported API or version closes the connection. ApiVersions

@@ -4,15 +4,15 @@ Group coordinators store the offsets. To compute lag, the gateway also asks the 
 offsets.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
-from typing import Final, TypeVar
+from typing import Any, Final, TypeVar
 
 from kio.schema.errors import ErrorCode
 
 from raylog.coordination.internal import qualified, unqualified
 from raylog.gateway.context import RequestContext
-from raylog.gateway.handlers.common.coordinator_requests import ask_each, ask_or_error
+from raylog.gateway.handlers.common.coordinator_requests import ask_each, ask_in_order, ask_or_error
 from raylog.gateway.handlers.list_offsets import log_offsets
 from raylog.gateway.handlers.partitions import place_of
 from raylog.gateway.leaders.router import regrouped
@@ -51,6 +51,8 @@ _FIRST_VERSION_WITH_TOPIC_IDS: Final = 10
 _FIRST_VERSION_WITH_ERROR: Final = 2
 _FIRST_VERSION_WITH_LAGS: Final = 1
 _CONCURRENT_GROUPS: Final = 16
+_SLICE_PARTITIONS: Final = 1_000
+"""A larger OffsetCommit is sent as several requests, between which the leader serves its other connections."""
 
 
 @handles(OffsetCommitRequest, 2, 10)
@@ -79,13 +81,29 @@ async def commit(context: RequestContext, request: _Commit) -> OffsetCommitRespo
         if route is not None and any(are_there):
             own = tuple([part for part, is_there in zip(topic.partitions, are_there, strict=True) if is_there])
             known.append(replace(topic, name=topic_name(qualified(route.name, route.topic_id)), partitions=own))
-    coordinator_codes: Iterator[ErrorCode] = iter(())
-    if known:
-        asked = replace(request, topics=tuple(known))
-        retention_ms = to_ms(request.retention_time) if isinstance(request, OffsetCommitRequest) else -1
-        response = await ask_or_error(context, request.group_id, asked, retention_ms=retention_ms)
-        coordinator_codes = iter([part.error_code for topic in response.topics for part in topic.partitions])
-    return commit_response(request, [next(coordinator_codes) if code is None else code for code in codes])
+    retention_ms = to_ms(request.retention_time) if isinstance(request, OffsetCommitRequest) else -1
+    # The slices of a transactional commit could overtake each other while the leader verifies the transaction.
+    slices = _slices(known, _SLICE_PARTITIONS if isinstance(request, OffsetCommitRequest) else len(codes))
+    asked = [replace(request, topics=topics) for topics in slices]
+    responses = await ask_in_order(context, request.group_id, asked, retention_ms)
+    decided = (part.error_code for response in responses for topic in response.topics for part in topic.partitions)
+    return commit_response(request, [next(decided) if code is None else code for code in codes])
+
+
+def _slices(topics: Iterable[Any], partitions_max: int) -> Iterator[tuple[Any, ...]]:
+    """Divide the topics of a commit, in order, into slices of at most ``partitions_max`` partitions."""
+    current: list[Any] = []
+    free = partitions_max
+    for topic in topics:
+        for start in range(0, len(topic.partitions), partitions_max):
+            own = topic.partitions[start : start + partitions_max]
+            if len(own) > free:
+                yield tuple(current)
+                current, free = [], partitions_max
+            current.append(topic if len(own) == len(topic.partitions) else replace(topic, partitions=own))
+            free -= len(own)
+    if current:
+        yield tuple(current)
 
 
 @handles(OffsetFetchRequest, 1, 10)

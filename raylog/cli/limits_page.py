@@ -57,7 +57,8 @@ These cannot be configured:
 - A gateway handles 16 requests of a connection concurrently, apart from Produce, offset commits and rebalances.
 - Coordinators see about the first 30,000 bytes of a client id.
 - A group can have 10,000 member ids that are assigned but not yet used. Further joins get GROUP_MAX_SIZE_REACHED.
-- A group coordinator appends at most 4 MiB at a time.
+- The subscriptions and assignments of a classic group's generation can take 16 MiB in total.
+- A coordinator queues requests while more than 4 MiB of its records are not yet durable.
 - A partition tracks 100,000 idempotent producers, and evicts the one that has been idle longest.
 - While a file WAL is bypassed, up to 64 MiB can wait to be written to the bucket.
 - An Avro or JSON schema can have 100 levels of nested JSON, and a Protobuf schema 31 levels of nested messages.

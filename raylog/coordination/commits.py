@@ -2,6 +2,10 @@
 
 Offsets committed in a transaction (KIP-98) are staged separately until the transaction ends. Each group type decides
 which clients may commit (``Group.commit_error``).
+
+Java consumers commit all their partitions every few seconds, changed or not. So in a large group, an unchanged offset
+is written again only after ``_REFRESH_MS``, and expiry allows for a commit time that is too old by that much. The
+response still waits for the group's earlier appends, which include the offset.
 """
 
 from collections.abc import Collection, Iterable, Mapping
@@ -38,6 +42,10 @@ from raylog.protocol.refusals import commit_response
 from raylog.protocol.values import NO_THROTTLE, group_id, i32, i64, topic_name
 
 _I64_MAX = (1 << 63) - 1
+_LARGE_GROUP_OFFSETS = 2_000
+_REFRESH_MS = 600_000
+_LONG_RETENTION_MS = 24 * 3_600_000
+"""With a shorter retention, ``_REFRESH_MS`` is not negligible, so every commit is written."""
 
 CommitResponse = OffsetCommitResponse | TxnOffsetCommitResponse
 
@@ -53,10 +61,37 @@ def commit(
     session_ms = group.session_ms_after_commit(request.member_id)
     if session_ms is not None and isinstance(request, OffsetCommitRequest):
         collector.set_timer(TimerKind.SESSION, session_ms, request.member_id)
+    is_plain = isinstance(request, OffsetCommitRequest) and event.client.retention_ms is None
+    skips = is_plain and _skips_repeats(collector, offsets)
     codes = [
-        _commit_one(collector, offsets, event, topic, part) for topic in request.topics for part in topic.partitions
+        ErrorCode.none
+        if skips and _is_repeat(collector, offsets, topic, part)
+        else _commit_one(collector, offsets, event, topic, part)
+        for topic in request.topics
+        for part in topic.partitions
     ]
     return commit_response(request, codes)
+
+
+def _skips_repeats(collector: EffectCollector, offsets: GroupOffsets) -> bool:
+    is_large = offsets.committed_count >= _LARGE_GROUP_OFFSETS
+    return is_large and collector.settings.offsets_retention_ms >= _LONG_RETENTION_MS
+
+
+def _is_repeat(collector: EffectCollector, offsets: GroupOffsets, topic: Any, part: Any) -> bool:
+    """Return whether a commit would change only a recent commit time, on which no open transaction depends."""
+    stored = offsets.get(topic.name, part.partition_index)
+    return (
+        stored is not None
+        and stored.offset == part.committed_offset
+        and stored.leader_epoch == part.committed_leader_epoch
+        and stored.metadata == (part.committed_metadata or "")
+        and len(stored.metadata) <= collector.settings.offset_metadata_bytes_max
+        and stored.topic_id == topic.topic_id
+        and stored.expire_timestamp_ms is None
+        and 0 <= collector.now_ms - stored.commit_timestamp_ms < _REFRESH_MS
+        and not offsets.is_unstable(topic.name, part.partition_index)
+    )
 
 
 def _commit_one(
@@ -205,19 +240,20 @@ def expire(collector: EffectCollector, group: Group, offsets: GroupOffsets) -> N
     """Delete the group's committed offsets whose retention has expired (KIP-211). An offset is kept while a member
     subscribes to its topic, or while an open transaction has a pending commit for its partition."""
     subscribed = group.subscribed_among(offsets.committed)
+    grace_ms = _REFRESH_MS if _skips_repeats(collector, offsets) else 0
     for topic in [topic for topic in offsets.committed if topic not in subscribed]:
         for partition, offset in list(offsets.committed[topic].items()):
-            if _is_expired(collector, group, offset) and not offsets.is_unstable(topic, partition):
+            if _is_expired(collector, group, offset, grace_ms) and not offsets.is_unstable(topic, partition):
                 forget(collector, offsets, topic, partition)
 
 
-def _is_expired(collector: EffectCollector, group: Group, offset: CommittedOffset) -> bool:
+def _is_expired(collector: EffectCollector, group: Group, offset: CommittedOffset, grace_ms: int) -> bool:
     unused_since_ms = group.unused_since_ms(offset)
     if unused_since_ms is None:
         return False
     if offset.expire_timestamp_ms is not None:
         return collector.now_ms >= offset.expire_timestamp_ms
-    return collector.now_ms - unused_since_ms >= collector.settings.offsets_retention_ms
+    return collector.now_ms - unused_since_ms >= collector.settings.offsets_retention_ms + grace_ms
 
 
 def drop_topics(collector: EffectCollector, offsets: GroupOffsets, deleted: Collection[KnownTopic]) -> None:

@@ -208,7 +208,7 @@ def qualified(topic: str, topic_id: TopicId | None) -> str:
     return topic if topic_id is None else f"{topic_id.hex}:{topic}"
 
 
-@lru_cache(maxsize=4096)
+@lru_cache(maxsize=32_768)
 def unqualified(text: str) -> tuple[str, TopicId | None]:
     """Split a string of the form ``<topic id>:<name>`` into the topic's name and id. The id is None for a plain name.
     Raises InvalidError if the id is malformed."""

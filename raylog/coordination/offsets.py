@@ -34,6 +34,7 @@ class GroupOffsets:
     """Offsets staged by open transactions. They can be neither fetched nor expired until the transaction ends."""
     topics: Counter[KnownTopic] = field(default_factory=Counter)
     """The number of offsets per topic, across all groups that share this counter."""
+    committed_count: int = 0
 
     def __bool__(self) -> bool:
         return bool(self.committed or self.pending)
@@ -41,6 +42,7 @@ class GroupOffsets:
     def put(self, topic: str, partition: int, offset: CommittedOffset) -> None:
         partitions = self.committed.setdefault(topic, {})
         self._count(topic, partitions.get(partition), offset)
+        self.committed_count += partition not in partitions
         partitions[partition] = offset
 
     def forget(self, topic: str, partition: int) -> bool:
@@ -51,6 +53,7 @@ class GroupOffsets:
         if found is not None and not partitions:
             del self.committed[topic]
         had_any = found is not None
+        self.committed_count -= had_any
         for producer_id in [*self.pending]:
             had_any |= self.unstage(producer_id, topic, partition)
         return had_any
@@ -108,7 +111,7 @@ class GroupOffsets:
         return found is not None
 
     def is_unstable(self, topic: str, partition: int) -> bool:
-        return any((topic, partition) in staged for staged in self.pending.values())
+        return bool(self.pending) and any((topic, partition) in staged for staged in self.pending.values())
 
     def commit_time_ms(self, topic: str, partition: int, now_ms: int, *, is_staged: bool) -> int:
         """Return the timestamp to store with a new offset commit, which is normally ``now_ms``.
@@ -150,4 +153,5 @@ class GroupOffsets:
 
     def validate(self) -> None:
         assert all(self.committed.values()), "a topic without partitions is kept"
+        assert self.committed_count == sum(map(len, self.committed.values())), "the offsets are miscounted"
         assert all(self.pending.values()), "a producer without offsets is kept"

@@ -4,9 +4,9 @@ from typing import Any
 
 from kio.schema.errors import ErrorCode
 
-from raylog.protocol.schema import fields_of_kind
+from raylog.protocol.schema import values_of_kind
 
 
 def error_codes(response: Any) -> set[ErrorCode]:
     """Return all error codes in the response except NONE."""
-    return {code for owner, name in fields_of_kind(response, "error_code") if (code := getattr(owner, name))}
+    return set(filter(None, values_of_kind(response, "error_code")))

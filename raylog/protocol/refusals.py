@@ -8,7 +8,7 @@ values. For example, librdkafka treats a response with null records as malformed
 
 from collections.abc import Iterable, Mapping
 from dataclasses import fields, is_dataclass
-from functools import cache
+from functools import cache, lru_cache
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar, cast
 
 from kio.schema.errors import ErrorCode
@@ -127,12 +127,17 @@ def commit_response(request: Any, codes: Iterable[ErrorCode]) -> "OffsetCommitRe
     partition_type = item_type(topic_type, "partitions")
     left, topics = iter(codes), []
     for topic in request.topics:
-        own = [partition_type(partition_index=part.partition_index, error_code=next(left)) for part in topic.partitions]
+        own = [_commit_result(partition_type, part.partition_index, next(left)) for part in topic.partitions]
         topics.append(topic_type(name=topic.name, topic_id=topic.topic_id, partitions=tuple(own)))
     response: OffsetCommitResponse | TxnOffsetCommitResponse = response_type(
         throttle_time=NO_THROTTLE, topics=tuple(topics)
     )
     return response
+
+
+@lru_cache(maxsize=16_384)
+def _commit_result(partition_type: Any, partition: int, code: ErrorCode) -> Any:
+    return partition_type(partition_index=partition, error_code=code)
 
 
 @cache

@@ -8,6 +8,8 @@ from collections.abc import Mapping
 from dataclasses import MISSING, Field, dataclass, fields, is_dataclass
 from datetime import UTC, datetime, timedelta
 from functools import cache
+from itertools import chain
+from operator import attrgetter
 from types import NoneType, UnionType
 from typing import Any, Final, Union, get_args, get_origin
 
@@ -84,6 +86,21 @@ def fields_of_kind(message: Any, kind: str) -> list[tuple[Any, str]]:
     """Return (containing structure, field name) for every field of Kafka type ``kind`` in a message, including those in
     nested arrays."""
     return _collect_fields(_field_paths(message.__class__, kind), message, [])
+
+
+def values_of_kind(message: Any, kind: str) -> set[Any]:
+    """Return the distinct values of the fields that ``fields_of_kind`` finds, without a Python call per structure."""
+    return _collect_values(_field_paths(message.__class__, kind), [message], set())
+
+
+def _collect_values(ways: _FieldPaths, entities: list[Any], found: set[Any]) -> set[Any]:
+    for name, further in ways:
+        values = map(attrgetter(name), entities)
+        if further:
+            _collect_values(further, [*chain.from_iterable(filter(None, values))], found)
+        else:
+            found.update(values)
+    return found
 
 
 def _collect_fields(ways: _FieldPaths, entity: Any, found: list[tuple[Any, str]]) -> list[tuple[Any, str]]:

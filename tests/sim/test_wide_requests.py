@@ -7,7 +7,10 @@ from random import Random
 import pytest
 from kio.schema.errors import ErrorCode
 
+from raylog.coordination import commits
 from raylog.gateway.handlers.common.offset_queries import MergedResults, SplitQueries
+from raylog.leader.coordinators.group_coordinators import GroupRuntime
+from raylog.leader.handlers import offsets as offset_handlers
 from raylog.leader.read.offset_lookups import OffsetLookups
 from raylog.protocol.error_codes import error_codes
 from raylog.protocol.messages import request_of
@@ -41,7 +44,7 @@ def simulate(monkeypatch):
     def run(test, partitions, wal):
         trace = Trace()
         loop = SimLoop(Random(1), trace)
-        cluster = SimCluster(loop, "1", replace(SHAPE, wal_classes=(wal,)), trace)
+        cluster = SimCluster(loop, "1", replace(SHAPE, wal_classes=(wal,), wal_segment_bytes=8 << 20), trace)
         with forgotten(), logging_to(trace):
             try:
                 loop.run_until_complete(cluster.start())
@@ -65,6 +68,17 @@ async def ask(cluster, api, **values):
     return response
 
 
+async def passed_by_writes(cluster, request):
+    asking = asyncio.create_task(request)
+    loop, producer, waits_s = asyncio.get_running_loop(), client_of(cluster), []
+    while not asking.done():
+        began_s = loop.time()
+        assert await write(producer)
+        waits_s.append(loop.time() - began_s)
+    assert max(waits_s) < 0.5 < 2 < sum(waits_s)
+    return asking.result()
+
+
 def test_writes_pass_a_request_for_100_000_offsets(simulate, monkeypatch):
     cpus = test_floods.Cpus(monkeypatch)
     for owner in (SplitQueries, OffsetLookups, MergedResults):
@@ -72,14 +86,41 @@ def test_writes_pass_a_request_for_100_000_offsets(simulate, monkeypatch):
 
     async def test(cluster):
         topics = [{"name": "orders", "partitions": [{"partition_index": 0, "timestamp": -2}] * 100_000}]
-        listing = asyncio.create_task(ask(cluster, (2, 1), replica_id=-1, topics=topics))
-        loop, producer, waits_s = asyncio.get_running_loop(), client_of(cluster), []
-        while not listing.done():
-            began_s = loop.time()
-            assert await write(producer)
-            waits_s.append(loop.time() - began_s)
-        assert [part.offset for part in listing.result().topics[0].partitions] == [0] * 100_000
-        assert max(waits_s) < 0.5 < 2 < sum(waits_s)
+        listed = await passed_by_writes(cluster, ask(cluster, (2, 1), replica_id=-1, topics=topics))
+        assert [part.offset for part in listed.topics[0].partitions] == [0] * 100_000
+
+    simulate(test, 1, "file")
+
+
+@pytest.mark.parametrize("is_queued", [False, True])
+def test_writes_pass_a_large_offset_commit_and_fetch(simulate, monkeypatch, is_queued):
+    cpus = test_floods.Cpus(monkeypatch)
+    cpus.charge(commits, "commit", 0.02)
+    if is_queued:
+        ask_coordinator = GroupRuntime.ask
+
+        def queue_all_slices(runtime, make_event):
+            runtime._is_loaded = False
+            response = ask_coordinator(runtime, make_event)
+            if len(runtime._queue) == 110:
+                monkeypatch.setattr(GroupRuntime, "ask", ask_coordinator)
+                runtime._is_loaded = True
+                runtime.retry()
+            return response
+
+        monkeypatch.setattr(GroupRuntime, "ask", queue_all_slices)
+
+    async def test(cluster):
+        sender = {"group_id": "wide", "member_id": "", "generation_id_or_member_epoch": -1}
+        offsets = [{"partition_index": 0, "committed_offset": at, "committed_metadata": ""} for at in range(109_500)]
+        topics = [{"name": "orders", "partitions": offsets}]
+        committed = await passed_by_writes(cluster, ask(cluster, (8, 8), **sender, topics=topics))
+        assert [len(topic.partitions) for topic in committed.topics] == [109_500]
+
+        cpus.charge(offset_handlers, "_with_name", 0.02)
+        topics = [{"name": "orders", "partition_indexes": [0] * 1000}] * 110
+        fetched = await passed_by_writes(cluster, ask(cluster, (9, 7), group_id="wide", topics=topics))
+        assert [part.committed_offset for topic in fetched.topics for part in topic.partitions] == [109_499] * 110_000
 
     simulate(test, 1, "file")
 

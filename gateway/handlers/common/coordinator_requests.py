@@ -12,7 +12,7 @@ Rules:
 """
 
 import asyncio
-from collections.abc import Awaitable, Mapping
+from collections.abc import Awaitable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, Final, Protocol, TypeVar
 
@@ -62,7 +62,6 @@ def ask(
     *,
     coordinators: str = GroupsTopic,
     timeout_s: float = RESPONSE_S_MAX,
-    retention_ms: int = -1,
     fresh_producer_id: int = -1,
     user: str | None = None,
     may_repeat: bool = False,
@@ -73,6 +72,31 @@ def ask(
     StaleRouteError or RetryError if the coordinator does not respond. ``may_repeat`` marks the request as idempotent,
     so that it is resent if the coordinator restarts quickly.
     """
+    frame = _send(
+        context,
+        name,
+        request,
+        coordinators=coordinators,
+        timeout_s=timeout_s,
+        fresh_producer_id=fresh_producer_id,
+        user=user,
+        may_repeat=may_repeat,
+    )
+    return _decode_when_ready(request.__api_key__, frame)
+
+
+def _send(
+    context: RequestContext,
+    name: str,
+    request: Payload,
+    *,
+    coordinators: str = GroupsTopic,
+    timeout_s: float = RESPONSE_S_MAX,
+    retention_ms: int = -1,
+    fresh_producer_id: int = -1,
+    user: str | None = None,
+    may_repeat: bool = False,
+) -> asyncio.Future[Buffer]:
     try:
         frame = context.router.send_entity(
             _coordinator_leader(context, name, coordinators),
@@ -86,7 +110,7 @@ def ask(
     except UNANSWERED as error:
         frame = asyncio.get_running_loop().create_future()
         frame.set_exception(error)
-    return _decode_when_ready(request.__api_key__, frame)
+    return frame
 
 
 async def _decode_when_ready(api_key: int, frame: Awaitable[Buffer]) -> Any:
@@ -170,6 +194,25 @@ async def ask_each(
     """
     asked = [ask(context, name, request, coordinators=coordinators) for name, request in requests.items()]
     return [await _or_refusal(request, response) for request, response in zip(requests.values(), asked, strict=True)]
+
+
+async def ask_in_order(context: RequestContext, name: str, requests: Sequence[Payload], retention_ms: int) -> list[Any]:
+    """Send several requests together to the coordinator of group ``name``, and return the responses in order.
+
+    A request to which the coordinator does not respond gets an error response.
+    """
+    frames = [_send(context, name, request, retention_ms=retention_ms) for request in requests]
+    responses: list[Any] = []
+    try:
+        for request, frame in zip(requests, frames, strict=True):
+            if responses:  # many responses can arrive together
+                await context.services.clock.sleep(0)
+            responses.append(await _or_refusal(request, _decode_when_ready(request.__api_key__, frame)))
+    finally:
+        for frame in frames[len(responses) :]:
+            frame.cancel()
+            frame.add_done_callback(discard_result)
+    return responses
 
 
 async def _or_refusal(request: Payload, response: Awaitable[Any]) -> Any:

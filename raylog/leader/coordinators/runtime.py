@@ -56,6 +56,7 @@ from raylog.model.runtime.clock import Clock, Random
 from raylog.model.runtime.logs import RoleLogger, fields
 from raylog.protocol.batch import headers
 from raylog.protocol.records import Record, encode_batch, read_pairs
+from raylog.protocol.turns import SHARED_TURN_S
 from raylog.storage.stores.object_store import ObjectStore
 
 APPEND_BYTES_MAX = 4 * 1024 * 1024
@@ -123,6 +124,7 @@ class CoordinatorRuntime(ABC, Generic[S, C]):
         """The response futures of pending requests. The dict serves as an ordered set."""
         self._queue: deque[tuple[MakeEvent, asyncio.Future[Any]]] = deque()
         """Requests that are queued during loading or backpressure."""
+        self._is_retry_scheduled = False
         self._appends: deque[tuple[int, int, asyncio.Future[int]]] = deque()
         """Appends in flight: the core's reference number, the size in bytes, and a future for the base offset."""
         self._append_bytes = 0
@@ -187,11 +189,22 @@ class CoordinatorRuntime(ABC, Generic[S, C]):
 
     def retry(self) -> None:
         """Pass requests that were queued during loading or backpressure to the coordinator, until backpressure applies
-        again or the queue is empty."""
+        again or the queue is empty. A long queue takes turns with the leader's other work."""
+        if not self._queue or self._is_retry_scheduled:
+            return
+        until_s = self._clock.monotonic() + SHARED_TURN_S
         while self._queue and self._has_room:
+            if self._clock.monotonic() > until_s:
+                self._is_retry_scheduled = True
+                asyncio.get_running_loop().call_soon(self._continue_retry)
+                return
             make_event, response = self._queue.popleft()
             if not response.done():
                 self._handle(make_event(response))
+
+    def _continue_retry(self) -> None:
+        self._is_retry_scheduled = False
+        self.retry()
 
     @property
     def _has_room(self) -> bool:

@@ -4,6 +4,7 @@ Between gateways and leaders, a topic's name field holds ``<topic id>:<name>`` (
 handlers split the two into separate fields for the coordinator, and combine them again in the response.
 """
 
+from collections.abc import Iterable
 from dataclasses import replace
 from typing import Any, Final
 
@@ -17,12 +18,16 @@ from raylog.leader.handlers.coordinators import ask_coordinator, ask_coordinator
 from raylog.leader.requests.call import Call
 from raylog.leader.write.transaction_verifier import Writer
 from raylog.model.routing import GroupsTopic
-from raylog.protocol.refusals import refused
+from raylog.protocol.gather import GatherBuffer
+from raylog.protocol.refusals import item_type, refused
+from raylog.protocol.wire import response_schema
+from raylog.protocol.writer import Written, entity_writer
 
 _FIRST_VERSION_WITH_ABORTABLE: Final = 4
 _FIRST_VERSION_THAT_ADDS: Final = 5
 """The first TxnOffsetCommit version that implicitly adds the offsets partition to the transaction (KIP-890)."""
 _VERIFICATION_S_MAX: Final = 10.0
+_STEP_PARTITIONS: Final = 1_000
 
 
 @handles_internal(Api.OFFSET_COMMIT)
@@ -48,7 +53,24 @@ async def offset_fetch(leader: LeaderContext, call: Call) -> Payload:
     groups = [each if each.topics is None else _with_ids(each) for each in call.request.groups]
     call.request = replace(call.request, groups=tuple(groups))
     response: Any = await ask_coordinators(leader, call)
-    return replace(response, groups=tuple(map(_with_names, response.groups)))  # type: ignore[no-any-return]
+    groups = [replace(each, topics=await _encode_topics(leader, call, each.topics)) for each in response.groups]
+    return replace(response, groups=tuple(groups))  # type: ignore[no-any-return]
+
+
+async def _encode_topics(leader: LeaderContext, call: Call, topics: Iterable[Any]) -> tuple[Written, ...]:
+    """Encode the topics of an OffsetFetch response in steps, between which the leader serves other requests."""
+    schema: Any = response_schema(call.head.api_key, call.head.api_version)
+    write = entity_writer(item_type(item_type(schema, "groups"), "topics"))
+    encoded, since_pause = [], 0
+    for topic in topics:
+        if since_pause >= _STEP_PARTITIONS:
+            await leader.environment.clock.sleep(0)
+            since_pause = 0
+        buffer = GatherBuffer()
+        write(buffer, _with_name(topic))
+        encoded.append(Written(bytes(buffer.small), b"", b""))
+        since_pause += len(topic.partitions)
+    return tuple(encoded)
 
 
 def _with_ids(asked: Any) -> Any:
@@ -64,8 +86,11 @@ def _with_ids(asked: Any) -> Any:
 
 
 def _with_names(answered: Any) -> Any:
-    topics = [replace(topic, name=qualified(topic.name, topic.topic_id)) for topic in answered.topics]
-    return replace(answered, topics=tuple(topics))
+    return replace(answered, topics=tuple(map(_with_name, answered.topics)))
+
+
+def _with_name(topic: Any) -> Any:
+    return replace(topic, name=qualified(topic.name, topic.topic_id))
 
 
 async def _verify(leader: LeaderContext, call: Call) -> ErrorCode:
