@@ -117,6 +117,7 @@ def test_writes_pass_a_large_offset_commit_and_fetch(simulate, monkeypatch, is_q
         committed = await passed_by_writes(cluster, ask(cluster, (8, 8), **sender, topics=topics))
         assert [len(topic.partitions) for topic in committed.topics] == [109_500]
 
+        await asyncio.sleep(30)  # so that writes do not also wait for the flush and the log rewrite
         cpus.charge(offset_handlers, "_with_name", 0.02)
         topics = [{"name": "orders", "partition_indexes": [0] * 1000}] * 110
         fetched = await passed_by_writes(cluster, ask(cluster, (9, 7), group_id="wide", topics=topics))
