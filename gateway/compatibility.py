@@ -31,7 +31,7 @@ generated from the source by `python -m gateway.compatibility`.
 - **Coordinator changes.** While a group's coordinator fails over or moves, OffsetFetch returns
   COORDINATOR_LOAD_IN_PROGRESS. After NOT_COORDINATOR, librdkafka would never read its newly assigned partitions. Only a
   gateway that is cut off from other nodes returns that error, to send clients to another broker.
-- **Large offset commits.** An OffsetCommit is applied in slices of up to 1,000 partitions, so a rebalance or failover
+- **Large offset commits.** An OffsetCommit is applied in slices of up to 500 partitions, so a rebalance or failover
   can fail only some of its partitions. In a group with 2,000 offsets or more, an unchanged offset is written to
   `__consumer_offsets` only every ten minutes, unless `offsets.retention.minutes` is below a day. Its commit time can be
   that much too old, so offsets expire ten minutes later for as long as the group is that large.

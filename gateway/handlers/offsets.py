@@ -51,7 +51,7 @@ _FIRST_VERSION_WITH_TOPIC_IDS: Final = 10
 _FIRST_VERSION_WITH_ERROR: Final = 2
 _FIRST_VERSION_WITH_LAGS: Final = 1
 _CONCURRENT_GROUPS: Final = 16
-_SLICE_PARTITIONS: Final = 1_000
+_SLICE_PARTITIONS: Final = 500
 """A larger OffsetCommit is sent as several requests, between which the leader serves its other connections."""
 
 

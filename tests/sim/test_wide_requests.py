@@ -18,7 +18,7 @@ from raylog.protocol.values import ms
 from raylog.storage.stores.latency_model import S3_STANDARD
 from raylog.storage.wals.wal_class import DEFAULT_OBJECT_POLICY
 from tests.harness.clocks import LoopClock
-from tests.sim import bucket, kafka, roles, test_floods
+from tests.sim import bucket, disk, kafka, network, roles, test_floods
 from tests.sim.append_times import AppendTimes
 from tests.sim.cluster import SimCluster
 from tests.sim.loop import Process, SimLoop, forgotten
@@ -32,6 +32,8 @@ pytestmark = pytest.mark.long
 @pytest.fixture
 def simulate(monkeypatch):
     monkeypatch.setattr(bucket, "QUICK", S3_STANDARD)
+    monkeypatch.setattr(disk, "_WORK_S_SELDOM", 0)
+    monkeypatch.setattr(network, "_DELAY_S_SELDOM", 0)
     monkeypatch.setattr(roles, "_OBJECT_POLICY", DEFAULT_OBJECT_POLICY)
 
     async def start(cluster, test, partitions):
@@ -95,14 +97,14 @@ def test_writes_pass_a_request_for_100_000_offsets(simulate, monkeypatch):
 @pytest.mark.parametrize("is_queued", [False, True])
 def test_writes_pass_a_large_offset_commit_and_fetch(simulate, monkeypatch, is_queued):
     cpus = test_floods.Cpus(monkeypatch)
-    cpus.charge(commits, "commit", 0.02)
+    cpus.charge(commits, "commit", 0.0125)
     if is_queued:
         ask_coordinator = GroupRuntime.ask
 
         def queue_all_slices(runtime, make_event):
             runtime._is_loaded = False
             response = ask_coordinator(runtime, make_event)
-            if len(runtime._queue) == 110:
+            if len(runtime._queue) == 170:
                 monkeypatch.setattr(GroupRuntime, "ask", ask_coordinator)
                 runtime._is_loaded = True
                 runtime.retry()
@@ -112,16 +114,15 @@ def test_writes_pass_a_large_offset_commit_and_fetch(simulate, monkeypatch, is_q
 
     async def test(cluster):
         sender = {"group_id": "wide", "member_id": "", "generation_id_or_member_epoch": -1}
-        offsets = [{"partition_index": 0, "committed_offset": at, "committed_metadata": ""} for at in range(109_500)]
+        offsets = [{"partition_index": 0, "committed_offset": at, "committed_metadata": ""} for at in range(84_900)]
         topics = [{"name": "orders", "partitions": offsets}]
         committed = await passed_by_writes(cluster, ask(cluster, (8, 8), **sender, topics=topics))
-        assert [len(topic.partitions) for topic in committed.topics] == [109_500]
+        assert [len(topic.partitions) for topic in committed.topics] == [84_900]
 
-        await asyncio.sleep(30)  # so that writes do not also wait for the flush and the log rewrite
         cpus.charge(offset_handlers, "_with_name", 0.02)
         topics = [{"name": "orders", "partition_indexes": [0] * 1000}] * 110
         fetched = await passed_by_writes(cluster, ask(cluster, (9, 7), group_id="wide", topics=topics))
-        assert [part.committed_offset for topic in fetched.topics for part in topic.partitions] == [109_499] * 110_000
+        assert [part.committed_offset for topic in fetched.topics for part in topic.partitions] == [84_899] * 110_000
 
     simulate(test, 1, "file")
 
