@@ -140,19 +140,22 @@ class LocalLab:
     def _drain(self, node: str) -> None:
         self._ray.raylog("drain", node, "--address", self._ray.address, "--timeout", str(_DRAIN_S_MAX))
 
+    def replace_node(self, name: str, sources: Path | None) -> None:
+        """Drain a node, and restart it from the Raylog source folder ``sources``, or with this version if None."""
+        node = self._nodes[name]
+        self._retry_step(partial(self._drain, name))
+        node.shut_down()
+        if name == HEAD:
+            self._ray.kill_gcs()  # the new head starts a GCS from the stored state
+        with self._adding:
+            self._ray.run_version(sources)
+            self._nodes[name] = self._ray.add_node(name, is_head=name == HEAD, port=node.port)
+
     def _upgrade(self) -> None:
-        """Perform a rolling upgrade: drain each node and restart it with this version, head last. Then run ``raylog
-        upgrade finish``."""
+        """Perform a rolling upgrade to this version, head last. Then run ``raylog upgrade finish``."""
         for name in sorted(self._nodes, reverse=True):
-            node = self._nodes[name]
-            if not node.family():
-                continue
-            self._retry_step(partial(self._drain, name))
-            node.shut_down()
-            if name == HEAD:
-                self._ray.kill_gcs()  # the new head starts a GCS from the stored state
-            with self._adding:
-                self._nodes[name] = self._ray.add_node(name, is_head=name == HEAD, port=node.port)
+            if self._nodes[name].family():
+                self.replace_node(name, None)
         self._retry_step(partial(self._ray.raylog, "upgrade", "finish", "--yes", "--bootstrap-server", self.bootstrap))
 
     def _retry_step(self, step: Callable[[], object]) -> None:

@@ -66,6 +66,7 @@ _SECONDS = {
     "test-cluster/schema_registry": 120,
     "test-cluster/independence": 180,
     "test-cluster/upgrade": 120,
+    "test-cluster/rollback": 180,
     "test-hosts/one-fault": 160,
     "test-emulators": 60,
     "test-released": 120,

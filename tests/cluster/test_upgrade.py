@@ -31,21 +31,21 @@ events:
 """
 
 
-@pytest.fixture(params=RELEASES)
-def released(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
-    """The sources of such a version, from git's history."""
-    archive = subprocess.run(["git", "archive", request.param], cwd=ROOT, capture_output=True, check=False)
+def sources_of(release: str, tmp_path: Path) -> Path:
+    """Extract a release's sources from Git's history."""
+    archive = subprocess.run(["git", "archive", release], cwd=ROOT, capture_output=True, check=False)
     if archive.returncode != 0:
-        pytest.skip(f"this clone has no commit {request.param}: 'git fetch --unshallow' brings the whole history")
+        pytest.skip(f"this clone has no commit {release}: 'git fetch --unshallow' brings the whole history")
     sources = tmp_path / "released"
     sources.mkdir()
     subprocess.run(["tar", "-x", "-C", str(sources)], input=archive.stdout, check=True)
     return sources
 
 
-def test_a_cluster_is_upgraded_node_by_node(released: Path, tmp_path: Path) -> None:
+@pytest.mark.parametrize("release", RELEASES)
+def test_a_cluster_is_upgraded_node_by_node(release: str, tmp_path: Path) -> None:
     file, report = tmp_path / "upgrade.yaml", tmp_path / "upgrade.html"
-    file.write_text(EXPERIMENT.format(earlier=released))
+    file.write_text(EXPERIMENT.format(earlier=sources_of(release, tmp_path)))
     done = raylog("lab", "run", str(file), "--report", str(report), timeout_s=850, check=False)
     assert done.returncode == 0, done.stderr + done.stdout
     outcome = outcome_of(report)
