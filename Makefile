@@ -34,7 +34,7 @@ INSTALL = install() { \
   $(BIN)/uv pip install --quiet --python $(BIN)/python --constraint $(CONSTRAINTS) --editable "$$1" \
   || $(BIN)/python -m pip install --quiet --disable-pip-version-check --constraint $(CONSTRAINTS) --editable "$$1"; }; install
 
-.PHONY: FORCE help serve compile quick test test-compiled test-conda test-oldest-ray test-long check release-check ci-steps test-cluster test-hosts test-emulators model sim differential mutations mutation-seeds lint docs format test-package test-released test-containers test-kubernetes test-examples test-console picture bench chaos interop schemas minio emulators sdist wheels image setup clean
+.PHONY: FORCE help serve compile quick test test-compiled test-conda test-oldest-ray test-long check release-check ci-steps test-cluster test-company test-hosts test-emulators model sim differential mutations mutation-seeds lint docs format test-package test-released test-containers test-kubernetes test-examples test-console picture bench chaos interop schemas minio emulators sdist wheels image setup clean
 .DEFAULT_GOAL := help
 
 $(VENV)/pyvenv.cfg: FORCE
@@ -198,6 +198,10 @@ test-examples: $(MODELS) ## Run the programs in examples/, one of which download
 test-console: $(READY) ## Test the console in Chromium; ARGS='--screenshots FOLDER' keeps screenshots
 	$(BIN)/python -m pytest tests/browser $(ARGS)
 
+test-company: $(READY) ## Serve 100,000 partitions to real clients, through a leader's crash (needs Java, Maven)
+	@$(TRY_TO_COMPILE)
+	RAYLOG_COMPILED=$${RAYLOG_COMPILED:-1} $(BIN)/python -m pytest tests/company $(ARGS)
+
 interop: $(READY) ## Test Java, Go, Node and older librdkafka clients; ARGS='--languages java' selects some
 	$(BIN)/python -m pytest $(or $(FILES),tests/interop) $(ARGS)
 
@@ -244,7 +248,7 @@ image: ## Build the image, and check that it loads its compiled modules; IMAGE=.
 ##@ Benchmarks
 
 BENCHMARKS := kafka failover node-loss limits requests s3 zones produce-paths produce-cost traffic cpu moves links promotions \
-  return aged branch scale members planner client-settings model-stream registry floods
+  return aged branch scale members planner client-settings model-stream registry floods quiet-partitions
 
 # A benchmark is the module of its name in bench/, except for these.
 BENCH_       := bench

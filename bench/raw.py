@@ -5,7 +5,8 @@ Examples are huge requests, thousands of idle connections, and a single request 
 
 import socket
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
+from dataclasses import replace
 from typing import Any, Final, Protocol
 
 from kio.schema.errors import ErrorCode
@@ -72,17 +73,23 @@ def produce_request(topic: str, partitions: int, value: bytes) -> Any:
     )
 
 
-def produce_everywhere(server: Listening, topics: Mapping[str, int], value: bytes = bytes(100)) -> Offsets:
+def produce_everywhere(
+    server: Listening, topics: Mapping[str, int], value: bytes = bytes(100), *, topics_per_request: int = 1
+) -> Offsets:
     """Produce a record to every partition of ``topics`` (partition counts by name), and return the offsets.
 
     While leaders are starting, a partly rejected request is retried in full, which duplicates the records that were
     accepted.
     """
+    singles = [produce_request(topic, count, value) for topic, count in topics.items()]
+    groups = (singles[at : at + topics_per_request] for at in range(0, len(singles), topics_per_request))
+    requests = (replace(group[0], topic_data=tuple(each.topic_data[0] for each in group)) for group in groups)
     with connected(server) as connection:
         return {
-            (topic, response.index): response.base_offset
-            for topic, count in topics.items()
-            for response in _retry_until_accepted(connection, _PRODUCE, produce_request(topic, count, value))
+            (topic.name, response.index): response.base_offset
+            for request in requests
+            for topic in _retry_until_accepted(connection, _PRODUCE, request)
+            for response in topic.partition_responses
         }
 
 
@@ -103,13 +110,13 @@ def fetch_everywhere(server: Listening, offsets: Mapping[tuple[str, int], int], 
                 topics=(types.FetchTopic(topic=topic, partitions=partitions),),
                 forgotten_topics_data=(),
             )
-            for response in _retry_until_accepted(connection, _FETCH, request):
+            for response in _retry_until_accepted(connection, _FETCH, request)[0].partitions:
                 if not response.records:
                     raise ServerError(f"Partition {response.partition_index} of {topic} has no record at its end.")
 
 
-def _retry_until_accepted(connection: socket.socket, api: tuple[int, int], request: Any) -> Iterator[Any]:
-    """Retry the request until every partition has a leader, then yield the partition responses."""
+def _retry_until_accepted(connection: socket.socket, api: tuple[int, int], request: Any) -> Any:
+    """Retry the request until every partition has a leader, then return the topic responses."""
     deadline = time.perf_counter() + _REQUEST_S_MAX
     while True:
         topics = decode_response(*api, round_trip(connection, request))[1].responses
@@ -118,8 +125,7 @@ def _retry_until_accepted(connection: socket.socket, api: tuple[int, int], reque
         ]
         errors = {response.error_code for response in responses} - {ErrorCode.none}
         if not errors:
-            yield from responses
-            return
+            return topics
         if time.perf_counter() > deadline or not errors <= _RETRIABLE_ERRORS:
             raise ServerError(f"The server returned partition errors: {', '.join(error.name for error in errors)}.")
         time.sleep(_PAUSE_S)

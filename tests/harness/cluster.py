@@ -87,6 +87,11 @@ class InProcessCluster(EmbeddedCluster):
         return self._running.gateway_registries
 
     @property
+    def controller(self) -> Any:
+        """The controller's client. Await its calls through ``run``."""
+        return self._running.controller
+
+    @property
     def leader_ids(self) -> list[int]:
         """The ids of the running leaders."""
         return sorted(self._running.leaders)
