@@ -130,7 +130,7 @@ async def list_partition_reassignments(
     code = ErrorCode.none if await _has_current_routes(context) else ErrorCode.request_timed_out
     topics = context.table.topics
     asked = (
-        {name: range(len(topic.partitions)) for name, topic in topics.items()}
+        {name: range(len(topics[name].partitions)) for name in sorted(context.routes.index.moving_topics)}
         if request.topics is None
         else {topic.name: topic.partition_indexes for topic in request.topics}
     )

@@ -6,6 +6,7 @@ lists the nodes and leaders that ``gateway.leaders.reach`` has found unreachable
 
 import asyncio
 from collections import Counter
+from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import cached_property
@@ -98,7 +99,15 @@ class RouteIndex:
             for topic_id in changes.topic_ids:
                 by_id.pop(topic_id.int, None)
             by_id.update((table.topics[name].topic_id.int, name) for name in changes.topics if name in table.topics)
+        if "moving_topics" in cached:
+            changed = {*changes.topics, *changes.partitions}
+            inherited["moving_topics"] = self.moving_topics - changed | _with_moves(table, changed)
         return index
+
+    @cached_property
+    def moving_topics(self) -> frozenset[str]:
+        """The topics that have a partition moving between leader processes."""
+        return _with_moves(self.table, self.table.topics)
 
     @cached_property
     def as_one_broker(self) -> "RouteIndex":
@@ -257,6 +266,15 @@ class RouteIndex:
             return ErrorCode.coordinator_not_available, LeaderId(-1)
         error, leader_id = self.leader_of(topic, group_partition(name, len(topic.partitions)))
         return (ErrorCode.none if error is ErrorCode.none else ErrorCode.coordinator_not_available), leader_id
+
+
+def _with_moves(table: RoutingTable, names: Iterable[str]) -> frozenset[str]:
+    return frozenset(
+        name
+        for name in names
+        if name in table.topics
+        and any(route.moving_to is not None or route.moving_from is not None for route in table.topics[name].partitions)
+    )
 
 
 class RouteFollower:

@@ -33,7 +33,7 @@ _Planned = tuple[list[CompactionPlan], list[Settled]]
 
 class _Copy(NamedTuple):
     hosted: HostedPartition
-    index: IndexSnapshot
+    rows: IndexSnapshot
     config: PartitionConfig | None
     """None for a linked partition, to which retention does not apply."""
     held_below: int
@@ -123,9 +123,9 @@ class CompactionPlanner:
     ) -> _Scan:
         soon_ms = int(1000 * self._limits.compaction.expiring_s)
         found = Candidates(
-            {partition: copy.index for partition, copy in copies.items()},
+            {partition: copy.rows for partition, copy in copies.items()},
             {
-                partition: predict_lifetime(copy.index, copy.config, now_ms=this.now_ms, soon_ms=soon_ms)
+                partition: predict_lifetime(copy.rows, copy.config, now_ms=this.now_ms, soon_ms=soon_ms)
                 for partition, copy in copies.items()
                 if copy.config is not None
             },
@@ -138,7 +138,7 @@ class CompactionPlanner:
             held={partition: copy.held_below for partition, copy in copies.items() if copy.held_below},
             partition_count=len(self._partitions),
         )
-        has_pages = {partition: copy.index.sealed is not None for partition, copy in copies.items() if copy.may_seal}
+        has_pages = {partition: copy.rows.sealed is not None for partition, copy in copies.items() if copy.may_seal}
         backlog.forget(gone)
         return _Scan(backlog.plan(found, has_pages, this.budget), found.unfinished(), found.expected_to_expire())
 

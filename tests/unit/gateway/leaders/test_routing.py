@@ -119,6 +119,17 @@ async def test_the_last_table_is_kept_through_a_long_controller_outage(followed)
     assert set(controller.asked[1:]) == {1, 2} or set(controller.asked[1:]) == {1}
 
 
+async def test_the_moving_topics_follow_each_table(followed):
+    _, follower = followed
+    a, b = topic("a", (1, True)), topic("b", (1, True))
+    leaving = replace(a, partitions=(replace(a.partitions[0], moving_to=LeaderId(2)),))
+    arriving = replace(b, partitions=(replace(b.partitions[0], moving_from=LeaderId(2)),))
+    steps = [((leaving, b), "a"), ((leaving, arriving), "ab"), ((a, arriving), "b"), ((a,), "")]
+    for version, (topics, moving) in enumerate(steps, 1):
+        follower.offer(replace(table(*topics), version=version))
+        assert follower.index.moving_topics == set(moving)
+
+
 async def test_an_older_table_is_not_taken(followed):
     controller, follower = followed
     newer = replace(table(), version=7)
