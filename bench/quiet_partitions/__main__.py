@@ -1,6 +1,5 @@
 """The steps of the benchmark, and its table."""
 
-import time
 from collections.abc import Iterable, Iterator
 from typing import Annotated, Final
 
@@ -21,8 +20,8 @@ Rows = Iterator[tuple[str, int, float]]
 _IDLE: Final = "idle CPU, % of a core"
 _NEW_TOPIC: Final = "creating a topic, CPU ms"
 _MOVE: Final = "moving a partition, CPU ms"
-_SPARES_S: Final = 15.0
-"""Time for a new server to start its spare workers."""
+_OPTIONS: Final = ("--gateways=1", "--leaders=2", "--spares=0")
+"""Spare workers would start in the middle of a measurement."""
 
 
 def quiet_partitions(
@@ -51,9 +50,8 @@ def _collect(rows: Iterable[tuple[str, int, float]]) -> dict[tuple[str, int], st
 
 
 def _raylog_rows(seconds: float) -> Rows:
-    with RaylogServer(store_query="?latency=s3-standard", options=("--gateways=1", "--leaders=2")) as server:
+    with RaylogServer(store_query="?latency=s3-standard", options=_OPTIONS) as server:
         growing = GrowingServer(server, seconds)
-        time.sleep(_SPARES_S)
         yield from _common_rows(growing)
         growing.grow(20_000)
         yield "longest write beside moves and retention, ms", 20_000, growing.longest_wait_ms()

@@ -24,6 +24,8 @@ _PARTITIONS: Final = 10
 _TOPICS_PER_REQUEST: Final = 100
 _TIMEOUT_S: Final = 300
 _IDLE_S: Final = 3.0
+_SETTLED_PER_S: Final = 5_000
+"""Sets the pause after the server has grown, in which its background work visits each new partition once."""
 _PAUSE_S: Final = 0.005
 """The pause between records, in which the consumer's next fetch arrives."""
 _POLL_S: Final = 0.5
@@ -53,6 +55,7 @@ class GrowingServer:
             frame.create_topics(self.server.bootstrap, names, _PARTITIONS)
         self._topics += new
         self._wait_for_leaders()
+        time.sleep(partitions / _SETTLED_PER_S)
         self._idle_share = min(self.server.idle_share(_IDLE_S) for _ in range(2))
         return 100 * self._idle_share
 
