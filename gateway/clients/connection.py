@@ -55,7 +55,7 @@ from raylog.model.schemas_topic import REGISTRY_USER
 from raylog.model.security import ANONYMOUS, principal_mapping
 from raylog.model.settings.listeners import Listener
 from raylog.model.text.hosts import java_host
-from raylog.protocol.fetch_codec import FETCH_KEY, fetch_codec
+from raylog.protocol.fetch_codec import FETCH_KEY
 from raylog.protocol.frame_memory import SIZE_BYTES
 from raylog.protocol.framing import FrameProtocol
 from raylog.protocol.internal import ERROR_BIT
@@ -412,11 +412,7 @@ class ClientConnection(FrameProtocol):
             ):
                 self._respond_unsupported(api, head, frame)
                 return
-            request: Any
-            if head.api_key == FETCH_KEY:
-                request = fetch_codec(head.api_version).decode_request(frame, head.body_start)
-            else:
-                request = read_any_request(frame, head)
+            request = read_any_request(frame, head)
         except InvalidError as error:
             self.refuse("request", str(error), head)
             return

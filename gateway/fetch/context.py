@@ -1,7 +1,5 @@
 """The services and limits that a Fetch uses."""
 
-from dataclasses import dataclass
-
 from raylog.gateway.fetch.plan_cache import PlanCache
 from raylog.gateway.fetch.share_sessions import ShareCursors
 from raylog.gateway.fetch.zone_tail import ZoneTail
@@ -75,17 +73,17 @@ class FetchServices:
         return frozenset(each.leader_id for each in leaders if node_zone(routes, each.node_id) not in (None, own_zone))
 
 
-@dataclass(slots=True, eq=False)
 class FetchContext:
     """The context of one Fetch request: its header and limits, and the gateway's services."""
 
-    services: FetchServices
-    head: RequestHead
-    bytes_max: int
-    """The maximum size of the records in the response. Only the first batch may exceed it."""
-    read_committed: bool
-    reader: int = 0
-    """The number of the subscription that serves the fetch."""
+    def __init__(self, services: FetchServices, head: RequestHead, bytes_max: int, read_committed: bool) -> None:
+        self.services = services
+        self.head = head
+        self.bytes_max = bytes_max
+        """The maximum size of the records in the response. Only the first batch may exceed it."""
+        self.read_committed = read_committed
+        self.reader = 0
+        """The number of the subscription that serves the fetch."""
 
     @property
     def router(self) -> Router:

@@ -8,18 +8,17 @@ this codec with the general one.
 import struct
 from collections.abc import Iterable, Sequence
 from functools import cache
-from typing import Any, Final
+from typing import Final
 
 from kio.schema.errors import ErrorCode
 
 from raylog.model.errors import InvalidError
 from raylog.model.runtime.buffers import Buffer
-from raylog.protocol.gather import RecordsParts
+from raylog.protocol.gather import GatherBuffer, Part, RecordsParts
 from raylog.protocol.guard import MAX_ELEMENTS
-from raylog.protocol.kafka.records import AbortedTransaction, DivergingEpoch, PartitionData
-from raylog.protocol.values import broker_id, i32, i64, producer_id, records
+from raylog.protocol.kafka.records import AbortedTransaction, DivergingEpoch
+from raylog.protocol.values import i32, i64, producer_id
 from raylog.protocol.varints import append_uvarint, read_uvarint
-from raylog.protocol.writer import Written
 
 FETCH_KEY: Final = 1
 TOPIC_IDS_SINCE: Final = 13
@@ -59,7 +58,6 @@ _ID_BYTES: Final = 16
 _STRING_BYTES_MAX: Final = 32_767
 _DIVERGING_TAG: Final = 0
 _NO_ERROR: Final = ErrorCode.none
-_NO_REPLICA: Final = -1
 _READ_PLAN_REPLICA: Final = -2
 """The value of ``preferred_read_replica`` that accompanies a read plan in the records field."""
 
@@ -72,7 +70,15 @@ PartitionKey = tuple[TopicKey, int]
 class Position:
     """One partition's entry in a Fetch request. It is never changed."""
 
-    __slots__ = ("current_leader_epoch", "fetch_offset", "last_fetched_epoch", "max_bytes", "partition", "topic")
+    __slots__ = (
+        "current_leader_epoch",
+        "fetch_offset",
+        "last_fetched_epoch",
+        "log_start_offset",
+        "max_bytes",
+        "partition",
+        "topic",
+    )
 
     def __init__(
         self,
@@ -82,6 +88,7 @@ class Position:
         max_bytes: int,
         current_leader_epoch: int = -1,
         last_fetched_epoch: int = -1,
+        log_start_offset: int = -1,
     ) -> None:
         self.topic = topic
         self.partition = partition
@@ -89,6 +96,8 @@ class Position:
         self.max_bytes = max_bytes
         self.current_leader_epoch = current_leader_epoch
         self.last_fetched_epoch = last_fetched_epoch
+        self.log_start_offset = log_start_offset
+        """Only ``raylog.protocol.far_fetch`` uses this field. A client's value is not passed on."""
 
     @property
     def key(self) -> PartitionKey:
@@ -179,8 +188,31 @@ class PartitionResult:
         return copy
 
 
+class FetchResults:
+    """A Fetch response that a leader is about to send."""
+
+    def __init__(self, session_id: int, error: ErrorCode = _NO_ERROR) -> None:
+        self.session_id = session_id
+        self.error = error
+        self.topics: list[tuple[TopicKey, list[PartitionResult]]] = []
+        self.has_partition_error = False
+        self.has_plan = False
+        self.has_records = False
+
+    def add(self, topic: TopicKey, result: PartitionResult) -> None:
+        if not self.topics or self.topics[-1][0] != topic:
+            self.topics.append((topic, []))
+        self.topics[-1][1].append(result)
+        if result.has_error:
+            self.has_partition_error = True
+        if result.is_read_plan:
+            self.has_plan = True
+        elif len(result.records):
+            self.has_records = True
+
+
 class Fetched:
-    """A leader's Fetch response."""
+    """A Fetch response that a gateway has received from a leader."""
 
     def __init__(self) -> None:
         self.has_session_error = False
@@ -208,7 +240,7 @@ class FetchCodec:
     # Requests
 
     def decode_request(self, frame: Buffer, body_start: int) -> RawFetch:
-        """Split a client's request into its topics. Raises InvalidError."""
+        """Split a request into its topics. Raises InvalidError."""
         try:
             return self._split(bytes(frame), body_start)
         except (struct.error, IndexError, ValueError) as error:
@@ -227,11 +259,22 @@ class FetchCodec:
     def decode_position(self, topic: TopicKey, raw: bytes) -> Position:
         if self._is_flexible:
             values = _WANTED.unpack(raw)
-            return Position(topic, values[0], values[2], values[5], values[1], values[3])
+            return Position(topic, values[0], values[2], values[5], values[1], values[3], values[4])
         has_epoch = self._version >= _LEADER_EPOCH_SINCE
         offset = _I64.unpack_from(raw, 8 if has_epoch else 4)[0]
         epoch = int32_at(raw, 4) if has_epoch else -1
-        return Position(topic, int32_at(raw, 0), offset, int32_at(raw, len(raw) - 4), epoch)
+        log_start = _I64.unpack_from(raw, len(raw) - 12)[0] if self._version >= _LOG_START_SINCE else -1
+        return Position(topic, int32_at(raw, 0), offset, int32_at(raw, len(raw) - 4), epoch, -1, log_start)
+
+    def decode_positions(self, request: RawFetch) -> list[Position]:
+        """Decode all partitions of a request, in order. Raises InvalidError."""
+        positions, size = [], self.position_bytes
+        for raw in request.topics:
+            topic, at = self.decode_topic(raw)
+            while at + size <= len(raw):
+                positions.append(self.decode_position(topic, raw[at : at + size]))
+                at += size
+        return positions
 
     def encode_topics(self, positions: Iterable[Position]) -> list[bytes]:
         """Encode partitions for ``RawFetch.topics``, in a flexible version."""
@@ -329,12 +372,22 @@ class FetchCodec:
         value = _EPOCH_END.pack(diverging.epoch, diverging.end_offset) + self._no_tags
         return bytes([1, _DIVERGING_TAG, len(value)]) + value
 
-    def encode_partition(self, result: PartitionResult) -> Any:
-        """Return a partition's entry for a ``FetchResponse``. The general codec accepts the usual entry as ready-made
-        bytes. One with an error stays a ``PartitionData``, so that the listener can find the code."""
-        if result.has_error:
-            return _as_message(result)
-        return Written(self.before_records(result), result.records, self.after_records(result))
+    def encode_response(self, correlation_id: int, response: FetchResults) -> list[Part]:
+        """Encode a leader's response as buffers to send, without copying large records."""
+        buffer = GatherBuffer()
+        first = buffer.small
+        start = self.response_start(correlation_id, 0, response.error, response.session_id, len(response.topics))
+        buffer.write(_MINUS_ONE + start)
+        for topic, results in response.topics:
+            buffer.write(self.topic_start(topic, len(results)))
+            for result in results:
+                buffer.write(self.before_records(result, int(result.error_code) if result.has_error else 0))
+                buffer.write(result.records)
+                buffer.write(self.after_records(result))
+            buffer.write(self._no_tags)
+        buffer.write(self._no_tags)
+        _I32.pack_into(first, 0, len(buffer) - _I32.size)
+        return buffer.finish()
 
     def decode_response(self, frame: Buffer) -> Fetched:
         """Decode a leader's response without copying its records. Raises InvalidError."""
@@ -491,20 +544,6 @@ def int32_at(data: bytes, at: int) -> int:
 
 def _packed(at: Position) -> bytes:
     return _WANTED.pack(at.partition, at.current_leader_epoch, at.fetch_offset, at.last_fetched_epoch, -1, at.max_bytes)
-
-
-def _as_message(result: PartitionResult) -> PartitionData:
-    return PartitionData(
-        partition_index=i32(result.index),
-        error_code=result.error_code,
-        high_watermark=i64(result.high_watermark),
-        last_stable_offset=i64(result.last_stable_offset),
-        log_start_offset=i64(result.log_start_offset),
-        diverging_epoch=result.diverging_epoch or DivergingEpoch(),
-        aborted_transactions=result.aborted_transactions,
-        preferred_read_replica=broker_id(_READ_PLAN_REPLICA if result.is_read_plan else _NO_REPLICA),
-        records=records(result.records),
-    )
 
 
 @cache

@@ -51,7 +51,6 @@ _FAILURE: Final = struct.Struct(">ih")
 FAILURE_FRAME_BYTES: Final = _FAILURE.size
 
 _PRODUCE_KEY: Final = 0
-_FETCH_KEY: Final = 1
 _CHAIN_START: Final = struct.pack(">hhihhh", _PRODUCE_KEY, 3, 0, -1, -1, 0)
 """Version 3, correlation id 0, no client id, no transactional id, and acks=0."""
 _CHAIN_END: Final = struct.Struct(">ii")
@@ -122,11 +121,7 @@ def decode_chain(frame: Buffer) -> int | None:
 
 
 def has_error(response: Any) -> bool:
-    """Return whether a Produce or Fetch response has an error for any partition, so that the leader must set
-    ``ERROR_BIT``. Return False for other APIs."""
-    api_key = type(response).__api_key__
-    if api_key == _PRODUCE_KEY:
-        return any(part.error_code for topic in response.responses for part in topic.partition_responses)
-    if api_key == _FETCH_KEY:
-        return any(part.error_code for topic in response.responses for part in topic.partitions)
-    return False
+    """Return whether this is a Produce response with an error for any partition, which needs ``ERROR_BIT``."""
+    if type(response).__api_key__ != _PRODUCE_KEY:
+        return False
+    return any(part.error_code for topic in response.responses for part in topic.partition_responses)

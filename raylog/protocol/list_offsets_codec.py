@@ -14,6 +14,7 @@ from kio.schema.errors import ErrorCode
 
 from raylog.model.errors import InvalidError
 from raylog.model.runtime.buffers import Buffer
+from raylog.protocol.fetch_codec import FETCH_KEY, fetch_codec
 from raylog.protocol.guard import MAX_ELEMENTS, MAX_RESPONSE_ELEMENTS
 from raylog.protocol.kafka.records import ListOffsetsRequest, ListOffsetsResponse
 from raylog.protocol.timeouts import DEFAULT_TIMEOUT_MS, leader_timeout_ms
@@ -258,7 +259,10 @@ def in_steps(topics: list[TopicEntries], entry_bytes: int) -> Iterator[list[Topi
 
 
 def read_any_request(frame: Buffer, head: RequestHead) -> Any:
-    """Decode a request of a supported version as ``read_request`` does, but ListOffsets as ``OffsetQueries``."""
+    """Decode a request of a supported version as ``read_request`` does, but Fetch as ``RawFetch`` and ListOffsets
+    as ``OffsetQueries``."""
+    if head.api_key == FETCH_KEY:
+        return fetch_codec(head.api_version).decode_request(frame, head.body_start)
     if head.api_key == LIST_OFFSETS_KEY:
         return list_offsets_codec(head.api_version).decode_request(frame, head)
     return read_request(frame, head)

@@ -156,7 +156,7 @@ async def test_a_record_costs_nothing_for_the_quiet_partitions(world, has_sessio
     world.work.clear()
     for partition in range(10):
         await world.deliver(consumer, partition)
-    assert world.work["decoded"] == 9
+    assert world.work["decoded"] == 2 * 9, "each new position, in the gateway and in its leader"
     assert world.work["visited"] <= 20 and world.work["encoded"] <= 60
     assert world.work["polls"] <= 10 + world.leaders
 
@@ -259,7 +259,7 @@ async def test_leaders_may_be_rolled_back_and_upgraded_under_a_consumer(world, m
     consumer, serve = await world.consumer(has_session), Fetcher.serve
 
     def ignoring_sessions(fetcher, call):
-        call.request = replace(call.request, session_epoch=-1)
+        call.request.session_epoch = -1
         serve(fetcher, call)
 
     monkeypatch.setattr(leader_feed, "_SUBSCRIBE_AGAIN_S", 5.0)

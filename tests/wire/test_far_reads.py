@@ -89,7 +89,7 @@ def far_requests(monkeypatch):
 
     def counting(self, call):
         if call.head.client_id == FarFetch.BOUNDS:
-            counts["polls" if call.request.max_wait else "direct"] += 1
+            counts["polls" if call.request.max_wait_ms else "direct"] += 1
         serve(self, call)
 
     monkeypatch.setattr(Fetcher, "serve", counting)

@@ -219,6 +219,8 @@ class HostedPartitions:
         self._all: dict[TopicPartition, HostedPartition] = {}
         self._serving: dict[str | TopicId, dict[int, HostedPartition]] = {}
         """The partitions being served, indexed by both topic name and topic id."""
+        self._serving_by_integer: dict[int, dict[int, HostedPartition]] = {}
+        """The same by ``TopicId.int``. In one dict, each integer would collide with its id."""
         self._observers: list[PartitionObserver] = []
         self._changed: dict[HostedPartition, None] = {}
         """The changes that the work lists have yet to receive. One shared set keeps ``mark_changed`` cheap."""
@@ -249,8 +251,10 @@ class HostedPartitions:
         """Look up a partition by topic name or id and number. Return None if it is not being served."""
         return self.of_topic(topic).get(number)
 
-    def of_topic(self, topic: str | TopicId) -> Mapping[int, HostedPartition]:
+    def of_topic(self, topic: str | TopicId | int) -> Mapping[int, HostedPartition]:
         """Return the served partitions of a topic, given by name or id, keyed by partition number."""
+        if isinstance(topic, int):
+            return self._serving_by_integer.get(topic, _NONE)
         return self._serving.get(topic, _NONE)
 
     def get_unreleased(self, partition: TopicPartition) -> HostedPartition | None:
@@ -277,7 +281,7 @@ class HostedPartitions:
         topic_id, number = hosted.partition
         of_topic = self._serving.setdefault(topic_id, {})
         of_topic[number] = hosted
-        self._serving[hosted.topic_name] = of_topic
+        self._serving[hosted.topic_name] = self._serving_by_integer[topic_id.int] = of_topic
         for observer in self._observers:
             observer.partition_opened(hosted)
         return hosted
@@ -294,6 +298,7 @@ class HostedPartitions:
         del of_topic[number]
         if not of_topic:
             del self._serving[topic_id]
+            del self._serving_by_integer[topic_id.int]
             if self._serving.get(hosted.topic_name) is of_topic:  # the name may now belong to a new topic
                 del self._serving[hosted.topic_name]
         for observer in self._observers:

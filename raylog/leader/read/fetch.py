@@ -44,21 +44,21 @@ from raylog.partition.fetch_waits import FetchWaits
 from raylog.partition.outcomes import NO_EPOCH, FetchBounds, FetchDiverging, FetchStart, OffsetRejected
 from raylog.partition.outcomes import AbortedTransaction as Aborted
 from raylog.protocol.far_fetch import INLINE_BYTES_MAX, FarFetch
-from raylog.protocol.fetch_codec import FETCH_KEY, FINAL_EPOCH, FIRST_EPOCH, NO_SESSION, PartitionResult, fetch_codec
-from raylog.protocol.gather import FILE_BYTES_MIN, RecordsParts
-from raylog.protocol.kafka.records import (
-    AbortedTransaction,
-    DivergingEpoch,
-    FetchableTopicResponse,
-    FetchPartition,
-    FetchRequest,
-    FetchResponse,
-    PartitionData,
+from raylog.protocol.fetch_codec import (
+    FETCH_KEY,
+    FINAL_EPOCH,
+    FIRST_EPOCH,
+    NO_SESSION,
+    FetchResults,
+    PartitionResult,
+    Position,
+    RawFetch,
 )
-from raylog.protocol.values import NO_THROTTLE, i32, i64, producer_id, to_ms
+from raylog.protocol.gather import FILE_BYTES_MIN, RecordsParts
+from raylog.protocol.kafka.records import AbortedTransaction, DivergingEpoch
+from raylog.protocol.values import i32, i64, producer_id
 from raylog.storage.read_plan import ObjectRange, encode_read_plan
 
-_READ_COMMITTED: Final = 1
 _AHEAD_WAIT_S_MAX: Final = 0.5
 """The longest wait for a fetch that is ahead of a linked partition's copy. Appends to that partition do not wake it, so
 it must poll."""
@@ -93,7 +93,7 @@ class Fetch:
     def __init__(
         self, call: Call, targets: list[Target], subscription: Subscription | None, limits: LeaderLimits
     ) -> None:
-        request: FetchRequest = call.request
+        request: RawFetch = call.request
         self.call = call
         self.is_far = call.head.client_id in (FarFetch.PLANS, FarFetch.BOUNDS)
         """Whether the gateway is in another zone, and wants plans."""
@@ -105,8 +105,8 @@ class Fetch:
         self.wants_records = request.max_bytes > 0
         self.max_bytes = min(request.max_bytes, limits.fetch_bytes_max)
         self.min_bytes: int = min(request.min_bytes, self.max_bytes) if self.wants_records else request.min_bytes
-        self.max_wait_s = min(to_ms(request.max_wait), limits.fetch_wait_ms_max) / 1000
-        self.read_committed = request.isolation_level == _READ_COMMITTED
+        self.max_wait_s = min(request.max_wait_ms, limits.fetch_wait_ms_max) / 1000
+        self.read_committed = request.read_committed
         self.targets = targets
         """The partitions that the request names."""
         self.subscription = subscription
@@ -131,7 +131,7 @@ class Fetch:
         return all(is_caught_up(target.part, target.hosted) for target in self.to_visit())
 
 
-def is_caught_up(part: FetchPartition, hosted: HostedPartition | None) -> bool:
+def is_caught_up(part: Position, hosted: HostedPartition | None) -> bool:
     """Return whether the consumer has caught up on this partition. This is a fast check that may give false
     negatives."""
     return (
@@ -170,14 +170,13 @@ def _is_behind(
 class _Collected:
     """A Fetch response under construction."""
 
-    __slots__ = ("ahead", "available_bytes", "has_plan", "must_respond", "reading", "results", "size_bytes")
+    __slots__ = ("ahead", "available_bytes", "must_respond", "reading", "results", "size_bytes")
 
     def __init__(self) -> None:
         self.reading: asyncio.Task[None] | None = None
         """A pending read from the WAL. The response must be rebuilt when it finishes."""
         self.must_respond = False
         """Whether to respond regardless of ``min_bytes``, because there is an error or the consumer is lagging."""
-        self.has_plan = False
         self.ahead: list[HostedPartition] = []
         """The linked partitions whose copies have not yet reached the fetch offset."""
         self.size_bytes = 0
@@ -187,32 +186,15 @@ class _Collected:
         self.results: list[tuple[Target, PartitionResult]] = []
 
 
-def _response(fetch: Fetch, results: list[tuple[Target, PartitionResult]]) -> FetchResponse:
-    codec = fetch_codec(fetch.call.head.api_version)
-    topics: list[tuple[Target, list[PartitionData]]] = []
-    for target, result in results:
-        if not topics or topics[-1][0].topic != target.topic:
-            topics.append((target, []))
-        topics[-1][1].append(codec.encode_partition(result))
-    responses = [
-        FetchableTopicResponse(topic=at.name, topic_id=at.topic_id, partitions=tuple(own)) for at, own in topics
-    ]
-    session_id = i32(NO_SESSION if fetch.subscription is None else fetch.subscription.session_id)
-    return FetchResponse(
-        throttle_time=NO_THROTTLE, error_code=ErrorCode.none, session_id=session_id, responses=tuple(responses)
-    )
-
-
 def _aborted(hosted: HostedPartition, leaf: Leaf | None, offset: int, end_offset: int) -> Sequence[Aborted]:
     if leaf is None:
         return hosted.core.aborted_transactions(offset, end_offset)
     return leaf.transactions.aborted(offset, end_offset)
 
 
-def _put_plan(ranges: Sequence[ObjectRange], found: _Collected, result: PartitionResult) -> None:
+def _put_plan(ranges: Sequence[ObjectRange], result: PartitionResult) -> None:
     result.records = encode_read_plan(ranges)
     result.is_read_plan = True
-    found.has_plan = True
 
 
 class Fetcher:
@@ -239,8 +221,8 @@ class Fetcher:
 
     def serve(self, call: Call) -> None:
         """Respond to a Fetch request now, or hold it until ``min_bytes`` are available or it times out."""
-        request: FetchRequest = call.request
-        targets = targets_of(request, self._partitions)
+        request: RawFetch = call.request
+        targets = targets_of(call, self._partitions)
         subscription = None
         if request.session_epoch >= FIRST_EPOCH:
             subscription = self._subscriptions.begin_poll(call, targets)
@@ -343,7 +325,10 @@ class Fetcher:
             return
         if fetch.subscription is not None:
             self._subscriptions.end_poll(fetch.subscription, found.results, fetch.read_committed)
-        fetch.call.respond(_response(fetch, found.results), has_plan=found.has_plan)
+        response = FetchResults(NO_SESSION if fetch.subscription is None else fetch.subscription.session_id)
+        for target, result in found.results:
+            response.add(target.part.topic, result)
+        fetch.call.respond(response)
 
     def _read_back(self, fetch: Fetch, reading: "asyncio.Task[None]") -> None:
         if self._is_stopped or reading.cancelled():
@@ -363,7 +348,7 @@ class Fetcher:
         return found
 
     def _result(
-        self, fetch: Fetch, part: FetchPartition, hosted: HostedPartition | None, found: _Collected
+        self, fetch: Fetch, part: Position, hosted: HostedPartition | None, found: _Collected
     ) -> PartitionResult:
         if hosted is None or not hosted.is_serving:
             return self._error(found, part, ErrorCode.not_leader_or_follower)
@@ -375,9 +360,7 @@ class Fetcher:
             part.partition, log.high_watermark, log.last_stable_offset, log.log_start_offset, aborted
         )
 
-    def _partition(
-        self, fetch: Fetch, part: FetchPartition, hosted: HostedPartition, found: _Collected
-    ) -> PartitionResult:
+    def _partition(self, fetch: Fetch, part: Position, hosted: HostedPartition, found: _Collected) -> PartitionResult:
         # A consumer that is ahead of a linked partition's copy has not diverged from it.
         is_ahead = hosted.ahead is not None and part.fetch_offset > hosted.core.high_watermark
         start: FetchStart = hosted.core.fetch_start(
@@ -409,7 +392,7 @@ class Fetcher:
     def _read(
         self,
         fetch: Fetch,
-        part: FetchPartition,
+        part: Position,
         hosted: HostedPartition,
         bounds: FetchBounds,
         found: _Collected,
@@ -424,10 +407,10 @@ class Fetcher:
                 bounds = bounds._replace(end_offset=min(bounds.end_offset, index.open_end(bounds.offset)))
         if not fetch.wants_records:
             if not is_sealed and fetch.min_bytes > 0:
-                self._count(fetch, hosted, bounds, part.partition_max_bytes, found)
+                self._count(fetch, hosted, bounds, part.max_bytes, found)
             return
         is_first = not found.size_bytes
-        max_bytes = min(part.partition_max_bytes, fetch.max_bytes - found.size_bytes)
+        max_bytes = min(part.max_bytes, fetch.max_bytes - found.size_bytes)
         if max_bytes <= 0 and not is_first:
             return
         leaf = self._leaf(fetch, hosted, bounds.offset, result) if is_sealed else None
@@ -457,7 +440,7 @@ class Fetcher:
     def _put_records(
         self,
         fetch: Fetch,
-        part: FetchPartition,
+        part: Position,
         hosted: HostedPartition,
         leaf: Leaf | None,
         bounds: FetchBounds,
@@ -474,7 +457,7 @@ class Fetcher:
         ):
             parts, size, end_offset = hosted.tail.read(bounds.offset, bounds.end_offset, max_bytes, is_first)
             if fetch.wants_bounds and size > INLINE_BYTES_MAX:
-                _put_plan([tail_range(self._leader_id, hosted, bounds.offset, end_offset, size)], found, result)
+                _put_plan([tail_range(self._leader_id, hosted, bounds.offset, end_offset, size)], result)
             else:
                 result.records = RecordsParts(parts)
                 hosted.work.bytes_out += size
@@ -486,8 +469,8 @@ class Fetcher:
             size = max(ranges[0].size_bytes, min(max_bytes, sum(at.size_bytes for at in ranges)))
             end_offset = ranges[-1].last_offset + 1
             self._store.expect_read(ranges[0].key)
-            _put_plan(ranges, found, result)
-            found.must_respond |= _is_behind(fetch, hosted, bounds, ranges, part.partition_max_bytes)
+            _put_plan(ranges, result)
+            found.must_respond |= _is_behind(fetch, hosted, bounds, ranges, part.max_bytes)
             self._metrics.tail_misses.add(1)
         return size, end_offset
 
@@ -585,7 +568,7 @@ class Fetcher:
         return len(unflushed.records), unflushed.end_offset
 
     def _error(
-        self, found: _Collected, part: FetchPartition, code: ErrorCode, hosted: HostedPartition | None = None
+        self, found: _Collected, part: Position, code: ErrorCode, hosted: HostedPartition | None = None
     ) -> PartitionResult:
         found.must_respond = True
         self._metrics.error(FETCH_KEY, code.name)

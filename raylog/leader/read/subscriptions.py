@@ -28,19 +28,13 @@ from raylog.protocol.fetch_codec import (
     FIRST_EPOCH,
     NO_SESSION,
     POLL_PARTITIONS_MAX,
+    FetchResults,
     PartitionKey,
     PartitionResult,
-    TopicKey,
+    Position,
+    RawFetch,
+    fetch_codec,
 )
-from raylog.protocol.kafka.records import (
-    FetchPartition,
-    FetchRequest,
-    FetchResponse,
-    FetchTopic,
-    ForgottenTopic,
-    topic_key,
-)
-from raylog.protocol.values import NO_THROTTLE, i32
 
 _UNUSED_S: Final = 120.0
 """A subscription is closed after this long without a poll. Its gateway's node may have vanished without a trace."""
@@ -49,26 +43,20 @@ _UNUSED_S: Final = 120.0
 class Target:
     """A partition that a fetch names, with the consumer's position."""
 
-    __slots__ = ("hosted", "name", "part", "topic", "topic_id")
+    __slots__ = ("hosted", "part")
 
-    def __init__(self, topic: FetchTopic, part: FetchPartition, hosted: HostedPartition | None) -> None:
-        self.topic = _key_of(topic)
-        self.name = topic.topic
-        self.topic_id = topic.topic_id
+    def __init__(self, part: Position, hosted: HostedPartition | None) -> None:
         self.part = part
         self.hosted = hosted
 
     @property
     def key(self) -> PartitionKey:
-        return self.topic, int(self.part.partition)
+        return self.part.key
 
 
-def targets_of(request: FetchRequest, partitions: HostedPartitions) -> list[Target]:
-    targets = []
-    for topic in request.topics:
-        served = partitions.of_topic(topic_key(topic.topic, topic.topic_id))
-        targets += [Target(topic, part, served.get(part.partition)) for part in topic.partitions]
-    return targets
+def targets_of(call: Call, partitions: HostedPartitions) -> list[Target]:
+    positions = fetch_codec(call.head.api_version).decode_positions(call.request)
+    return [Target(part, partitions.of_topic(part.topic or 0).get(part.partition)) for part in positions]
 
 
 class Subscription:
@@ -116,21 +104,20 @@ class Subscriptions:
 
     def begin_poll(self, call: Call, named: list[Target]) -> Subscription | None:
         """Apply a poll's changes, and return its subscription. If there is none, respond and return None."""
-        request: FetchRequest = call.request
+        request: RawFetch = call.request
         self._close_unused()
         subscription = self._find_or_open(call.connection, request.session_id, request.session_epoch)
         if subscription is None:
-            _respond_empty(call, NO_SESSION, ErrorCode.fetch_session_id_not_found)
+            call.respond(FetchResults(NO_SESSION, ErrorCode.fetch_session_id_not_found))
             return None
         self._cancel_poll(subscription)
-        for topic in request.forgotten_topics_data:
-            for number in topic.partitions:
-                self._forget(subscription, (_key_of(topic), int(number)))
+        for key in request.forgotten:
+            self._forget(subscription, key)
         for target in named:
             self._forget(subscription, target.key)
         if not self._has_room(len(named)):
             self.close(call.connection, request.session_id)
-            _respond_empty(call, NO_SESSION)
+            call.respond(FetchResults(NO_SESSION))
             return None
         for target in named:
             self._watch(subscription, target)
@@ -181,7 +168,7 @@ class Subscriptions:
             self._cancel_wait(subscription)
             subscription.ready.update(subscription.named)
             subscription.named = {}
-            _respond_empty(poll, subscription.session_id)
+            poll.respond(FetchResults(subscription.session_id))
 
     def _watch(self, subscription: Subscription, target: Target) -> None:
         subscription.targets[target.key] = target
@@ -213,12 +200,3 @@ class Subscriptions:
             oldest = next(iter(self._polled_s))
             if oldest.poll is None and self._clock.monotonic() - self._polled_s[oldest] > _UNUSED_S:
                 self.close(oldest.connection, oldest.session_id)
-
-
-def _key_of(topic: FetchTopic | ForgottenTopic) -> TopicKey:
-    topic_id = topic.topic_id
-    return topic.topic if topic_id is None else topic_id.int
-
-
-def _respond_empty(call: Call, session_id: int, code: ErrorCode = ErrorCode.none) -> None:
-    call.respond(FetchResponse(throttle_time=NO_THROTTLE, error_code=code, session_id=i32(session_id), responses=()))

@@ -10,6 +10,7 @@ from raylog.model.ids import TopicPartition
 from raylog.partition.outcomes import Rejected
 from raylog.partition.produce_order import EARLIER_BATCH_FAILED, AppendOrder
 from raylog.protocol.batch import BatchHeader
+from raylog.protocol.fetch_codec import FetchResults
 from raylog.protocol.kafka.records import TopicKey
 from raylog.protocol.wire import RequestHead
 
@@ -21,7 +22,7 @@ class Responder(Protocol):
     """Keeps the batches that arrive on this connection in order."""
     closed: asyncio.Future[None]
 
-    def respond(self, head: RequestHead, response: Payload, *, has_plan: bool = False) -> None:
+    def respond(self, head: RequestHead, response: Payload | FetchResults) -> None:
         """Encode and send a response. Does nothing if the connection has closed."""
         ...
 
@@ -71,12 +72,9 @@ class Call:
         """For Produce, keep the batches behind a rejected one from overtaking its retry."""
         self.connection.order.record_rejection(self.chain, self.number, place, rejected.error_code)
 
-    def respond(self, response: Payload | bytes, *, has_plan: bool = False) -> None:
-        """Send a response object or an encoded frame. Handlers use this when they do not return the response.
-
-        ``has_plan`` tells the gateway that a records field contains a read plan.
-        """
+    def respond(self, response: Payload | FetchResults | bytes) -> None:
+        """Send a response object or an encoded frame. Handlers use this when they do not return the response."""
         if isinstance(response, bytes):
             self.connection.respond_encoded(self.head, response)
             return
-        self.connection.respond(self.head, response, has_plan=has_plan)
+        self.connection.respond(self.head, response)

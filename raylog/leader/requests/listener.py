@@ -13,7 +13,7 @@ It speaks Kafka's protocol, except that responses may be sent out of order.
 
 import asyncio
 import socket
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
 
@@ -28,9 +28,10 @@ from raylog.model.runtime.buffers import Buffer
 from raylog.model.runtime.logs import fields
 from raylog.model.runtime.tasks import gather
 from raylog.partition.produce_order import NO_CHAIN, AppendOrder
+from raylog.protocol.fetch_codec import FetchResults, fetch_codec
 from raylog.protocol.frame_compression import CompressingProtocol, is_compressed
 from raylog.protocol.frame_memory import GREETING, SharedFrames, is_offer, is_shared_memory_frame
-from raylog.protocol.gather import RecordsParts
+from raylog.protocol.gather import Part
 from raylog.protocol.internal import (
     CHAIN_FRAME_BYTES,
     ERROR_BIT,
@@ -44,13 +45,11 @@ from raylog.protocol.internal import (
     encode_failure,
     has_error,
 )
-from raylog.protocol.kafka.records import FetchResponse
 from raylog.protocol.list_offsets_codec import read_any_request
 from raylog.protocol.node_listener import NodeListener, OtherNodes
 from raylog.protocol.topic_produce import PRODUCE, ProduceRecogniser, ProduceShapes
 from raylog.protocol.turns import SHARED_TURN_S, TurnQueue, Turns
 from raylog.protocol.wire import RequestHead, api_name, encode_response, request_head
-from raylog.storage.read_plan import is_read_plan
 
 _CLOSE_S_MAX: Final = 2.0
 _FETCH: Final = 1
@@ -197,21 +196,18 @@ class LeaderConnection(CompressingProtocol):
             if response is not None:
                 self.respond(call.head, response)  # type: ignore[arg-type]
 
-    def respond(self, head: RequestHead, response: Payload, *, has_plan: bool = False) -> None:
+    def respond(self, head: RequestHead, response: Payload | FetchResults) -> None:
         if self.is_closed or self._listener.is_stopped:
             return
-        correlation_id = head.correlation_id | PLAN_BIT if has_plan else head.correlation_id
         try:
-            if has_error(response):
-                correlation_id |= ERROR_BIT
-            buffers = encode_response(correlation_id, response, head.api_version)
+            buffers = _encode(head, response)
         except Exception as error:  # noqa: BLE001 (the caller may be responding to many requests)
             self._failed(head, error)
             return
         size_bytes = sum([len(buffer) for buffer in buffers])
         if size_bytes > self._response_bytes_max:
             self._reject(head, f"The response has {size_bytes} bytes: raise the limit gateway.leader_frame_bytes_max.")
-        elif self.is_compressing and not (isinstance(response, FetchResponse) and _has_records(response)):
+        elif self.is_compressing and not (isinstance(response, FetchResults) and response.has_records):
             self.write_compressed(buffers)
         else:
             self.write(buffers)
@@ -370,10 +366,12 @@ class Listener:
             self._node_listener.close()
 
 
-def _has_records(fetched: FetchResponse) -> bool:
-    """Return whether a Fetch response contains records, as opposed to only read plans and offsets."""
-    values: Iterable[Buffer | RecordsParts | None] = (p.records for t in fetched.responses for p in t.partitions)
-    return any(value and (isinstance(value, RecordsParts) or not is_read_plan(value)) for value in values)
+def _encode(head: RequestHead, response: Payload | FetchResults) -> list[Part]:
+    if isinstance(response, FetchResults):
+        flags = (PLAN_BIT if response.has_plan else 0) | (ERROR_BIT if response.has_partition_error else 0)
+        return fetch_codec(head.api_version).encode_response(head.correlation_id | flags, response)
+    flags = ERROR_BIT if has_error(response) else 0
+    return encode_response(head.correlation_id | flags, response, head.api_version)
 
 
 def _remove_older(unix_path: Path) -> None:

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from kio.schema.errors import ErrorCode
 
 from raylog.model.errors import InvalidError
-from raylog.protocol.fetch_codec import PartitionResult, fetch_codec
+from raylog.protocol.fetch_codec import FetchResults, PartitionResult, fetch_codec
 from raylog.protocol.gather import RecordsParts, in_memory
 from raylog.protocol.kafka.records import (
     AbortedTransaction,
@@ -35,7 +35,7 @@ WANTED = st.builds(
     current_leader_epoch=NUMBERS,
     fetch_offset=OFFSETS,
     last_fetched_epoch=NUMBERS,
-    log_start_offset=st.just(-1),
+    log_start_offset=OFFSETS,
     replica_directory_id=st.sampled_from([None, None, UUID(int=9)]),
     high_watermark=st.just(2**63 - 1),
     partition_max_bytes=NUMBERS,
@@ -54,7 +54,7 @@ def results(draw):
     return result
 
 
-RESULTS = st.lists(st.lists(results(), max_size=3, unique_by=lambda result: result.index), max_size=2)
+RESULTS = st.lists(st.lists(results(), min_size=1, max_size=3, unique_by=lambda result: result.index), max_size=2)
 
 
 def as_message(result):
@@ -71,9 +71,9 @@ def as_message(result):
     )
 
 
-def frame_of(version, by_topic, encode):
+def frame_of(version, by_topic):
     topics = tuple(
-        FetchableTopicResponse(**topic, partitions=tuple(map(encode, own)))
+        FetchableTopicResponse(**topic, partitions=tuple(map(as_message, own)))
         for topic, own in zip(TOPICS, by_topic, strict=False)
     )
     response = FetchResponse(throttle_time=NO_THROTTLE, error_code=ErrorCode.none, responses=topics)
@@ -109,16 +109,16 @@ def request_frame(version, by_topic, isolation_level=0):
 
 
 @given(VERSIONS, st.lists(st.lists(WANTED, min_size=1, max_size=3), max_size=2), st.integers(0, 1))
-def test_a_request_keeps_all_but_its_tagged_fields_on_the_way_to_a_leader(version, by_topic, isolation_level):
+def test_a_request_keeps_all_but_the_followers_fields_on_the_way_to_a_leader(version, by_topic, isolation_level):
     codec, frame = fetch_codec(version), request_frame(version, by_topic, isolation_level)
-    request, positions = codec.decode_request(frame, request_head(frame).body_start), []
-    for raw in request.topics:
-        (topic, start), size = codec.decode_topic(raw), codec.position_bytes
-        positions += [codec.decode_position(topic, raw[at : at + size]) for at in range(start, len(raw) - 1, size)]
+    request = codec.decode_request(frame, request_head(frame).body_start)
+    positions = codec.decode_positions(request)
+    log_starts = [part.log_start_offset if version >= 5 else -1 for own in by_topic for part in own]
+    assert [position.log_start_offset for position in positions] == log_starts
     onward = fetch_codec(max(12, version))
     request.topics = onward.encode_topics(positions)
     sent = b"".join(onward.encode_request(request, "é", 7))[4:]
-    untagged = [[replace(part, replica_directory_id=None) for part in own] for own in by_topic]
+    untagged = [[replace(part, replica_directory_id=None, log_start_offset=-1) for part in own] for own in by_topic]
     expected = request_frame(version, untagged, isolation_level)
     assert read_request(sent, request_head(sent)) == read_request(expected, request_head(expected))
 
@@ -134,9 +134,13 @@ def test_a_truncated_request_is_invalid(version):
 
 @given(VERSIONS, RESULTS)
 def test_responses_equal_the_general_codecs_and_are_read_back(version, by_topic):
-    codec, frame = fetch_codec(version), frame_of(version, by_topic, as_message)
-    assert frame_of(version, by_topic, codec.encode_partition) == frame
+    codec, frame = fetch_codec(version), frame_of(version, by_topic)
     keys = [topic["topic"] if version < 13 else topic["topic_id"] and topic["topic_id"].int for topic in TOPICS]
+    response = FetchResults(0)
+    for key, own in zip(keys, by_topic, strict=False):
+        for result in own:
+            response.add(key, result)
+    assert b"".join(codec.encode_response(1, response)) == len(frame).to_bytes(4, "big") + frame
     assert {key: sent_fields(result, version) for key, result in codec.decode_response(frame).results.items()} == {
         (key, result.index): sent_fields(result, version)
         for key, own in zip(keys, by_topic, strict=False)
@@ -147,7 +151,7 @@ def test_responses_equal_the_general_codecs_and_are_read_back(version, by_topic)
 @pytest.mark.parametrize("version", [4, 11, 12, 18])
 def test_a_truncated_response_is_invalid(version):
     result = PartitionResult(1, 2, 3, 4, (AbortedTransaction(producer_id=1, first_offset=2),)).with_records(b"abc")
-    frame = frame_of(version, [[result]], as_message)
+    frame = frame_of(version, [[result]])
     for size in range(len(frame)):
         with pytest.raises(InvalidError):
             fetch_codec(version).decode_response(frame[:size])

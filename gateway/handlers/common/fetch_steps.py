@@ -1,0 +1,82 @@
+"""Takes a client's Fetch through the steps that ``raylog.gateway.fetch`` lists.
+
+A connection runs one fetch at a time, and only while its client reads its responses. If other clients' unread responses
+have exhausted the memory budget, the fetch gets a small response (``answer_bytes_max``, or one batch). This bounds
+fetch memory without making any client wait for slow readers.
+"""
+
+from functools import partial
+
+from kio.schema.errors import ErrorCode
+
+from raylog.gateway.context import RequestContext
+from raylog.gateway.fetch.answers import PartitionResponse, inline_bytes
+from raylog.gateway.fetch.context import FetchContext
+from raylog.gateway.fetch.planned_reads import fill_in
+from raylog.gateway.fetch.responses import FetchOutcome
+from raylog.gateway.fetch.sessions import FetchSession
+from raylog.gateway.fetch.subscribed import Subscribed
+from raylog.gateway.fetch.subscription import Subscription
+from raylog.gateway.handlers.common.fetch_redirect import redirects_fetch
+from raylog.model.acls import Operation, Resource
+from raylog.protocol.fetch_codec import NO_SESSION, RawFetch
+
+
+async def serve_fetch(context: RequestContext, request: RawFetch) -> FetchOutcome:
+    client = context.client
+    client.is_consumer = True
+    async with client.fetch_lock:
+        await client.ready_for_records()
+        fetch_context = context.for_fetch(request.max_bytes, read_committed=request.read_committed)
+        session = client.fetch_sessions.begin(fetch_context, request)
+        if not isinstance(session, FetchSession):
+            return FetchOutcome(context.head, NO_SESSION, session)
+        try:
+            return await _serve(context, fetch_context, request, session)
+        finally:
+            if not session.subscription.is_kept:
+                client.fetch_sessions.end(session)
+
+
+async def _serve(
+    context: RequestContext, fetch_context: FetchContext, request: RawFetch, session: FetchSession
+) -> FetchOutcome:
+    subscription = session.subscription
+    await subscription.update(fetch_context, request, partial(context.may, Operation.READ, Resource.TOPIC))
+    if not request.is_full and not subscription.is_kept:
+        return FetchOutcome(context.head, NO_SESSION, ErrorCode.fetch_session_id_not_found)
+    if not request.is_full and not subscription.topics:
+        subscription.is_kept = False
+    if context.client.zone is not None and await redirects_fetch(context, context.client.zone, request, subscription):
+        responses = subscription.refuse_all(ErrorCode.not_leader_or_follower)
+    else:
+        responses = await _collect_within_budget(fetch_context, request, subscription)
+    filled = await fill_in(fetch_context, responses)
+    results = {entry: filled[entry.position.key] for entry in responses}
+    for topic in {entry.topic: None for entry in results if entry.topic.is_denied}:
+        context.services.audit.denied(context, Resource.TOPIC, topic.name)
+    outcome = FetchOutcome(context.head, session.session_id if subscription.is_kept else NO_SESSION)
+    if request.is_full:
+        await outcome.add_all(subscription, results, context.services.clock)
+    else:
+        outcome.add_changes(subscription, results)
+    return outcome
+
+
+async def _collect_within_budget(
+    context: FetchContext, request: RawFetch, subscription: Subscription
+) -> dict[Subscribed, PartitionResponse]:
+    """Get a fetch's records or read plans, within the gateway's memory budget for responses.
+
+    Slow clients may exhaust the budget while the fetch is in flight. A large response is then dropped and a small one
+    requested. Otherwise any number of clients could request large responses and keep them in memory by never reading.
+    """
+    small_bytes = context.services.limits.answer_bytes_max
+    was_exhausted = context.is_memory_exhausted
+    if not was_exhausted:
+        responses = await subscription.collect(request)
+        if not context.is_memory_exhausted or sum(map(inline_bytes, responses.values())) <= small_bytes:
+            return responses
+        responses.clear()
+    context.bytes_max = min(context.bytes_max, small_bytes)
+    return await subscription.collect(request)
