@@ -1,4 +1,7 @@
-"""Responses to clients that lack permission for all or part of a request, for every API and version."""
+"""Responses to clients that lack permission for all or part of a request, for every API and version.
+
+Fetch checks its topics in its handler, so ``test_fetch_authorization`` tests it through a gateway.
+"""
 
 from dataclasses import replace
 from types import SimpleNamespace
@@ -71,7 +74,7 @@ def test_each_api_has_a_rule_or_is_open_to_all():
     assert not _RULES.keys() & OPEN_TO_ALL
 
 
-@pytest.mark.parametrize(("key", "version"), versions(sorted(_RULES.keys() - {3, 16, 66})))
+@pytest.mark.parametrize(("key", "version"), versions(sorted(_RULES.keys() - {1, 3, 16, 66})))
 def test_a_client_without_permissions_gets_an_authorization_error(key, version):
     request = sample(request_schema(key, version))
     api = replace(served_apis()[key], handler=unused)
@@ -105,7 +108,6 @@ def test_a_fully_authorized_request_reaches_the_handler_unchanged(key, version):
 
 SPLIT = {
     0: ("topic_data", "responses", 4),
-    1: ("topics", "responses", 3),
     2: ("topics", "topics", 8),
     8: ("topics", "topics", 3),
     19: ("topics", "topics", 5),
