@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from raylog.actors.calls import Outcome
+from raylog.actors.calls import Outcome, RoutePickles
 from raylog.actors.controller_actor import ControllerActor
 from raylog.actors.controller_client import RayControllerClient
 from raylog.model.errors import InvalidError, RetryError
@@ -46,6 +46,7 @@ class Handle:
 def actor() -> ControllerActor:
     made = object.__new__(ControllerActor)  # without a role's process round it
     made._controller, made._thread = Controller(), SimpleNamespace(call=lambda work: work)
+    made._pickles = RoutePickles()
     return made
 
 

@@ -140,7 +140,7 @@ class Zone:
         self.loop = SimLoop(Random(1), trace)
         self.network = SimNetwork(self.loop, Random(2), trace)
         self.clock = LoopClock(self.loop)
-        self.seat = ControllerSeat(self.loop, Random(3), trace)
+        self.seat = ControllerSeat(self.loop, Random(3), trace, self.loop.errors)
         self.limits = GatewayLimits()
         self.bucket = CountingBucket()
         self.restart_controller()
