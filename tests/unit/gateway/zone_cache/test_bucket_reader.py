@@ -9,6 +9,7 @@ from prometheus_client import CollectorRegistry
 
 from raylog.gateway.zone_cache.bucket_reader import BLOCK_BYTES, BucketReader
 from raylog.gateway.zone_cache.ranges import WantedRange
+from raylog.storage.block_cache import SMALL_PER_BLOCK
 from raylog.storage.extent_cache import ExtentCache
 from raylog.storage.keys import slot_key
 from raylog.storage.stores.latency_model import S3_STANDARD
@@ -19,20 +20,23 @@ from tests.harness.faulty_store import FaultyStore
 pytestmark = pytest.mark.long
 
 
+@pytest.mark.parametrize(("size", "gets_per_object"), [(BLOCK_BYTES // SMALL_PER_BLOCK + 1, 1), (1, 2)])
 @in_virtual_time
-async def test_waiting_readers_take_linear_time_and_share_their_gets():
+async def test_waiting_readers_take_linear_time_and_share_their_gets(size, gets_per_object):
+    """An object's first small range is read exactly, and the others share the GET of their block."""
     clock = LoopClock()
     store = FaultyStore(MemoryStore(clock), clock=clock, rng=Random(1), latency=S3_STANDARD)
     keys = [slot_key("leaders/000001/", number) for number in range(1, 201)]
+    parts = [letter * size for letter in (b"a", b"b", b"c")]
     for key in keys:
-        await store.put(key, [b"abc"])
+        await store.put(key, parts)
     extents = ExtentCache(store, capacity_bytes=4 * BLOCK_BYTES, block_bytes=BLOCK_BYTES, registry=CollectorRegistry())
     store.get, extents.load = Mock(wraps=store.get), Mock(wraps=extents.load)
     reader = BucketReader(extents, clock, protected_s=1)
 
-    wanted = [WantedRange(key, position, 1, is_behind=True) for position in range(3) for key in keys]
+    wanted = [WantedRange(key, number * size, size, is_behind=True) for number in range(3) for key in keys]
     found = await asyncio.gather(*map(reader.read, wanted))
 
-    assert b"".join(view for (view,) in found) == b"a" * 200 + b"b" * 200 + b"c" * 200
-    assert store.get.call_count == len(keys)
+    assert [bytes(view) for (view,) in found] == [part for part in parts for _ in keys]
+    assert store.get.call_count == gets_per_object * len(keys)
     assert extents.load.call_count < 10 * len(wanted)
