@@ -7,7 +7,7 @@ from typing import Any
 from raylog.model.routing import LeaderEndpoint
 from raylog.protocol.frame_memory import GREETING_ID
 from raylog.protocol.handshake import ClusterSecret
-from raylog.protocol.internal import CORRELATION_ID_MASK
+from raylog.protocol.internal import CORRELATION_ID_MASK, ERROR_BIT
 from raylog.protocol.wire import decode_response, encode_request, response_correlation_id
 from tests.unit.leader.kit import NO_WAIT_S
 
@@ -24,6 +24,8 @@ class Client:
         self.client_id = "test"
         self._asked: dict[int, tuple[int, int, asyncio.Future[Any]]] = {}
         self._planned: list[Any] = []
+        self.error_bits: list[bool] = []
+        """Whether each response had ``ERROR_BIT``."""
         self._task = asyncio.create_task(self._read())
 
     @classmethod
@@ -73,6 +75,7 @@ class Client:
             while True:
                 size = int.from_bytes(await self._reader.readexactly(4), "big")
                 frame = await self._reader.readexactly(size)
+                self.error_bits.append(bool(int.from_bytes(frame[:4], "big") & ERROR_BIT))
                 correlation_id = response_correlation_id(frame)
                 if correlation_id == GREETING_ID:
                     continue
