@@ -31,7 +31,14 @@ def wildcard_consumer(client: str, bootstrap: str, pattern: str, *properties: st
     The function raises ServerError if the consumer has failed or has run for too long.
     """
     if client == "Java":
-        program = ["java", "-Xmx2g", "-cp", f"{java_tools.libraries()}/*", str(_HERE / "WildcardConsumer.java")]
+        program = [
+            "java",
+            "-Xmx4g",
+            "-XX:+UseSerialGC",
+            "-cp",
+            f"{java_tools.libraries()}/*",
+            str(_HERE / "WildcardConsumer.java"),
+        ]
     else:
         program = [sys.executable, str(_HERE / "wildcard_consumer.py")]
     command = [*program, pattern, f"bootstrap.servers={bootstrap}", "auto.offset.reset=earliest", *properties]

@@ -11,6 +11,9 @@ A fetch needs the response to an *awaited* poll. A *standing* poll may outlast i
 over. What it brings in between counts against the memory budget for responses, and is dropped after
 ``gateway.plan_s_max``. A standing poll waits half as long, and a leader that has been silent gets an awaited one.
 
+A fetch takes records from a limited number of partitions, or a consumer that is behind on very many would time out
+before its first response. The others are *passed over*: they queue for later fetches, and are not polled meanwhile.
+
 If the leader keeps no subscription, because it runs an earlier release or is at its limit, every poll is a full fetch.
 """
 
@@ -49,6 +52,8 @@ WAIT_MS_MIN: Final = 100
 leader already has."""
 _SUBSCRIBE_AGAIN_S: Final = 30.0
 """How long to send full fetches to a leader that has not kept the subscription."""
+_SERVED_PARTITIONS_MAX: Final = 4000
+"""A fetch asks a leader for no more records once it has them from this many partitions."""
 _NEVER: Final = float("inf")
 
 
@@ -94,7 +99,8 @@ class LeaderFeed:
         self._heard_s = -_NEVER
         self._wake: Callable[[], None] | None = None
         """Wakes the running fetch. None between fetches."""
-        self._share_bytes = self._room_bytes = 0
+        self._share_bytes = self._room_bytes = self._served = 0
+        self._passed_over: dict[Subscribed, None] = {}
         self._extra_polls = 0
         self._has_responded = False
         """Whether a poll has brought something to hold since the last fetch ended."""
@@ -128,7 +134,7 @@ class LeaderFeed:
             self._unsubscribe()
 
     def close(self) -> None:
-        self.entries, self.held, self._due = {}, {}, {}
+        self.entries, self.held, self._due, self._passed_over = {}, {}, {}, {}
         self._stop_carrying()
         self._unsubscribe()
 
@@ -138,6 +144,7 @@ class LeaderFeed:
         """Start a fetch that takes ``share_bytes`` from this leader. With ``is_fresh``, it uses no earlier poll."""
         self._context, self._wake = context, wake
         self._share_bytes = self._room_bytes = share_bytes
+        self._served = 0
         self._extra_polls = len(self.entries) // POLL_PARTITIONS_MAX + 1
         self.has_ended_early = self.is_out_of_order = self._is_due_sorted = self._was_lost = False
         if is_fresh or self._carried_bytes > context.bytes_max:
@@ -150,9 +157,23 @@ class LeaderFeed:
         since_s = now_s - self._services.limits.plan_s_max
         has_watched = len(self.entries) > len(self._due) + len(self.held)
         self.must_ask = has_watched and (self.must_ask or self._heard_s <= since_s)
+        if self._passed_over:
+            self._take_turns()
         self._use_cached_plans(since_s)
         if len(self._due) > POLL_PARTITIONS_MAX or (is_fresh and len(self.entries) > len(self.held)):
             self.must_ask = True
+
+    def _take_turns(self) -> None:
+        """Put the partitions that were passed over longest first, and hold the last offsets of the others."""
+        read_committed = self._context.read_committed
+        queue = [entry for entry in self._passed_over if entry in self._due and entry.is_behind(read_committed)]
+        self._passed_over = dict.fromkeys(queue[_SERVED_PARTITIONS_MAX:])
+        for entry in self._passed_over:
+            assert entry.last is not None
+            del self._due[entry]
+            self.held[entry] = entry.last
+        self._due = dict.fromkeys(queue[:_SERVED_PARTITIONS_MAX] + sorted(self._due, key=fetch_order))
+        self._is_due_sorted = True
 
     def _use_cached_plans(self, since_s: float) -> None:
         """Hold the cached plans of due partitions. If the leader must be asked anyway, renew the half-used ones too."""
@@ -185,11 +206,12 @@ class LeaderFeed:
     def refresh(self) -> None:
         """Make the fetch ask the leader for the present state of all partitions."""
         self._release_held()
-        self._room_bytes, self.must_ask = self._share_bytes, True
+        self._room_bytes, self._served, self.must_ask = self._share_bytes, 0, True
 
     def ask(self, max_wait_ms: int = 0, min_bytes: int = 0) -> None:
         """Send an awaited poll."""
-        self._send(max_wait_ms, min_bytes, max(0, self._room_bytes), [], is_awaited=True)
+        max_bytes = max(0, self._room_bytes) if self._served < _SERVED_PARTITIONS_MAX else 0
+        self._send(max_wait_ms, min_bytes, max_bytes, [], is_awaited=True)
 
     def keep_watching(self) -> None:
         """Keep a standing poll at the leader during a fetch that does not wait, so that no partition starves."""
@@ -319,9 +341,8 @@ class LeaderFeed:
         elif is_last and not all(entry.position.key in fetched.results for entry in poll.named):
             self._fail(ErrorCode.not_leader_or_follower)
         elif len(fetched.results) - len(poll.named) >= POLL_PARTITIONS_MAX and self._extra_polls:
-            self._extra_polls -= (
-                1  # the ready set may have more, but a fetch need not chase partitions that keep changing
-            )
+            # The ready set may have more, but a fetch need not chase partitions that keep changing.
+            self._extra_polls -= 1
             self.must_ask = True
         elif is_last and are_all_current and now_s - poll.sent_s < request.max_wait_ms / 2000:
             self.has_ended_early = True
@@ -346,6 +367,10 @@ class LeaderFeed:
         response = self.held[entry] = with_plan(self._context, entry, result)
         self._room_bytes -= max(inline_bytes(response), min(response_bytes(response), entry.position.max_bytes))
         self._has_responded = True
+        if len(result.records):
+            self._served += 1
+        elif not poll.request.max_bytes and len(self.entries) > _SERVED_PARTITIONS_MAX:
+            self._passed_over[entry] = None
 
     # Failures
 

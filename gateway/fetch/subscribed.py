@@ -115,6 +115,12 @@ class Subscribed:
             return False
         return self.last.is_at_end(self.position.fetch_offset, read_committed)
 
+    def is_behind(self, read_committed: bool) -> bool:
+        """Return whether the leader's last result shows records at the consumer's position."""
+        if self.last is None or self.last_s is None:
+            return False
+        return self.last.log_start_offset <= self.position.fetch_offset < self.last.end_offset(read_committed)
+
     def must_report(self, result: PartitionResult) -> bool:
         """Return whether an incremental response must include this result, by the rules of Kafka's CachedPartition."""
         return (

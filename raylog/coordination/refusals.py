@@ -1,6 +1,7 @@
 """Error responses of the group coordinator, including responses about groups that do not exist."""
 
 from dataclasses import replace
+from itertools import repeat
 from typing import Any, cast
 
 from kio.schema.errors import ErrorCode
@@ -21,13 +22,13 @@ from raylog.protocol.kafka.groups import (
     LeaveGroupRequest,
     SyncGroupRequest,
 )
-from raylog.protocol.kafka.offsets import OffsetFetchRequest
+from raylog.protocol.kafka.offsets import OffsetCommitRequest, OffsetFetchRequest
 from raylog.protocol.kafka.share_groups import ShareFetchRequest, ShareGroupHeartbeatRequest
 from raylog.protocol.kafka.streams_groups import (
     StreamsGroupHeartbeatRequest,
     StreamsGroupTopologyDescriptionUpdateRequest,
 )
-from raylog.protocol.refusals import refused
+from raylog.protocol.refusals import commit_response, refused
 
 
 def wrong_kind(group: Group, request: Any, wanted: type[Group]) -> Refused:
@@ -76,6 +77,8 @@ def refusal(request: Any, error: ErrorCode, message: str | None = None) -> Answe
             return leave_response(request, [error] * len(request.members))
         case StreamsGroupHeartbeatRequest():
             return streams.refusal(request, error, message)
+        case OffsetCommitRequest():
+            return commit_response(request, repeat(error))  # much faster than ``refused`` for many partitions
         case ShareFetchRequest():
             return cast(Answer, refused(request, error))  # gateways do not use the message
         case _:

@@ -22,6 +22,10 @@ pytestmark = pytest.mark.timeout(1200)
 TOPICS = [f"company-{number}" for number in range(int(os.environ.get("RAYLOG_TEST_TOPICS", "10000")))]
 PARTITIONS = 10
 PRODUCERS, TOPICS_PER_PRODUCER, RECORDS_PER_ROUND = 3, 20, 500
+PROPERTIES = {
+    "Java": ["auto.commit.interval.ms=30000"],  # each commit names every partition
+    "librdkafka": ["session.timeout.ms=300000"],  # it sends no heartbeat while it sets up its assignment
+}
 
 
 class Producers:
@@ -75,7 +79,7 @@ def test_wildcard_consumers_and_a_lag_exporter_are_served_through_a_leader_kill(
         scrape = stack.enter_context(lag_exporter(server.bootstrap))
         consumers = {
             client: stack.enter_context(
-                wildcard_consumer(client, server.bootstrap, "^company-.*", f"group.id={client}")
+                wildcard_consumer(client, server.bootstrap, "^company-.*", f"group.id={client}", *PROPERTIES[client])
             )
             for client in CLIENTS
         }

@@ -280,3 +280,19 @@ async def test_quiet_partitions_are_not_counted_as_load(world):
     assert not world.work["load"]
     await world.deliver(consumer, 0)
     assert world.work["load"] == 2, "one append and one read"
+
+
+@both_clients
+@pytest.mark.parametrize("stays_busy", [False, True])
+@simulated
+async def test_a_consumer_that_is_behind_everywhere_gets_its_partitions_in_turn(world, has_session, stays_busy):
+    world._monkeypatch.setattr(leader_feed, "_SERVED_PARTITIONS_MAX", POLL_PARTITIONS)
+    await world.write(*range(PARTITIONS))
+    consumer = Consumer(await world.client.connect(Connection), has_session)
+    for _ in range(-(-PARTITIONS // (world.leaders * POLL_PARTITIONS))):
+        served = await consumer.fetch()
+        assert 0 < len(served) <= world.leaders * POLL_PARTITIONS
+        if stays_busy:
+            await world.write(*served)
+    assert all(consumer.offsets.values())
+    assert stays_busy or world.work["visited"] <= 3 * PARTITIONS
