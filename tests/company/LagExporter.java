@@ -4,7 +4,7 @@ import org.apache.kafka.common.TopicPartition;
 
 /**
  * For each line of input, reads the end offsets of all partitions and the committed offsets of the groups. Prints the
- * number of partitions, the sum of their end offsets, and each group's lag. Arguments: BOOTSTRAP GROUP...
+ * number of partitions, the sum of their end offsets, and that of each group's offsets. Arguments: BOOTSTRAP GROUP...
  */
 class LagExporter {
     public static void main(String[] arguments) throws Exception {
@@ -26,7 +26,7 @@ class LagExporter {
         var figures = new ArrayList<>(List.of((long) ends.size(), records));
         for (var group : groups) {
             var committed = admin.listConsumerGroupOffsets(group).partitionsToOffsetAndMetadata().get().values();
-            figures.add(records - committed.stream().filter(Objects::nonNull).mapToLong(each -> each.offset()).sum());
+            figures.add(committed.stream().filter(Objects::nonNull).mapToLong(each -> each.offset()).sum());
         }
         return figures;
     }

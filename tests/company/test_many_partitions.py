@@ -1,7 +1,7 @@
 """A real server with 10,000 topics and 100,000 partitions serves a company's usual clients through a leader's crash."""
 
 import json
-import os
+import re
 import subprocess
 from contextlib import ExitStack, contextmanager
 from itertools import count
@@ -19,13 +19,17 @@ from tests.harness.serve import ServeProcess
 
 pytestmark = pytest.mark.timeout(1200)
 
-TOPICS = [f"company-{number}" for number in range(int(os.environ.get("RAYLOG_TEST_TOPICS", "10000")))]
+TOPICS = [f"company-{number}" for number in range(10_000)]
 PARTITIONS = 10
 PRODUCERS, TOPICS_PER_PRODUCER, RECORDS_PER_ROUND = 3, 20, 500
-PROPERTIES = {
-    "Java": ["auto.commit.interval.ms=30000"],  # each commit names every partition
-    "librdkafka": ["session.timeout.ms=300000"],  # it sends no heartbeat while it sets up its assignment
-}
+PATTERNS = {"Java": "^company-.*", "librdkafka": "^company-.*7$"}
+"""librdkafka searches lists for each assigned partition. With all of them, it would compute for many minutes."""
+PROPERTIES = {"Java": ["auto.commit.interval.ms=15000", "max.poll.records=10000"], "librdkafka": []}
+"""Java visits every assigned partition in each poll and each commit."""
+
+
+def subscribed(client: str, records: list[Consumed]) -> list[Consumed]:
+    return [record for record in records if re.match(PATTERNS[client], record.topic)]
 
 
 class Producers:
@@ -79,7 +83,7 @@ def test_wildcard_consumers_and_a_lag_exporter_are_served_through_a_leader_kill(
         scrape = stack.enter_context(lag_exporter(server.bootstrap))
         consumers = {
             client: stack.enter_context(
-                wildcard_consumer(client, server.bootstrap, "^company-.*", f"group.id={client}", *PROPERTIES[client])
+                wildcard_consumer(client, server.bootstrap, PATTERNS[client], f"group.id={client}", *PROPERTIES[client])
             )
             for client in CLIENTS
         }
@@ -87,9 +91,9 @@ def test_wildcard_consumers_and_a_lag_exporter_are_served_through_a_leader_kill(
         def assert_delivered(records: list[Consumed]) -> None:
             written.extend(records)
             for client, next_record in consumers.items():
-                by_partition = sorted((next_record() for _ in records), key=lambda record: record[:2])
-                assert by_partition == sorted(records), client
-                frame.CONSOLE.log(f"{client} has consumed {len(records):,} records")
+                expected = sorted(subscribed(client, records))
+                assert sorted((next_record() for _ in expected), key=lambda record: record[:2]) == expected, client
+                frame.CONSOLE.log(f"{client} has consumed {len(expected):,} records")
             assert scrape()[:2] == [len(TOPICS) * PARTITIONS, len(written)]
 
         def write_everywhere() -> list[Consumed]:
@@ -108,5 +112,6 @@ def test_wildcard_consumers_and_a_lag_exporter_are_served_through_a_leader_kill(
         frame.CONSOLE.log("the producers' records are acknowledged")
         assert_delivered(acknowledged)
         assert_delivered(write_everywhere())  # no quiet partition has stalled
-        assert_eventually(lambda: scrape()[2:] == [0, 0], "both groups have committed everything", looks=30)
+        consumed = [len(subscribed(client, written)) for client in CLIENTS]
+        assert_eventually(lambda: scrape()[2:] == consumed, "both groups have committed everything", looks=30)
         assert all(leader.is_running() for leader in others)
