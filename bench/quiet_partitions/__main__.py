@@ -1,6 +1,6 @@
 """The steps of the benchmark, and its table."""
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Annotated, Final
 
 import typer
@@ -20,8 +20,15 @@ Rows = Iterator[tuple[str, int, float]]
 _IDLE: Final = "idle CPU, % of a core"
 _NEW_TOPIC: Final = "creating a topic, CPU ms"
 _MOVE: Final = "moving a partition, CPU ms"
-_OPTIONS: Final = ("--gateways=1", "--leaders=2", "--spares=0")
-"""Spare workers would start in the middle of a measurement."""
+
+
+class _UndisturbedServer(RaylogServer):
+    """Raylog without spare workers and garbage collections, which would start in the middle of a measurement."""
+
+    def command(self) -> Sequence[str]:
+        config = self.folder / "raylog.toml"
+        config.write_text("[limits]\ngarbage.interval_s = 86400\ngarbage.grace_s = 86400\n")
+        return [*super().command(), "--gateways=1", "--leaders=2", "--spares=0", f"--config={config}"]
 
 
 def quiet_partitions(
@@ -50,7 +57,7 @@ def _collect(rows: Iterable[tuple[str, int, float]]) -> dict[tuple[str, int], st
 
 
 def _raylog_rows(seconds: float) -> Rows:
-    with RaylogServer(store_query="?latency=s3-standard", options=_OPTIONS) as server:
+    with _UndisturbedServer(store_query="?latency=s3-standard") as server:
         growing = GrowingServer(server, seconds)
         yield from _common_rows(growing)
         growing.grow(20_000)
