@@ -122,6 +122,10 @@ class LeaderFeed:
         self._due[entry] = None
         self._is_due_sorted = False
 
+    def end_turn(self, entry: Subscribed) -> None:
+        """Take a partition out of the queue, because the response has its records."""
+        self._passed_over.pop(entry, None)
+
     def remove(self, entry: Subscribed) -> None:
         key = entry.position.key
         del self.entries[key]
@@ -167,8 +171,8 @@ class LeaderFeed:
         """Put the partitions that were passed over longest first, and hold the last offsets of the others."""
         read_committed = self._context.read_committed
         queue = [entry for entry in self._passed_over if entry in self._due and entry.is_behind(read_committed)]
-        self._passed_over = dict.fromkeys(queue[_SERVED_PARTITIONS_MAX:])
-        for entry in self._passed_over:
+        self._passed_over = dict.fromkeys(queue)
+        for entry in queue[_SERVED_PARTITIONS_MAX:]:
             assert entry.last is not None
             del self._due[entry]
             self.held[entry] = entry.last
@@ -369,8 +373,8 @@ class LeaderFeed:
         self._has_responded = True
         if len(result.records):
             self._served += 1
-        elif not poll.request.max_bytes and len(self.entries) > _SERVED_PARTITIONS_MAX:
-            self._passed_over[entry] = None
+        if len(self.entries) > _SERVED_PARTITIONS_MAX:
+            self._passed_over.setdefault(entry)
 
     # Failures
 

@@ -129,6 +129,7 @@ def _take_changes(
     changes = {entry: entry.last for entry in subscription.changed if entry.last is not None}
     changes.update(results)
     subscription.changed.clear()
+    subscription.end_turns(results)
     for entry, result in results.items():
         if result.has_error:
             subscription.changed[entry] = None  # the client must also learn when the error has gone

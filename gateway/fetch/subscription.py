@@ -19,7 +19,15 @@ from raylog.gateway.fetch.subscribed import NO_LEADER, Block, Subscribed, Subscr
 from raylog.gateway.fetch.waiting import FetchWait
 from raylog.gateway.leaders.routing import RouteIndex
 from raylog.model.ids import LeaderId
-from raylog.protocol.fetch_codec import POLL_PARTITIONS_MAX, TOPIC_IDS_SINCE, RawFetch, TopicKey, fetch_codec, int32_at
+from raylog.protocol.fetch_codec import (
+    POLL_PARTITIONS_MAX,
+    TOPIC_IDS_SINCE,
+    PartitionResult,
+    RawFetch,
+    TopicKey,
+    fetch_codec,
+    int32_at,
+)
 
 _STEP: Final = 2000
 """After this many changes, other clients get a turn. They do not get one within a topic of the request."""
@@ -92,6 +100,11 @@ class Subscription:
     def rotate(self, entry: Subscribed) -> None:
         """Move a session's partition behind all others, so that they get their turn within ``max_bytes``."""
         entry.block, entry.rank = None, self._take_ranks(1)
+
+    def end_turns(self, results: dict[Subscribed, PartitionResult]) -> None:
+        for entry, result in results.items():
+            if len(result.records) and entry.leader_id in self._feeds:
+                self._feeds[entry.leader_id].end_turn(entry)
 
     def close(self) -> None:
         self._close_feeds()

@@ -1,5 +1,6 @@
 """A cluster of the last release gets this version node by node, and then returns to that release, all under load."""
 
+import gc
 import warnings
 from collections import Counter
 from contextlib import ExitStack, closing
@@ -26,7 +27,13 @@ from tests.harness.load import assert_eventually, until
 with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
     from kafka import KafkaConsumer, TopicPartition
 
-pytestmark = [pytest.mark.timeout(900), pytest.mark.variant]
+pytestmark = [
+    pytest.mark.timeout(900),
+    pytest.mark.variant,
+    pytest.mark.filterwarnings(
+        "ignore:unclosed <socket:ResourceWarning"
+    ),  # kafka-python does not close a refused connection
+]
 
 NEW_RECORDS = 100
 
@@ -59,6 +66,8 @@ class SessionConsumer:
 
     def close(self) -> None:
         self._consumer.close()
+        del self._consumer
+        gc.collect()  # frees its sockets during this test
 
 
 def test_an_upgrade_is_rolled_back_node_by_node(tmp_path: Path) -> None:

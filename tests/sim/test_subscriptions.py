@@ -296,3 +296,14 @@ async def test_a_consumer_that_is_behind_everywhere_gets_its_partitions_in_turn(
             await world.write(*served)
     assert all(consumer.offsets.values())
     assert stays_busy or world.work["visited"] <= 3 * PARTITIONS
+
+
+@both_clients
+@simulated
+async def test_a_partition_keeps_its_turn_when_the_bytes_run_out_first(world, has_session):
+    world._monkeypatch.setattr(leader_feed, "_SERVED_PARTITIONS_MAX", 2 * POLL_PARTITIONS)
+    await world.write(*range(PARTITIONS))
+    consumer = Consumer(await world.client.connect(Connection), has_session)
+    for _ in range(PARTITIONS + 1):
+        await world.write(*await consumer.fetch(max_bytes=1))
+    assert all(consumer.offsets.values())
