@@ -7,6 +7,9 @@ from kio.schema.errors import ErrorCode
 
 from raylog.model.acls import Acl, Operation, Pattern, Permission, Resource
 from raylog.protocol.fetch_codec import TOPIC_IDS_SINCE
+from tests.kafka_answers.asking import plain, request_for
+from tests.kafka_answers.recorded import differences
+from tests.unit.gateway.access.test_refusals_as_kafka import ANSWERED, FETCH
 from tests.unit.gateway.fetch.test_fetch import Log, batch, errors_of, fetch, records_of
 from tests.unit.gateway.samples import MINE, OTHERS, versions
 
@@ -74,3 +77,14 @@ async def test_changed_acls_apply_to_the_next_fetch(world, partitions, version, 
     response = await client.ask(request)
     assert errors_of(response) == {mine: DENIED, others: ErrorCode.none}
     assert with_records(response) == {others}
+
+
+@pytest.mark.parametrize("version", VERSIONS)
+async def test_a_refusal_has_kafkas_values(world, version):
+    request = request_for(FETCH, version, MINE)
+    await world.topic(MINE, [1])
+    if version >= TOPIC_IDS_SINCE:
+        route = replace(world.controller.table.topics[MINE], topic_id=request.topics[0].topic_id)
+        world.controller.publish(topics={MINE: route})
+    await allow_reading(world)
+    assert differences(ANSWERED[FETCH, version], plain(await (await world.client()).ask(request))) == {}

@@ -18,9 +18,13 @@ ON_PURPOSE = {
     (50, "results"): "Kafka names no user there.",
     (65, "transaction_states.producer_epoch"): "Kafka has 0 there, which is a producer's epoch.",
 }
-METADATA = 3
+FETCH, METADATA = 1, 3
 ANSWERED = {(key, version): answer for (situation, key, version), answer in kept().items() if situation == "refused"}
-REFUSALS = {(key, version): answer for (key, version), answer in ANSWERED.items() if key in _RULES and key != METADATA}
+REFUSALS = {
+    (key, version): answer
+    for (key, version), answer in ANSWERED.items()
+    if key in _RULES and key not in (FETCH, METADATA)
+}
 
 
 @pytest.mark.long
