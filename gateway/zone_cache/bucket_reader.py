@@ -5,7 +5,7 @@
   eviction for a while.
 - Each piece is fetched whole only once. Otherwise every reader that arrives after its eviction would fetch it again.
 - Everything else is read in blocks. Adjacent blocks share one GET if most of them are wanted at the same time.
-- An isolated small range is read exactly, instead of its piece or block (``raylog.storage.small_reads``).
+- An isolated small range of an older object is read exactly, instead of its block (``raylog.storage.small_reads``).
 - Freshness is estimated without a request to the bucket. A wrong estimate costs only GETs or bandwidth.
 """
 
@@ -52,8 +52,7 @@ class BucketReader:
         self._newest_slots: dict[str, int] = {}
         """The highest slot that a reader has asked for, by log."""
         self._newest_upload_ms = 0
-        self._small_fresh = SmallReads(block_bytes=self._lengths[0], small_bytes=BLOCK_BYTES // SMALL_PER_BLOCK)
-        self._small_old = SmallReads(block_bytes=BLOCK_BYTES, small_bytes=BLOCK_BYTES // SMALL_PER_BLOCK)
+        self._small = SmallReads(block_bytes=BLOCK_BYTES, small_bytes=BLOCK_BYTES // SMALL_PER_BLOCK)
 
     def has(self, wanted: WantedRange) -> bool:
         """Return whether an object's byte range is already cached or being fetched, so that it needs no further GET."""
@@ -128,18 +127,13 @@ class BucketReader:
         return self._find_from(wanted, wanted.position) is not None
 
     def _note_wanted(self, wanted: WantedRange) -> None:
-        self._small_fresh.note(wanted.key, wanted.position, wanted.size_bytes)
-        self._small_old.note(wanted.key, wanted.position, wanted.size_bytes)
+        self._small.note(wanted.key, wanted.position, wanted.size_bytes)
 
     def _load_exact(self, wanted: WantedRange) -> bool:
         """Return whether a range is read exactly, and if so, start its GET as far as memory allows."""
-        if not self._small_old.is_isolated(wanted.key, wanted.position):
+        if self._is_fresh(wanted) or not self._small.choose_exact(wanted.key, wanted.position):
             return False
-        is_fresh = self._is_fresh(wanted)
-        if not (self._small_fresh if is_fresh else self._small_old).choose_exact(wanted.key, wanted.position):
-            return False
-        until_s = self._clock.monotonic() + self._protected_s if is_fresh else None
-        self._extents.load(_exact(wanted, wanted.position), protected_until_s=until_s)
+        self._extents.load(_exact(wanted, wanted.position))
         return True
 
     def _find_from(self, wanted: WantedRange, position: int) -> Extent | None:

@@ -17,8 +17,6 @@ from tests.unit.gateway.zone_cache.zone import MIB, SETTLE_S, content, in_a_zone
 
 SEGMENT = keys.segment_key(1)
 HOUR_MS = 3_600_000
-RUN_BYTES = 65_536
-"""The smallest run that is never read by its exact range."""
 
 
 def slot(number):
@@ -37,9 +35,7 @@ async def consume(members, objects, groups=1):
     """Each group reads three partitions of each object, through different gateways."""
     await asyncio.gather(
         *(
-            members[(group + partition) % len(members)].read(
-                *((key, partition * MIB + 7, RUN_BYTES) for key in objects)
-            )
+            members[(group + partition) % len(members)].read(*((key, partition * MIB + 7, 5000) for key in objects))
             for group in range(groups)
             for partition in range(3)
         )
@@ -74,7 +70,7 @@ async def test_a_burst_of_gets_evicts_none_of_its_own_objects(zone, number, size
     (member,) = await zone.start(1)
     objects = put_slots(zone, number, size_bytes)
     for position in (0, size_bytes - 100):
-        await member.read(*((key, position + run, 50) for key in objects for run in (0, 50)))
+        await member.read(*((key, position, 100) for key in objects))
     assert len(zone.bucket.gets) == len(objects)
 
 
@@ -83,7 +79,7 @@ async def test_the_length_of_a_get_follows_the_size_of_recent_objects(zone):
     (member,) = await zone.start(1)
     for size_mib in (1, 1, 6, 6):
         (key,) = put_slots(zone, 1, size_mib * MIB)
-        await member.read((key, 0, RUN_BYTES))
+        await member.read((key, 0, 100))
         await member.read((key, size_mib * MIB - 100, 100))
     assert [length // MIB for _, _, length in zone.bucket.gets] == [16, 4, 4, 1, 16]
 
@@ -94,7 +90,7 @@ async def test_the_ranges_of_one_fetch_are_one_request(zone):
     await consume([reader], put_slots(zone, 4, owner=owner))
     (channel,) = reader.peers.live.values()
     assert channel._last_id == 2, "the first was a ping"
-    assert reader.metric("raylog_gateway_peer_read_bytes_total") == 12 * RUN_BYTES
+    assert reader.metric("raylog_gateway_peer_read_bytes_total") == 12 * 5000
 
 
 @in_a_zone
@@ -134,9 +130,9 @@ async def test_a_lone_reader_of_old_records_gets_one_block(zone):
     (member,) = await zone.start(1)
     upload = keys.upload_key(upload_number(zone.clock.wall_ms() - HOUR_MS, Random(1)))
     zone.bucket.sizes.update(dict.fromkeys([upload, SEGMENT, slot(1), slot(2), slot(1000)], 8 * MIB))
-    await member.read((slot(1), 3 * MIB, RUN_BYTES), is_behind=True)
-    await member.read((slot(1000), 3 * MIB, RUN_BYTES))
-    await member.read((slot(2), 3 * MIB, RUN_BYTES), (upload, 3 * MIB, RUN_BYTES), (SEGMENT, 3 * MIB, RUN_BYTES))
+    await member.read((slot(1), 3 * MIB, 70_000), is_behind=True)
+    await member.read((slot(1000), 3 * MIB, 70_000))
+    await member.read((slot(2), 3 * MIB, 70_000), (upload, 3 * MIB, 70_000), (SEGMENT, 3 * MIB, 70_000))
     assert [key for key, _, length in zone.bucket.gets if length > MIB] == [slot(1000)]
 
 
@@ -250,7 +246,7 @@ async def test_a_gateway_does_not_forward_a_peers_read_of_another_owners_object(
     (key,) = put_slots(zone, 1, owner=owner)
     (peer,) = (peer for peer in asker.peers.live if peer.node_id == "node-1")
     await asker.process.run(asker.peers.ask(peer, Kind.READ, [encode_request([WantedRange(key, 0, 10)])], timeout_s=9))
-    assert [member.metric("raylog_block_cache_bytes") for member in (asked, owner)] == [10, 0]
+    assert [member.metric("raylog_block_cache_bytes") for member in (asked, owner)] == [3 * MIB, 0]
 
 
 @pytest.mark.parametrize(

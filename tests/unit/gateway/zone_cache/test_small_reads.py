@@ -9,7 +9,7 @@ from raylog.storage.block_cache import BlockCache
 from raylog.storage.keys import slot_key
 from tests.unit.gateway.zone_cache.zone import MIB, content, in_a_zone
 
-pytestmark = pytest.mark.parametrize("kind", ["block cache", "zone, fresh objects", "zone, old objects"])
+pytestmark = pytest.mark.parametrize("kind", ["block cache", "zone, old objects"])
 
 RUN_BYTES = 300
 
