@@ -1,9 +1,10 @@
 """A cluster of the last release gets this version node by node, and then returns to that release, all under load."""
 
-import gc
 import warnings
 from collections import Counter
-from contextlib import ExitStack, closing
+from contextlib import ExitStack
+from multiprocessing import get_context
+from multiprocessing.managers import BaseManager
 from pathlib import Path
 
 import pytest
@@ -27,13 +28,7 @@ from tests.harness.load import assert_eventually, until
 with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
     from kafka import KafkaConsumer, TopicPartition
 
-pytestmark = [
-    pytest.mark.timeout(900),
-    pytest.mark.variant,
-    pytest.mark.filterwarnings(
-        "ignore:unclosed <socket:ResourceWarning"
-    ),  # kafka-python does not close a refused connection
-]
+pytestmark = [pytest.mark.timeout(900), pytest.mark.variant]
 
 NEW_RECORDS = 100
 
@@ -64,10 +59,12 @@ class SessionConsumer:
         except RaylogError:
             return None
 
-    def close(self) -> None:
-        self._consumer.close()
-        del self._consumer
-        gc.collect()  # frees its sockets during this test
+
+class ClientProcess(BaseManager):
+    """kafka-python does not close the socket of a refused connection, which pytest would report as a failure."""
+
+
+ClientProcess.register("session_consumer", SessionConsumer)
 
 
 def test_an_upgrade_is_rolled_back_node_by_node(tmp_path: Path) -> None:
@@ -82,7 +79,8 @@ def test_an_upgrade_is_rolled_back_node_by_node(tmp_path: Path) -> None:
         for member in members_of(experiment, place, journal):
             stack.enter_context(member)
         without_markers = [partition for partition in partitions if partition.topic != "payments"]
-        with ExitStack() as load, closing(SessionConsumer(lab.bootstrap, without_markers)) as consumer:
+        with ExitStack() as load, ClientProcess(ctx=get_context("spawn")) as process:
+            consumer = process.session_consumer(lab.bootstrap, without_markers)
             for producer in producers_of(experiment, place, journal):
                 load.enter_context(producer)
             consumer.read_new_records()
