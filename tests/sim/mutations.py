@@ -58,7 +58,7 @@ def epoch_check_at_replay() -> Iterator[None]:
         yield
 
 
-@mutation(anomaly=f"{LOST_WRITE}|{TWO_WRITERS}")
+@mutation(anomaly=f"{LOST_WRITE}|{TWO_WRITERS}|Slot .* continues partition .* but offset .* was expected")
 def epoch_check_of_the_writer() -> Iterator[None]:
     """A writer skips every occupied slot number, including those of its successor."""
 
