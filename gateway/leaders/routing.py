@@ -100,7 +100,8 @@ class RouteIndex:
                 by_id.pop(topic_id.int, None)
             by_id.update((table.topics[name].topic_id.int, name) for name in changes.topics if name in table.topics)
         if "moving_topics" in cached:
-            changed = {*changes.topics, *changes.partitions}
+            named = (*changes.topics, *changes.partitions)
+            changed = {name for name in named if _partitions(table, name) != _partitions(self.table, name)}
             inherited["moving_topics"] = self.moving_topics - changed | _with_moves(table, changed)
         return index
 
@@ -268,12 +269,15 @@ class RouteIndex:
         return (ErrorCode.none if error is ErrorCode.none else ErrorCode.coordinator_not_available), leader_id
 
 
+def _partitions(table: RoutingTable, name: str) -> tuple[PartitionRoute, ...]:
+    return table.topics[name].partitions if name in table.topics else ()
+
+
 def _with_moves(table: RoutingTable, names: Iterable[str]) -> frozenset[str]:
     return frozenset(
         name
         for name in names
-        if name in table.topics
-        and any(route.moving_to is not None or route.moving_from is not None for route in table.topics[name].partitions)
+        if any(route.moving_to is not None or route.moving_from is not None for route in _partitions(table, name))
     )
 
 
