@@ -16,7 +16,12 @@ from tests.ci.tree import git, working_tree
 STEPS = ci_steps()
 NAMED_IN_CI = re.findall(r'^always="(.+)"', (ROOT / ".ci/run").read_text(), re.M)[0].split()
 ALWAYS = select(STEPS, [*NAMED_IN_CI, "test-conda", f"test-cluster/upgrade/{RELEASES[-1]}"])
-BY_HAND = {"test-hosts": "tests/hosts", "test-kubernetes": "tests/kubernetes", "test-examples": "tests/examples"}
+BY_HAND = {
+    "test-hosts": "tests/hosts",
+    "test-kubernetes": "tests/kubernetes",
+    "test-examples": "tests/examples",
+    "test-company": "tests/company",
+}
 
 
 def rotation(number):
