@@ -1,11 +1,11 @@
-"""Keeps the gateways' latest reports in memory: CPU usage for autoscaling, and producers and cross-zone traffic for
-``raylog doctor`` and the console."""
+"""Keeps the gateways' latest reports in memory: load for balancing and autoscaling, and producers and cross-zone
+traffic for ``raylog doctor`` and the console."""
 
-from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from typing import Final, Generic, TypeVar
 
 from raylog.model.limits import stretch
+from raylog.model.load import GatewayLoad
 from raylog.model.runtime.clock import Clock
 
 T = TypeVar("T")
@@ -33,6 +33,12 @@ class _Latest(Generic[T]):
         self._forget_old()
         return [(node, report) for (node, _), (_, report) in self._reports.items()]
 
+    def by_node(self) -> dict[str, list[T]]:
+        found: dict[str, list[T]] = {}
+        for node, report in self.all():
+            found.setdefault(node, []).append(report)
+        return found
+
     def _forget_old(self) -> None:
         now_s = self._clock.monotonic()
         while self._reports and next(iter(self._reports.values()))[0] <= now_s:
@@ -46,11 +52,13 @@ class GatewayReports:
     def __init__(self, clock: Clock, report_s: float) -> None:
         """``report_s`` is the gateways' reporting interval, which lengthens when there are thousands of them."""
         self._cpus = _Latest[float](clock, report_s)
+        self._loads = _Latest[GatewayLoad](clock, report_s)
         self._producers = _Latest[Sequence[Mapping[str, object]]](clock, report_s)
         self._crossings = _Latest[Sequence[Mapping[str, object]]](clock, report_s)
 
-    async def report_gateway(self, node_id: str, index: int, cpu: float) -> None:
+    async def report_gateway(self, node_id: str, index: int, cpu: float, load: GatewayLoad | None = None) -> None:
         self._cpus.put(node_id, index, cpu)
+        self._loads.put(node_id, index, load or GatewayLoad(demand=cpu))
 
     async def report_producers(self, node_id: str, index: int, producers: Sequence[Mapping[str, object]]) -> None:
         self._producers.put(node_id, index, producers)
@@ -66,7 +74,8 @@ class GatewayReports:
 
     def cpus(self) -> Mapping[str, list[float]]:
         """Return each gateway's CPU usage in cores, by node."""
-        cpus = defaultdict(list)
-        for node, cpu in self._cpus.all():
-            cpus[node].append(cpu)
-        return cpus
+        return self._cpus.by_node()
+
+    def loads(self) -> Mapping[str, list[GatewayLoad]]:
+        """Return each gateway's load, by node. If a gateway reports only its CPU usage, that counts as its demand."""
+        return self._loads.by_node()

@@ -93,6 +93,7 @@ class RouteMaker:
         self._state = state
         self._history: History[RouteStep] = History(version)
         self._brokers, self._leaders = _brokers(state), _leaders(state)
+        self._partners = dict(state.partners)
         self._values = self._small_sections(metadata_version)
         self._table = EMPTY_ROUTING_TABLE
         """The full table, which catches up only when a subscriber needs it."""
@@ -111,6 +112,9 @@ class RouteMaker:
             brokers, leaders = _brokers(state), _leaders(state)
             entries |= {"brokers": _difference(self._brokers, brokers), "leaders": _difference(self._leaders, leaders)}
             self._brokers, self._leaders = brokers, leaders
+        if "partners" in changes.sections:
+            entries["partners"] = _difference(self._partners, state.partners)
+            self._partners = dict(state.partners)
         previous, self._values = self._values, self._small_sections(metadata_version)
         deleted, topics = _topic_deltas(state, changes)
         step = RouteStep(
@@ -153,6 +157,7 @@ class RouteMaker:
             version=self.version,
             brokers=tuple(self._brokers.values()),
             leaders=self._leaders,
+            partners=self._partners,
             topics={
                 topic.name: _topic_route(state, topic, tuple(map(_partition_route, topic.partitions)))
                 for topic in state.topics.values()

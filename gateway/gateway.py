@@ -18,9 +18,10 @@ from raylog.gateway.audit.apis import audited
 from raylog.gateway.audit.log import AuditLog
 from raylog.gateway.authentication.logins import SaslMechanisms
 from raylog.gateway.authentication.tls import Tls
-from raylog.gateway.broker.broker import Broker, report_cpu
+from raylog.gateway.broker.broker import Broker
 from raylog.gateway.broker.broker_probes import BrokerProbes
 from raylog.gateway.broker.client_zones import ClientZones
+from raylog.gateway.broker.load_report import report_load
 from raylog.gateway.clients.ports import bind_listeners, require_own_ports
 from raylog.gateway.clients.quotas import QuotaShares
 from raylog.gateway.clients.registry_sockets import RegistrySockets
@@ -352,11 +353,11 @@ class Gateway:
         yield server.services.broker.producer_ids.run(self._clock)
         yield server.services.logins.run()
         yield self._publish_metrics()
-        yield report_cpu(
+        yield report_load(
             self._controller,
             self._place.node_id,
             self._place.index,
-            nodes=lambda: len(self._leaders.routes.table.brokers),
+            routes=self._leaders.routes,
             usage=self._usage,
             clock=self._clock,
             limits=self._limits.balance,

@@ -30,13 +30,14 @@ class MetadataChanges:
 
 SECTIONS: Final[dict[type[records.Record], tuple[str, ...]]] = {
     records.ClusterCreated: ("cluster_id",),
-    records.DeploymentStarted: ("deployments", "brokers", "leaders"),
+    records.DeploymentStarted: ("deployments", "brokers", "leaders", "partners"),
     records.BrokerRegistered: ("brokers",),
     records.BrokerRetired: ("brokers",),
     records.NodeDraining: ("draining", "given_back"),
     records.LeaderAdded: ("leaders",),
     records.LeaderPlaced: ("leaders",),
     records.LeaderRegistered: ("leaders",),
+    records.PartnersAssigned: ("partners",),
     records.BrokersConfigured: ("broker_configs",),
     records.BrokerSettingChanged: ("own_broker_configs",),
     records.RetentionDefaultsSet: ("retention_defaults",),

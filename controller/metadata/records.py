@@ -1,6 +1,6 @@
 """Defines the records of the metadata log, which store every metadata change as JSON that other programs can read.
 
-A slot's meta and a checkpoint's state have the form ``{"version": 13, "records": [{"type": …, …}, …]}``. No record can
+A slot's meta and a checkpoint's state have the form ``{"version": 14, "records": [{"type": …, …}, …]}``. No record can
 be skipped safely, so a reader rejects a log with an unknown record type or field. A new field needs a default, for
 older records, and a new version, so that an earlier Raylog can explain why it rejects the log.
 
@@ -19,6 +19,7 @@ Each version adds the following:
 - 11: activation of replicated offsets by a standby cluster's leaders, with no new records.
 - 12: uploads for compacted and LogAppendTime topics, with no new records.
 - 13: ``retention_defaults_set``.
+- 14: ``partners_assigned``.
 """
 
 import json
@@ -35,12 +36,14 @@ from raylog.model.errors import CorruptError, InvalidError, NewerFormatError
 from raylog.model.features import (
     LINKS_SINCE,
     METADATA_VERSION,
+    PARTNERS_SINCE,
     REGISTRY_TABLES_SINCE,
     RETENTION_DEFAULTS_SINCE,
     ZONE_PATHS_SINCE,
 )
 from raylog.model.ids import BrokerId, Changes, LeaderId, LogEpoch, TopicId
 from raylog.model.links import Link
+from raylog.model.partners import Partners
 from raylog.model.routing import LeaderEndpoint
 from raylog.model.security import ScramCredential
 from raylog.model.settings.topic_config import PRODUCE_PATH
@@ -156,6 +159,18 @@ class LeaderRegistered(Record):
     @classmethod
     def at(cls, endpoint: LeaderEndpoint) -> "LeaderRegistered":
         return like(cls, endpoint)
+
+
+class Partnership(NamedTuple):
+    leader_id: LeaderId
+    zone: str
+    brokers: Partners
+
+
+class PartnersAssigned(Record):
+    """Replaces the partner brokers of these leaders in these zones. Empty ``brokers`` remove an entry."""
+
+    partners: tuple[Partnership, ...]
 
 
 class TopicCreated(Record):
@@ -421,6 +436,7 @@ _DECODED: dict[str, Callable[[Any], Any]] = {
     "ignored": tuple,
     "leaders": tuple,
     "assigned": lambda rows: tuple(ReplicaList(_topic_id(row[0]), row[1], tuple(row[2])) for row in rows),
+    "partners": lambda rows: tuple(Partnership(leader_id, zone, tuple(brokers)) for leader_id, zone, brokers in rows),
     "adopted": lambda rows: tuple(Adoption(_topic_id(topic_id), *rest) for topic_id, *rest in rows),
     "moves": lambda rows: tuple(Destination(_topic_id(topic_id), *rest) for topic_id, *rest in rows),
     "created": lambda rows: tuple(Acl(*row) for row in rows),
@@ -440,6 +456,7 @@ _SINCE: Final[dict[type[Record], int]] = {
     LinkConfigured: LINKS_SINCE,  # precedes all other link records
     TopicWalChanged: 10,
     RetentionDefaultsSet: RETENTION_DEFAULTS_SINCE,
+    PartnersAssigned: PARTNERS_SINCE,
 }
 """The metadata version that introduced each newer record type."""
 

@@ -46,6 +46,8 @@ def _leaders(state: MetadataState) -> Iterator[Record]:
             yield records.LeaderRegistered.at(leader.endpoint)
             if leader.endpoint.node_id != leader.node:
                 yield records.LeaderPlaced(leader_id=leader.leader_id, node=leader.node, mount=leader.mount)
+    if partners := tuple(records.Partnership(*key, brokers) for key, brokers in state.partners.items()):
+        yield records.PartnersAssigned(partners=partners)
 
 
 def _links(state: MetadataState) -> Iterator[Record]:

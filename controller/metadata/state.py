@@ -21,6 +21,7 @@ from raylog.model.admin import TakenFrom
 from raylog.model.client_quotas import ClientQuotas, Entity
 from raylog.model.ids import BrokerId, LeaderId, TopicId, TopicPartition
 from raylog.model.links import Link
+from raylog.model.partners import PartnerKey, Partners
 from raylog.model.routing import BrokerEndpoint, LeaderEndpoint
 from raylog.model.security import ScramCredential
 from raylog.model.settings.broker_config_keys import is_acted_on
@@ -52,6 +53,7 @@ class MetadataState:
     given_back: set[str] = field(default_factory=set)
     """The nodes that are draining because the cluster is scaling down."""
     leaders: dict[LeaderId, LeaderState] = field(default_factory=dict)
+    partners: dict[PartnerKey, Partners] = field(default_factory=dict)
     topics: dict[TopicId, TopicState] = field(default_factory=dict)
     topic_ids: dict[str, TopicId] = field(default_factory=dict)
     """The ids of topics, by name."""
@@ -238,6 +240,9 @@ class MetadataState:
                 self.leaders[record.leader_id] = replace(registered, endpoint=like(LeaderEndpoint, record))
                 # Notify the leaders that are waiting to hand partitions over to this one.
                 return frozenset(map(self.present_leader, self.expected(record.leader_id)))
+            case records.PartnersAssigned():
+                for leader_id, zone, brokers in record.partners:
+                    _put(self.partners, (leader_id, zone), brokers or None)
             case records.TopicCreated():
                 topic = like(TopicState, record, partitions=())
                 self.topic_ids[record.name] = record.topic_id
@@ -298,6 +303,7 @@ class MetadataState:
         self.deployments = (*self.deployments, deployment_id)[-DEPLOYMENTS_KEPT:]
         self.brokers = {node_id: replace(broker, retired=True) for node_id, broker in self.brokers.items()}
         self.leaders = {leader_id: replace(leader, endpoint=None) for leader_id, leader in self.leaders.items()}
+        self.partners = {}
 
     def _reconfigure(self, topic: TopicState, changes: MetadataChanges) -> None:
         """Store a topic that has the same partitions as before, or a new topic without partitions."""

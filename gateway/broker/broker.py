@@ -1,12 +1,7 @@
-"""A gateway's broker identity, and the state for requests that need no leader process.
-
-``report_cpu`` periodically reports this gateway's CPU usage to the controller, which scales the cluster up when
-gateways are overloaded (docs/design/scaling.md). A lost report is harmless, because the next one supersedes it.
-"""
+"""A gateway's broker identity, and the state for requests that need no leader process."""
 
 import asyncio
-from collections.abc import Callable, Sequence
-from contextlib import suppress
+from collections.abc import Sequence
 from typing import Final
 
 from raylog.gateway.broker.metadata_cache import MetadataCache
@@ -15,8 +10,7 @@ from raylog.gateway.metrics import GatewayMetrics
 from raylog.model.admin import ControllerClient
 from raylog.model.errors import RetryError
 from raylog.model.ids import ProducerId
-from raylog.model.limits import BalanceLimits, GatewayLimits, stretch
-from raylog.model.load import CpuRate, ProcessUsage
+from raylog.model.limits import GatewayLimits
 from raylog.model.routing import BrokerEndpoint
 from raylog.model.runtime.clock import Clock, Random
 from raylog.model.settings.listeners import Listener
@@ -107,29 +101,3 @@ class Broker:
             push_bytes_max=limits.telemetry_bytes_max,
             clients_max=limits.telemetry_clients_max,
         )
-
-
-async def report_cpu(
-    controller: ControllerClient,
-    node_id: str,
-    index: int,
-    *,
-    nodes: Callable[[], int],
-    usage: Callable[[], ProcessUsage],
-    clock: Clock,
-    limits: BalanceLimits,
-) -> None:
-    """Report this gateway's CPU usage to the controller periodically, until cancelled.
-
-    ``index`` is the gateway's number on its node. ``nodes`` returns the cluster's node count: large clusters report
-    less often.
-    """
-    rate = CpuRate(limits.half_life_s, usage().cpu_s)
-    sampled_s = clock.monotonic()
-    while True:
-        await clock.sleep(limits.report_s * stretch(nodes()))
-        now_s = clock.monotonic()
-        cpu = rate.sample(now_s - sampled_s, usage().cpu_s)
-        sampled_s = now_s
-        with suppress(RetryError):
-            await controller.report_gateway(node_id, index, cpu)

@@ -22,7 +22,9 @@ from typing import Final
 from kio.schema.errors import ErrorCode
 
 from raylog.gateway.leaders.routing import RouteIndex
+from raylog.model.features import PARTNERS_SINCE
 from raylog.model.ids import BROKER_ID_NONE, BrokerId, LeaderId
+from raylog.model.partners import first_place, shard_of
 from raylog.model.routing import REPLICAS_SHOWN_MAX, BrokerEndpoint, RoutingTable, TopicRoute
 from raylog.protocol.kafka.topics import MetadataResponsePartition
 from raylog.protocol.values import broker_id, broker_ids, i32
@@ -93,31 +95,22 @@ def broker_of(routes: RouteIndex, topic: TopicRoute, index: int, zone: str | Non
 
     A ``zone`` of None means that any zone will do.
     """
-    broker = broker_for(routes, topic.partitions[index].leader_id, zone, first_place(topic) + index)
+    broker = broker_for(routes, topic.partitions[index].leader_id, zone, first_place(topic.topic_id) + index)
     return BROKER_ID_NONE if broker is None else broker.broker_id
-
-
-def first_place(topic: TopicRoute) -> int:
-    """Return the number that spreads partition 0 of different topics over brokers. It is the same in every process."""
-    return sum(topic.topic_id.bytes)
 
 
 def broker_for(routes: RouteIndex, leader_id: LeaderId, zone: str | None, place: int) -> BrokerEndpoint | None:
     """Return the broker through which clients in ``zone`` should reach a leader process, or None if there is none.
 
-    If several brokers are equally suitable, ``place`` modulo their number selects one.
+    If several brokers are equally suitable, ``place`` selects one.
     """
-    leader = routes.table.leaders.get(leader_id)
-    beside = None if leader is None else routes.brokers_by_node.get(leader.node_id)
     if routes.redirects_clients(leader_id):
+        beside = routes.broker_beside(leader_id)
         if beside is not None and beside.node_id in routes.out_of_reach.lasting:
             return beside
         others = [one for one in routes.other_brokers if zone in (None, one.rack)] or routes.other_brokers
         return others[place % len(others)]
-    if beside is not None and zone in (None, beside.rack):
-        return beside
-    in_zone = None if zone is None else routes.brokers_by_zone.get(zone)
-    if not in_zone and beside is not None:
-        return beside
-    brokers = in_zone or routes.reachable_brokers
+    brokers = routes.shard_partners(leader_id, zone)
+    if len(brokers) > 1 and routes.table.metadata_version >= PARTNERS_SINCE:
+        place = shard_of(place)
     return brokers[place % len(brokers)] if brokers else None

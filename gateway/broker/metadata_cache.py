@@ -16,10 +16,11 @@ from typing import Any, Final, NamedTuple
 
 from kio.schema.errors import ErrorCode
 
-from raylog.gateway.broker.cluster_view import broker_for, first_place, in_sync_min, partition_view
+from raylog.gateway.broker.cluster_view import broker_for, in_sync_min, partition_view
 from raylog.gateway.broker.producer_view import BrokerView, views_for_producers
 from raylog.gateway.leaders.routing import RouteIndex
 from raylog.model.ids import LeaderId
+from raylog.model.partners import first_place
 from raylog.model.routing import LeaderEndpoint, PartitionRoute, TopicRoute
 from raylog.model.runtime.clock import Clock
 from raylog.protocol.gather import GatherBuffer
@@ -126,7 +127,8 @@ class MetadataCache:
 
 
 def _common_sources(routes: RouteIndex) -> tuple[object, ...]:
-    return routes.table.brokers, routes.table.broker_configs, routes.table.wals, routes.out_of_reach
+    table = routes.table
+    return table.brokers, table.broker_configs, table.wals, table.metadata_version, table.partners, routes.out_of_reach
 
 
 class TopicEncoder:
@@ -180,7 +182,7 @@ class TopicEncoder:
         return list(map(self._routes.table.leaders.get, chunk.leaders)) == list(chunk.leaders.values())
 
     def _chunk(self, topic: TopicRoute, first: int, ids: int, replicas: tuple[int, int]) -> _Chunk:
-        routes, zone, place = self._routes, self._zone, first_place(topic)
+        routes, zone, place = self._routes, self._zone, first_place(topic.topic_id)
         partitions = topic.partitions[first : first + _CHUNK_PARTITIONS]
         data, failure = bytearray(), None
         for index, route in enumerate(partitions, first):

@@ -10,6 +10,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import cached_property
+from hashlib import blake2b
 from typing import Final
 from uuid import UUID
 
@@ -21,6 +22,7 @@ from raylog.model.admin import ControllerClient
 from raylog.model.client_quotas import QUOTA_KEYS, QuotaTable
 from raylog.model.client_zones import ZoneMap, zone_subnets
 from raylog.model.errors import RetryError
+from raylog.model.features import PARTNERS_SINCE
 from raylog.model.ids import BALANCER_BROKER_ID, BrokerId, LeaderId
 from raylog.model.route_changes import RouteChanges, apply_update
 from raylog.model.route_deltas import SECTIONS, History, RouteDelta
@@ -65,6 +67,7 @@ _DERIVED_FROM: Final = {
     ("brokers",): ("brokers", "broker_places", "brokers_by_node", "zone_sizes", "has_zones"),
     ("brokers", "out_of_reach"): ("reachable_brokers", "brokers_by_zone", "other_brokers"),
     ("brokers", "leaders"): ("other_brokers_without_leaders",),
+    ("brokers", "leaders", "partners", "metadata_version", "out_of_reach"): ("_shard_partners", "_partners"),
     ("broker_configs",): ("config", "zone_subnets", "quota_window_s", "_settings"),
     ("broker_configs", "acls"): ("authorizer",),
     ("client_quotas",): ("quotas",),
@@ -179,6 +182,57 @@ class RouteIndex:
         """The brokers on other nodes that run no leader process, such as Ray's head."""
         excluded = {self.own_node, *(leader.node_id for leader in self.table.leaders.values())}
         return [broker for broker in self.brokers if broker.node_id not in excluded]
+
+    def broker_beside(self, leader_id: LeaderId) -> BrokerEndpoint | None:
+        """Return the broker on a leader's node, if the leader is up and that broker is advertised."""
+        leader = self.table.leaders.get(leader_id)
+        return None if leader is None else self.brokers_by_node.get(leader.node_id)
+
+    def partners(self, leader_id: LeaderId, zone: str | None) -> tuple[BrokerEndpoint, ...]:
+        """Return the distinct brokers of ``shard_partners``, starting with the one that has the most shards."""
+        found = self._partners.get((leader_id, zone))
+        if found is None:
+            found = tuple(broker for broker, _ in Counter(self.shard_partners(leader_id, zone)).most_common())
+            if zone is None or zone in self.zone_sizes:  # clients can name any zone
+                self._partners[leader_id, zone] = found
+        return found
+
+    def shard_partners(self, leader_id: LeaderId, zone: str | None) -> tuple[BrokerEndpoint, ...]:
+        """Return the brokers through which clients in ``zone`` reach a leader: one for each shard, or one for all.
+
+        None, or a zone without a reachable broker, stands for the leader's own zone. A missing or unreachable partner
+        is replaced by the broker beside the leader if that is in the zone, and otherwise by rendezvous hashing, so
+        that gateways agree without the controller. The result is empty only if there are no brokers.
+
+        Below ``PARTNERS_SINCE``, all brokers of another zone share the leader, as earlier gateways assume.
+        """
+        key = leader_id, zone if zone in self.brokers_by_zone else None
+        found = self._shard_partners.get(key)
+        if found is None:
+            found = self._shard_partners[key] = self._find_partners(*key)
+        return found
+
+    def _find_partners(self, leader_id: LeaderId, zone: str | None) -> tuple[BrokerEndpoint, ...]:
+        beside = self.broker_beside(leader_id)
+        if beside is not None and zone in (None, beside.rack):
+            zone, default = beside.rack, beside
+            brokers = self.brokers_by_zone.get(zone, [])
+        else:
+            brokers = self.reachable_brokers if zone is None else self.brokers_by_zone[zone]
+            if not brokers or self.table.metadata_version < PARTNERS_SINCE:
+                return tuple(brokers)
+            default = max(brokers, key=lambda broker: blake2b(b"%d/%d" % (leader_id, broker.broker_id)).digest())
+        by_id = {broker.broker_id: broker for broker in brokers}
+        assigned = self.table.partners.get((leader_id, zone or ""), ())
+        return tuple(by_id.get(broker_id, default) for broker_id in assigned) or (default,)
+
+    @cached_property
+    def _shard_partners(self) -> dict[tuple[LeaderId, str | None], tuple[BrokerEndpoint, ...]]:
+        return {}
+
+    @cached_property
+    def _partners(self) -> dict[tuple[LeaderId, str | None], tuple[BrokerEndpoint, ...]]:
+        return {}
 
     def _reachable_or_all(self, brokers: list[BrokerEndpoint]) -> list[BrokerEndpoint]:
         lost = self.out_of_reach.nodes | self.out_of_reach.brokers

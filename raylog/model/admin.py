@@ -19,7 +19,7 @@ from raylog.model.client_zones import ZoneQuery, ZoneResponse
 from raylog.model.features import RoleVersion
 from raylog.model.ids import BrokerId, Changes, LeaderId, LogEpoch, TopicId, TopicPartition
 from raylog.model.links import Copied, Link, LinkDeletion, LinkedGroup, Promotion, Return
-from raylog.model.load import LoadReport
+from raylog.model.load import GatewayLoad, LoadReport
 from raylog.model.route_deltas import RouteDelta
 from raylog.model.routing import BrokerEndpoint, GatewayEndpoint, LeaderEndpoint, RoutingTable, ZoneGateways
 from raylog.model.security import CredentialAlteration
@@ -408,9 +408,9 @@ class ControllerClient(Protocol):
         ...
 
     @_waits(TimeoutPolicy.ONCE)
-    async def report_gateway(self, node_id: str, index: int, cpu: float) -> None:
+    async def report_gateway(self, node_id: str, index: int, cpu: float, load: GatewayLoad | None = None) -> None:
         """Report a gateway's smoothed CPU usage in CPU seconds per second. ``index`` identifies the gateway on its
-        node."""
+        node. Pass ``load`` by name, and only from metadata version ``PARTNERS_SINCE`` on."""
         ...
 
     @_waits(TimeoutPolicy.ONCE)

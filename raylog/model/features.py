@@ -7,7 +7,7 @@ upgrade finish``. Until then it writes nothing that the earlier Raylog cannot re
 from dataclasses import dataclass
 from typing import Final
 
-METADATA_VERSION: Final = 13
+METADATA_VERSION: Final = 14
 """The newest metadata version."""
 METADATA_VERSION_MIN: Final = 5
 """The oldest metadata version that Raylog can write, used by Raylog 0.1."""
@@ -35,6 +35,8 @@ INDEX_PAGES_SINCE: Final = 13
 """The first version in which leaders move old index rows to pages in the bucket."""
 HANDOVER_CONFIGS_SINCE: Final = 13
 """The first version in which every leader can receive the settings of the partitions that it must hand over."""
+PARTNERS_SINCE: Final = 14
+"""The first version with partner brokers, and in which all roles support the paths and reports that build on them."""
 
 FEATURES_BY_VERSION: Final = {
     6: "manual replica assignments, replication factors, per-broker settings, client metrics subscriptions",
@@ -47,6 +49,7 @@ FEATURES_BY_VERSION: Final = {
     "zone; raylog.table.schema=registry",
     13: "index pages, with which failover and memory do not depend on retained bytes; standby clusters, branches and "
     "backups that know the retention defaults of the configuration file",
+    14: "partner brokers, which balance the gateways and keep the requests per byte constant as the cluster grows",
 }
 """The features that each metadata version introduces."""
 

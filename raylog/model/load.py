@@ -10,11 +10,13 @@ versions can exchange them.
 import os
 from array import array
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, fields, replace
+from dataclasses import dataclass, field, fields, replace
 from typing import Any, Final, NamedTuple, Self
 
 from raylog.model.ids import TopicId, TopicPartition
+from raylog.model.partners import Shard
 from raylog.model.runtime import system
+from raylog.model.sent import sent
 
 PRODUCER_RESOURCE: Final = 105
 """A Raylog-specific resource type, for which DescribeConfigs returns the result of ``ControllerClient.producers``."""
@@ -72,6 +74,17 @@ def _report_from(
         for place, number in enumerate(numbers)
     )
     return LoadReport(partitions=partitions, cpu=cpu, memory_bytes=memory_bytes, idle_s=idle_s)
+
+
+@sent()
+@dataclass(frozen=True, slots=True, kw_only=True)
+class GatewayLoad:
+    """What a gateway reports besides its CPU usage, from metadata version ``PARTNERS_SINCE`` on."""
+
+    demand: float
+    """The cores that the gateway would use if its CPU were unlimited."""
+    work: dict[Shard, float] = field(default_factory=dict)
+    """The ``weight`` per second of the records that its clients have produced and fetched since the last report."""
 
 
 class ProcessUsage(NamedTuple):
@@ -150,7 +163,7 @@ class Producer:
     def of(cls, report: Mapping[str, Any]) -> Self:
         """Build a producer's statistics from a dict that a gateway reported. Unknown fields are ignored, because the
         gateway may run another Raylog version."""
-        known = {field.name for field in fields(cls)}
+        known = {each.name for each in fields(cls)}
         return cls(**{name: value for name, value in report.items() if name in known})
 
 

@@ -12,6 +12,7 @@ from raylog.model.acls import Acl
 from raylog.model.client_quotas import ClientQuotas
 from raylog.model.features import METADATA_VERSION, METADATA_VERSION_MIN
 from raylog.model.ids import BrokerId, LeaderEpoch, LeaderId, LogEpoch, TopicId
+from raylog.model.partners import PartnerKey, Partners
 from raylog.model.security import ScramCredential
 from raylog.model.sent import sent
 
@@ -197,6 +198,8 @@ class RoutingTable:
     """Determines the cluster's enabled features (``raylog.model.features``)."""
     wals: dict[str, str] = field(default_factory=dict)
     """The URL of each WAL class. If empty, the gateway uses its startup configuration."""
+    partners: dict[PartnerKey, Partners] = field(default_factory=dict)
+    """The assigned partner brokers, which may have left since. ``RouteIndex.partners`` fills the gaps."""
 
     @property
     def dynamic_broker_configs(self) -> dict[str, str]:

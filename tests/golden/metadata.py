@@ -28,6 +28,8 @@ from raylog.controller.metadata.records import (
     PartitionsAdopted,
     PartitionsMoving,
     PartitionsReleased,
+    PartnersAssigned,
+    Partnership,
     ProducerIdsAllocated,
     Record,
     ReplicaList,
@@ -174,17 +176,25 @@ OF_VERSION_10: list[Record] = [
 ]
 
 
-EVERY_RECORD: list[Record] = [
+OF_VERSION_13: list[Record] = [
     *OF_VERSION_10,
     RetentionDefaultsSet(bucket="s3://bucket/raylog", configs={"log.retention.ms": "-1"}),
     RetentionDefaultsSet(bucket="s3://bucket/raylog", configs=None),
 ]
 
 
+EVERY_RECORD: list[Record] = [
+    *OF_VERSION_13,
+    PartnersAssigned(
+        partners=(Partnership(1, "east", (2,)), Partnership(1, "", (1, 3) * 16), Partnership(2, "west", ()))
+    ),
+]
+
+
 def _newer(key: str) -> dict[str, Callable[[bytes], bytes]]:
     return {
         "slot": newer_slot,
-        "records": with_meta(lambda meta: meta.replace(b'{"version":13,', b'{"version":14,'), key),
+        "records": with_meta(lambda meta: meta.replace(b'{"version":14,', b'{"version":15,'), key),
         "type": with_meta(lambda meta: meta.replace(b'"topic_deleted"', b'"topic_renamed"'), key),
     }
 
@@ -228,8 +238,12 @@ METADATA = [
     Golden(
         file="metadata-checkpoint-v12.bin", section="Metadata records", read=_checkpoint_records, value=OF_VERSION_10
     ),
+    Golden(file="metadata-slot-v13.bin", section="Metadata records", read=_slot_records, value=OF_VERSION_13),
     Golden(
-        file="metadata-slot-v13.bin",
+        file="metadata-checkpoint-v13.bin", section="Metadata records", read=_checkpoint_records, value=OF_VERSION_13
+    ),
+    Golden(
+        file="metadata-slot-v14.bin",
         section="Metadata records",
         read=_slot_records,
         value=EVERY_RECORD,
@@ -237,7 +251,7 @@ METADATA = [
         newer=_newer(SLOT_KEY),
     ),
     Golden(
-        file="metadata-checkpoint-v13.bin",
+        file="metadata-checkpoint-v14.bin",
         section="Metadata records",
         read=_checkpoint_records,
         value=EVERY_RECORD,

@@ -78,7 +78,7 @@ class Controller:
         self.producer_ids += count
         return self.producer_ids - count
 
-    async def report_gateway(self, node_id: str, index: int, cpu: float) -> None:
+    async def report_gateway(self, node_id: str, index: int, cpu: float, load=None) -> None:
         if self.is_away:
             raise RetryError("The controller is away.")
 

@@ -31,6 +31,8 @@ from raylog.controller.metadata.records import (
     PartitionsAdopted,
     PartitionsMoving,
     PartitionsReleased,
+    PartnersAssigned,
+    Partnership,
     ProducerIdsAllocated,
     ReplicaList,
     ReplicasAssigned,
@@ -100,6 +102,9 @@ EVERY_RECORD = [
     ProducerIdsAllocated(next_id=2000),
     RetentionDefaultsSet(bucket="s3://bucket/raylog", configs={"log.retention.ms": "-1"}),
     RetentionDefaultsSet(bucket="s3://bucket/raylog", configs=None),
+    PartnersAssigned(
+        partners=(Partnership(1, "east", (2,)), Partnership(1, "", (1, 3) * 16), Partnership(2, "west", ()))
+    ),
 ]
 
 

@@ -7,6 +7,7 @@ import pytest
 
 from raylog.gateway.broker.cluster_view import broker_for, partition_view
 from raylog.gateway.leaders.routing import OutOfReach, RouteIndex
+from raylog.model.features import PARTNERS_SINCE
 from raylog.model.ids import BrokerId, LeaderId, LogEpoch, TopicId
 from raylog.model.routing import EMPTY_ROUTING_TABLE, BrokerEndpoint, LeaderEndpoint, PartitionRoute, TopicRoute
 
@@ -25,10 +26,11 @@ BROKERS = (broker(1, "east"), broker(2, "east"), broker(3, "west"), broker(4, No
 TABLE = replace(
     EMPTY_ROUTING_TABLE, brokers=BROKERS, leaders={number: leader(number, f"n{number}") for number in range(1, 6)}
 )
+EARLIER = replace(TABLE, metadata_version=PARTNERS_SINCE - 1)
 
 
-def sent_to(leader_id, zone, place=0):
-    return broker_for(RouteIndex(TABLE), leader_id, zone, place).broker_id
+def sent_to(leader_id, zone, place=0, table=TABLE):
+    return broker_for(RouteIndex(table), leader_id, zone, place).broker_id
 
 
 @pytest.mark.parametrize("number", [1, 2, 3, 4])
@@ -41,15 +43,15 @@ def test_in_the_leaders_zone_clients_are_sent_to_its_own_node():
     assert sent_to(3, "west") == 3
 
 
-def test_clients_of_another_zone_are_spread_over_the_brokers_there():
-    assert {sent_to(3, "east", place) for place in range(10)} == {1, 2}
+def test_during_an_upgrade_clients_of_another_zone_are_spread_over_the_brokers_there():
+    assert {sent_to(3, "east", place, EARLIER) for place in range(10)} == {1, 2}
     assert sent_to(1, "west", 7) == 3
     assert sent_to(4, "west") == 3
 
 
 def test_a_leader_on_a_node_without_a_broker_is_reached_through_any_in_the_zone():
-    assert {sent_to(5, None, place) for place in range(10)} == {1, 2, 3, 4}
-    assert {sent_to(5, "east", place) for place in range(10)} == {1, 2}
+    assert {sent_to(5, None, place, EARLIER) for place in range(10)} == {1, 2, 3, 4}
+    assert {sent_to(5, "east", place, EARLIER) for place in range(10)} == {1, 2}
     assert broker_for(RouteIndex(EMPTY_ROUTING_TABLE), LeaderId(1), "east", 0) is None
 
 
@@ -97,7 +99,7 @@ def test_a_single_replica_is_the_broker_that_its_clients_are_sent_to():
         view = partition_view(RouteIndex(TABLE), topic, index, "east")
         assert view.leader_id in (1, 2)
         assert view.replica_nodes == view.isr_nodes == (view.leader_id,)
-    assert {partition_view(RouteIndex(TABLE), topic, index, "east").leader_id for index in range(2)} == {1, 2}
+    assert {partition_view(RouteIndex(EARLIER), topic, index, "east").leader_id for index in range(2)} == {1, 2}
 
 
 @pytest.mark.parametrize(

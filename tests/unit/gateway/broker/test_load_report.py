@@ -5,10 +5,11 @@ from dataclasses import dataclass, field
 
 import pytest
 
-from raylog.gateway.broker.broker import report_cpu
+from raylog.gateway.broker.load_report import report_load
 from raylog.model.errors import RetryError
 from raylog.model.limits import BalanceLimits
 from raylog.model.load import ProcessUsage
+from raylog.model.routing import EMPTY_ROUTING_TABLE
 
 
 @dataclass
@@ -19,6 +20,7 @@ class World:
     told: list[tuple[str, int, float]] = field(default_factory=list)
     away: int = 0
     now_s: float = 0.0
+    table = EMPTY_ROUTING_TABLE
 
     def usage(self) -> ProcessUsage:
         return ProcessUsage(self.used_s.pop(0), 0)
@@ -31,7 +33,7 @@ class World:
     def monotonic(self) -> float:
         return self.now_s
 
-    async def report_gateway(self, node_id: str, index: int, cpu: float) -> None:
+    async def report_gateway(self, node_id: str, index: int, cpu: float, load=None) -> None:
         if self.away:
             self.away -= 1
             raise RetryError("The controller is away.")
@@ -40,7 +42,7 @@ class World:
     async def run(self) -> list[float]:
         limits = BalanceLimits(report_s=10.0, half_life_s=10.0)
         with pytest.raises(asyncio.CancelledError):
-            await report_cpu(self, "a", 1, nodes=lambda: 1, usage=self.usage, clock=self, limits=limits)  # type: ignore[arg-type]
+            await report_load(self, "a", 1, routes=self, usage=self.usage, clock=self, limits=limits)  # type: ignore[arg-type]
         assert all((node, index) == ("a", 1) for node, index, _ in self.told)
         return [cpu for _, _, cpu in self.told]
 

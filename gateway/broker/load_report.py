@@ -1,0 +1,39 @@
+"""Reports a gateway's load to the controller, which assigns partner brokers and scales the cluster by it.
+
+A lost report is harmless, because the next one supersedes it.
+"""
+
+from collections.abc import Callable
+from contextlib import suppress
+
+from raylog.gateway.leaders.routing import RouteFollower
+from raylog.model.admin import ControllerClient
+from raylog.model.errors import RetryError
+from raylog.model.features import PARTNERS_SINCE
+from raylog.model.limits import BalanceLimits, stretch
+from raylog.model.load import CpuRate, GatewayLoad, ProcessUsage
+from raylog.model.runtime.clock import Clock
+
+
+async def report_load(
+    controller: ControllerClient,
+    node_id: str,
+    index: int,
+    *,
+    routes: RouteFollower,
+    usage: Callable[[], ProcessUsage],
+    clock: Clock,
+    limits: BalanceLimits,
+) -> None:
+    """Report periodically, until cancelled. ``index`` is the gateway's number on its node."""
+    rate = CpuRate(limits.half_life_s, usage().cpu_s)
+    sampled_s = clock.monotonic()
+    while True:
+        await clock.sleep(limits.report_s * stretch(len(routes.table.brokers)))
+        now_s = clock.monotonic()
+        seconds, sampled_s = now_s - sampled_s, now_s
+        cpu = rate.sample(seconds, usage().cpu_s)
+        load = GatewayLoad(demand=cpu)
+        is_understood = routes.table.metadata_version >= PARTNERS_SINCE
+        with suppress(RetryError):
+            await controller.report_gateway(node_id, index, cpu, load=load if is_understood else None)
