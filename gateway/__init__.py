@@ -8,7 +8,8 @@ A request passes through these packages:
 3. ``handlers`` has one handler for each Kafka API. Handlers receive a ``context`` and register in ``registry``.
 4. ``fetch`` reads records from the bucket, and ``broker`` serves requests that need no leader process.
 5. ``zone_cache`` shares data read from the bucket with the other gateways of the zone.
-6. ``leaders`` finds the leader processes and sends them requests.
+6. ``leaders`` finds the leader processes and sends them requests. ``uploads`` writes batches for leaders in other
+   zones to the bucket.
 
 ``gateway`` assembles these components. ``readiness`` decides whether a load balancer should send clients to this
 gateway. ``producers`` detects producers that are limited by their own settings, and ``metrics`` defines the metrics.

@@ -23,13 +23,13 @@ from raylog.gateway.leaders.budget import Budget
 from raylog.gateway.leaders.leaders import Leaders
 from raylog.gateway.leaders.router import Router
 from raylog.gateway.leaders.routing import BALANCER_BROKER, RouteFollower, RouteIndex
-from raylog.gateway.leaders.uploader import Uploader
 from raylog.gateway.presence import LateCheck, Presence
 from raylog.gateway.producers.produce_path import ProducePaths
 from raylog.gateway.producers.recompressor import Recompressor
 from raylog.gateway.producers.sender import ProduceSender
 from raylog.gateway.producers.watch import ProducerWatch
 from raylog.gateway.readiness import Readiness
+from raylog.gateway.uploads.uploader import Uploader
 from raylog.model.acls import CLUSTER_NAME, Operation, Resource
 from raylog.model.admin import ControllerClient, TopicResult
 from raylog.model.config import HostPort

@@ -33,13 +33,14 @@ from raylog.gateway.leaders.budget import Budget
 from raylog.gateway.leaders.crossings import report_crossings
 from raylog.gateway.leaders.leader_channels import Connect
 from raylog.gateway.leaders.leaders import Leaders, LeaderSockets
-from raylog.gateway.leaders.uploader import Uploader
 from raylog.gateway.leaders.zone_traffic import ZoneBytes, ZoneTraffic
 from raylog.gateway.metrics import GatewayMetrics
 from raylog.gateway.producers.produce_path import ProducePaths
 from raylog.gateway.producers.recompressor import Recompressor
 from raylog.gateway.producers.watch import ProducerWatch, report_producers
 from raylog.gateway.readiness import Readiness
+from raylog.gateway.uploads.uploader import Uploader
+from raylog.gateway.uploads.writer import UploadWriter
 from raylog.gateway.zone_cache.peers import ZonePeers
 from raylog.gateway.zone_cache.shared_cache import SharedCache
 from raylog.model.admin import ControllerClient
@@ -174,12 +175,9 @@ class Gateway:
             log=self._log,
         )
         self._block_cache = self._new_block_cache(registry)
-        self._uploader = Uploader(
+        self._upload_writer = UploadWriter(
             store=store,
             router=self._leaders.router,
-            policy=min(object_wals.values(), key=lambda policy: policy.interval_ms, default=DEFAULT_OBJECT_POLICY),
-            stall_s=limits.gateway.upload_stall_s,
-            abandoned_bytes_max=limits.gateway.total_bytes_max // 4,
             grace_s=limits.deletion_grace_s,
             clock=clock,
             rng=rng,
@@ -187,7 +185,10 @@ class Gateway:
             on_put=self._block_cache.keep,  # cache each upload, which saves this zone's consumers a GET
             on_fatal=self._part_failed,
         )
-        self._uploader.prefers_key = self._peers.owns  # so that peers request uploads from this gateway's cache
+        self._upload_writer.prefers_key = self._peers.owns  # so that peers request uploads from this gateway's cache
+        self._uploader = self._new_uploader(
+            min(object_wals.values(), key=lambda policy: policy.interval_ms, default=DEFAULT_OBJECT_POLICY)
+        )
         self._produce_paths = ProducePaths(self._leaders, self._uploader)
         self._recompressor = Recompressor(
             self._leaders.router, self._produce_paths, limits.gateway, self._metrics, clock
@@ -289,6 +290,20 @@ class Gateway:
             return BlockCache(store, capacity_bytes=limits.block_cache_bytes, registry=registry)
         return SharedCache(
             store, self._peers, clock=self._clock, limits=limits, metrics=self._metrics, registry=registry
+        )
+
+    def _new_uploader(self, policy: FlushPolicy) -> Uploader:
+        limits = self._limits.gateway
+        return Uploader(
+            writer=self._upload_writer,
+            store_url=self._store.url,
+            router=self._leaders.router,
+            policy=policy,
+            stall_s=limits.upload_stall_s,
+            abandoned_bytes_max=limits.total_bytes_max // 4,
+            clock=self._clock,
+            log=self._log,
+            on_fatal=self._part_failed,
         )
 
     def _client_server(self, endpoint: BrokerEndpoint) -> ClientServer:

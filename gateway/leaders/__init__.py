@@ -7,7 +7,5 @@ Gateways use this package for client requests, and leaders use it to call each o
   in that table, and sends requests to one or several leaders.
 - ``leader_channels`` manages the connections to all leaders, and ``leader_channel`` is one such connection. ``budget``
   counts the bytes in flight, and ``backlog`` each client's unread requests. ``reach`` detects unreachable nodes.
-- ``uploader`` writes batches for leaders in other zones to the bucket. ``path_choice`` decides when that is cheaper
-  than sending them directly.
 - ``zone_traffic`` counts cross-zone bytes, and ``crossings`` attributes them to clients and topics.
 """

@@ -10,8 +10,8 @@ faulty records to the client.
 from functools import lru_cache
 
 from raylog.gateway.leaders.leaders import Leaders
-from raylog.gateway.leaders.uploader import Uploader
 from raylog.gateway.producers.delivery import Batch
+from raylog.gateway.uploads.uploader import Uploader
 from raylog.model.crossings import Cause
 from raylog.model.features import ZONE_PATHS_SINCE
 from raylog.model.ids import TopicPartition

@@ -25,11 +25,11 @@ from raylog.gateway.leaders.backlog import Backlog
 from raylog.gateway.leaders.budget import Budget
 from raylog.gateway.leaders.leader_channel import Lane, LeaderChannel
 from raylog.gateway.leaders.leaders import Leaders
-from raylog.gateway.leaders.uploader import Uploader
 from raylog.gateway.metrics import ApiMetrics
 from raylog.gateway.presence import Presence
 from raylog.gateway.producers.delivery import Batch, Delivery
 from raylog.gateway.producers.recompressor import RecompressionQueue, Recompressor
+from raylog.gateway.uploads.uploader import Uploader
 from raylog.model.errors import RetryError, StaleRouteError, UnansweredError
 from raylog.model.ids import LeaderId
 from raylog.model.routing import TopicRoute

@@ -24,6 +24,11 @@ class Kind(IntEnum):
     """Ranges of objects in the bucket."""
     TAIL = 2
     """The newest records of partitions whose leaders are in another zone."""
+    JOIN = 16
+    """This and the following kinds let a node's gateways share uploads (``gateway.uploads.messages``)."""
+    LEAVE = 17
+    PART = 18
+    TRAFFIC = 19
 
 
 class Status(IntEnum):

@@ -38,6 +38,7 @@ class _PeerConnection(FrameProtocol):
             self.abort()
             return
         self._listener.connections[self] = None
+        self.trust_sizes()
         self.limit_unsent(self._listener.limits.peer_response_bytes_max)
 
     def connection_closed(self, error: Exception | None) -> None:

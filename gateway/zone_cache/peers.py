@@ -72,6 +72,8 @@ class ZonePeers:
         self._owners = Owners(())
         self.live: dict[GatewayEndpoint, PeerChannel] = {}
         """The channels to the live peers. Read-only outside this class."""
+        self.siblings: dict[int, PeerChannel] = {}
+        """The channels to the live gateways of this node, by their index. Read-only outside this class."""
 
     def owner(self, key: str) -> GatewayEndpoint | None:
         """Return the gateway that is responsible for caching the data of ``key`` in this zone.
@@ -196,4 +198,5 @@ class ZonePeers:
 
     def _choose_owners(self, own: GatewayEndpoint) -> None:
         self._owners = Owners((own, *self.live))
+        self.siblings = {peer.index: channel for peer, channel in self.live.items() if peer.node_id == own.node_id}
         self._metrics.peers.set(len(self.live))

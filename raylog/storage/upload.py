@@ -15,6 +15,7 @@ share one. From the highest bit down, the number has one of two layouts:
   Until 2039 such a number starts with a 0.
 """
 
+import math
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
@@ -33,6 +34,8 @@ LANES: Final = 1 << _LANE_BITS
 _LANE_SHIFT: Final = 56
 _TIME_SHIFT: Final = 14
 _TIME_SHIFT_WITHOUT_LANES: Final = 21
+_PLANNED_FILL: Final = 3 / 4
+"""How full a node plans its uploads if it needs several. The rest absorbs the difference from the previous interval."""
 NO_EPOCH = LeaderEpoch(-1)
 
 
@@ -72,6 +75,11 @@ def numbers_until(time_ms: int) -> list[range]:
     because uploads are spread over key prefixes."""
     lanes = ((_SPREAD | lane << _LANE_SHIFT, _TIME_SHIFT) for lane in range(LANES))
     return [range(first, first + (time_ms + 1 << shift)) for first, shift in ((0, _TIME_SHIFT_WITHOUT_LANES), *lanes)]
+
+
+def uploads_per_round(size_bytes: float, upload_bytes_max: int) -> int:
+    """Return the number of uploads in which a node writes ``size_bytes``, its batches of one flush interval."""
+    return 1 if size_bytes <= upload_bytes_max else math.ceil(size_bytes / (_PLANNED_FILL * upload_bytes_max))
 
 
 def encode_upload(number: int, writer_id: bytes, batches: Sequence[UploadBatch]) -> tuple[list[Buffer], list[int]]:

@@ -8,10 +8,11 @@ from unittest.mock import patch
 
 from raylog.deletion import collector
 from raylog.deletion.rules import Reason, plan_sweep
-from raylog.gateway.leaders.uploader import Uploader
+from raylog.gateway.uploads.writer import UploadWriter, encode_sorted
 from raylog.leader.flush.slot_draft import PartitionRuns
 from raylog.leader.flush.write_buffer import WriteBuffer
 from raylog.model.errors import RetryError
+from raylog.model.runtime.tasks import start_background
 from raylog.partition.outcomes import PlacedBatch
 from raylog.storage.key_set import KeySet
 from raylog.storage.keys import UPLOADS_PREFIX, upload_key
@@ -30,18 +31,23 @@ from tests.sim.mutations import young_ones_are_listed
 def references_follow_their_upload() -> Iterator[None]:
     """A gateway sends references before their upload has completed, to save a round trip."""
 
-    async def put(self: Uploader, upload: Any) -> None:
-        await self._store_clock.wait()
-        number = upload_number(self._store_clock.earliest_ms(), self._rng)
-        content, references = upload.encode(number, bytes(WRITER_ID_BYTES))
-        self._finish(upload, references)
+    puts = []
+
+    async def put(self: UploadWriter, number: int, content: Any) -> None:
         while True:
             with contextlib.suppress(RetryError):
                 await self._store.put_if_absent(upload_key(number), content, priority=Priority.WAL)
                 return
             await self._clock.sleep(1.0)
 
-    with patch.object(Uploader, "_put", put):
+    async def write(self: UploadWriter, batches: Any) -> Any:
+        await self._store_clock.wait()
+        number = upload_number(self._store_clock.earliest_ms(), self._rng)
+        content, locations = encode_sorted(number, bytes(WRITER_ID_BYTES), batches)
+        puts.append(start_background(put(self, number, content)))
+        return locations
+
+    with patch.object(UploadWriter, "write", write):
         yield
 
 

@@ -37,6 +37,9 @@ class FlushPolicy:
     early_bytes: int = 32 << 10
     """With ``immediate``, a buffer of at least this size is flushed early if its producers are all waiting for
     responses."""
+    upload_bytes_max: int = 16 << 20
+    """The size at which gateways start another upload. By default it exceeds ``max_bytes``, because with three zones a
+    node uploads twice as much as it writes to slots."""
 
     @property
     def gather_s(self) -> float:

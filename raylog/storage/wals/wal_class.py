@@ -274,6 +274,7 @@ def _object_class(name: str, url: str, parts: SplitResult, parameters: Mapping[s
         interval_ms=int(values.get("interval_ms", DEFAULT_OBJECT_POLICY.interval_ms)),
         max_bytes=_flush_bytes(name, values.get("max_bytes", DEFAULT_OBJECT_POLICY.max_bytes)),
         early_bytes=int(values.get("early_bytes", DEFAULT_OBJECT_POLICY.early_bytes)),
+        upload_bytes_max=int(values.get("max_bytes", DEFAULT_OBJECT_POLICY.upload_bytes_max)),
     )
     return WalClass(name=name, kind="object", flush_policy=policy)
 

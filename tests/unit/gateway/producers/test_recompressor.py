@@ -12,7 +12,7 @@ from raylog.protocol.batch import read_header
 from raylog.protocol.compression import GZIP, LZ4, NONE, ZSTD
 from raylog.protocol.records import Record, compressed, decode_records, encode_batch
 from tests.unit.gateway.handlers.test_produce import log, produce, results
-from tests.unit.gateway.leaders.test_uploader import BY_BUCKET, batch_of, far, limits, records_of, store  # noqa: F401
+from tests.unit.gateway.uploads.test_uploader import BY_BUCKET, batch_of, far, limits, records_of, store  # noqa: F401
 
 MEGABYTE = bytes(1_000_000)
 

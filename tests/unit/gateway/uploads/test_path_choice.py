@@ -5,7 +5,7 @@ from itertools import groupby
 
 import pytest
 
-from raylog.gateway.leaders.path_choice import PathChoice
+from raylog.gateway.uploads.path_choice import PathChoice
 
 MIB = 1 << 20
 INTERVAL_S = 0.25

@@ -5,12 +5,7 @@
   ``auto`` must not cost more than it saves (``path_choice``).
 - When a producer is blocked by its limit of requests in flight, the newest upload becomes *urgent*. It is written
   early, and its last reference to each leader asks that leader to flush early.
-- An upload's batches are sorted by leader and partition. A partition's batches then form one index row, and a leader's
-  object compaction reads one range.
 - Uploads run concurrently, and may finish in any order. ``gateway.producers.sender`` keeps the batches in order.
-- An upload's number contains a timestamp from the object store's clock, which leaders use to check its age. The first
-  upload waits until that clock has been read.
-- Uploads are retried while the bucket is unavailable.
 - The leaders may be able to reach the bucket when this gateway cannot. If an upload takes ``stall_s``, the waiting
   batches therefore go directly to their leaders, and ``auto`` stops uploading until the stalled PUTs succeed. Requests
   with the path ``bucket`` keep waiting.
@@ -26,31 +21,22 @@ from functools import partial
 from itertools import islice
 from typing import Final, NamedTuple
 
-from raylog.gateway.leaders.path_choice import PathChoice
 from raylog.gateway.leaders.router import Router
-from raylog.model.errors import AlreadyExistsError, RetryError
+from raylog.gateway.uploads.path_choice import PathChoice
+from raylog.gateway.uploads.writer import UploadWriter
 from raylog.model.ids import LeaderId
-from raylog.model.runtime.buffers import Buffer
-from raylog.model.runtime.clock import Clock, Random
-from raylog.model.runtime.logs import RoleLogger, fields
+from raylog.model.runtime.clock import Clock
+from raylog.model.runtime.logs import RoleLogger
 from raylog.model.runtime.tasks import wait_and_discard
 from raylog.model.settings.broker_config import BrokerConfig
 from raylog.model.settings.topic_config import ProducePath
 from raylog.model.settings.zone_prices import zone_prices
 from raylog.storage.flush_pace import FlushPace
-from raylog.storage.keys import upload_key
 from raylog.storage.reference import as_urgent, encode_reference
-from raylog.storage.slot_format import WRITER_ID_BYTES
-from raylog.storage.store_clock import StoreClock
-from raylog.storage.stores.object_store import ObjectStore, Priority
-from raylog.storage.upload import UploadBatch, encode_upload, upload_number
+from raylog.storage.upload import UploadBatch
 from raylog.storage.wals.wal import FlushPolicy
 
 _UPLOADS_IN_FLIGHT_MAX: Final = 8
-_BACKOFF_S_MIN: Final = 0.05
-_BACKOFF_S_MAX: Final = 5.0
-_NUMBER_DRAWS_MAX: Final = 256
-"""The maximum number of random upload numbers to try in search of a key that ``prefers_key`` accepts."""
 
 
 class _Entry(NamedTuple):
@@ -78,21 +64,6 @@ class _Upload:
     def batches(self) -> list[tuple[LeaderId, UploadBatch]]:
         return [batch for entry in self.entries.values() for batch in entry.batches]
 
-    def encode(self, number: int, writer_id: bytes) -> tuple[list[Buffer], list[bytes]]:
-        """Encode the batches as one object for the bucket, and return (content, references).
-
-        Each reference tells a leader where one batch is in the object. They are in the order in which the batches
-        arrived.
-        """
-        arrived = self.batches
-        order = sorted(range(len(arrived)), key=lambda place: (arrived[place][0], arrived[place][1].partition))
-        content, positions = encode_upload(number, writer_id, [arrived[place][1] for place in order])
-        references = [b""] * len(arrived)
-        for place, position in zip(order, positions, strict=True):
-            _, batch = arrived[place]
-            references[place] = encode_reference(number, position, batch.records, batch.flags)
-        return content, references
-
 
 class Uploader:
     """Uploads batches for leaders in other zones to the bucket, and returns references to them.
@@ -103,35 +74,27 @@ class Uploader:
     def __init__(
         self,
         *,
-        store: ObjectStore,
+        writer: UploadWriter,
+        store_url: str,
         router: Router,
         policy: FlushPolicy,
         stall_s: float,
         abandoned_bytes_max: int,
-        grace_s: float,
         clock: Clock,
-        rng: Random,
         log: RoleLogger,
-        on_put: Callable[[str, Sequence[Buffer]], None],
         on_fatal: Callable[[BaseException], None],
     ) -> None:
-        """Create an uploader.
-
-        ``on_put`` receives the key and content of each completed upload. ``on_fatal`` receives non-retriable errors,
-        such as rejected bucket credentials.
-        """
-        self._store = store
-        self._store_clock = StoreClock(store, grace_s=grace_s, clock=clock, rng=rng, log=log, on_fatal=on_fatal)
+        """Create an uploader. ``on_fatal`` receives non-retriable errors, such as rejected bucket credentials."""
+        self._writer = writer
+        self._store_url = store_url
         self._router = router
         self._stall_s = stall_s
         self._abandoned_bytes_max = abandoned_bytes_max
-        self._max_bytes = policy.max_bytes
+        self._max_bytes = policy.upload_bytes_max
         self._early_bytes = policy.early_bytes
         self._pace = FlushPace(policy)
         self._clock = clock
-        self._rng = rng
         self._log = log
-        self._on_put = on_put
         self._on_fatal = on_fatal
         self._loop = asyncio.get_running_loop()
         self._current = _Upload()
@@ -142,8 +105,6 @@ class Uploader:
         self._first_entry_s = 0.0
         self._choice = PathChoice(policy.interval_ms / 1000, math.inf)
         self._priced_config: BrokerConfig | None = None
-        self.prefers_key: Callable[[str], bool] = lambda _: True
-        """Uploads get a key for which this is true, if a few random draws find one."""
 
     @property
     def is_stalled(self) -> bool:
@@ -214,7 +175,7 @@ class Uploader:
 
     async def close(self) -> None:
         """Cancel the uploads in flight, and the futures of all requests that are waiting for one. Idempotent."""
-        self._store_clock.stop()
+        self._writer.stop()
         if self._timer is not None:
             self._timer.cancel()
         for put in self._puts:
@@ -230,7 +191,7 @@ class Uploader:
         config = self._router.broker_config
         if config is not self._priced_config:
             self._priced_config = config
-            self._choice.break_even_bytes = zone_prices(self._store.url, config).upload_break_even_bytes
+            self._choice.break_even_bytes = zone_prices(self._store_url, config).upload_break_even_bytes
         return self._choice
 
     def _release(self, upload: _Upload, references: asyncio.Future[list[bytes]]) -> None:
@@ -290,10 +251,12 @@ class Uploader:
 
     async def _put(self, upload: _Upload) -> None:
         """Write an upload to the bucket, retrying until it succeeds, and resolve the futures of its references."""
-        pause_s = _BACKOFF_S_MIN
-        while (references := await self._try_put(upload)) is None:
-            await self._clock.sleep(pause_s * self._rng.uniform(0.5, 1.0))
-            pause_s = min(2 * pause_s, _BACKOFF_S_MAX)
+        batches = upload.batches
+        locations = await self._writer.write(batches)
+        references = [
+            encode_reference(number, position, batch.records, batch.flags)
+            for (_, batch), (number, position) in zip(batches, locations, strict=True)
+        ]
         self._finish(upload, references)
 
     def _finish(self, upload: _Upload, references: list[bytes]) -> None:
@@ -308,31 +271,6 @@ class Uploader:
             if not waiting.done():
                 waiting.set_result(own)
         self._tick()  # with fewer uploads in flight, the next one may be due earlier
-
-    async def _try_put(self, upload: _Upload) -> list[bytes] | None:
-        """Make one attempt to write an upload. Return the references to its batches, or None if it failed.
-
-        Each attempt uses a new key, so a PUT whose response is lost leaves an orphaned object, which the garbage
-        collector later deletes.
-        """
-        await self._store_clock.wait()
-        number = self._draw_number()
-        content, references = upload.encode(number, self._rng.randbytes(WRITER_ID_BYTES))
-        try:
-            await self._store.put_if_absent(upload_key(number), content, priority=Priority.WAL)
-        except (AlreadyExistsError, RetryError) as error:
-            self._log.warning("an upload to the bucket failed; retrying", extra=fields(error=error))
-            return None
-        self._on_put(upload_key(number), content)
-        return references
-
-    def _draw_number(self) -> int:
-        now_ms, is_spread = self._store_clock.earliest_ms(), self._router.spreads_uploads
-        for _ in range(_NUMBER_DRAWS_MAX):
-            number = upload_number(now_ms, self._rng, is_spread=is_spread)
-            if self.prefers_key(upload_key(number)):
-                break
-        return number
 
     def _put_ended(self, put: asyncio.Task[None]) -> None:
         self._puts.discard(put)

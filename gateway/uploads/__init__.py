@@ -1,0 +1,6 @@
+"""Writes batches for leader processes in other zones to the bucket, as *uploads* (docs/design/zones.md).
+
+- ``path_choice`` decides when that is cheaper than sending the batches directly.
+- ``uploader`` collects a gateway's batches, decides when to write them, and returns references to them.
+- ``writer`` makes the PUTs.
+"""
