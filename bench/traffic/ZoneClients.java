@@ -68,7 +68,9 @@ public class ZoneClients {
             String sent = number + " " + sequence + " " + sentUs + " ";
             producer.send(
                 new ProducerRecord<>(topic, (number + "-" + sequence).getBytes(), value.clone()),
-                (metadata, error) -> OUT.println((error == null ? "acknowledged " : "failed ") + sent + nowUs()));
+                (metadata, error) -> OUT.println(error == null
+                    ? "acknowledged " + sent + nowUs() + " " + metadata.partition() + " " + metadata.offset()
+                    : "failed " + sent + nowUs()));
         }
         producer.flush();
         OUT.println("flushed " + number);

@@ -1,13 +1,14 @@
 """Run a case's topic and clients.
 
-A zone's clients share one process on that zone's client host, and bootstrap from all nodes.
+A zone's clients share one process, by default on that zone's client host, and bootstrap from all nodes.
 """
 
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
@@ -33,16 +34,32 @@ def nodes_of(case: Case) -> Sequence[str]:
     return (*network.NODES, *network.MORE_NODES)[: case.nodes]
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Site:
+    """Where the clients run."""
+
+    bootstrap: str
+    folder: Path
+    launchers: Mapping[str, Sequence[str]]
+    """For each zone, the words that precede its clients' command."""
+
+
+def _client_hosts(case: Case) -> Site:
+    launchers = {network.ZONES[name]: network.inside(name) for name in network.CLIENTS}
+    return Site(bootstrap=health.bootstrap(*nodes_of(case)), folder=folder(), launchers=launchers)
+
+
 class Load:
     """A case's load. ``running`` creates the topic and runs the clients, and ``ledger`` then has every record's
     outcome."""
 
-    def __init__(self, case: Case) -> None:
+    def __init__(self, case: Case, site: Site | None = None) -> None:
         self._case = case
+        self._site = site or _client_hosts(case)
         self._groups = [f"{case.name}-{number}" for number in range(case.groups)]
-        self._cluster = Cluster(bootstrap=health.bootstrap(*nodes_of(case)), timeout_s=_WAIT_S_MAX)
+        self._cluster = Cluster(bootstrap=self._site.bootstrap, timeout_s=_WAIT_S_MAX)
         self._clients: dict[str, subprocess.Popen[bytes]] = {}
-        self._read_bytes = dict.fromkeys(network.CLIENTS, 0)
+        self._read_bytes = dict.fromkeys(self._site.launchers, 0)
         self.ledger = Ledger(self._groups)
 
     @contextmanager
@@ -55,10 +72,10 @@ class Load:
         settings = {**wal, **self._case.topic_settings}
         topics.create_topics(self._cluster, [self._case.name], partitions=self._case.partitions, settings=settings)
         with ExitStack() as stack:
-            program = _program(self._case)
-            for number, name in enumerate(network.CLIENTS):
-                self._clients[name] = stack.enter_context(self._start(program, name, number))
-                stack.callback(self._clients[name].kill)
+            program = _program(self._case, self._site.folder / "classes")
+            for number, zone in enumerate(self._site.launchers):
+                self._clients[zone] = stack.enter_context(self._start(program, zone, number))
+                stack.callback(self._clients[zone].kill)
             if not self.wait_until(self._are_groups_stable):
                 raise HostError(f"The groups were not stable within {_WAIT_S_MAX:.0f} s.")
             self._signal_producers()
@@ -85,13 +102,13 @@ class Load:
         """Delete the topic, so that its compaction does not count towards the next case."""
         topics.delete_topics(self._cluster, [self._case.name])
 
-    def _start(self, program: Sequence[str], name: str, number: int) -> subprocess.Popen[bytes]:
-        records_per_s = self._case.mib_per_s * MIB / RECORD_BYTES / len(network.CLIENTS)
-        arguments = [self._cluster.bootstrap, network.ZONES[name], self._case.name, ",".join(self._groups)]
+    def _start(self, program: Sequence[str], zone: str, number: int) -> subprocess.Popen[bytes]:
+        records_per_s = self._case.mib_per_s * MIB / RECORD_BYTES / len(self._site.launchers)
+        arguments = [self._cluster.bootstrap, zone, self._case.name, ",".join(self._groups)]
         arguments += [str(number), str(records_per_s), str(RECORD_BYTES)]
         arguments += [f"{key}={value}" for key, value in self._case.producer_settings.items()]
-        with _events_file(name).open("wb") as events, (folder() / f"{name}.log").open("wb") as log:
-            command = [*network.inside(name), *program, *arguments]
+        with self._events_file(zone).open("wb") as events, (self._site.folder / f"{zone}.log").open("wb") as log:
+            command = [*self._site.launchers[zone], *program, *arguments]
             return subprocess.Popen(command, cwd=PROJECT, stdin=subprocess.PIPE, stdout=events, stderr=log, bufsize=0)
 
     def _signal_producers(self) -> None:
@@ -101,9 +118,9 @@ class Load:
             client.stdin.write(b"\n")
 
     def _check_clients(self) -> None:
-        for name, client in self._clients.items():
+        for zone, client in self._clients.items():
             if client.poll() is not None:
-                raise HostError(f"The clients on {name} have exited: see {folder() / name}.log.")
+                raise HostError(f"The clients in {zone} have exited: see {self._site.folder / zone}.log.")
 
     def wait_until(self, is_done: Callable[[], bool]) -> bool:
         """Update the ledger until the condition holds, or return False after two minutes. Raises HostError."""
@@ -117,14 +134,14 @@ class Load:
         return False
 
     def _read_events(self) -> None:
-        for name in self._clients:
-            with _events_file(name).open("rb") as events:
-                events.seek(self._read_bytes[name])
+        for zone in self._clients:
+            with self._events_file(zone).open("rb") as events:
+                events.seek(self._read_bytes[zone])
                 for line in events:
                     if not line.endswith(b"\n"):
                         break
-                    self.ledger.add(network.ZONES[name], line.decode())
-                    self._read_bytes[name] += len(line)
+                    self.ledger.add(zone, line.decode())
+                    self._read_bytes[zone] += len(line)
 
     def _are_groups_stable(self) -> bool:
         try:
@@ -135,15 +152,13 @@ class Load:
             group.state is ConsumerGroupState.STABLE and len(group.members) == len(self._clients) for group in groups
         )
 
+    def _events_file(self, zone: str) -> Path:
+        return self._site.folder / f"{zone}.events"
 
-def _events_file(name: str) -> Path:
-    return folder() / f"{name}.events"
 
-
-def _program(case: Case) -> Sequence[str]:
+def _program(case: Case, classes: Path) -> Sequence[str]:
     if case.client == "librdkafka":
         return [sys.executable, "-m", "bench.traffic.zone_clients"]
-    classes = folder() / "classes"
     class_path = f"{java_tools.libraries()}/*:{classes}"
     if not classes.exists():
         subprocess.run(["javac", "-proc:none", "-cp", class_path, "-d", classes, _JAVA_SOURCE], check=True)

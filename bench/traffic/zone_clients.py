@@ -56,7 +56,10 @@ def _produce(producer: Producer, topic: str, number: int, records_per_s: float, 
 
     def report(error: KafkaError | None, message: Message) -> None:
         _, sequence, sent_us = _HEADER.unpack_from(message.value())
-        lines.append(f"{'failed' if error else 'acknowledged'} {number} {sequence} {sent_us} {_now_us()}\n")
+        event = f"{number} {sequence} {sent_us} {_now_us()}"
+        lines.append(
+            f"failed {event}\n" if error else f"acknowledged {event} {message.partition()} {message.offset()}\n"
+        )
 
     body = os.urandom(record_bytes - _HEADER.size)
     sys.stdin.readline()

@@ -17,7 +17,7 @@ from bench.traffic.processes import Role
 from bench.traffic.wire import Endpoint, Link
 from raylog.costs.measured import HIGH, LOW, MEDIAN
 
-DELIVERED = ("acknowledged 0 7 10 20", "received 0 7 10 30 a 3 100", "received 0 7 10 40 b 3 100")
+DELIVERED = ("acknowledged 0 7 10 20 3 100", "received 0 7 10 30 a 3 100", "received 0 7 10 40 b 3 100")
 
 
 def ledger_of(*lines):
@@ -33,6 +33,15 @@ def ledger_of(*lines):
         (DELIVERED, []),
         (DELIVERED[:2], ["Acknowledged records that b did not receive: 1, such as (0, 7)."]),
         ((*DELIVERED, "received 0 7 10 50 a 3 101"), ["Records that are in the log twice: 1, such as (0, 7)."]),
+        ((*DELIVERED, "received 1 6 10 50 a 3 101", "received 0 6 10 50 a 4 101"), []),
+        (
+            (*DELIVERED, "received 0 6 10 50 a 3 101"),
+            ["Records that follow a later one of their producer: 1, such as (0, 6)."],
+        ),
+        (
+            ("acknowledged 0 7 10 20 3 99", *DELIVERED[1:]),
+            ["Records at another offset than reported: 1, such as (0, 7)."],
+        ),
         ((*DELIVERED, "failed 1 8 10 20"), ["Records that failed: 1, such as (1, 8)."]),
     ],
 )

@@ -1,0 +1,51 @@
+"""Cap the CPU time of groups of processes, as a container runtime does. Needs root on Linux, with cgroup v1 or v2."""
+
+import contextlib
+import os
+import time
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Final
+
+import psutil
+
+from bench.servers import ServerError
+
+_ROOT: Final = Path("/sys/fs/cgroup")
+_EXIT_S_MAX: Final = 30
+_PERIOD_US: Final = 20_000
+"""Shorter than the default of 100 ms, so that a capped node resembles a slow one rather than one that pauses."""
+
+
+class CpuCap:
+    """One control group. Raises ServerError if it cannot be created."""
+
+    def __init__(self, name: str, cores: float) -> None:
+        is_v2 = (_ROOT / "cgroup.controllers").exists()
+        self._group = (_ROOT if is_v2 else _ROOT / "cpu") / f"raylog-bench-{os.getpid()}-{name}"
+        quota_us = round(cores * _PERIOD_US)
+        try:
+            self._group.mkdir()
+            if is_v2:
+                (self._group / "cpu.max").write_text(f"{quota_us} {_PERIOD_US}")
+            else:
+                (self._group / "cpu.cfs_period_us").write_text(str(_PERIOD_US))
+                (self._group / "cpu.cfs_quota_us").write_text(str(quota_us))
+        except OSError as error:
+            self.close()
+            raise ServerError(f"Cannot cap a node's CPU time ({error}): run this as root on Linux.") from None
+
+    def add(self, processes: Iterable[psutil.Process]) -> None:
+        """Put the processes, and those that they start from now on, under the cap."""
+        for process in processes:
+            with contextlib.suppress(ProcessLookupError):
+                (self._group / "cgroup.procs").write_text(str(process.pid))
+
+    def close(self) -> None:
+        """Remove the group. Its processes must have been killed, but their threads may still be exiting."""
+        deadline = time.monotonic() + _EXIT_S_MAX
+        while self._group.exists() and time.monotonic() < deadline:
+            try:
+                self._group.rmdir()
+            except OSError:
+                time.sleep(0.1)

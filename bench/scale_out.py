@@ -1,0 +1,139 @@
+"""Measure how soon an overloaded cluster gains throughput from new nodes: ``make bench NAME=scale-out``.
+
+A real Ray cluster runs on this machine, with a folder as its bucket. Each node is capped to a fraction of a core, so
+that a new node adds capacity. The producers of ``bench.traffic`` send as much as the cluster accepts, one record per
+batch, and one group consumes it. Then the number of nodes doubles. A new node starts without its cap, and is *ready*
+when Metadata first lists its broker. Times count from the first node that is ready.
+
+Balancing and the clients' metadata refresh have their default settings. The benchmark fails unless every acknowledged
+record is in the log once, in order and at the reported offset.
+"""
+
+import tempfile
+import time
+from bisect import bisect_left
+from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing
+from pathlib import Path
+from typing import Annotated, Final, NamedTuple
+
+import typer
+from confluent_kafka.admin import AdminClient
+
+from bench import frame
+from bench.cpu_caps import CpuCap
+from bench.report import number
+from bench.servers import ServerError
+from bench.traffic.cases import Case
+from bench.traffic.load import Load, Site
+from raylog.lab.ray_cluster import RayCluster, RayNode
+
+_WARM_UP_S: Final = 10
+_WINDOW_S: Final = 10
+_AFTER_S: Final = 45
+_GAIN: Final = 1.25
+_UNLIMITED_MIB_S: Final = 1000
+
+
+class Setup(NamedTuple):
+    case: Case
+    zones: Sequence[str]
+    """The zone of each first node, and of each new one."""
+    cores: float
+    """The cap of each node."""
+
+
+_SETUPS: Final = (
+    Setup(
+        Case(name="java-file", client="java", wal="file", producer_settings={}, mib_per_s=_UNLIMITED_MIB_S, groups=1),
+        zones=("a",),
+        cores=0.25,
+    ),
+    Setup(
+        Case(name="librdkafka-object", producer_settings={"batch.size": "16384"}, mib_per_s=_UNLIMITED_MIB_S, groups=1),
+        zones=("a", "b", "c"),
+        cores=0.2,
+    ),
+)
+
+
+def scale_out(
+    case: Annotated[list[str] | None, typer.Option(help="Only these cases: java-file, librdkafka-object.")] = None,
+) -> frame.Table:
+    """Measure the throughput of an overloaded cluster before and after it doubles."""
+    setups = {setup.case.name: setup for setup in _SETUPS}
+    if unknown := set(case or ()) - setups.keys():
+        raise ServerError(f"There is no case '{min(unknown)}': choose from {', '.join(setups)}.")
+    header = [
+        "client and WAL",
+        "nodes",
+        "before, records/s",
+        "20 to 30 s after",
+        "35 to 45 s after",
+        "a quarter more after, s",
+    ]
+    return [header, *(_measure(setups[name]) for name in case or setups)]
+
+
+def _measure(setup: Setup) -> list[str]:
+    with ExitStack() as stack:
+        folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="raylog-scale-out-")))
+        names = [f"{zone}{turn}" for turn in (1, 2) for zone in setup.zones]
+        caps = {name: stack.enter_context(closing(CpuCap(name, setup.cores))) for name in names}
+        cluster = stack.enter_context(closing(RayCluster(folder)))
+        first = _start(cluster, setup, folder)
+        bootstrap = ",".join(node.bootstrap for node in first)
+        load = Load(setup.case, Site(bootstrap=bootstrap, folder=folder, launchers=dict.fromkeys(setup.zones, ())))
+        admin = AdminClient({"bootstrap.servers": bootstrap, "log_level": 0})
+        with load.running():
+            for node in first:
+                caps[node.name].add(node.family())
+            time.sleep(_WARM_UP_S + _WINDOW_S)
+            added_s = time.time()
+            with ThreadPoolExecutor(1) as pool:
+                new = (cluster.add_node(f"{zone}2", zone=zone) for zone in setup.zones)
+                ready_s = min(pool.map(lambda node: _cap_when_ready(load, admin, node, caps[node.name]), new))
+            time.sleep(_AFTER_S)
+    if violations := load.ledger.violations():
+        raise ServerError(" ".join(violations))
+    acknowledged_s = sorted(timing.done_s for timing in load.ledger.acknowledged.values())
+    return [setup.case.name, f"{len(first)} to {len(names)}", *figures(acknowledged_s, added_s, ready_s)]
+
+
+def _start(cluster: RayCluster, setup: Setup, folder: Path) -> list[RayNode]:
+    """Start the first nodes. They have no spare workers, whose start would take a capped node for a minute."""
+    nodes = [cluster.add_node(f"{zone}1", is_head=zone == setup.zones[0], zone=zone) for zone in setup.zones]
+    (folder / "wal").mkdir()
+    wal = f"fast={(folder / 'wal').as_uri()}" if setup.case.wal == "file" else "object=object:"
+    cluster.raylog(
+        *("start", "--address", cluster.address, "--store", f"{folder}/bucket", "--listen", "127.0.0.1:9092"),
+        *("--metrics", "", "--spares", "0", "--wal", wal, "--default-wal", wal.partition("=")[0]),
+    )
+    return nodes
+
+
+def _cap_when_ready(load: Load, admin: AdminClient, node: RayNode, cap: CpuCap) -> float:
+    """Wait until Metadata lists the node, cap it, and return the time."""
+    if not load.wait_until(
+        lambda: any(each.port == node.port for each in admin.list_topics(timeout=30).brokers.values())
+    ):
+        raise ServerError(f"Node {node.name} has not become a broker.")
+    cap.add(node.family())
+    return time.time()
+
+
+def figures(acknowledged_s: Sequence[float], added_s: float, ready_s: float) -> list[str]:
+    """Return the rates before and after, and the end of the first window from which all windows show the gain."""
+
+    def rate(end_s: float) -> float:
+        return (bisect_left(acknowledged_s, end_s) - bisect_left(acknowledged_s, end_s - _WINDOW_S)) / _WINDOW_S
+
+    before, after = rate(added_s), [rate(ready_s + second) for second in range(_AFTER_S + 1)]
+    frame.CONSOLE.print(f"records/s: {before:.0f}, then {' '.join(f'{each:.0f}' for each in after[::5])}", style="dim")
+    gained_s = next((str(second) for second in range(len(after)) if min(after[second:]) >= _GAIN * before), "never")
+    return [number(before), number(after[30]), number(after[-1]), gained_s]
+
+
+if __name__ == "__main__":
+    frame.run(scale_out)
