@@ -22,6 +22,7 @@ _ROOT = Path(__file__).parent.parent
 PAGES = (
     _ROOT / "docs" / "performance.md",
     _ROOT / "docs" / "clients.md",
+    _ROOT / "docs" / "elasticity.md",
 )
 RESULTS = _ROOT / "bench" / "results"
 
