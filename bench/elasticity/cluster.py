@@ -96,6 +96,7 @@ class Cluster:
             await self._follow_routes(at_s)
             await self._clock.sleep(began_s + at_s + scenario.tick_s - self._clock.monotonic())
             samples.append(await self._serve(at_s))
+        self._leaders.close()
         await self._controller.close()
         return samples
 

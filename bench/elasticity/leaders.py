@@ -83,6 +83,10 @@ class Leaders:
     async def end_idle_leader(self, leader_id: LeaderId, version: int) -> bool:
         return False
 
+    def close(self) -> None:
+        for process in self._processes.values():
+            process.task.cancel()
+
     def restart_lost(self) -> None:
         for leader_id, process in self._processes.items():
             if process.node not in self._cloud.nodes:
