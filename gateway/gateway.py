@@ -96,6 +96,8 @@ class GatewayPlace:
     """The node's addresses with their prefix lengths. Clients in these subnets are taken to be in its zone."""
     run_dir: Path | None = None
     """The directory for the Unix sockets between a node's gateways. None if the node has only one gateway."""
+    shares_quotas: bool = True
+    """Whether the node's gateways exchange quota usage. That needs datagram sockets, which the simulation lacks."""
 
 
 class Gateway:
@@ -397,7 +399,7 @@ class Gateway:
             clock=self._clock,
             limits=self._limits,
         )
-        if self._place.run_dir is not None:
+        if self._place.run_dir is not None and self._place.shares_quotas:
             yield QuotaShares(
                 self._place.run_dir,
                 port=self.port,

@@ -55,7 +55,7 @@ class FlushPace:
     def __init__(self, policy: FlushPolicy) -> None:
         self._interval_s = policy.interval_ms / 1000
         self._is_immediate = policy.immediate
-        self._saved_s = SAVED_S_FIRST
+        self._saved_s = SAVED_S_FIRST if policy.has_starting_credit else 0.0
         self._window = SendWindow(self._interval_s, policy.early_bytes)
         self._is_complete = False
         self._is_urgent = False

@@ -68,7 +68,7 @@ class Infrastructure:
 class SimCluster:
     """A simulated cluster. After ``start``, clients can connect to ``gateway_address``."""
 
-    roles_class = Roles
+    roles_class: Callable[..., Roles] = Roles
 
     def __init__(
         self,
@@ -93,10 +93,11 @@ class SimCluster:
         self.leaders: dict[LeaderId, Process] = {}
         """Each leader's newest process."""
         self.gateways: list[Process] = []
+        """The first gateway of each node, then the second of each, and so on."""
         self.everyone: list[Process] = []
         self.failures: list[str] = []
         """Roles that exited with an unexpected error, or exceeded their memory limits."""
-        self.seat = ControllerSeat(loop, Random(f"{seed}/control"), trace, self.failures)
+        self.seat = ControllerSeat(loop, Random(f"{seed}/control"), trace, self.failures, is_checked=shape.is_checked)
         self.stops_busy_leaders = False
         """Whether a leader that is asked to stop cannot refuse."""
         self._sites: dict[LeaderId, LeaderSite] = {}
@@ -130,10 +131,19 @@ class SimCluster:
 
     async def start(self) -> None:
         self._start_controller()
-        for index in range(self.shape.gateways):
-            self.gateways.append(self._start_gateway(index))
-        self._check_memory(MemoryCheck(self.shape.limits, self.network))
-        self._check_work_lists()
+        for position in range(self.shape.gateways * self.shape.gateways_per_node):
+            self.gateways.append(self._start_gateway(position))
+        if self.shape.is_checked:
+            self._check_memory(MemoryCheck(self.shape.limits, self.network))
+            self._check_work_lists()
+
+    def gateways_of(self, node: str) -> list[Process]:
+        """Return the newest process of each gateway of a node, by index."""
+        return [process for process in self.gateways if process.node == node]
+
+    async def collect_garbage(self) -> None:
+        """Run an additional round of garbage collection. Raises RetryError if it gives up."""
+        await self._garbage.collect(self.controller.role.led_partitions())
 
     def gateway_address(self, index: int) -> tuple[str, int]:
         return (f"gateway-{index}", 9092)
@@ -210,7 +220,8 @@ class SimCluster:
         """Restart a node that is considered dead."""
         self._off.discard(node)
         self._starts[node] = self._last_starts.pop(node) + 1
-        self._restart(self.gateways[self.shape.nodes.index(node)])
+        for process in self.gateways_of(node):
+            self._restart(process)
 
     def usurp(self, leader_id: LeaderId) -> None:
         """Start a successor while the leader is still running."""
@@ -262,7 +273,7 @@ class SimCluster:
         return node not in self._off and not self.network.is_silent(asking.node, node)
 
     async def reaches_bucket(self, node: str) -> bool:
-        gateway = self.gateways[self.shape.nodes.index(node)]
+        gateway = self.gateways_of(node)[0]
         await asyncio.sleep(self._rng.uniform(0, 0.05))
         if gateway.is_dead:
             return True
@@ -273,14 +284,14 @@ class SimCluster:
         await asyncio.sleep(self._rng.uniform(0, 0.05))
         if node in self._cleared:
             self._cleared.discard(node)
-            index = self.shape.nodes.index(node)
-            self.gateways[index] = self._start_gateway(index)
+            for process in self.gateways_of(node):
+                self._replace_gateway(process)
 
     async def clear(self, node: str, leaders: Sequence[LeaderId]) -> None:
         await asyncio.sleep(self._rng.uniform(0, 0.05))
         self.trace.event("clear", node)
         self._cleared.add(node)
-        await self._close(self.gateways[self.shape.nodes.index(node)], *self._take_off(leaders))
+        await self._close(*self.gateways_of(node), *self._take_off(leaders))
 
     async def end_leader(self, leader_id: LeaderId) -> None:
         await asyncio.sleep(self._rng.uniform(0, 0.05))
@@ -328,7 +339,10 @@ class SimCluster:
     def nodes(self) -> list[Node]:
         """Return the nodes that are considered alive, or None if the run does not report nodes."""
         mounts = dict.fromkeys(self.shape.wal_classes, "")
-        return [Node(name=name, start_id=f"{name}.{start}", mounts=mounts) for name, start in self._starts.items()]
+        return [
+            Node(name=name, start_id=f"{name}.{start}", mounts=mounts, zone=self.shape.zone_of(name))
+            for name, start in self._starts.items()
+        ]
 
     # Starting
 
@@ -387,10 +401,14 @@ class SimCluster:
         self._run(process, life(process))
         return process
 
-    def _start_gateway(self, index: int) -> Process:
-        process = self._new_process(f"gateway-{index}", f"node-{index}")
-        host, port = self.gateway_address(index)
-        make = partial(self._roles.gateway, process, host, port)
+    def _replace_gateway(self, process: Process) -> None:
+        position = self.gateways.index(process)
+        self.gateways[position] = self._start_gateway(position)
+
+    def _start_gateway(self, position: int) -> Process:
+        index, number = divmod(position, self.shape.gateways)
+        process = self._new_process(f"gateway-{number}-{index}" if index else f"gateway-{number}", f"node-{number}")
+        make = partial(self._roles.gateway, process, *self.gateway_address(number), index=index)
         self._run(process, self._life(process, make))
         return process
 
@@ -426,7 +444,7 @@ class SimCluster:
     def _new_process(self, role: str, node: str) -> Process:
         self._started += 1
         process = Process(self.loop, f"{role}.{self._started}", node)
-        process.faults = self.faults
+        process.faults = self.faults if self.shape.is_checked else None
         self.everyone.append(process)
         self.trace.event("start", process.name)
         return process
@@ -462,8 +480,7 @@ class SimCluster:
         if process is self.seat.process:
             self._start_controller()
         elif process in self.gateways and process.node not in self._cleared | self._off:
-            index = self.gateways.index(process)
-            self.gateways[index] = self._start_gateway(index)
+            self._replace_gateway(process)
         elif self.leaders.get(self._leader_id(process)) is process:
             self._start_leader(self._leader_id(process))
 

@@ -25,7 +25,10 @@ class ControllerSeat:
     """Routes calls to the current controller. ``loss`` is the probability of losing a call; half of the lost calls take
     effect first."""
 
-    def __init__(self, loop: SimLoop, rng: Random, trace: Trace, failures: list[str]) -> None:
+    def __init__(
+        self, loop: SimLoop, rng: Random, trace: Trace, failures: list[str], *, is_checked: bool = True
+    ) -> None:
+        self._is_checked = is_checked
         self.assignments = AssignmentCheck(failures)
         self._loop = loop
         self._rng = rng
@@ -92,9 +95,10 @@ class ControllerSeat:
             result, error = None, None
             try:
                 result = as_it_travels(await getattr(process.role, name)(*as_it_travels(args), **as_it_travels(kwargs)))
-                if is_route_poll:
-                    self.route_check.note_sent(process.role, result.version)
-                full_list = self.assignments.full_list(controller, name, args, result)
+                if self._is_checked:
+                    if is_route_poll:
+                        self.route_check.note_sent(process.role, result.version)
+                    full_list = self.assignments.full_list(controller, name, args, result)
             except RaylogError as caught:
                 error = caught
             if is_answered:

@@ -90,6 +90,8 @@ class Process:
         """The request faults of the process's cluster, or None for clients and operators."""
         self.produce_bytes = 0
         """The size of all Produce requests that were sent to it."""
+        self.callbacks = 0
+        """The number of callbacks that it has run."""
         self.is_dead = False
         self.is_paused = False
         self.resumptions = 0
@@ -160,8 +162,9 @@ def forgotten() -> Iterator[None]:
 
 
 class SimLoop(asyncio.BaseEventLoop):
-    def __init__(self, rng: Random, trace: Trace) -> None:
+    def __init__(self, rng: Random, trace: Trace, *, executor_s_max: float = _EXECUTOR_S_MAX) -> None:
         super().__init__()
+        self._executor_s_max = executor_s_max
         self._rng = rng
         self._trace = trace
         self._now = _STARTS_AT_S
@@ -218,7 +221,7 @@ class SimLoop(asyncio.BaseEventLoop):
                 if not done.done():
                     done.set_result(result)
 
-        self.call_later(self._rng.uniform(0, _EXECUTOR_S_MAX), work)
+        self.call_later(self._rng.uniform(0, self._executor_s_max), work)
         return done
 
     # Sockets
@@ -290,6 +293,7 @@ class SimLoop(asyncio.BaseEventLoop):
                     continue
                 else:
                     step(owner.number)
+                    owner.callbacks += 1
                 step(now)
                 try:
                     context.run(handle.callback, *handle.args)

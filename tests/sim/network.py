@@ -4,6 +4,7 @@
 - A network partition (a *silence*) delays all traffic between two nodes until it heals, as TCP retransmission does. New
   connections wait too.
 - A dead process's connections are reset. A paused process's connections stay open and buffer incoming bytes.
+- Processes may share a port, as with SO_REUSEPORT. Each connection then reaches a random one, even if that is paused.
 """
 
 import asyncio
@@ -48,8 +49,9 @@ def _produce_sizes(content: bytes) -> Iterator[int]:
 class SimSocket:
     """A listening address, as returned by ``bound_socket``."""
 
-    def __init__(self, host: str, port: int) -> None:
+    def __init__(self, host: str, port: int, *, is_shared: bool = False) -> None:
         self.address = (host, port)
+        self.is_shared = is_shared
 
     def getsockname(self) -> tuple[str, int]:
         return self.address
@@ -95,6 +97,10 @@ class SimServer:
         self.process = process
         self.sockets = sockets
         self.is_closed = False
+
+    @property
+    def is_listening(self) -> bool:
+        return not self.is_closed and not self.process.is_dead
 
     def close(self) -> None:
         self.is_closed = True
@@ -157,6 +163,7 @@ class SimTransport(asyncio.Transport):
             return
         content = bytes(data)
         self._untaken_bytes += len(content)
+        self._network.note_write(self.process, self.peer.process, content)
         for size_bytes in _produce_sizes(content) if self.is_caller else ():
             self.peer.process.produce_bytes += size_bytes
             self.produce_bytes_max = self.peer.produce_bytes_max = max(self.produce_bytes_max, size_bytes)
@@ -274,7 +281,8 @@ class SimNetwork:
         loop.network = self
         self._rng = rng
         self._trace = trace
-        self._servers: dict[object, SimServer] = {}
+        self._servers: dict[object, dict[str, SimServer]] = {}
+        """The newest server of each role that listens at an address."""
         self._last_port = _FIRST_PORT
         self._silent_until: dict[frozenset[str], float] = {}
         self.open: dict[SimTransport, None] = {}
@@ -283,7 +291,7 @@ class SimNetwork:
         if not port:
             self._last_port += 1
             port = self._last_port
-        return SimSocket(host, port)
+        return SimSocket(host, port, is_shared=reuse_port)
 
     def listen(self, factory: Any, socket: SimSocket) -> SimServer:
         return self._listen(socket.address, factory, [socket])
@@ -295,12 +303,12 @@ class SimNetwork:
         """Open a connection. Raises ConnectionRefusedError if no process listens at the address."""
         process = this_process()
         assert process is not None, "a process connects"
-        server = self._servers.get(address)
+        server = self._server_at(address)
         away = 0.001 if server is None else self.delay_s(process, server.process)
         fault = None if server is None else process.fault(f"connect {process.kind} {server.process.kind}")
         await asyncio.sleep(away + (fault.delay_s if fault else 0.0))
-        server = self._servers.get(address)
-        if server is None or server.is_closed or server.process.is_dead or (fault and fault.fails):
+        server = self._server_at(address)
+        if server is None or not server.is_listening or (fault and fault.fails):
             raise ConnectionRefusedError(111, "Connection refused")
         near = SimTransport(self, process, address)
         far = SimTransport(self, server.process, ("10.0.0.1", 1) if isinstance(address, tuple) else "")
@@ -311,6 +319,9 @@ class SimNetwork:
         near.protocol = factory()
         near.protocol.connection_made(near)
         return near, near.protocol
+
+    def note_write(self, sender: Process, receiver: Process, content: bytes) -> None:
+        """Do nothing. A subclass may count the traffic."""
 
     def delay_s(self, one: Process, other: Process) -> float:
         rng = self._rng
@@ -356,8 +367,15 @@ class SimNetwork:
     def _listen(self, address: object, factory: Any, sockets: list[SimSocket]) -> SimServer:
         process = this_process()
         assert process is not None, "a process listens"
-        server = self._servers[address] = SimServer(self, factory, process, sockets)
+        server = SimServer(self, factory, process, sockets)
+        others = self._servers.get(address, {}) if any(each.is_shared for each in sockets) else {}
+        self._servers[address] = others | {process.name.partition(".")[0]: server}
         return server
+
+    def _server_at(self, address: object) -> SimServer | None:
+        servers = list(self._servers.get(address, {}).values())
+        servers = [each for each in servers if each.is_listening] or servers
+        return self._rng.choice(servers) if len(servers) > 1 else next(iter(servers), None)
 
     def _accept(self, server: SimServer, transport: SimTransport) -> None:
         if server.is_closed:

@@ -21,12 +21,15 @@ from raylog.gateway.gateway import ClientAddress, Gateway, GatewayPlace
 from raylog.gateway.leaders.leaders import LeaderSockets
 from raylog.gateway.leaders.peers import LeaderPeers
 from raylog.leader.leader import Leader
+from raylog.leader.maintenance.compactor import Compactor
 from raylog.model.config import HostPort
 from raylog.model.ids import LeaderId
 from raylog.model.load import ProcessUsage
 from raylog.model.runtime.logs import role_logger
+from raylog.model.settings.listeners import Listener
 from raylog.protocol.handshake import ClusterSecret
 from raylog.protocol.node_listener import OtherNodes
+from raylog.storage.stores.object_store import ObjectStore
 from raylog.storage.stores.race import HedgeDelay
 from raylog.storage.stores.retrying_store import RetryingStore
 from raylog.storage.stores.silence import report_silence
@@ -43,7 +46,6 @@ from tests.sim.loop import Process, SimLoop
 from tests.sim.network import SimNetwork
 from tests.sim.shape import Shape
 
-_OBJECT_POLICY = FlushPolicy(interval_ms=100, max_bytes=1 << 20, immediate=True)
 _WAL_URLS = {"object": "object:", "file": "file:///file", "zones": "zones:s3://a,s3://b,s3://c"}
 
 
@@ -109,13 +111,13 @@ class Roles:
             clock=self.clock(process),
             rng=self.rng(process),
             limits=shape.limits,
-            metrics=_CheckingMetrics(CollectorRegistry()),
+            metrics=(_CheckingMetrics if shape.is_checked else ControllerMetrics)(CollectorRegistry()),
             own_node=process.node,
             follow=self._settings.follow,
         )
         return Controller(context, deployment_id=self._settings.deployment_id, nodes=launcher.nodes())
 
-    def gateway(self, process: Process, host: str, port: int, store: RetryingStore) -> Gateway:
+    def gateway(self, process: Process, host: str, port: int, store: RetryingStore, *, index: int = 0) -> Gateway:
         address = HostPort(host=host, port=port)
         gateway = Gateway(
             store=store,
@@ -129,16 +131,23 @@ class Roles:
                 advertised=address,
                 is_shared=True,
                 bind=self._network.bind,
-                listeners=self._shape.access.listeners(address),
+                listeners=self.listeners(address),
             ),
             security=self._shape.access.security,
-            place=GatewayPlace(node_id=process.node, rack=self._shape.zone_of(process.node)),
-            object_wals={"object": _OBJECT_POLICY},
+            place=GatewayPlace(
+                node_id=process.node,
+                rack=self._shape.zone_of(process.node),
+                index=index,
+                run_dir=self._settings.run_dir / process.node,
+                shares_quotas=False,
+            ),
+            object_wals={"object": self._shape.object_policy},
             connect=LeaderSockets(process.node, self._settings.secret),
             other_nodes=OtherNodes(host=host, secret=self._settings.secret),
-            usage=lambda: ProcessUsage(0.0, 0),
+            usage=lambda: ProcessUsage(process.callbacks * self._shape.callback_cpu_s, 0),
         )
-        self._seat.route_check.watch(process.name, gateway._leaders.routes)
+        if self._shape.is_checked:
+            self._seat.route_check.watch(process.name, gateway._leaders.routes)
         return gateway
 
     def leader(
@@ -152,7 +161,8 @@ class Roles:
             limits=self._shape.limits.gateway,
             log=role_logger("leader"),
         )
-        self._seat.route_check.watch(process.name, peers._routes)
+        if self._shape.is_checked:
+            self._seat.route_check.watch(process.name, peers._routes)
         return Leader(
             leader_id=leader_id,
             node_id=process.node,
@@ -168,7 +178,19 @@ class Roles:
             other_nodes=OtherNodes(host=f"host-{leader_id}", secret=self._settings.secret),
             usage=lambda: ProcessUsage(0.0, 0),
             open_primary=self.primary_opener(process),
+            compactor=self.compactor(process),
         )
+
+    def listeners(self, address: HostPort) -> tuple[Listener, ...]:
+        return self._shape.access.listeners(address)
+
+    def compactor(self, process: Process) -> Compactor | None:
+        """Return the runner of a leader's large compaction jobs, or None if the leader runs them itself."""
+        return None
+
+    def backend(self, process: Process, bucket: Bucket) -> ObjectStore:
+        """Return the store that sends a process's requests, without retries or hedging."""
+        return BucketClient(bucket)
 
     def primary_opener(self, process: Process) -> Callable[[str, str], PrimaryBucket] | None:
         """Return the opener for a primary's bucket. A run with a single cluster has no primary."""
@@ -176,7 +198,7 @@ class Roles:
 
     def _wal(self, process: Process, leader_id: LeaderId, wal_class: str, disk: SimDisk) -> Wal:
         if wal_class == "object":
-            return ObjectWal(flush_policy=_OBJECT_POLICY)
+            return ObjectWal(flush_policy=self._shape.object_policy)
         policy = FlushPolicy(interval_ms=700, max_bytes=8 << 10, immediate=False)
         if wal_class == "zones":
             return ZoneWal(
@@ -215,7 +237,7 @@ class Roles:
         """Return a client for the cluster's bucket, or for the given one."""
         limits = self._shape.limits.store
         return RetryingStore(
-            BucketClient(bucket or self._bucket),
+            self.backend(process, bucket or self._bucket),
             clock=self.clock(process),
             rng=self.rng(process),
             limits=limits,

@@ -19,6 +19,7 @@ from raylog.model.limits import (
     StoreLimits,
 )
 from raylog.storage.wals.file_wal import FileWalLimits
+from raylog.storage.wals.wal import FlushPolicy
 from tests.sim.access_shape import AccessShape
 from tests.sim.share_members import BROKER_CONFIGS as SHARE_CONFIGS
 from tests.sim.streams_members import BROKER_CONFIGS as STREAMS_CONFIGS
@@ -37,6 +38,7 @@ EAGER_BALANCE = BalanceLimits(
 )
 """Limits at which the balancer moves a partition that is written ten times a second, or even an idle one."""
 EAGER_BALANCE_CONFIGS = {"leader.imbalance.check.interval.seconds": "1", "leader.imbalance.per.broker.percentage": "5"}
+_OBJECT_POLICY = FlushPolicy(interval_ms=100, max_bytes=1 << 20, immediate=True)
 _DELAYS_S_MAX = (0.3, 0.3, 1.5, 1.5, 1.5, 4.0, 4.0, 8.0, 8.0, 14.0, 14.0, 42.0)
 """Each exceeds one more group of timeouts. The longest is rare, because a run's cost grows with its virtual time."""
 
@@ -102,6 +104,13 @@ class Shape:
     """The configuration and features of a run's cluster."""
 
     gateways: int = 2
+    """The number of nodes, each of which is one broker."""
+    gateways_per_node: int = 1
+    callback_cpu_s: float = 0.0
+    """The CPU time that a gateway reports for each callback that it has run. Callbacks take no virtual time."""
+    is_checked: bool = True
+    """Whether the roles' state is compared with full scans, and single requests can have faults. Both are slow."""
+    object_policy: FlushPolicy = _OBJECT_POLICY
     leaders_per_class: int = 2
     wal_classes: tuple[str, ...] = ("file", "object")
     wal_segment_bytes: int = 12 << 10
@@ -116,7 +125,7 @@ class Shape:
     disk_bytes: int | None = None
     """The size of the bucket's disk, or None if the bucket is not on a local disk."""
     has_nodes: bool = False
-    """Whether the controller knows of nodes, one for each gateway, and places leaders on them."""
+    """Whether the controller knows of the nodes, and places leaders on them."""
     clocks_agree: bool = False
     """If false, the nodes' clocks are skewed by up to half a second."""
     clock_offsets_s: tuple[int, ...] = ()
@@ -190,7 +199,7 @@ class Shape:
 
     @property
     def nodes(self) -> list[str]:
-        """The names of the nodes, each of which has a gateway."""
+        """The names of the nodes."""
         return [f"node-{index}" for index in range(self.gateways)]
 
     @property
@@ -221,7 +230,7 @@ class Shape:
         costly = (
             () if is_plain else (_with_lasting_clients, _with_workload, _with_pages, _with_erasure, _with_subscribers)
         )
-        for draw in (_with_features, _with_limits, _with_faults, _with_operations, *costly):
+        for draw in (_with_features, _with_limits, _with_faults, _with_operations, _with_gateways, *costly):
             shape = draw(shape, Random(f"{seed}/{draw.__name__}"))
         if "/" not in seed:
             shape = _with_extremes(shape, Random(f"{seed}/extremes"))
@@ -381,6 +390,19 @@ def _with_operations(shape: Shape, rng: Random) -> Shape:
         Operation.CHANGE_CODECS: 0.15,
     }
     return replace(shape, operations=tuple(each for each, chance in chances.items() if rng.random() < chance))
+
+
+def _with_gateways(shape: Shape, rng: Random) -> Shape:
+    """Give some zoned clusters several gateways on each node, and load reports that come often enough to matter."""
+    if not shape.has_zones:
+        return shape
+    balance = replace(shape.limits.balance, report_s=min(shape.limits.balance.report_s, rng.choice((0.9, 0.9, 10.0))))
+    return replace(
+        shape,
+        gateways_per_node=rng.choice((1, 2, 2, 3) if shape.gateways == 2 else (1, 2)),
+        callback_cpu_s=rng.choice((0.0001, 0.001, 0.005)),
+        limits=replace(shape.limits, balance=balance),
+    )
 
 
 def _with_workload(shape: Shape, rng: Random) -> Shape:

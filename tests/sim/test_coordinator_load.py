@@ -1,6 +1,7 @@
 """After a failover on a model of S3, with default limits, groups can commit almost as soon as producers can write."""
 
 import asyncio
+from dataclasses import replace
 from random import Random
 
 import pytest
@@ -9,7 +10,7 @@ from kio.schema.errors import ErrorCode
 from raylog.model.limits import Limits
 from raylog.storage.stores.latency_model import S3_STANDARD
 from raylog.storage.wals.wal_class import DEFAULT_OBJECT_POLICY
-from tests.sim import bucket, kafka, roles
+from tests.sim import bucket, kafka
 from tests.sim.append_times import AppendTimes
 from tests.sim.cluster import SimCluster
 from tests.sim.kafka import OFFSET_COMMIT, Client, Gone, Part, part_of
@@ -73,7 +74,7 @@ async def waits_after_a_kill(cluster, run_s, groups):
 def simulate(run_s, groups):
     trace = Trace()
     loop = SimLoop(Random(1), trace)
-    cluster = SimCluster(loop, "1", SHAPE, trace)
+    cluster = SimCluster(loop, "1", replace(SHAPE, object_policy=DEFAULT_OBJECT_POLICY), trace)
     with logging_to(trace):
         try:
             loop.run_until_complete(cluster.start())
@@ -86,7 +87,6 @@ def simulate(run_s, groups):
 @pytest.mark.parametrize(("run_s", "groups"), [(100, 50), pytest.param(900, 50, marks=pytest.mark.long)])
 def test_commits_resume_soon_after_writes(monkeypatch, run_s, groups):
     monkeypatch.setattr(bucket, "QUICK", S3_STANDARD)
-    monkeypatch.setattr(roles, "_OBJECT_POLICY", DEFAULT_OBJECT_POLICY)
     with forgotten():
         write_s, *commits_s = simulate(run_s, groups)
     assert max(commits_s) < write_s + 1.5

@@ -17,7 +17,7 @@ from raylog.protocol.wire import encode_request
 from raylog.storage.stores.latency_model import S3_STANDARD
 from raylog.storage.wals.wal_class import DEFAULT_OBJECT_POLICY
 from tests.harness.clocks import LoopClock
-from tests.sim import bucket, kafka, roles
+from tests.sim import bucket, kafka
 from tests.sim.append_times import AppendTimes
 from tests.sim.cluster import SimCluster
 from tests.sim.loop import Process, SimLoop, forgotten, this_process
@@ -96,7 +96,7 @@ async def write_beside(cluster, request):
 def simulate(request, wal):
     trace = Trace()
     loop = SimLoop(Random(1), trace)
-    cluster = SimCluster(loop, "1", replace(SHAPE, wal_classes=(wal,)), trace)
+    cluster = SimCluster(loop, "1", replace(SHAPE, object_policy=DEFAULT_OBJECT_POLICY, wal_classes=(wal,)), trace)
     with forgotten(), logging_to(trace):
         try:
             loop.run_until_complete(cluster.start())
@@ -122,5 +122,4 @@ def test_writes_pass_a_flood_in_a_slow_leader(monkeypatch, name):
 @pytest.mark.parametrize("name", ["OffsetCommit", "Produce of one record"])
 def test_pipelined_writes_share_slots(monkeypatch, name):
     monkeypatch.setattr(bucket, "QUICK", S3_STANDARD)
-    monkeypatch.setattr(roles, "_OBJECT_POLICY", DEFAULT_OBJECT_POLICY)
     assert len(simulate(FLOODS[name], "object")) <= 4  # each of the other client's writes needs a new slot

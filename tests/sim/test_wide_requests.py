@@ -18,7 +18,7 @@ from raylog.protocol.values import ms
 from raylog.storage.stores.latency_model import S3_STANDARD
 from raylog.storage.wals.wal_class import DEFAULT_OBJECT_POLICY
 from tests.harness.clocks import LoopClock
-from tests.sim import bucket, disk, kafka, network, roles, test_floods
+from tests.sim import bucket, disk, kafka, network, test_floods
 from tests.sim.append_times import AppendTimes
 from tests.sim.cluster import SimCluster
 from tests.sim.loop import Process, SimLoop, forgotten
@@ -34,7 +34,6 @@ def simulate(monkeypatch):
     monkeypatch.setattr(bucket, "QUICK", S3_STANDARD)
     monkeypatch.setattr(disk, "_WORK_S_SELDOM", 0)
     monkeypatch.setattr(network, "_DELAY_S_SELDOM", 0)
-    monkeypatch.setattr(roles, "_OBJECT_POLICY", DEFAULT_OBJECT_POLICY)
 
     async def start(cluster, test, partitions):
         await asyncio.sleep(5)
@@ -46,7 +45,12 @@ def simulate(monkeypatch):
     def run(test, partitions, wal):
         trace = Trace()
         loop = SimLoop(Random(1), trace)
-        cluster = SimCluster(loop, "1", replace(SHAPE, wal_classes=(wal,), wal_segment_bytes=8 << 20), trace)
+        cluster = SimCluster(
+            loop,
+            "1",
+            replace(SHAPE, object_policy=DEFAULT_OBJECT_POLICY, wal_classes=(wal,), wal_segment_bytes=8 << 20),
+            trace,
+        )
         with forgotten(), logging_to(trace):
             try:
                 loop.run_until_complete(cluster.start())
