@@ -1,0 +1,71 @@
+"""The runs of the benchmark."""
+
+import csv
+from collections.abc import Callable, Coroutine
+from dataclasses import replace
+from typing import Any, Final, NamedTuple
+
+from bench import report
+from bench.many_nodes.cluster import Cluster
+from bench.many_nodes.scenarios import Figures, collection_during_moves, compaction_backlog, steady_load
+from bench.many_nodes.setup import PRICED, ZONES, Setup
+from bench.traffic import cases as traffic
+from raylog.model.errors import InvalidError
+from raylog.model.limits import KIB
+
+
+class Case(NamedTuple):
+    setup: Setup
+    scenario: Callable[[Cluster], Coroutine[Any, Any, Figures]] = steady_load
+
+
+_BACKLOG: Final = replace(
+    Setup.of_size(96), leaders=1, mib_s=50, partitions=600, batch_bytes=32 * KIB, produce_path="bucket", seconds=26
+)
+"""Only one of the leaders runs. Its batches always go through the bucket, as they would with the others' load."""
+
+CASES: Final = {
+    **{f"{nodes}-nodes": Case(Setup.of_size(nodes)) for nodes in (6, 12, 24, 48)},
+    "priced": Case(PRICED),
+    **{f"priced-{ms}ms": Case(replace(PRICED, interval_ms=ms, warm_up_s=6, seconds=20)) for ms in (100, 50)},
+    "backlog": Case(_BACKLOG, compaction_backlog),
+    "backlog-balanced": Case(replace(_BACKLOG, is_load_balanced=True), compaction_backlog),
+    "garbage": Case(replace(Setup.of_size(18), partitions=90), collection_during_moves),
+}
+_MIRRORED: Final = {
+    f"traffic-{name}": case
+    for name, case in traffic.CASES.items()
+    if case.wal == "object" and not case.outside_formula and "cleanup.policy" not in case.topic_settings
+}
+
+
+def case_named(name: str) -> Case:
+    if name in CASES:
+        return CASES[name]
+    if name in _MIRRORED:
+        return Case(_mirror(_MIRRORED[name]))
+    count = name.removesuffix("-nodes")
+    if count.isdecimal() and int(count) >= ZONES:
+        return Case(Setup.of_size(int(count)))
+    raise InvalidError(f"There is no case '{name}': choose N-nodes with N from 3, or {', '.join(CASES | _MIRRORED)}.")
+
+
+def _mirror(case: traffic.Case) -> Setup:
+    """Return the processes and load that the traffic benchmark last recorded for one of its cases."""
+    with (report.RESULTS / "traffic.csv").open(encoding="utf-8") as file:
+        real = {row["figure"]: float(row["measured"]) for row in csv.DictReader(file) if row["case"] == case.name}
+    return Setup(
+        nodes=case.nodes,
+        leaders=round(real["nodes with leaders"]),
+        gateways_per_node=round(real["gateways"] / case.nodes),
+        mib_s=real["produced, MiB/s"],
+        partitions=case.partitions,
+        batch_bytes=round(real["mean batch, bytes"]),
+        producers=ZONES,
+        groups=case.groups,
+        members=ZONES,
+        produce_path=case.topic_settings.get("raylog.produce.path", "auto"),
+        warm_up_s=15,
+        seconds=30,
+        scale=1,
+    )

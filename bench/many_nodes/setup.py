@@ -1,0 +1,88 @@
+"""The cluster and load of one run, and its settings.
+
+To save memory, each simulated batch is ``scale`` times smaller than the batch that it stands for. All settings have
+their defaults, except that these thresholds shrink with the batches:
+
+- every size in the object WAL's flush policy and in ``limits.compaction``,
+- the limits in ``SCALED_LIMITS``,
+- the break-even size of an upload, through the price of a byte between zones.
+
+Caches, buffers and sizes that are constants in the code do not shrink. A run with ``scale=1`` shows their effect.
+"""
+
+from dataclasses import dataclass, fields, replace
+from typing import Final, TypeVar
+
+from raylog.costs import prices
+from raylog.model.limits import KIB, CompactionLimits, Limits
+from raylog.storage.wals.wal import FlushPolicy
+from raylog.storage.wals.wal_class import DEFAULT_OBJECT_POLICY
+
+ZONES: Final = 3
+TOPIC: Final = "events"
+REGION: Final = prices.load().region("aws")
+SCALED_LIMITS: Final = (
+    "leader.checkpoint_bytes",
+    "leader.plan_run_bytes_max",
+    "store.hedge_bytes_max",
+    "store.leadership_bytes_max",
+)
+
+_Sizes = TypeVar("_Sizes", FlushPolicy, CompactionLimits)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Setup:
+    """Nodes and clients are spread evenly over three zones. Rates and counts are those of the whole cluster."""
+
+    nodes: int
+    leaders: int
+    """The number of nodes with a leader process. The head has none."""
+    gateways_per_node: int = 2
+    mib_s: float
+    partitions: int
+    batch_bytes: int = 64 * KIB
+    producers: int
+    groups: int = 2
+    members: int
+    """The number of consumers in each group."""
+    interval_ms: int = DEFAULT_OBJECT_POLICY.interval_ms
+    produce_path: str = "auto"
+    is_load_balanced: bool = False
+    """Whether clients connect through a load balancer in their zone."""
+    is_shuffled: bool = False
+    """Whether the partitions move to random leaders before the load starts."""
+    warm_up_s: float = 6.0
+    """A writer hedges no PUT before it has timed 20, which takes five seconds."""
+    seconds: float = 2.0
+    scale: int = 32
+    seed: int = 1
+
+    @classmethod
+    def of_size(cls, nodes: int) -> "Setup":
+        """Return a setup in which each node adds the same load."""
+        return cls(
+            nodes=nodes, leaders=nodes - 1, mib_s=25 * nodes, partitions=25 * nodes, producers=2 * nodes, members=nodes
+        )
+
+    @property
+    def flush_policy(self) -> FlushPolicy:
+        return replace(self._scaled(DEFAULT_OBJECT_POLICY), interval_ms=self.interval_ms, has_starting_credit=False)
+
+    @property
+    def limits(self) -> Limits:
+        defaults = Limits().by_name()
+        limits = Limits.from_mapping({name: defaults[name] // self.scale for name in SCALED_LIMITS})
+        return replace(limits, compaction=self._scaled(limits.compaction))
+
+    @property
+    def broker_configs(self) -> dict[str, str]:
+        return {"raylog.price.between.zones.gib": str(REGION.between_zones_gib * self.scale)}
+
+    def _scaled(self, sizes: _Sizes) -> _Sizes:
+        names = [each.name for each in fields(sizes) if "bytes" in each.name and getattr(sizes, each.name)]
+        return replace(sizes, **{name: getattr(sizes, name) // self.scale for name in names})
+
+
+PRICED: Final = replace(Setup.of_size(6), mib_s=300, partitions=1000, warm_up_s=20, seconds=25)
+"""The setup of docs/cost.md. Its measurement spans one checkpoint of each leader, and the compaction that follows."""
