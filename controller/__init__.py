@@ -6,6 +6,7 @@ depend on, and ``context`` holds their shared dependencies. Each of these subpac
 after it:
 
 - ``balance`` moves partitions to balance load, and ``scaling`` decides how many nodes the load needs.
+- ``partners`` chooses the brokers through which each zone's clients reach a leader.
 - ``nodes`` tracks nodes as they join, leave and drain.
 - ``links`` manages links to other Kafka clusters, and a standby's link to its primary.
 - ``leaders`` handles calls from leaders, and starts, monitors and stops them.

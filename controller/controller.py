@@ -41,6 +41,7 @@ from raylog.controller.metadata.records import (
 from raylog.controller.metadata.state import MetadataState
 from raylog.controller.nodes.node_keeper import NodeKeeper
 from raylog.controller.nodes.node_watch import NodeWatch
+from raylog.controller.partners.keeper import PartnerKeeper
 from raylog.controller.placement.node import Node
 from raylog.controller.placement.rules import missing_wal_class_error
 from raylog.controller.rounds import TableRounds
@@ -78,6 +79,7 @@ class Parts:
         )
         self.balancer = Balancer(context, self.leader_keeper)
         gateways = GatewayReports(context.clock, context.limits.balance.report_s)
+        self.partners = PartnerKeeper(context, gateways)
         self.scaler = (
             None
             if ports.autoscaler is None
@@ -125,6 +127,7 @@ class Parts:
             self.nodes.run_evacuation(),
             *watch,
             self.balancer.run(),
+            self.partners.run(),
             self.links.run(),
             self.links.standby.run(),
             *([] if self.scaler is None else [self.scaler.run()]),
@@ -141,6 +144,7 @@ class Parts:
             self.leader_keeper.topics_deleted(affected)
         self.leader_keeper.committed(affected)
         self.nodes.committed(records, changes)
+        self.partners.committed(changes)
         self._context.metrics.show(self.metadata.durable)
 
 

@@ -375,6 +375,7 @@ class Gateway:
             self._place.node_id,
             self._place.index,
             routes=self._leaders.routes,
+            work=self._leaders.work,
             usage=self._usage,
             clock=self._clock,
             limits=self._limits.balance,

@@ -1,13 +1,13 @@
 """Keeps clients away from failed brokers while the controller is unavailable.
 
 Metadata directs a client to the brokers in its zone, and normally the controller removes those that fail. But the
-controller is lost together with Ray's head, which is also a broker. Gateways would not notice that failure, because
-they only send requests to nodes with leader processes (``gateway.leaders.reach``), and the head usually has none.
+controller is lost together with Ray's head, which is also a broker, and other nodes may fail before it is back. A
+gateway would not notice, because it only sends requests to the nodes of a few leaders (``gateway.leaders.reach``).
 
-So when a gateway directs a client to a zone that has a broker without leader processes, it pings the controller. Until
-the controller responds, it probes the brokers without leaders, and stops choosing those that are silent. The probes use
-the advertised addresses, which may be unreachable from inside the cluster. That is why they do not run all the time. A
-wrong result only sends clients across zones.
+So when a gateway may have directed a client to a partner broker, it pings the controller. Until the controller
+responds, it probes the brokers of that zone, and stops choosing those that are silent. A node without leaders is probed
+at its advertised address, which may be unreachable from inside the cluster. That is why the probes do not run all the
+time. A wrong result only sends clients to other brokers.
 """
 
 import asyncio
@@ -15,11 +15,13 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
+from raylog.gateway.leaders.reach import is_node_reachable
 from raylog.gateway.leaders.routing import RouteFollower
 from raylog.model.admin import ControllerClient
 from raylog.model.config import HostPort
 from raylog.model.errors import RetryError
 from raylog.model.limits import stretch
+from raylog.model.routing import BrokerEndpoint, LeaderEndpoint
 from raylog.model.runtime.clock import Clock
 from raylog.model.runtime.logs import RoleLogger, fields
 from raylog.model.runtime.tasks import gather
@@ -38,23 +40,25 @@ class BrokerProbes:
         self._clock = clock
         self._log = log
         self._is_needed = asyncio.Event()
+        self._zones: set[str | None] = set()
+        """The zones to which this gateway has directed clients."""
 
     def check_zone(self, zone: str | None) -> None:
         """Request a background check for failed brokers, because a client is being directed to ``zone``.
 
-        The check is needed only in a multi-zone cluster, and only if ``zone`` has another broker whose node runs no
-        leader process. Otherwise do nothing.
+        No check is needed if clients are only sent to the brokers beside the leaders, or to this one.
         """
         routes = self._routes.index
-        if routes.has_zones and any(broker.rack == zone for broker in routes.other_brokers_without_leaders):
+        if not routes.has_zones:
+            if not routes.table.partners:
+                return
+            zone = next((each for each in routes.zone_sizes if each is not None), None)
+        if any(broker.rack == zone and broker.node_id != routes.own_node for broker in routes.brokers):
+            self._zones.add(zone)
             self._is_needed.set()
 
     async def run(self) -> None:
-        """Check for failed brokers whenever ``check_zone`` requests it, until cancelled.
-
-        A check pings the controller. Until the controller responds, it probes the brokers whose nodes run no leader
-        process, and marks the silent ones as unreachable.
-        """
+        """Check for failed brokers whenever ``check_zone`` requests it, until cancelled."""
         while True:
             await self._is_needed.wait()
             self._is_needed.clear()
@@ -75,8 +79,10 @@ class BrokerProbes:
     async def _probe_brokers(self) -> None:
         while True:
             await self._pause()
-            brokers = self._routes.index.other_brokers_without_leaders
-            probes = (is_serving(HostPort(host=each.host, port=each.port), _RESPONSE_S_MAX) for each in brokers)
+            routes = self._routes.index
+            brokers = [each for each in routes.brokers if each.rack in self._zones and each.node_id != routes.own_node]
+            leaders = {leader.node_id: leader for leader in routes.table.leaders.values()}
+            probes = (_responds(each, leaders.get(each.node_id)) for each in brokers)
             results = zip(brokers, await gather(*probes), strict=True)
             self._publish(frozenset(broker.node_id for broker, responds in results if not responds))
 
@@ -91,3 +97,9 @@ class BrokerProbes:
                 extra=fields(nodes=sorted(silent)),
             )
         self._routes.note_out_of_reach(replace(known, brokers=silent))
+
+
+async def _responds(broker: BrokerEndpoint, leader: LeaderEndpoint | None) -> bool:
+    if leader is not None:
+        return await is_node_reachable(leader)
+    return await is_serving(HostPort(host=broker.host, port=broker.port), _RESPONSE_S_MAX)

@@ -2,10 +2,11 @@
 
 Any gateway can serve any partition, so Metadata may advertise any broker as the partition's leader:
 
-1. It prefers the broker on the same node as the leader process, whose gateways connect over a Unix socket.
-2. If that broker is outside the client's zone, it chooses a broker in the client's zone, because cross-zone traffic
-   adds cost and latency.
-3. If neither broker exists, it chooses one deterministically, so that all gateways agree.
+1. It names the leader's partner in the client's zone (``RouteIndex.shard_partners``), because cross-zone traffic adds
+   cost and latency.
+2. In the leader's own zone, that is the broker on its node, whose gateways connect over a Unix socket, unless the
+   controller has relieved that broker.
+3. Coordinators and partitions with user-assigned replicas are *pinned*: they stay with that broker even then.
 4. If this gateway cannot reach the leader process, it chooses another broker, which may still reach it. A network
    partition may have isolated this gateway, and its routes may be stale. If the outage lasts, Metadata advertises the
    broker on the leader's node again (``gateway.leaders.reach``).
@@ -95,11 +96,14 @@ def broker_of(routes: RouteIndex, topic: TopicRoute, index: int, zone: str | Non
 
     A ``zone`` of None means that any zone will do.
     """
-    broker = broker_for(routes, topic.partitions[index].leader_id, zone, first_place(topic.topic_id) + index)
+    route, place = topic.partitions[index], first_place(topic.topic_id) + index
+    broker = broker_for(routes, route.leader_id, zone, place, is_pinned=bool(route.replicas))
     return BROKER_ID_NONE if broker is None else broker.broker_id
 
 
-def broker_for(routes: RouteIndex, leader_id: LeaderId, zone: str | None, place: int) -> BrokerEndpoint | None:
+def broker_for(
+    routes: RouteIndex, leader_id: LeaderId, zone: str | None, place: int, *, is_pinned: bool = False
+) -> BrokerEndpoint | None:
     """Return the broker through which clients in ``zone`` should reach a leader process, or None if there is none.
 
     If several brokers are equally suitable, ``place`` selects one.
@@ -110,6 +114,8 @@ def broker_for(routes: RouteIndex, leader_id: LeaderId, zone: str | None, place:
             return beside
         others = [one for one in routes.other_brokers if zone in (None, one.rack)] or routes.other_brokers
         return others[place % len(others)]
+    if is_pinned and (beside := routes.broker_beside(leader_id)) is not None and zone in (None, beside.rack):
+        return beside
     brokers = routes.shard_partners(leader_id, zone)
     if len(brokers) > 1 and routes.table.metadata_version >= PARTNERS_SINCE:
         place = shard_of(place)

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from raylog.gateway.leaders.routing import RouteFollower
+from raylog.gateway.leaders.work_meter import WorkMeter
 from raylog.model.admin import ControllerClient
 from raylog.model.errors import RetryError
 from raylog.model.features import PARTNERS_SINCE
@@ -21,6 +22,7 @@ async def report_load(
     index: int,
     *,
     routes: RouteFollower,
+    work: WorkMeter,
     usage: Callable[[], ProcessUsage],
     clock: Clock,
     limits: BalanceLimits,
@@ -33,7 +35,7 @@ async def report_load(
         now_s = clock.monotonic()
         seconds, sampled_s = now_s - sampled_s, now_s
         cpu = rate.sample(seconds, usage().cpu_s)
-        load = GatewayLoad(demand=cpu)
+        load = GatewayLoad(work=work.take(routes.table, seconds), demand=cpu)
         is_understood = routes.table.metadata_version >= PARTNERS_SINCE
         with suppress(RetryError):
             await controller.report_gateway(node_id, index, cpu, load=load if is_understood else None)

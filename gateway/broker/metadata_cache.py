@@ -3,8 +3,8 @@
 Each of three levels is rebuilt from the one below it:
 
 1. A response that lists all topics is valid until the routing table changes.
-2. A topic's entry is valid until the topic or any leader changes.
-3. A chunk of consecutive partitions is valid until one of them, or one of their leaders, changes.
+2. A topic's entry is valid until the topic, any leader or any partner changes.
+3. A chunk of consecutive partitions is valid until one of them, their leaders or those leaders' partners changes.
 
 A change to the brokers, their settings or this gateway's reachability can affect any partition, and empties the cache.
 """
@@ -20,8 +20,8 @@ from raylog.gateway.broker.cluster_view import broker_for, in_sync_min, partitio
 from raylog.gateway.broker.producer_view import BrokerView, views_for_producers
 from raylog.gateway.leaders.routing import RouteIndex
 from raylog.model.ids import LeaderId
-from raylog.model.partners import first_place
-from raylog.model.routing import LeaderEndpoint, PartitionRoute, TopicRoute
+from raylog.model.partners import PartnerKey, Partners, first_place
+from raylog.model.routing import BrokerEndpoint, LeaderEndpoint, PartitionRoute, TopicRoute
 from raylog.model.runtime.clock import Clock
 from raylog.protocol.gather import GatherBuffer
 from raylog.protocol.kafka.topics import MetadataResponse, MetadataResponsePartition, MetadataResponseTopic
@@ -51,9 +51,13 @@ class Audience(NamedTuple):
     view: BrokerView
 
 
+_Leader = tuple[LeaderEndpoint | None, tuple[BrokerEndpoint, ...]]
+"""A leader's endpoint, and its partners in the client's zone."""
+
+
 class _Chunk(NamedTuple):
     routes: tuple[PartitionRoute, ...]
-    leaders: dict[LeaderId, LeaderEndpoint | None]
+    leaders: dict[LeaderId, _Leader]
     data: bytes
     failure: MetadataResponsePartition | None
     """A sample of the partitions without a leader."""
@@ -68,8 +72,9 @@ class _Topic:
     chunks: dict[int, _Chunk] = field(default_factory=dict)
     route: TopicRoute | None = None
     leaders: dict[LeaderId, LeaderEndpoint] | None = None
+    partners: dict[PartnerKey, Partners] | None = None
     written: WrittenTopic | None = None
-    """The entry for ``route`` and ``leaders``."""
+    """The entry for ``route``, ``leaders`` and ``partners``."""
 
 
 class _Topics:
@@ -128,7 +133,7 @@ class MetadataCache:
 
 def _common_sources(routes: RouteIndex) -> tuple[object, ...]:
     table = routes.table
-    return table.brokers, table.broker_configs, table.wals, table.metadata_version, table.partners, routes.out_of_reach
+    return table.brokers, table.broker_configs, table.wals, table.metadata_version, routes.out_of_reach
 
 
 class TopicEncoder:
@@ -156,8 +161,14 @@ class TopicEncoder:
         """Return a topic's entry. ``operations`` are the client's authorized operations on it."""
         ids, leaders = self._view.ids_for(self._routes, route), self._routes.table.leaders
         key, end = (route.name, self._version, self._zone, ids), self._end(operations)
-        topic = self._cached.by_key.get(key)
-        if topic is not None and topic.route is route and topic.leaders is leaders and (known := topic.written):
+        topic, partners = self._cached.by_key.get(key), self._routes.table.partners
+        if (
+            topic is not None
+            and topic.route is route
+            and topic.leaders is leaders
+            and topic.partners is partners
+            and (known := topic.written)
+        ):
             if known.end == end:
                 return known
             return WrittenTopic(known.start, known.records, end, known.name, known.partitions)
@@ -175,11 +186,14 @@ class TopicEncoder:
             chunks.append(chunk)
         failures = tuple(chunk.failure for chunk in chunks if chunk.failure is not None)
         written = WrittenTopic(topic.start, b"".join([chunk.data for chunk in chunks]), end, route.name, failures)
-        topic.route, topic.leaders, topic.written = route, leaders, written
+        topic.route, topic.leaders, topic.partners, topic.written = route, leaders, partners, written
         return written
 
     def _has_leaders(self, chunk: _Chunk) -> bool:
-        return list(map(self._routes.table.leaders.get, chunk.leaders)) == list(chunk.leaders.values())
+        return list(map(self._leader, chunk.leaders)) == list(chunk.leaders.values())
+
+    def _leader(self, leader_id: LeaderId) -> _Leader:
+        return self._routes.table.leaders.get(leader_id), self._routes.shard_partners(leader_id, self._zone)
 
     def _chunk(self, topic: TopicRoute, first: int, ids: int, replicas: tuple[int, int]) -> _Chunk:
         routes, zone, place = self._routes, self._zone, first_place(topic.topic_id)
@@ -189,13 +203,13 @@ class TopicEncoder:
             if ids > 1:  # the virtual id depends on the index
                 view, rest = self._partition(topic, index, ids)
             else:
-                broker = broker_for(routes, route.leader_id, zone, place + index)
+                broker = broker_for(routes, route.leader_id, zone, place + index, is_pinned=bool(route.replicas))
                 kind = route, broker and broker.broker_id, replicas
                 view, rest = self._samples.get(kind) or self._samples.setdefault(kind, self._partition(topic, index, 1))
             data += _ERROR_AND_INDEX.pack(view.error_code, index) + rest
             if view.error_code:
                 failure = view
-        leaders = {route.leader_id: routes.table.leaders.get(route.leader_id) for route in partitions}
+        leaders = {leader_id: self._leader(leader_id) for leader_id in {route.leader_id for route in partitions}}
         return _Chunk(partitions, leaders, bytes(data), failure)
 
     def _partition(self, topic: TopicRoute, index: int, ids: int) -> tuple[MetadataResponsePartition, bytes]:

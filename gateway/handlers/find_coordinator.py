@@ -1,7 +1,8 @@
 """FindCoordinator (key 10), versions 0-6: KIP-98 (key types), KIP-699 (batching, from v4).
 
 - Coordinators run in leader processes, and every gateway forwards group and transaction requests to the right leader.
-  The response names the broker on that leader's node, or a broker in the client's zone.
+  The response names the broker on that leader's node, or its partner in the client's zone. A client may keep using a
+  former partner, so a change of partners does not disturb groups or transactions.
 - While the leader is unavailable, the response is COORDINATOR_NOT_AVAILABLE. If only this gateway cannot reach the
   leader, the response names another broker.
 - ``__transaction_state`` is created when a client first looks up a transaction coordinator.
@@ -49,7 +50,7 @@ async def _find(context: RequestContext, key_type: int, key: str, zone: str | No
         error = ErrorCode.none if is_there else ErrorCode.coordinator_not_available
     if error is not ErrorCode.none:
         return refusal(Coordinator, key, error, "The coordinator is starting.")
-    near = broker_for(context.shown_routes, leader_id, zone, crc32(key.encode()))
+    near = broker_for(context.shown_routes, leader_id, zone, crc32(key.encode()), is_pinned=True)
     broker = near or context.shown_broker
     address = context.address_of(broker)
     return Coordinator(

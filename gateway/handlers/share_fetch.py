@@ -337,8 +337,15 @@ class _SharedFetch:
                 reading.next_offset = one.next_offset
             if one.acquired:
                 self._results[one.place] = _Acquired(records=read[one.place].of(one.acquired), acquired=one.acquired)
+                self._count_work(one.place)
             elif one.error is not ErrorCode.none and one.place not in sent:
                 self._results[one.place] = _Acquired(one.error)
+
+    def _count_work(self, place: TopicPartition) -> None:
+        context = self._context
+        topic = context.router.topic_by_id(place.topic_id)
+        if topic is not None and not context.client.listener.is_load_balanced:
+            context.services.leaders.work.add(topic.name, place.partition, len(self._results[place].records))
 
     def _build_response(self) -> ShareFetchResponse:
         places = sorted({*self._results, *self._acknowledgement_errors})

@@ -15,6 +15,7 @@ from raylog.gateway.leaders.leader_channels import Connect, LeaderChannels
 from raylog.gateway.leaders.reach import Reach
 from raylog.gateway.leaders.router import Router
 from raylog.gateway.leaders.routing import RouteFollower
+from raylog.gateway.leaders.work_meter import WorkMeter
 from raylog.gateway.leaders.zone_traffic import ZoneTraffic
 from raylog.model.admin import ControllerClient
 from raylog.model.limits import GatewayLimits
@@ -114,6 +115,7 @@ class Leaders:
         )
         self.crossings = Crossings(limits.crossings_max)
         """Which clients and topics cause traffic between zones."""
+        self.work = WorkMeter()
         self._reach = Reach(self.routes, self.channels, clock, log)
 
     def parts(self) -> Iterator[Coroutine[Any, Any, None]]:

@@ -66,7 +66,6 @@ _NO_ERROR: Final = ErrorCode.none
 _DERIVED_FROM: Final = {
     ("brokers",): ("brokers", "broker_places", "brokers_by_node", "zone_sizes", "has_zones"),
     ("brokers", "out_of_reach"): ("reachable_brokers", "brokers_by_zone", "other_brokers"),
-    ("brokers", "leaders"): ("other_brokers_without_leaders",),
     ("brokers", "leaders", "partners", "metadata_version", "out_of_reach"): ("_shard_partners", "_partners"),
     ("broker_configs",): ("config", "zone_subnets", "quota_window_s", "_settings"),
     ("broker_configs", "acls"): ("authorizer",),
@@ -177,12 +176,6 @@ class RouteIndex:
         """The reachable brokers on other nodes, or all brokers on other nodes if none is reachable."""
         return self._reachable_or_all([broker for broker in self.brokers if broker.node_id != self.own_node])
 
-    @cached_property
-    def other_brokers_without_leaders(self) -> list[BrokerEndpoint]:
-        """The brokers on other nodes that run no leader process, such as Ray's head."""
-        excluded = {self.own_node, *(leader.node_id for leader in self.table.leaders.values())}
-        return [broker for broker in self.brokers if broker.node_id not in excluded]
-
     def broker_beside(self, leader_id: LeaderId) -> BrokerEndpoint | None:
         """Return the broker on a leader's node, if the leader is up and that broker is advertised."""
         leader = self.table.leaders.get(leader_id)
@@ -214,6 +207,8 @@ class RouteIndex:
 
     def _find_partners(self, leader_id: LeaderId, zone: str | None) -> tuple[BrokerEndpoint, ...]:
         beside = self.broker_beside(leader_id)
+        if len(self.zone_sizes) == 1:
+            (zone,) = self.zone_sizes
         if beside is not None and zone in (None, beside.rack):
             zone, default = beside.rack, beside
             brokers = self.brokers_by_zone.get(zone, [])

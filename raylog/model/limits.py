@@ -427,6 +427,8 @@ class BalanceLimits:
     leader_bytes_max: int = 128 * MIB
     """Capacity of a leader process, in weighted bytes per second (bytes in and out, plus 8 KiB per request). Load above
     this is moved to leaders with spare capacity."""
+    gateway_use_max: float = 0.75
+    """Mean utilisation of a broker's gateways above which clients are sent to less busy brokers of its zone."""
     move_bytes_min: int = 256 * KIB
     """Minimum load, in weighted bytes per second, that makes a partition worth moving. A leader process whose excess
     load is smaller is not rebalanced."""
@@ -435,7 +437,8 @@ class BalanceLimits:
     moves_max: int = 50
     """Maximum number of concurrent partition moves. The balancer defers additional moves to its next check."""
     rest_s: float = 300.0
-    """Cooldown after any move of a partition, manual or automatic, before the balancer moves it again."""
+    """Cooldown after any move of a partition, manual or automatic, before the balancer moves it again. Also the
+    time for which a broker's load must stay low before the clients that were sent elsewhere return."""
     move_s_max: float = 120.0
     """The balancer cancels a partition move that has not begun within this time because the target leader process has
     not started."""

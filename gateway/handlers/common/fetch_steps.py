@@ -53,6 +53,10 @@ async def _serve(
         responses = await _collect_within_budget(fetch_context, request, subscription)
     filled = await fill_in(fetch_context, responses)
     results = {entry: filled[entry.position.key] for entry in responses}
+    if not context.client.listener.is_load_balanced:
+        for entry, result in results.items():
+            if size_bytes := len(result.records):
+                context.services.leaders.work.add(entry.topic.name, result.index, size_bytes)
     for topic in {entry.topic: None for entry in results if entry.topic.is_denied}:
         context.services.audit.denied(context, Resource.TOPIC, topic.name)
     outcome = FetchOutcome(context.head, session.session_id if subscription.is_kept else NO_SESSION)

@@ -90,6 +90,7 @@ class _Intake:
         routes = self._services.leaders.routes.index
         settings, is_linked = routes.settings(route), LINK in route.configs
         codec = CODECS.get(settings.compression_type)
+        work = None if self._context.client.listener.is_load_balanced else self._services.leaders.work
         remote: list[tuple[Batch, BatchHeader]] = []
         for batch in batches:
             error, leader_id = routes.leader_of(route, batch.index)
@@ -100,6 +101,8 @@ class _Intake:
             if header is None or not self._sender.admit(batch, header):
                 continue
             batch.route, batch.leader_id = route, leader_id
+            if work is not None:
+                work.add(route.name, batch.index, header.size_bytes)
             if header.producer_id >= 0:
                 self._context.client.has_producer_id = True
             if is_linked:

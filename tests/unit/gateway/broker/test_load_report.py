@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 import pytest
 
 from raylog.gateway.broker.load_report import report_load
+from raylog.gateway.leaders.work_meter import WorkMeter
 from raylog.model.errors import RetryError
 from raylog.model.limits import BalanceLimits
 from raylog.model.load import ProcessUsage
@@ -42,7 +43,7 @@ class World:
     async def run(self) -> list[float]:
         limits = BalanceLimits(report_s=10.0, half_life_s=10.0)
         with pytest.raises(asyncio.CancelledError):
-            await report_load(self, "a", 1, routes=self, usage=self.usage, clock=self, limits=limits)  # type: ignore[arg-type]
+            await report_load(self, "a", 1, routes=self, work=WorkMeter(), usage=self.usage, clock=self, limits=limits)  # type: ignore[arg-type]
         assert all((node, index) == ("a", 1) for node, index, _ in self.told)
         return [cpu for _, _, cpu in self.told]
 

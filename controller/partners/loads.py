@@ -1,0 +1,60 @@
+"""Estimates the cores that one zone's gateways spend on each shard of each leader.
+
+A shard's work is summed over the zone, and converted to cores by one factor. The result therefore does not depend on
+which broker serves the shard, and stays valid while clients are still following a change of partners.
+"""
+
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from statistics import median_high
+from typing import Final
+
+from raylog.model.ids import LeaderId
+from raylog.model.load import GatewayLoad
+from raylog.model.partners import SHARDS
+
+ShardLoads = Mapping[LeaderId, Sequence[float]]
+NO_LOAD: Final = (0.0,) * SHARDS
+
+
+class ZoneLoads:
+    def __init__(self, work_min: float) -> None:
+        """The zone counts as idle while its work is below ``work_min``."""
+        self._work_min = work_min
+        self._counts: tuple[dict[str, int], ...] = ({}, {})
+        """The number of reporting gateways by node, in the previous and the latest sample."""
+        self._usual_count = 1
+        self.recent: ShardLoads = {}
+        """A moving average in which the latest sample counts half. Empty if the zone is idle."""
+        self.peaks: dict[LeaderId, Sequence[float]] = {}
+        """Each leader's highest ``recent`` since this was last cleared."""
+
+    def sample(self, reports: Mapping[str, Sequence[GatewayLoad]]) -> None:
+        """Add the latest reports of the zone's gateways, by node."""
+        self._counts = self._counts[1], {node: len(own) for node, own in reports.items()}
+        self._usual_count = median_high(self._counts[1].values() or (1,))
+        latest = self._cores([report for own in reports.values() for report in own])
+        if latest and self.recent:
+            for leader_id in self.recent.keys() | latest.keys():
+                pairs = zip(self.recent.get(leader_id, NO_LOAD), latest.get(leader_id, NO_LOAD), strict=True)
+                latest[leader_id] = [(old + new) / 2 for old, new in pairs]
+        self.recent = latest
+        for leader_id, loads in latest.items():
+            self.peaks[leader_id] = max(self.peaks.get(leader_id, NO_LOAD), loads, key=sum)
+
+    def gateways(self, node: str) -> int:
+        """Return a node's number of gateways. A new node counts as a usual one until all of them can have reported."""
+        return max(counts.get(node, self._usual_count) for counts in self._counts)
+
+    def _cores(self, reports: Sequence[GatewayLoad]) -> dict[LeaderId, list[float]]:
+        totals = [sum(report.work.values()) for report in reports]
+        if sum(totals) <= self._work_min:
+            return {}
+        # A least-squares fit, in which idle gateways' overhead has no weight. Demand beyond a core did no work.
+        products = (min(1.0, report.demand) * total for report, total in zip(reports, totals, strict=True))
+        cores_per_work = sum(products) / sum(total * total for total in totals)
+        cores: dict[LeaderId, list[float]] = defaultdict(lambda: list(NO_LOAD))
+        for report in reports:
+            for (leader_id, shard), work in report.work.items():
+                cores[leader_id][shard] += work * cores_per_work
+        return dict(cores) if cores_per_work else {}
