@@ -43,6 +43,7 @@ from raylog.controller.nodes.node_keeper import NodeKeeper
 from raylog.controller.nodes.node_watch import NodeWatch
 from raylog.controller.partners.keeper import PartnerKeeper
 from raylog.controller.placement.node import Node
+from raylog.controller.placement.node_leaders import shown_brokers
 from raylog.controller.placement.rules import missing_wal_class_error
 from raylog.controller.rounds import TableRounds
 from raylog.controller.routes import RouteService
@@ -78,7 +79,9 @@ class Parts:
             None if ports.node_probe is None else NodeWatch(context, ports.node_probe, self.nodes, self.leader_keeper)
         )
         self.balancer = Balancer(context, self.leader_keeper)
-        gateways = GatewayReports(context.clock, context.limits.balance.report_s)
+        gateways = GatewayReports(
+            context.clock, context.limits.balance.report_s, lambda: shown_brokers(self.metadata.durable)
+        )
         self.partners = PartnerKeeper(context, gateways)
         self.scaler = (
             None

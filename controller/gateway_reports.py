@@ -1,16 +1,21 @@
 """Keeps the gateways' latest reports in memory: load for balancing and autoscaling, and producers and cross-zone
 traffic for ``raylog doctor`` and the console."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from math import inf
+from statistics import fmean
 from typing import Final, Generic, TypeVar
 
 from raylog.model.limits import stretch
 from raylog.model.load import GatewayLoad
+from raylog.model.routing import BrokerEndpoint
 from raylog.model.runtime.clock import Clock
 
 T = TypeVar("T")
 _KEPT_REPORTS: Final = 3
 """The number of reporting intervals after which a report expires, since its gateway may have exited."""
+_MEANS_S: Final = 1.0
+"""How long the mean CPU usages are reused, so that a report need not visit all others."""
 
 
 class _Latest(Generic[T]):
@@ -49,16 +54,35 @@ class GatewayReports:
     """Receives the gateways' periodic reports on CPU usage, producers and cross-zone traffic, and serves the latest
     ones."""
 
-    def __init__(self, clock: Clock, report_s: float) -> None:
-        """``report_s`` is the gateways' reporting interval, which lengthens when there are thousands of them."""
+    def __init__(self, clock: Clock, report_s: float, brokers: Callable[[], Iterable[BrokerEndpoint]] = tuple) -> None:
+        """``report_s`` is the gateways' reporting interval, which lengthens when there are thousands of them.
+        ``brokers`` returns the advertised brokers."""
+        self._clock = clock
+        self._brokers = brokers
+        self._means: dict[str, tuple[float, float]] = {}
+        self._means_at_s = -inf
         self._cpus = _Latest[float](clock, report_s)
         self._loads = _Latest[GatewayLoad](clock, report_s)
         self._producers = _Latest[Sequence[Mapping[str, object]]](clock, report_s)
         self._crossings = _Latest[Sequence[Mapping[str, object]]](clock, report_s)
 
-    async def report_gateway(self, node_id: str, index: int, cpu: float, load: GatewayLoad | None = None) -> None:
+    async def report_gateway(
+        self, node_id: str, index: int, cpu: float, load: GatewayLoad | None = None
+    ) -> tuple[float, float] | None:
         self._cpus.put(node_id, index, cpu)
         self._loads.put(node_id, index, load or GatewayLoad(demand=cpu))
+        if (now_s := self._clock.monotonic()) - self._means_at_s >= _MEANS_S:
+            self._means, self._means_at_s = self._mean_cpus(), now_s
+        return self._means.get(node_id)
+
+    def _mean_cpus(self) -> dict[str, tuple[float, float]]:
+        cpus = self._cpus.by_node()
+        zones = {broker.node_id: broker.rack for broker in self._brokers() if broker.node_id in cpus}
+        by_zone: dict[str | None, list[float]] = {}
+        for node, zone in zones.items():
+            by_zone.setdefault(zone, []).extend(cpus[node])
+        means = {zone: fmean(own) for zone, own in by_zone.items()}
+        return {node: (fmean(cpus[node]), means[zone]) for node, zone in zones.items()}
 
     async def report_producers(self, node_id: str, index: int, producers: Sequence[Mapping[str, object]]) -> None:
         self._producers.put(node_id, index, producers)

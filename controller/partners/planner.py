@@ -21,7 +21,7 @@ from raylog.controller.partners.loads import NO_LOAD, ShardLoads
 from raylog.model.ids import BROKER_ID_NONE, BrokerId, LeaderId
 from raylog.model.partners import SHARDS, Partners
 
-_CALM: Final = 0.85
+_CALM: Final = 0.9
 """The share of ``ZoneView.use_max`` down to which a broker is relieved, and up to which one is given more."""
 _SPREAD: Final = 0.25
 """The share by which one broker's use must exceed another's to justify a change."""

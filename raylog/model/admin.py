@@ -408,9 +408,15 @@ class ControllerClient(Protocol):
         ...
 
     @_waits(TimeoutPolicy.ONCE)
-    async def report_gateway(self, node_id: str, index: int, cpu: float, load: GatewayLoad | None = None) -> None:
+    async def report_gateway(
+        self, node_id: str, index: int, cpu: float, load: GatewayLoad | None = None
+    ) -> tuple[float, float] | None:
         """Report a gateway's smoothed CPU usage in CPU seconds per second. ``index`` identifies the gateway on its
-        node. Pass ``load`` by name, and only from metadata version ``PARTNERS_SINCE`` on."""
+        node. Pass ``load`` by name, and only from metadata version ``PARTNERS_SINCE`` on.
+
+        Returns the mean CPU usage of the gateways of its node, and of the advertised brokers in its zone. Returns None
+        if its own broker is not advertised, or if the controller runs an earlier version.
+        """
         ...
 
     @_waits(TimeoutPolicy.ONCE)

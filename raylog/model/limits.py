@@ -427,7 +427,7 @@ class BalanceLimits:
     leader_bytes_max: int = 128 * MIB
     """Capacity of a leader process, in weighted bytes per second (bytes in and out, plus 8 KiB per request). Load above
     this is moved to leaders with spare capacity."""
-    gateway_use_max: float = 0.75
+    gateway_use_max: float = 0.8
     """Mean utilisation of a broker's gateways above which clients are sent to less busy brokers of its zone."""
     move_bytes_min: int = 256 * KIB
     """Minimum load, in weighted bytes per second, that makes a partition worth moving. A leader process whose excess

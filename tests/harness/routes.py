@@ -25,6 +25,8 @@ def stale_values(index: RouteIndex) -> Iterator[str]:
         if name == "_settings":
             topics = [topic for topic in index.table.topics.values() if topic.topic_id.int in value]
             is_same = all(index.settings(topic) == fresh.settings(topic) for topic in topics)
+        elif name in ("_partners", "_shard_partners"):
+            is_same = all(found == getattr(fresh, name[1:])(*key) for key, found in value.items())
         else:
             is_same = _content(value) == _content(getattr(fresh, name))
         if not is_same:

@@ -66,6 +66,7 @@ class Subscriber:
         for name, member in vars(RouteIndex).items():
             if isinstance(member, cached_property) and name != "clients_write_to_bucket":
                 getattr(self.routes.index, name)
+        self.routes.index.partners(1, None)
         self.seen = seen_by_groups(self.cluster)
         return len(sent)
 
@@ -92,6 +93,7 @@ def random_steps(rng, state):
             ("linked topic", name, "l", n), ("promote", name), ("return", name),
             records.GroupConfigured(group=name, configs={"k": str(n)} if flag else {}),
             records.BrokersConfigured(configs={"super.users": f"User:{name}", "message.max.bytes": str(n)}),
+            records.PartnersAssigned(partners=(records.Partnership(n, "", (m,) if flag else ()),)),
             records.DeploymentStarted(deployment_id=str(n)),
         ])  # fmt: skip
 

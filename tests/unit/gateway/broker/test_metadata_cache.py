@@ -90,7 +90,7 @@ def random_change(rng, routes):
             with_topic(routes, name, wal="object" if n > 1 else ""),
             with_topic(routes, name, configs={"min.insync.replicas": str(n)} if n > 1 else {}),
             changed(routes, leaders=routes.table.leaders | {n: leader(n, number)}),
-            changed(routes, partners={(n, "a"): tuple(rng.choices((1, 2, 3), k=rng.choice((1, 32))))}),
+            changed(routes, partners={(n, "a"): tuple(rng.choices((2, 4, 9), k=rng.choice((1, 32))))}),
             changed(routes, metadata_version=12 + min(n, 2)),
             changed(routes, brokers=BROKERS[:number]),
             changed(routes, broker_configs={"min.insync.replicas": str(n)}),
@@ -129,7 +129,7 @@ async def test_only_the_chunks_of_a_moved_partition_or_a_restarted_leader_are_en
     assert await encoded(routes) == 2010
     assert await encoded(changed(routes, version=9)) == 0
     assert await encoded(routes := changed(routes, leaders={1: leader(1), 2: leader(2, 2)})) == 10
-    assert await encoded(routes := changed(routes, partners={(2, BROKERS[1].rack): (1, 2) * 16})) == 10
+    assert await encoded(routes := changed(routes, partners={(2, "a"): (2, 4) * 16})) == 10
     assert await encoded(with_partition(routes, "t1", 700, leader_id=2)) == 250
 
 
