@@ -41,6 +41,7 @@ from raylog.gateway.producers.watch import ProducerWatch, report_producers
 from raylog.gateway.readiness import Readiness
 from raylog.gateway.uploads.uploader import Uploader
 from raylog.gateway.uploads.writer import UploadWriter
+from raylog.gateway.zone_cache.leader_slots import read_from_leader
 from raylog.gateway.zone_cache.peers import ZonePeers
 from raylog.gateway.zone_cache.shared_cache import SharedCache
 from raylog.model.admin import ControllerClient
@@ -291,7 +292,13 @@ class Gateway:
         if self._place.rack is None or store.has_files:
             return BlockCache(store, capacity_bytes=limits.block_cache_bytes, registry=registry)
         return SharedCache(
-            store, self._peers, clock=self._clock, limits=limits, metrics=self._metrics, registry=registry
+            store,
+            self._peers,
+            clock=self._clock,
+            limits=limits,
+            metrics=self._metrics,
+            registry=registry,
+            nearby=partial(read_from_leader, self._leaders),
         )
 
     def _new_uploader(self, policy: FlushPolicy) -> Uploader:

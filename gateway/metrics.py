@@ -108,7 +108,9 @@ class GatewayMetrics:
             "cross-zone traffic, and otherwise no.",
             ["link", "direction", "zone", "peer_zone", "crosses"],
         )
-        self.peers = gauge("raylog_gateway_peers", "Live connections to the other gateways of the same zone.")
+        self.peers = gauge(
+            "raylog_gateway_peers", "Other gateways of the same zone that are listed and have not failed."
+        )
         self.peer_failures = counter(
             "raylog_gateway_peer_failures",
             "Times that another gateway of the zone closed or refused its connection, hung, or responded too late.",

@@ -111,7 +111,7 @@ class ZoneTail:
             del self._collecting[leader_id, client_id]
         ranges = request.ranges
         found: list[_Found] = [None] * len(ranges)
-        owner = self._peers.owner(f"leader {leader_id}")
+        owner = self._peers.owner(f"leader {leader_id}", self._peers.homes.of_leader(leader_id))
         if owner is not None:
             with suppress(RetryError):
                 body = _encode_request(ranges, client_id)

@@ -38,7 +38,7 @@ from raylog.gateway.presence import LateCheck
 from raylog.model.errors import RetryError, StaleRouteError
 from raylog.model.features import UPLOADS_SPREAD_SINCE
 from raylog.model.ids import LeaderId
-from raylog.model.routing import GroupsTopic, TopicRoute
+from raylog.model.routing import BrokerEndpoint, GroupsTopic, TopicRoute
 from raylog.model.runtime.buffers import Buffer
 from raylog.model.settings.broker_config import BrokerConfig
 from raylog.model.settings.topic_config import TopicConfig
@@ -133,6 +133,12 @@ class Router:
     def broker_config(self) -> BrokerConfig:
         """The effective broker settings."""
         return self._routes.index.config
+
+    @property
+    def own_broker(self) -> BrokerEndpoint | None:
+        """This node's broker, while it is advertised."""
+        routes = self._routes.index
+        return routes.brokers_by_node.get(routes.own_node)
 
     @property
     def spreads_uploads(self) -> bool:

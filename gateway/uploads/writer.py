@@ -8,6 +8,7 @@
   later deletes.
 """
 
+from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Final
 
@@ -21,7 +22,7 @@ from raylog.storage.keys import upload_key
 from raylog.storage.slot_format import WRITER_ID_BYTES
 from raylog.storage.store_clock import StoreClock
 from raylog.storage.stores.object_store import ObjectStore, Priority
-from raylog.storage.upload import UploadBatch, encode_upload, upload_number
+from raylog.storage.upload import UploadBatch, encode_upload, upload_number, with_writer
 
 RoutedBatch = tuple[LeaderId, UploadBatch]
 Location = tuple[int, int]
@@ -31,6 +32,8 @@ _BACKOFF_S_MIN: Final = 0.05
 _BACKOFF_S_MAX: Final = 5.0
 _NUMBER_DRAWS_MAX: Final = 256
 """The maximum number of random upload numbers to try in search of a key that ``prefers_key`` accepts."""
+_REMEMBERED_NUMBERS: Final = 32
+"""A broker has only 1,024 numbers per millisecond, so the last ones are not drawn again."""
 
 
 class UploadWriter:
@@ -60,6 +63,7 @@ class UploadWriter:
         self._rng = rng
         self._log = log
         self._on_put = on_put
+        self._drawn: deque[int] = deque(maxlen=_REMEMBERED_NUMBERS)
         self.prefers_key: Callable[[str], bool] = lambda _: True
         """Uploads get a key for which this is true, if a few random draws find one."""
 
@@ -88,10 +92,14 @@ class UploadWriter:
 
     def _draw_number(self) -> int:
         now_ms, is_spread = self._store_clock.earliest_ms(), self._router.spreads_uploads
+        broker = self._router.own_broker
         for _ in range(_NUMBER_DRAWS_MAX):
             number = upload_number(now_ms, self._rng, is_spread=is_spread)
-            if self.prefers_key(upload_key(number)):
+            if broker is not None:
+                number = with_writer(number, broker.broker_id)
+            if number not in self._drawn and self.prefers_key(upload_key(number)):
                 break
+        self._drawn.append(number)
         return number
 
 

@@ -30,7 +30,7 @@ class _InFlight(NamedTuple):
 
 
 class PeerChannel(FrameProtocol):
-    """A connection to another gateway of the zone. Send requests only once it is open, and never after it closes."""
+    """A connection to another gateway of the zone. Requests wait until it is open, and fail after it closes."""
 
     def __init__(self, clock: Clock, limits: GatewayLimits) -> None:
         super().__init__(max_frame_bytes=FRAME_BYTES_MAX)
@@ -40,6 +40,10 @@ class PeerChannel(FrameProtocol):
         self._last_id = _UNAWAITED_ID
         self._timer: asyncio.TimerHandle | None = None
         self._silent_checks = 0
+        self._not_yet_sent: list[Buffer] | None = []
+        """Frames that wait for the connection; None once it is open."""
+        self.needed = asyncio.Event()
+        """Is set by the first request."""
         self.failure: asyncio.Future[str] = self._loop.create_future()
         """Resolves to the reason when the channel closes."""
 
@@ -54,7 +58,11 @@ class PeerChannel(FrameProtocol):
             return response
         self._last_id = self._last_id % (CORRELATION_IDS - 1) + 1
         self._in_flight[self._last_id] = _InFlight(response, self._clock.monotonic() + timeout_s)
-        self.write(encode_frame(self._last_id, kind, body))
+        if self._not_yet_sent is None:
+            self.write(encode_frame(self._last_id, kind, body))
+        else:
+            self._not_yet_sent += encode_frame(self._last_id, kind, body)
+            self.needed.set()
         if self._timer is None:
             self._silent_checks = 0
             self._check_later()
@@ -76,6 +84,9 @@ class PeerChannel(FrameProtocol):
         self.trust_sizes()
         if self.is_closed:
             self.abort()  # the channel was closed while it was connecting
+        waiting, self._not_yet_sent = self._not_yet_sent, None
+        if waiting:
+            self.write(waiting)
 
     def connection_closed(self, error: Exception | None) -> None:
         self.fail("The gateway closed the connection.")

@@ -5,6 +5,7 @@ move. The score depends on the gateway's node and number alone, so a restarted g
 different versions must compute the same scores.
 """
 
+from collections import defaultdict
 from collections.abc import Iterable
 from hashlib import blake2b
 from typing import Final
@@ -17,11 +18,16 @@ _MASK: Final = (1 << 64) - 1
 class Owners:
     def __init__(self, gateways: Iterable[GatewayEndpoint]) -> None:
         self._by_factor = {_hash(f"{gateway.node_id}/{gateway.index}") | 1: gateway for gateway in gateways}
+        self._by_node: defaultdict[str, list[int]] = defaultdict(list)
+        for factor, gateway in self._by_factor.items():
+            self._by_node[gateway.node_id].append(factor)
 
-    def of(self, key: str) -> GatewayEndpoint:
-        """Return the gateway responsible for caching the key's data. There must be at least one gateway."""
+    def of(self, key: str, home: Iterable[str] = ()) -> GatewayEndpoint:
+        """Return the gateway responsible for caching the key's data, which is on one of the ``home`` nodes if they
+        have any. There must be at least one gateway."""
         hashed = _hash(key)
-        return self._by_factor[max(self._by_factor, key=lambda factor: factor * hashed & _MASK)]
+        factors = [factor for node in home for factor in self._by_node.get(node, ())] or self._by_factor
+        return self._by_factor[max(factors, key=lambda factor: factor * hashed & _MASK)]
 
 
 def _hash(text: str) -> int:

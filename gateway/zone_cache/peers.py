@@ -4,9 +4,10 @@ Each cache key has an *owner*: the one gateway that caches its data for the zone
 
 - The controller lists the zone's gateways (``controller.gateway_directory``). While it is unavailable, the last list is
   used.
-- A peer is live from its first response to a ping until its connection closes, it hangs, or a request times out. Only
-  live peers own keys, so the remaining gateways take over a failed peer's keys. The failed peer is tried again after a
-  pause.
+- A peer on another node is *live* as soon as it is listed. The first request connects to it, because most of these
+  peers are never needed. A peer on the same node is live from its first response to a ping.
+- A peer fails if its connection is refused or closes, it hangs, or a request times out. Only live peers own keys, so
+  the remaining gateways take over its keys, until it responds to a ping after a pause.
 - A gateway has no peers if it has no zone, or if the cluster's metadata version is below ``ZONE_PATHS_SINCE``. It then
   owns every key.
 """
@@ -20,6 +21,7 @@ from raylog.gateway.leaders.routing import RouteFollower
 from raylog.gateway.metrics import GatewayMetrics
 from raylog.gateway.zone_cache.channel import PeerChannel
 from raylog.gateway.zone_cache.frames import Kind
+from raylog.gateway.zone_cache.homes import Home, Homes
 from raylog.gateway.zone_cache.listener import Handler, PeerListener
 from raylog.gateway.zone_cache.owners import Owners
 from raylog.model.admin import ControllerClient
@@ -70,23 +72,35 @@ class ZonePeers:
         self._keepers: dict[GatewayEndpoint, asyncio.Task[None]] = {}
         """For each listed peer, the task that keeps it connected."""
         self._owners = Owners(())
+        self._homes = Homes(routes.index, "")
+        self._zone = ""
         self.live: dict[GatewayEndpoint, PeerChannel] = {}
         """The channels to the live peers. Read-only outside this class."""
         self.siblings: dict[int, PeerChannel] = {}
         """The channels to the live gateways of this node, by their index. Read-only outside this class."""
 
-    def owner(self, key: str) -> GatewayEndpoint | None:
+    @property
+    def homes(self) -> Homes:
+        if not self._homes.is_valid_for(self._routes.index):
+            self._homes = Homes(self._routes.index, self._zone)
+        return self._homes
+
+    def owner(self, key: str, home: Home) -> GatewayEndpoint | None:
         """Return the gateway that is responsible for caching the data of ``key`` in this zone.
 
         Return None if this gateway is responsible itself. The key may be any string, and only live gateways are chosen.
         """
         if not self.live:
             return None
-        owner = self._owners.of(key)
+        owner = self._owners.of(key, home)
         return None if owner is self._own else owner
 
     def owns(self, key: str) -> bool:
-        return self.owner(key) is None
+        """Return whether this gateway caches the start of an object for its zone."""
+        return self.owner(key, self.homes.of_object(key)) is None
+
+    def has_failed(self, peer: GatewayEndpoint) -> bool:
+        return peer not in self.live or self.live[peer].is_closed
 
     async def ask(self, peer: GatewayEndpoint, kind: Kind, body: Sequence[Buffer], *, timeout_s: float) -> memoryview:
         """Send a request to another gateway of the zone, and return the response body.
@@ -109,6 +123,7 @@ class ZonePeers:
 
         ``run_dir`` is the directory for Unix sockets between this node's gateways, or None if the node has only one.
         """
+        self._zone, self._homes = zone, Homes(self._routes.index, zone)
         unix_path = None if run_dir is None else run_dir / f"gateway-{index}.sock"
         port = await self._listener.start(unix_path, self._other_nodes)
         host = "" if self._other_nodes is None else self._other_nodes.host
@@ -159,20 +174,26 @@ class ZonePeers:
         await wait_and_discard(keepers)
 
     async def _keep_connected(self, own: GatewayEndpoint, peer: GatewayEndpoint) -> None:
-        is_reported = False
+        is_reported, is_presumed_live = False, peer.node_id != own.node_id
         while True:
             channel = PeerChannel(self._clock, self._limits)
             try:
-                await self._connect(own, peer, channel)
-                self.live[peer], is_reported = channel, False
-                self._choose_owners(own)
+                if is_presumed_live:
+                    is_presumed_live = False
+                    self._add_live(own, peer, channel)
+                    await channel.needed.wait()
+                    await self._connect(own, peer, channel, self._limits.peer_silence_s_max)
+                else:
+                    await self._connect(own, peer, channel, self._limits.leader_connect_s_max)
+                    await channel.ask(Kind.PING, (), self._limits.leader_connect_s_max)
+                    self._add_live(own, peer, channel)
+                    is_reported = False
                 reason = await channel.failure
             except (OSError, RetryError) as error:
                 reason = str(error) or "The gateway did not accept the connection in time."
             finally:
                 channel.fail("The connection to the gateway is closed.")
-                if self.live.pop(peer, None) is not None:
-                    self._choose_owners(own)
+                self._drop_if_failed(own, peer)
             self._metrics.peer_failures.inc()
             if not is_reported:
                 is_reported = True
@@ -182,9 +203,11 @@ class ZonePeers:
                 )
             await self._clock.sleep(self._limits.peer_pause_s)
 
-    async def _connect(self, own: GatewayEndpoint, peer: GatewayEndpoint, channel: PeerChannel) -> None:
-        """Connect to a peer and ping it. Raises OSError or RetryError on failure."""
-        nodes, timeout_s = self._other_nodes, self._limits.leader_connect_s_max
+    async def _connect(
+        self, own: GatewayEndpoint, peer: GatewayEndpoint, channel: PeerChannel, timeout_s: float
+    ) -> None:
+        """Open the connection to a peer. Raises OSError or RetryError on failure."""
+        nodes = self._other_nodes
         async with asyncio.timeout(timeout_s):
             if peer.node_id == own.node_id and peer.unix_path:
                 await asyncio.get_running_loop().create_unix_connection(lambda: channel, peer.unix_path)
@@ -194,7 +217,15 @@ class ZonePeers:
                 )
             else:
                 await connect(nodes.secret, peer.host, peer.port, lambda: channel, is_encrypted=nodes.tls is not None)
-        await channel.ask(Kind.PING, (), timeout_s)
+
+    def _add_live(self, own: GatewayEndpoint, peer: GatewayEndpoint, channel: PeerChannel) -> None:
+        self.live[peer] = channel
+        self._choose_owners(own)
+        channel.failure.add_done_callback(lambda _: self._drop_if_failed(own, peer))  # also while it is connecting
+
+    def _drop_if_failed(self, own: GatewayEndpoint, peer: GatewayEndpoint) -> None:
+        if self.has_failed(peer) and self.live.pop(peer, None) is not None:
+            self._choose_owners(own)
 
     def _choose_owners(self, own: GatewayEndpoint) -> None:
         self._owners = Owners((own, *self.live))

@@ -17,8 +17,8 @@ from raylog.storage.extent_cache import unpinned
 from raylog.storage.keys import ObjectKind, object_name
 
 PIECE_BYTES: Final = 16 << 20
-"""The size of the parts of an object that are each cached by one gateway. It is twice the default size limit of slots
-and uploads, so that each fits in one part. All gateways must use the same value."""
+"""The size of the parts of an object that are each cached by one gateway. By default, a slot or an upload fits in one
+part. All gateways must use the same value."""
 
 _KEY_LENGTH: Final = struct.Struct(">H")
 _RANGE: Final = struct.Struct(">QIB")

@@ -3,7 +3,8 @@
 - Each part of an object is read from the bucket and cached by one gateway, its *owner*. Other gateways request ranges
   from the owner and do not cache them. So the zone's caches add up, and more gateways or consumers cause no more GETs.
 - Ranges requested in one iteration of the event loop go to each owner together. The owner also does the read-ahead.
-- If the owner does not deliver a range, this gateway reads it from the bucket. So readers see only the bucket's errors.
+- If the owner is dead or hung, its successor is asked, or else each gateway would fetch the object. If a range is not
+  delivered for another reason, this gateway reads it from the bucket. So readers see only the bucket's errors.
 """
 
 import asyncio
@@ -33,11 +34,13 @@ from raylog.model.runtime.buffers import Buffer
 from raylog.model.runtime.clock import Clock
 from raylog.model.runtime.tasks import gather, resolve_with, start_background, wait_and_discard
 from raylog.storage.block_cache import BlockCache, blocks_of
-from raylog.storage.extent_cache import Views
+from raylog.storage.extent_cache import NearbySource, Views
 from raylog.storage.stores.object_store import ObjectStore
 
 _RESPONSE_BYTES_MAX: Final = PIECE_BYTES
 """The maximum number of bytes that one request may ask for."""
+_SUCCESSORS_MAX: Final = 2
+"""How many successors of a failed owner are asked. The first is often on the same failed node."""
 _READ_AHEAD_SHARE: Final = 0.3
 """The fraction of the cache that a gateway's readers share for read-ahead. With more, their blocks would evict each
 other before being read, because fresh objects and the blocks in use need memory too."""
@@ -51,6 +54,7 @@ class _Asked(NamedTuple):
     wanted: WantedRange
     views: Views | None
     """None for read-ahead."""
+    failed_owners: int
 
 
 class SharedCache(BlockCache):
@@ -63,6 +67,7 @@ class SharedCache(BlockCache):
         limits: GatewayLimits,
         metrics: GatewayMetrics,
         registry: CollectorRegistry,
+        nearby: NearbySource | None = None,
     ) -> None:
         super().__init__(
             store,
@@ -72,6 +77,7 @@ class SharedCache(BlockCache):
             registry=registry,
         )
         self.read_ahead_bytes_max += JOINED_BLOCKS_MAX * BLOCK_BYTES
+        self._extents.nearby = nearby
         self._peers = peers
         self._clock = clock
         self._limits = limits
@@ -132,19 +138,21 @@ class SharedCache(BlockCache):
         self._ask(wanted, views)
         return views
 
-    def _ask(self, wanted: WantedRange, views: Views | None) -> None:
+    def _ask(self, wanted: WantedRange, views: Views | None, failed_owners: int = 0) -> None:
         if not self._unsent:
             asyncio.get_running_loop().call_soon(self._send)
-        self._unsent.append(_Asked(wanted, views))
+        self._unsent.append(_Asked(wanted, views, failed_owners))
 
     def _send(self) -> None:
         unsent, self._unsent = self._unsent, []
-        owners = {piece: self._peers.owner(piece) for piece in dict.fromkeys(asked.wanted.piece for asked in unsent)}
+        pieces = {asked.wanted.piece: asked.wanted.key for asked in unsent}
+        owners = {piece: self._peers.owner(piece, self._peers.homes.of_object(key)) for piece, key in pieces.items()}
         by_owner: defaultdict[GatewayEndpoint | None, list[_Asked]] = defaultdict(list)
         for asked in unsent:
             by_owner[owners[asked.wanted.piece]].append(asked)
         for owner, owned in by_owner.items():
             if owner is None:
+                self._metrics.peer_read_fallbacks.inc(sum(asked.failed_owners > 0 for asked in owned))
                 self._read_here(owned)
                 continue
             for batch in _batches(owned):
@@ -159,12 +167,13 @@ class SharedCache(BlockCache):
 
     def _read_here(self, batch: Sequence[_Asked]) -> None:
         self._bucket.load([asked.wanted for asked in batch])
-        for wanted, views in batch:
+        for wanted, views, _ in batch:
             if views is not None and not views.done() and not self._bucket.try_read_into(views, wanted):
                 resolve_with(views, self._bucket.read(wanted))
 
     async def _request(self, owner: GatewayEndpoint, batch: Sequence[_Asked]) -> None:
         ranges = [asked.wanted for asked in batch]
+        deadline_s = self._clock.monotonic() + self._limits.peer_read_s_max
         try:
             body = await self._peers.ask(
                 owner, Kind.READ, (encode_request(ranges),), timeout_s=self._limits.peer_read_s_max
@@ -173,14 +182,17 @@ class SharedCache(BlockCache):
         except (RetryError, CorruptError):
             data = [None] * len(batch)
         self._metrics.peer_read_bytes.inc(sum(len(view) for view in data if view is not None))
+        asks_successor = self._peers.has_failed(owner) and self._clock.monotonic() < deadline_s
         missing = []
         for asked, view in zip(batch, data, strict=True):
             if asked.views is None or asked.views.done():
                 continue
-            if view is None:
-                missing.append(asked)
-            else:
+            if view is not None:
                 asked.views.set_result([view])
+            elif asks_successor and asked.failed_owners < _SUCCESSORS_MAX:
+                self._ask(asked.wanted, asked.views, asked.failed_owners + 1)
+            else:
+                missing.append(asked)
         if missing:
             self._metrics.peer_read_fallbacks.inc(len(missing))
             self._read_here(missing)

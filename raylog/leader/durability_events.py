@@ -65,6 +65,7 @@ class DurabilityEvents:
         self._buffer = flush.buffer
         self._unflushed = flush.unflushed
         self._fetcher = read.fetcher
+        self._recent_slots = read.recent_slots
         self._acks = write.acks
         self._appender = write.appender
         self._admission = write.admission
@@ -129,6 +130,7 @@ class DurabilityEvents:
             hosted = self._changing(partition)
             assert hosted is not None, partition
             hosted.core.slot_flushed(self._leader_id, slot, *settled)
+        self._recent_slots.keep(slot, cut)
         self._wal.flushed(cut.last_lsn)  # after indexing: it may expose records that only the index can locate
         for handed_over in cut.meta.handed_over:
             self._adoptions.handed_over(handed_over)

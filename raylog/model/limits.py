@@ -186,6 +186,9 @@ class LeaderLimits:
     tail_cache_bytes: int = 256 * MIB
     """Size of each leader process's tail cache, which serves the newest batches to consumers. The oldest batches are
     evicted first."""
+    recent_slots_bytes: int = 32 * MIB
+    """Size of the newest slots that a leader process keeps for its zone's shared cache, if it receives batches through
+    uploads. Gateways read older slots from the bucket."""
     answer_bytes_max: int = 16 * MIB
     """Maximum size of the responses that a leader process buffers on a connection whose peer has not read them yet.
     Above this, the leader pauses reading from the connection."""

@@ -28,6 +28,10 @@ class FarFetch(StrEnum):
     BATCHES = "\0r"
     """Send the batches of a ``TailKey`` range. Each partition's ``log_start_offset``, a field that otherwise only
     Kafka's followers use, gives the offset at which to stop."""
+    SLOT = "\0s"
+    """Send a byte range of a recent slot to a gateway in the leader's own zone. The only partition has the slot's
+    number as ``fetch_offset``, and the first byte as ``log_start_offset``. Its topic id is zero, which no gateway
+    forwards for a client, although earlier releases do forward this client id."""
 
 
 FAR_FETCH_IDS: Final = frozenset(FarFetch)

@@ -13,7 +13,7 @@
 
 import asyncio
 from collections import OrderedDict, deque
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Final, NamedTuple
 from weakref import WeakValueDictionary
@@ -42,6 +42,10 @@ class Extent(NamedTuple):
         return self.start + self.length
 
 
+NearbySource = Callable[[Extent], Awaitable[bytes | None]]
+"""Returns an extent from a cheaper place than the bucket, or None."""
+
+
 def unpinned(view: memoryview, whole_bytes: int) -> memoryview:
     """Return ``view``, or a copy of it if it covers less than half of its underlying buffer of ``whole_bytes``. This
     prevents a small slice from keeping a large buffer in memory."""
@@ -55,6 +59,8 @@ class ExtentCache:
         """Create a cache of ``capacity_bytes``. ``block_bytes`` is the usual unit that is fetched, and so also the
         minimum capacity."""
         self._store = store
+        self.nearby: NearbySource | None = None
+        """Is asked for each protected extent before the bucket."""
         self._counted_bytes_min = min(_COUNTED_BYTES_MIN, block_bytes)
         self._free_bytes = capacity_bytes = max(block_bytes, capacity_bytes)
         self.length_max = max(block_bytes, capacity_bytes // 4)
@@ -232,7 +238,9 @@ class ExtentCache:
         priority = Priority.CATCH_UP if protected_until_s is None else Priority.TAIL
         unused_bytes = self._charge(extent.length)
         try:
-            data = await self._store.get(extent.key, start=extent.start, length=extent.length, priority=priority)
+            data = None if self.nearby is None or protected_until_s is None else await self.nearby(extent)
+            if data is None:
+                data = await self._store.get(extent.key, start=extent.start, length=extent.length, priority=priority)
         except RaylogError as error:
             return error
         else:

@@ -13,6 +13,9 @@ share one. From the highest bit down, the number has one of two layouts:
   bits. Uploads therefore spread over 64 lanes, and ascend within each.
 - While an earlier Raylog release may still run in the cluster (``UPLOADS_SPREAD_SINCE``): the time and 21 random bits.
   Until 2039 such a number starts with a 0.
+
+In place of the lowest ten random bits, a gateway writes those of its broker id. They only decide which gateways cache
+the upload (``gateway.zone_cache.homes``), so any value is valid.
 """
 
 import math
@@ -36,6 +39,8 @@ _TIME_SHIFT: Final = 14
 _TIME_SHIFT_WITHOUT_LANES: Final = 21
 _PLANNED_FILL: Final = 3 / 4
 """How full a node plans its uploads if it needs several. The rest absorbs the difference from the previous interval."""
+WRITER_TAGS: Final = 1 << 10
+"""An upload's number and its writer's broker id are equal modulo this."""
 NO_EPOCH = LeaderEpoch(-1)
 
 
@@ -60,6 +65,11 @@ def upload_number(now_ms: int, rng: Random, *, is_spread: bool = True) -> int:
         return now_ms << _TIME_SHIFT_WITHOUT_LANES | rng.getrandbits(_TIME_SHIFT_WITHOUT_LANES)
     lane, rest = divmod(rng.getrandbits(_LANE_BITS + _TIME_SHIFT), 1 << _TIME_SHIFT)
     return _SPREAD | lane << _LANE_SHIFT | now_ms << _TIME_SHIFT | rest
+
+
+def with_writer(number: int, broker_id: int) -> int:
+    """Return an upload's number, changed to name the broker that writes it."""
+    return number - number % WRITER_TAGS + broker_id % WRITER_TAGS
 
 
 def uploaded_at_ms(number: int) -> int:

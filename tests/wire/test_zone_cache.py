@@ -1,5 +1,6 @@
 """The gateways of a zone find each other through the controller, and share what they read from the bucket."""
 
+import asyncio
 from collections import Counter
 from pathlib import Path
 from random import Random
@@ -9,6 +10,7 @@ import trustme
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
+from raylog.gateway.zone_cache.frames import Kind
 from raylog.model.limits import LeaderLimits, Limits
 from raylog.model.security import ListenerSecurity
 from raylog.storage.extent_cache import ExtentCache
@@ -29,16 +31,23 @@ def peer_ports(cluster: InProcessCluster, index: int) -> dict[str, int]:
 
 
 def wait_for_peers(cluster: InProcessCluster) -> None:
-    """Waits until every gateway is connected to the current process of every other gateway in its zone."""
+    """Waits until every gateway knows the current process of every other gateway in its zone."""
     ports = [cluster.gateway(index)._peers._own.port for index in range(len(cluster.zones))]
     for index, zone in enumerate(cluster.zones):
         others = {f"node-{n}": ports[n] for n, other in enumerate(cluster.zones) if other == zone and n != index}
         until(lambda: peer_ports(cluster, index) == others, f"gateway {index} has its peers")  # noqa: B023
 
 
+def ping_peers(cluster: InProcessCluster, index: int) -> None:
+    peers = cluster.gateway(index)._peers
+    for peer, channel in list(peers.live.items()):
+        asyncio.run_coroutine_threadsafe(peers.ask(peer, Kind.PING, (), timeout_s=20), channel._loop).result(20)
+
+
 def test_gateways_find_the_peers_of_their_zone_through_restarts(tmp_path: Path) -> None:
     with running(tmp_path, zones=("east", "east", "east", "west")) as cluster:
         wait_for_peers(cluster)
+        ping_peers(cluster, 0)
         untouched = dict(cluster.gateway(0)._peers.live)
         cluster.restart_controller()
         cluster.kill_gateway(1)
@@ -54,6 +63,7 @@ def test_peers_use_tls_if_clients_do_and_need_no_client_certificate(tmp_path: Pa
     security = ListenerSecurity(certificate=str(tmp_path / "server.pem"), client_ca=str(tmp_path / "ca.pem"))
     with running(tmp_path, zones=("east", "east"), security=security) as cluster:
         wait_for_peers(cluster)
+        ping_peers(cluster, 0)
         assert [channel.is_encrypted for channel in cluster.gateway(0)._peers.live.values()] == [True]
 
 
@@ -129,7 +139,7 @@ def test_a_zone_gets_each_object_once_and_its_own_uploads_never(tmp_path, gets, 
         assert {object_name(key).kind for key in set(gets) - slots} == {ObjectKind.UPLOAD}
         assert set(gets.values()) == {1}
         shared = [each.get_sample_value("raylog_gateway_peer_read_bytes_total") for each in cluster.gateway_registries]
-        assert any(shared) == (gateways > 1)
+        assert not any(shared[::2]), "the zone of the producers reads each object where it was written"
 
 
 def test_only_the_objects_of_a_restarted_owner_are_fetched_again(tmp_path, gets) -> None:

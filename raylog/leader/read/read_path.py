@@ -6,6 +6,7 @@ from raylog.leader.partitions.hosted import HostedPartitions
 from raylog.leader.read.batch_reader import BatchReader
 from raylog.leader.read.fetch import Fetcher
 from raylog.leader.read.offset_searcher import OffsetSearcher
+from raylog.leader.read.recent_slots import RecentSlots
 from raylog.leader_log.page_reader import PageReader
 
 
@@ -15,4 +16,5 @@ class ReadPath:
         pages = PageReader(environment.store, environment.limits.index.cache_bytes)
         self.batches = BatchReader(environment.store, unflushed, pages)
         self.searcher = OffsetSearcher(self.batches, environment.clock, environment.limits.leader)
+        self.recent_slots = RecentSlots(environment.limits.leader.recent_slots_bytes)
         self.fetcher = Fetcher(environment, partitions, unflushed, pages)

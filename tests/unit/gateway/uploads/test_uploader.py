@@ -320,11 +320,11 @@ async def test_an_upload_is_laid_out_by_leader_then_partition_then_arrival(far, 
 async def test_an_upload_gets_a_key_that_the_gateway_prefers(far, store):
     leader = await far.leader(1, log())
     await far.topic("t", [1], **BY_BUCKET)
-    far.gateway._upload_writer.prefers_key = lambda key: key.endswith("7")
+    far.gateway._upload_writer.prefers_key = lambda key: int(key.removeprefix("uploads/")) % 11 == 7
     client = await far.client()
     for _ in range(3):
         await client.ask(produce({("t", 0): BATCH}))
-    assert [decode_reference(records_of(request)[0]).upload % 10 for request in leader.requests] == [7, 7, 7]
+    assert [decode_reference(records_of(request)[0]).upload % 11 for request in leader.requests] == [7, 7, 7]
 
 
 async def test_a_leader_in_the_gateways_zone_gets_the_records_directly(make_world, store):

@@ -116,6 +116,8 @@ async def test_a_hung_peer_is_given_up_before_the_timeout_and_returns_only_when_
 async def test_a_gateway_with_a_wrong_secret_is_no_peer(zone):
     first, second = await zone.start(2)
     stranger = await zone.join("stranger", ClusterSecret(b"another"))
+    for member in (first, second, stranger):
+        await member.ping_all()
     assert (first.live, second.live, stranger.live) == ({"node-1"}, {"node-0"}, set())
     assert stranger.metric("raylog_gateway_peer_failures_total") > 0
 
@@ -144,6 +146,7 @@ async def test_a_new_controller_drops_no_peer_that_has_not_called_it_yet(zone):
 @in_a_zone
 async def test_a_gateway_that_is_gone_for_good_is_forgotten(zone, restarts_controller):
     first, second = await zone.start(2)
+    await first.ping_all()
     second.process.kill()
     if restarts_controller:
         zone.restart_controller()

@@ -89,7 +89,7 @@ async def test_the_ranges_of_one_fetch_are_one_request(zone):
     reader, owner = await zone.start(2)
     await consume([reader], put_slots(zone, 4, owner=owner))
     (channel,) = reader.peers.live.values()
-    assert channel._last_id == 2, "the first was a ping"
+    assert channel._last_id == 1
     assert reader.metric("raylog_gateway_peer_read_bytes_total") == 12 * 5000
 
 
@@ -185,9 +185,11 @@ async def test_the_next_in_rank_replaces_a_failed_owner_until_it_recovers(zone, 
     reading = asyncio.create_task(consume(others, in_flight))
     await asyncio.sleep(0.02)
     getattr(owner.process, fault)()
+    zone.bucket.gets.clear()
     async with asyncio.timeout(2 * zone.limits.peer_silence_s_max):
         await reading
-    assert all(member.metric("raylog_gateway_peer_read_fallbacks_total") for member in others)
+    assert any(member.metric("raylog_gateway_peer_read_fallbacks_total") for member in others)
+    assert len(zone.bucket.gets) == len(in_flight)
 
     zone.bucket.gets.clear()
     async with asyncio.timeout(zone.limits.peer_silence_s_max):

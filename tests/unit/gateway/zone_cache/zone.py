@@ -16,6 +16,7 @@ from prometheus_client import CollectorRegistry
 from raylog.controller.gateway_directory import GatewayDirectory
 from raylog.gateway.leaders.routing import RouteFollower
 from raylog.gateway.metrics import GatewayMetrics
+from raylog.gateway.zone_cache.frames import Kind
 from raylog.gateway.zone_cache.peers import ZonePeers
 from raylog.gateway.zone_cache.shared_cache import SharedCache
 from raylog.model.errors import NotFoundError, RetryError
@@ -100,6 +101,10 @@ class Member:
 
     def metric(self, name: str) -> float:
         return self.registry.get_sample_value(name)
+
+    async def ping_all(self) -> None:
+        pings = [self.process.run(self.peers.ask(peer, Kind.PING, (), timeout_s=9)) for peer in self.peers.live]
+        await asyncio.gather(*pings, return_exceptions=True)
 
     async def read(self, *ranges: tuple[str, int, int], is_behind: bool = False) -> None:
         """Reads the ranges together, as one fetch does, and checks their bytes."""

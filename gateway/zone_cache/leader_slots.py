@@ -1,0 +1,51 @@
+"""Reads a fresh slot from the memory of a leader process in this zone, which saves the zone's GET for it
+(``raylog.leader.read.recent_slots``)."""
+
+from typing import Final
+
+from raylog.gateway.leaders.leader_channel import Lane
+from raylog.gateway.leaders.leaders import Leaders
+from raylog.gateway.leaders.zone_traffic import node_zone
+from raylog.model.errors import RetryError, StaleRouteError
+from raylog.model.features import PARTNERS_SINCE
+from raylog.protocol.far_fetch import FarFetch
+from raylog.protocol.kafka.records import FetchPartition, FetchRequest, FetchResponse, FetchTopic
+from raylog.protocol.values import i32, i64, ms
+from raylog.protocol.wire import read_response
+from raylog.storage.extent_cache import Extent
+from raylog.storage.keys import object_name
+
+_VERSION: Final = 17
+_TIMEOUT_S: Final = 0.5
+"""Short enough to read the bucket instead before another gateway's request for the slot times out."""
+
+
+async def read_from_leader(leaders: Leaders, extent: Extent) -> bytes | None:
+    """Return a range of a slot, in which only the batches are valid. Return None if the bucket must be read."""
+    routes, name = leaders.routes.index, object_name(extent.key)
+    leader = None if name.leader_id is None else routes.table.leaders.get(name.leader_id)
+    if (
+        leader is None
+        or not routes.has_zones
+        or routes.table.metadata_version < PARTNERS_SINCE
+        or node_zone(routes, leader.node_id) != node_zone(routes, routes.own_node)
+    ):
+        return None
+    wanted = FetchPartition(
+        partition=i32(0),
+        fetch_offset=i64(name.number),
+        log_start_offset=i64(extent.start),
+        partition_max_bytes=i32(extent.length),
+    )
+    topic = FetchTopic(topic_id=None, partitions=(wanted,))
+    request = FetchRequest(max_wait=ms(0), min_bytes=i32(0), topics=(topic,), forgotten_topics_data=())
+    try:
+        leaders.router.raise_if_stuck(leader.leader_id, Lane.FETCH)
+        frame = await leaders.router.send_entity(
+            leader.leader_id, request, client_id=FarFetch.SLOT, timeout_s=_TIMEOUT_S, lane=Lane.FETCH, version=_VERSION
+        )
+    except (StaleRouteError, RetryError):
+        return None
+    response: FetchResponse = read_response(request.__api_key__, _VERSION, frame)
+    records = response.responses[0].partitions[0].records
+    return bytes(records) if records else None
