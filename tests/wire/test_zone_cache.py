@@ -2,17 +2,21 @@
 
 import asyncio
 from collections import Counter
+from itertools import cycle
 from pathlib import Path
 from random import Random
+from types import SimpleNamespace
 
 import pytest
 import trustme
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
+from raylog.gateway.fetch import leader_requests
 from raylog.gateway.zone_cache.frames import Kind
 from raylog.model.limits import LeaderLimits, Limits
 from raylog.model.security import ListenerSecurity
+from raylog.protocol.far_fetch import FarFetch
 from raylog.storage.extent_cache import ExtentCache
 from raylog.storage.keys import ObjectKind, object_name
 from tests.harness.cluster import InProcessCluster, running
@@ -85,16 +89,18 @@ def client(cluster: InProcessCluster, zone: str) -> dict[str, object]:
     return {"bootstrap.servers": cluster.addresses[cluster.zones.index(zone)], "client.id": f"app,zone={zone}"}
 
 
-def produce(cluster: InProcessCluster, zone: str) -> None:
-    """Creates the topic and fills it. Records for leaders in other zones go through uploads."""
-    admin = AdminClient(client(cluster, zone))
+def produce(cluster: InProcessCluster, *zones: str) -> None:
+    """Creates the topic and fills it from each zone in turn. Records for leaders in other zones go through uploads."""
+    admin = AdminClient(client(cluster, zones[0]))
     settings = {"raylog.wal": "object", "raylog.produce.path": "bucket"}
     admin.create_topics([NewTopic(TOPIC, PARTITIONS, 1, config=settings)])[TOPIC].result(20)
-    producer = Producer({**client(cluster, zone), "enable.idempotence": True, "linger.ms": 0})
+    producers = cycle(Producer({**client(cluster, zone), "enable.idempotence": True, "linger.ms": 0}) for zone in zones)
+    producer = next(producers)
     for number, value in enumerate(VALUES):
         producer.produce(TOPIC, value, partition=number % PARTITIONS)
         if number % (4 * PARTITIONS) == 0:
             assert producer.flush(30) == 0
+            producer = next(producers)
     assert producer.flush(30) == 0
 
 
@@ -154,3 +160,30 @@ def test_only_the_objects_of_a_restarted_owner_are_fetched_again(tmp_path, gets)
         consume(cluster, "west", "after")
         assert gets == lost
         assert lost
+
+
+@pytest.mark.parametrize("keeps_slots", [True, False])
+def test_a_leaders_own_zone_takes_its_slots_from_its_memory(tmp_path, monkeypatch, keeps_slots) -> None:
+    limits = Limits() if keeps_slots else Limits(leader=LeaderLimits(recent_slots_bytes=1))
+    with running(
+        tmp_path, store_url="memory://", zones=("east", "west"), leaders_per_class=1, limits=limits
+    ) as cluster:
+        produce(cluster, "west", "east")
+        read, store = set(), cluster.gateway(0)._store
+
+        def get(key, **options):
+            read.add(object_name(key).kind)
+            return store.get(key, **options)
+
+        monkeypatch.setattr(cluster.gateway(0)._block_cache._extents, "_store", SimpleNamespace(get=get))
+        consume(cluster, "east", "group")
+        assert read == ({ObjectKind.UPLOAD} if keeps_slots else {ObjectKind.UPLOAD, ObjectKind.SLOT})
+
+
+def test_a_consumer_whose_client_id_an_earlier_gateway_forwards_gets_its_records_and_no_slot(
+    tmp_path, monkeypatch
+) -> None:
+    monkeypatch.setattr(leader_requests, "_client_id_for", lambda context, leader_id: FarFetch.SLOT)
+    with two_zones(tmp_path, 1) as cluster:
+        produce(cluster, "west", "east")
+        consume(cluster, "east", "group")
