@@ -443,8 +443,6 @@ class ClientConnection(FrameProtocol):
         except Exception as error:  # noqa: BLE001  (a handler's bug must close only its own connection)
             self._failed(pending, error)
             return
-        if self.zone is not None and api.key == PRODUCE:
-            self._urge_if_blocked(head)
         if isinstance(response, asyncio.Future):
             response.add_done_callback(partial(self._done, pending, context))
         elif isinstance(response, Coroutine):
@@ -452,10 +450,6 @@ class ClientConnection(FrameProtocol):
         else:
             assert not isinstance(response, Awaitable)
             self._response_ready(pending, context, response)
-
-    def _urge_if_blocked(self, head: RequestHead) -> None:
-        if self._services.producers.is_blocked(self._ensure_pipeline(head), len(self._queue)) and self._sender:
-            self._sender.urge(self._queue.size_bytes)
 
     def _ensure_pipeline(self, head: RequestHead) -> Pipeline:
         if self._pipeline is None:

@@ -110,7 +110,6 @@ class Delivery:
         "timer",
         "transactional_id",
         "uploads",
-        "urged_bytes",
     )
 
     def __init__(self, head: RequestHead, frame: Buffer, acks: int, timeout_ms: int, transactional_id: Any) -> None:
@@ -123,8 +122,6 @@ class Delivery:
         """Whether a leader could get ``frame`` as it is, because nothing in it needs correcting."""
         self.is_recompressed = False
         """Whether any batch changes its codec, so that the batches may become larger than ``frame``."""
-        self.urged_bytes = 0
-        """The size of the client's requests in flight, if this one blocked the client before it was recompressed."""
         self.may_leave_early = False
         """Whether any uploaded batch has ``raylog.produce.path=bucket``, which allows an early upload at any cost."""
         self.number = 0

@@ -100,11 +100,6 @@ class Pipeline:
                 if size_bytes > batches * window.largest_batch_bytes:
                     window.largest_batch_bytes = size_bytes / batches
 
-    def so_far(self, now_s: float) -> Window:
-        """Return the connection's Produce statistics for the current sampling window, without ending the window."""
-        self.window.seconds = now_s - self._begun_s
-        return self.window
-
     def take(self, now_s: float) -> Window:
         """Return the connection's Produce statistics since the last call, and start a new sampling window."""
         window, self.window = self.window, Window(depth=self.window.depth)

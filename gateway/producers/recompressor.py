@@ -126,9 +126,6 @@ class RecompressionQueue:
             self._shared.tasks.add(task)
             task.add_done_callback(self._shared.tasks.discard)
 
-    def last(self) -> Batch | None:
-        return next(reversed(self._jobs), None)
-
     def _remove(self, batch: Batch) -> None:
         batch.awaits_codec, batch.on_outcome = False, None
         # Returning the bytes can make the connection read a request, which must not interrupt the sender.

@@ -150,14 +150,6 @@ class ProduceSender:
         else:
             self._send_ready(delivery)
 
-    def urge(self, in_flight_bytes: int) -> None:
-        """Hasten the upload of the last request, because the client cannot send another until it gets a response."""
-        waiting = None if self._recompressions is None else self._recompressions.last()
-        if waiting is None:
-            self._uploader.urge(in_flight_bytes)
-        else:
-            waiting.delivery.urged_bytes = in_flight_bytes
-
     def fail_blocking_requests(self, now_s: float) -> None:
         """Ping the leaders whose overdue responses hold up completed ones. Give up on those that have missed a ping.
 
@@ -338,8 +330,6 @@ class ProduceSender:
                 _set_result(batch, batch.result)
         for delivery, own in converted.items():
             self._upload(delivery, own)
-            if delivery.urged_bytes and not any(batch.awaits_codec for batch in delivery.batches):
-                self._uploader.urge(delivery.urged_bytes)
             self._mark_ready(delivery)
         self._send_ready()
 

@@ -112,14 +112,6 @@ class ProducerWatch:
         if len(self._queue_times) > self._clients_max:
             self._queue_times.popitem(last=False)
 
-    def is_blocked(self, pipeline: Pipeline, in_flight: int) -> bool:
-        """Return whether the producer is limited by its settings and has just reached its in-flight limit."""
-        if in_flight < pipeline.window.depth:
-            return False
-        return self._followed[pipeline].waits_since_s is not None or is_limited_by_settings(
-            pipeline.so_far(self._clock.monotonic())
-        )
-
     def sample(self) -> list[Producer]:
         """Return statistics for each client that has produced since the last call, highest throughput first.
 

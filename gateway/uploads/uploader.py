@@ -3,8 +3,8 @@
 - Batches are collected into one upload, with the flush policy and pacing of the object WAL
   (``raylog.storage.flush_pace``). Only topics with ``raylog.produce.path=bucket`` trigger early uploads, because
   ``auto`` must not cost more than it saves (``path_choice``).
-- When a producer is blocked by its limit of requests in flight, the newest upload becomes *urgent*. It is written
-  early, and its last reference to each leader asks that leader to flush early.
+- The last reference to each leader tells it when to flush: with the other gateways' references of this interval, or
+  *urgently* if the upload was written early because its producers are blocked.
 - Uploads run concurrently, and may finish in any order. ``gateway.producers.sender`` keeps the batches in order.
 - The leaders may be able to reach the bucket when this gateway cannot. If an upload takes ``stall_s``, the waiting
   batches therefore go directly to their leaders, and ``auto`` stops uploading until the stalled PUTs succeed. Requests
@@ -31,8 +31,8 @@ from raylog.model.runtime.tasks import wait_and_discard
 from raylog.model.settings.broker_config import BrokerConfig
 from raylog.model.settings.topic_config import ProducePath
 from raylog.model.settings.zone_prices import zone_prices
-from raylog.storage.flush_pace import FlushPace
-from raylog.storage.reference import as_urgent, encode_reference
+from raylog.storage.flush_pace import Trigger, UploadPace
+from raylog.storage.reference import as_last, as_urgent, encode_reference
 from raylog.storage.upload import UploadBatch
 from raylog.storage.wals.wal import FlushPolicy
 
@@ -57,8 +57,8 @@ class _Upload:
     abandoned_bytes: int = 0
     """The size of the batches that the PUT holds although their requests no longer wait."""
     may_leave_early: bool = False
-    is_urgent: bool = False
-    leaders: set[LeaderId] = field(default_factory=set)
+    trigger: Trigger = Trigger.OTHER
+    cut_s: float = 0.0
 
     @property
     def batches(self) -> list[tuple[LeaderId, UploadBatch]]:
@@ -91,8 +91,7 @@ class Uploader:
         self._stall_s = stall_s
         self._abandoned_bytes_max = abandoned_bytes_max
         self._max_bytes = policy.upload_bytes_max
-        self._early_bytes = policy.early_bytes
-        self._pace = FlushPace(policy)
+        self._pace = UploadPace(policy)
         self._clock = clock
         self._log = log
         self._on_fatal = on_fatal
@@ -145,7 +144,6 @@ class Uploader:
         )
         for leader_id, batch in batches:
             self._router.budget(leader_id).take(batch.header.size_bytes)
-            upload.leaders.add(leader_id)
         if not upload.entries:
             self._first_entry_s = self._clock.monotonic()
         references.add_done_callback(partial(self._release, upload))
@@ -157,21 +155,6 @@ class Uploader:
         elif upload.size_bytes >= min(self._max_bytes, self._pace.recheck_at_bytes):
             self._tick()
         return references
-
-    def urge(self, in_flight_bytes: int) -> None:
-        """Speed up a producer that has reached its limit of requests in flight.
-
-        The newest upload is written early, and that upload's leaders are asked to flush. Nothing happens if the
-        producer's pending requests (``in_flight_bytes``) are small, or if the extra PUTs would cost too much.
-        """
-        upload = self._current if self._current.entries or not self._in_flight else self._in_flight[-1]
-        if not upload.entries or upload.is_urgent or in_flight_bytes < self._early_bytes:
-            return
-        if upload.may_leave_early or self._choice.pay_for_urgency(len(upload.leaders), self._clock.monotonic()):
-            upload.is_urgent = True
-            if upload is self._current:
-                self._pace.urge()
-                self._tick()
 
     async def close(self) -> None:
         """Cancel the uploads in flight, and the futures of all requests that are waiting for one. Idempotent."""
@@ -215,9 +198,9 @@ class Uploader:
         now = self._clock.monotonic()
         due_at_s = self._pace.due_at_s(
             now,
+            wall_ms=self._clock.wall_ms(),
             first_entry_s=self._first_entry_s,
             waiting_bytes=self._current.size_bytes,
-            in_flight=len(self._in_flight),
             in_flight_bytes=sum(upload.size_bytes for upload in self._in_flight),
             spends_savings=self._current.may_leave_early,
         )
@@ -225,7 +208,8 @@ class Uploader:
             self._timer = self._loop.call_later(delay_s, self._tick)
             return
         upload, self._current = self._current, _Upload()
-        self._pace.cut(now, first_entry_s=self._first_entry_s, size_bytes=upload.size_bytes)
+        upload.cut_s = now
+        upload.trigger = self._pace.cut(now, first_entry_s=self._first_entry_s, size_bytes=upload.size_bytes)
         self._choice.uploaded(now)
         self._in_flight.append(upload)
         put = self._loop.create_task(self._put(upload))
@@ -262,15 +246,27 @@ class Uploader:
     def _finish(self, upload: _Upload, references: list[bytes]) -> None:
         self._in_flight.remove(upload)
         self._stalled.discard(upload)
-        if upload.is_urgent:
-            for last in {leader_id: place for place, (leader_id, _) in enumerate(upload.batches)}.values():
-                references[last] = as_urgent(references[last])
+        self._mark_last(upload, references)
         left = iter(references)
         for waiting, entry in upload.entries.items():
             own = list(islice(left, len(entry.batches)))
             if not waiting.done():
                 waiting.set_result(own)
         self._tick()  # with fewer uploads in flight, the next one may be due earlier
+
+    def _mark_last(self, upload: _Upload, references: list[bytes]) -> None:
+        """Mark the last reference that each leader will get, so that it knows when to flush."""
+        leaders = [(each, waiting) for waiting, entry in upload.entries.items() for each, _ in entry.batches]
+        places = {leader_id: place for place, (leader_id, waiting) in enumerate(leaders) if not waiting.done()}
+        now_s = self._clock.monotonic()
+        if upload.trigger is Trigger.INTERVAL and self._router.marks_rounds:
+            for place in places.values():
+                references[place] = as_last(references[place], now_s - upload.cut_s)
+        elif upload.trigger is Trigger.BLOCKED and (
+            upload.may_leave_early or self._choice.pay_for_urgency(len(places), now_s)
+        ):
+            for place in places.values():
+                references[place] = as_urgent(references[place])
 
     def _put_ended(self, put: asyncio.Task[None]) -> None:
         self._puts.discard(put)

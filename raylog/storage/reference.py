@@ -7,6 +7,9 @@ with base offset 0.
 
 Version 2 adds ``[flags u8]`` before the batch header. It is used if any flag is set. Flags are set only once the
 cluster has reached the metadata version ``ZONE_PATHS_SINCE``.
+
+Version 3 adds ``[age u16]`` after the flags. From ``PARTNERS_SINCE`` on, it marks a gateway's last reference of a round
+(``raylog.storage.upload_rounds``).
 """
 
 import struct
@@ -17,7 +20,8 @@ from raylog.model.errors import CorruptError, NewerFormatError
 from raylog.model.runtime.buffers import Buffer
 from raylog.protocol.batch import HEADER_BYTES, BatchHeader, read_bare_header
 
-VERSION: Final = 2
+VERSION: Final = 3
+_VERSION_WITHOUT_AGE: Final = 2
 _VERSION_WITHOUT_FLAGS: Final = 1
 
 MAY_BE_STAMPED: Final = 1
@@ -32,6 +36,8 @@ leader."""
 
 _MAGIC: Final = b"RLUR"
 _HEAD: Final = struct.Struct(">4sBQQ")
+_FLAGS_AND_AGE: Final = struct.Struct(">BH")
+_AGE_MS_MAX: Final = 0xFFFF
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -42,6 +48,8 @@ class Reference:
     """The first byte of the batch, counted from the object's start."""
     header: BatchHeader
     flags: int = 0
+    age_ms: int | None = None
+    """How long ago the upload was cut, if this is the gateway's last reference of a round for this leader."""
 
 
 def encode_reference(upload: int, position: int, batch: Buffer, flags: int = 0) -> bytes:
@@ -50,7 +58,7 @@ def encode_reference(upload: int, position: int, batch: Buffer, flags: int = 0) 
     header = bytes(memoryview(batch)[:HEADER_BYTES])
     if not flags:
         return _HEAD.pack(_MAGIC, _VERSION_WITHOUT_FLAGS, upload, position) + header
-    return _HEAD.pack(_MAGIC, VERSION, upload, position) + bytes((flags,)) + header
+    return _HEAD.pack(_MAGIC, _VERSION_WITHOUT_AGE, upload, position) + bytes((flags,)) + header
 
 
 def as_urgent(reference: bytes) -> bytes:
@@ -59,9 +67,16 @@ def as_urgent(reference: bytes) -> bytes:
 
     A version 1 reference is returned unchanged, because its leader may not support flags.
     """
-    if reference[len(_MAGIC)] != VERSION:
+    if reference[len(_MAGIC)] == _VERSION_WITHOUT_FLAGS:
         return reference
     return reference[: _HEAD.size] + bytes((reference[_HEAD.size] | URGENT,)) + reference[_HEAD.size + 1 :]
+
+
+def as_last(reference: bytes, age_s: float) -> bytes:
+    """Mark an encoded reference as a gateway's last of a round whose upload was cut ``age_s`` ago."""
+    decoded = decode_reference(reference)
+    mark = _FLAGS_AND_AGE.pack(decoded.flags, min(round(1000 * age_s), _AGE_MS_MAX))
+    return _HEAD.pack(_MAGIC, VERSION, decoded.upload, decoded.position) + mark + reference[-HEADER_BYTES:]
 
 
 def is_reference(records: Buffer | None) -> bool:
@@ -80,14 +95,16 @@ def decode_reference(data: Buffer) -> Reference:
         raise CorruptError(f"A reference of {len(data)} bytes is truncated.") from error
     if magic != _MAGIC:
         raise CorruptError(f"A reference has the wrong magic number {magic!r}.")
-    if version not in (VERSION, _VERSION_WITHOUT_FLAGS):
+    if not _VERSION_WITHOUT_FLAGS <= version <= VERSION:
         raise NewerFormatError(
             f"A gateway sent a reference of version {version}, but this Raylog reads 1 to {VERSION}: use a newer "
             "Raylog."
         )
-    has_flags = version == VERSION
-    header_at = _HEAD.size + has_flags
+    has_flags = version != _VERSION_WITHOUT_FLAGS
+    header_at = _HEAD.size + (_FLAGS_AND_AGE.size if version == VERSION else int(has_flags))
     if len(data) != header_at + HEADER_BYTES:
         raise CorruptError(f"A reference has {len(data)} bytes instead of {header_at + HEADER_BYTES}.")
     flags = data[_HEAD.size] if has_flags else 0
-    return Reference(upload=upload, position=position, header=read_bare_header(data, header_at), flags=flags)
+    age_ms = _FLAGS_AND_AGE.unpack_from(data, _HEAD.size)[1] if version == VERSION else None
+    header = read_bare_header(data, header_at)
+    return Reference(upload=upload, position=position, header=header, flags=flags, age_ms=age_ms)

@@ -8,6 +8,7 @@ from raylog.storage.reference import (
     MAY_BE_STAMPED,
     OLDEST_CHECKED,
     Reference,
+    as_last,
     decode_reference,
     encode_reference,
 )
@@ -73,7 +74,7 @@ BETWEEN_ROLES = [
         read=decode_reference,
         value=Reference(upload=UPLOAD_NUMBER, position=2**40, header=read_header(BATCH)),
         write=lambda: encode_reference(UPLOAD_NUMBER, 2**40, BATCH),
-        newer={"reference": lambda data: with_bytes(data, 4, b"\3")},
+        newer={"reference": lambda data: with_bytes(data, 4, b"\4")},
     ),
     Golden(
         file="reference-v2.bin",
@@ -81,6 +82,14 @@ BETWEEN_ROLES = [
         read=decode_reference,
         value=Reference(upload=UPLOAD_NUMBER, position=2**40, header=read_header(BATCH), flags=FLAGS),
         write=lambda: encode_reference(UPLOAD_NUMBER, 2**40, BATCH, FLAGS),
-        newer={"reference": lambda data: with_bytes(data, 4, b"\3")},
+        newer={"reference": lambda data: with_bytes(data, 4, b"\4")},
+    ),
+    Golden(
+        file="reference-v3.bin",
+        section="Reference",
+        read=decode_reference,
+        value=Reference(upload=UPLOAD_NUMBER, position=2**40, header=read_header(BATCH), flags=FLAGS, age_ms=300),
+        write=lambda: as_last(encode_reference(UPLOAD_NUMBER, 2**40, BATCH, FLAGS), 0.3),
+        newer={"reference": lambda data: with_bytes(data, 4, b"\4")},
     ),
 ]

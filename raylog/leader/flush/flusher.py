@@ -1,10 +1,8 @@
 """Flushes the write buffer to the bucket, as slots of the leader's fenced log, following the WAL's flush policy.
 
-- ``raylog.storage.flush_pace`` decides when a slot is due. A full slot, a metadata event or a call to ``flush``
-  triggers a write immediately.
+- ``raylog.storage.flush_pace`` lists the rules for when a slot is due.
+- With an object WAL, the events of retention and compaction share the next slot with its batches, and so cost no PUT.
 - While a file WAL is bypassed, acknowledgements depend on slots, so a faster flush policy applies.
-- A new leader's first flush is delayed briefly (``gather_s``). Clients that were waiting for a new leader all arrive
-  together, and a batch that missed this slot would wait a whole interval for the next.
 - If a slot's batches exist only in the WAL, they are read back as soon as they fit in memory. The slot keeps its
   position in the log.
 - Slot writes are pipelined, but their results are applied in order.
@@ -26,11 +24,15 @@ from raylog.model.runtime.tasks import wait_and_discard
 from raylog.storage.data_object import encode_meta
 from raylog.storage.fenced_log import FencedLog
 from raylog.storage.flush_pace import FlushPace
-from raylog.storage.slot_events import SlotEvent
+from raylog.storage.slot_events import Clean, LogStart, Seal, SegmentPut, SlotEvent, Swap, Unseal
 from raylog.storage.stores.object_store import Priority
 from raylog.storage.wals.wal import FlushPolicy
 
 _LOW_LATENCY_POLICY: Final = FlushPolicy(interval_ms=20, max_bytes=16 << 20, immediate=True, early_bytes=16 << 20)
+_MAINTENANCE: Final = (Clean, LogStart, Seal, SegmentPut, Swap, Unseal)
+"""The events that change no leadership. They concern only durable records."""
+_MAINTENANCE_WAIT_S_MAX: Final = 1.0
+"""How long such events wait for a slot, however long the flush interval is."""
 _HEAVY_ROWS = 2000
 """A slot with more rows and events than this is encoded in a thread, as it would block the event loop for
 milliseconds."""
@@ -87,6 +89,7 @@ class Flusher:
         self._timer: asyncio.TimerHandle | None = None
         self._tick_is_due = False
         self._first_entry_at: float | None = None
+        self._events_due_s = math.inf
         self._is_preparing = False
         self._is_paused = False
         self._is_flushing = False
@@ -134,6 +137,14 @@ class Flusher:
         has recorded its location.
         """
         self._pace.urge()
+        self._tick_soon()
+
+    def references_arrived(self, sender: int, age_s: float) -> None:
+        """Note a gateway's last reference to the uploads that it cut ``age_s`` ago, which may make the slot due."""
+        self._pace.rounds.arrived(sender, self._clock.monotonic(), age_s)
+        self._tick_soon()
+
+    def _tick_soon(self) -> None:
         if not self._tick_is_due:
             self._tick_is_due = True
             self._loop.call_soon(self._tick)
@@ -158,11 +169,17 @@ class Flusher:
     def write(self, event: SlotEvent) -> asyncio.Future[None]:
         """Write a metadata event, such as an adoption or a new log start offset, to the leader's fenced log.
 
-        The event is ordered after everything appended so far. The returned future resolves once the event is durable
-        and has been applied to the leader's state.
+        The event is ordered after all earlier events, and after the batches that it concerns. The returned future
+        resolves once the event is durable and has been applied to the leader's state.
         """
-        written = self._buffer.add_event(event)
-        self.poke()
+        has_had_batches = self._pace.last_cut_s > -math.inf
+        if self._usual_policy.immediate and has_had_batches and isinstance(event, _MAINTENANCE):
+            # With an object WAL, no buffered batch is durable, so the event cannot concern one.
+            written = self._buffer.add_independent_event(event)
+            self._events_due_s = min(self._events_due_s, self._clock.monotonic() + _MAINTENANCE_WAIT_S_MAX)
+        else:
+            written = self._buffer.add_event(event)
+        self._tick_soon()
         return written
 
     async def flush(self) -> None:
@@ -247,12 +264,11 @@ class Flusher:
             now,
             first_entry_s=self._first_entry_at,
             waiting_bytes=self._buffer.size_bytes,
-            in_flight=len(self._slots),
             in_flight_bytes=self.in_flight_bytes,
         )
         if self._pace.last_cut_s == -math.inf:
             due_at = max(due_at, self._first_entry_at + self._gather_s)
-        return due_at - now
+        return min(due_at, self._events_due_s) - now
 
     def _cut(self, now: float) -> None:
         cut = self._buffer.cut()
@@ -266,6 +282,8 @@ class Flusher:
                 referenced_bytes=cut.draft.referenced_bytes,
             )
         self._first_entry_at = None
+        if self._buffer.is_empty():
+            self._events_due_s = math.inf
         if cut.draft.is_spilled or len(cut.meta.index) + len(cut.meta.producers) + len(cut.meta.events) > _HEAVY_ROWS:
             self._is_preparing = True
             task = self._loop.create_task(self._append_prepared(cut))
@@ -284,7 +302,8 @@ class Flusher:
         return await append
 
     def _append(self, cut: Cut, body: Sequence[Buffer], meta: bytes) -> Coroutine[Any, Any, int]:
-        priority = Priority.LEADERSHIP if cut.meta.events else Priority.WAL
+        changes_leadership = not all(isinstance(event, _MAINTENANCE) for event in cut.draft.events)
+        priority = Priority.LEADERSHIP if changes_leadership else Priority.WAL
         return self._log.append(body, meta, by_s=cut.draft.write_by_s, priority=priority)
 
     def _slot_done(self, _: asyncio.Task[int]) -> None:

@@ -187,6 +187,7 @@ class SlotDraft:
         "events",
         "first_lsn",
         "is_spilled",
+        "is_urgent",
         "last_lsn",
         "partitions",
         "referenced_bytes",
@@ -213,6 +214,8 @@ class SlotDraft:
         """The time by which the slot must be durable, on the ``boottime`` clock. It is finite only if the slot
         references uploads, which the garbage collector could otherwise delete first."""
         self.is_spilled = False
+        self.is_urgent = False
+        """Whether the draft holds an event that must be flushed immediately."""
         self.slot = 0
         """The slot number, or 0 until the slot is durable. Once it is set, readers use the bucket."""
 

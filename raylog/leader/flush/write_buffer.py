@@ -102,9 +102,9 @@ class WriteBuffer:
     def has_events(self) -> bool:
         """Whether the buffer must be flushed immediately.
 
-        This is true if it holds a metadata event, such as an adoption, or a completed slot whose write has not started.
+        This is true if it holds an event from ``add_event``, or a completed slot whose write has not started.
         """
-        return bool(self._sealed or self._current.events)
+        return bool(self._sealed) or self._current.is_urgent
 
     @property
     def drafts(self) -> Sequence[SlotDraft]:
@@ -199,6 +199,17 @@ class WriteBuffer:
             self._seal()
         if lsn is not None:
             self._last_lsn = lsn
+        self._current.is_urgent = True
+        return self._add_to_draft(event)
+
+    def add_independent_event(self, event: SlotEvent) -> asyncio.Future[None]:
+        """Buffer a metadata event that concerns none of the buffered batches, and so can share their slot. Return a
+        future that resolves once it has been flushed."""
+        if self.before_adding is not None:
+            self.before_adding(is_event=True)
+        return self._add_to_draft(event)
+
+    def _add_to_draft(self, event: SlotEvent) -> asyncio.Future[None]:
         waiter = asyncio.get_running_loop().create_future()
         self._current.events.append(event)
         self._current.waiters.append(waiter)

@@ -235,15 +235,17 @@ class Appender:
             raise
         return outcome
 
-    def append_uploaded(self, hosted: HostedPartition, reference: Reference) -> AppendOutcome:
+    def append_uploaded(self, hosted: HostedPartition, reference: Reference, sender: int = 0) -> AppendOutcome:
         """Assign offsets to a batch that a gateway has uploaded to the bucket, and log its location instead of its
-        bytes. This empties the partition's tail cache.
+        bytes. This empties the partition's tail cache. ``sender`` identifies the gateway.
 
         The caller must not respond until everything appended so far is durable. An upload that is too old by the object
         store's clock is rejected, so the request must first pass ``Admission``, which reads that clock.
         """
         if not self.takes_references or self._is_too_old(reference.upload):
             return _NOT_BY_REFERENCE
+        if reference.age_ms is not None:
+            self._flusher.references_arrived(sender, reference.age_ms / 1000)
         core = hosted.core
         now_ms = self._stamp_for(reference.upload) if core.config.log_append_time else self._clock.wall_ms()
         end_offset = core.log_end_offset

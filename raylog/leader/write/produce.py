@@ -171,7 +171,7 @@ class ProduceRequests:
         if reference is None:
             outcome = self._appender.append(hosted, records, found)
         else:
-            outcome = self._appender.append_uploaded(hosted, reference)
+            outcome = self._appender.append_uploaded(hosted, reference, id(call.connection))
         if not isinstance(outcome, Rejected) or outcome.error_code is not ErrorCode.out_of_order_sequence_number:
             return outcome
         if hosted.was_returned and header.transactional:

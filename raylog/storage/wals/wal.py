@@ -40,8 +40,6 @@ class FlushPolicy:
     upload_bytes_max: int = 16 << 20
     """The size at which gateways start another upload. By default it exceeds ``max_bytes``, because with three zones a
     node uploads twice as much as it writes to slots."""
-    has_starting_credit: bool = True
-    """Whether a new writer has unused PUT budget to spend on early flushes."""
 
     @property
     def gather_s(self) -> float:

@@ -1,12 +1,14 @@
-"""When slots are flushed. On average, they never cost more than one PUT per interval."""
+"""When slots and uploads are flushed. On average, they never cost more than one PUT per interval."""
 
 import math
+from itertools import pairwise
+from random import Random
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raylog.storage.flush_pace import SAVED_S_FIRST, FlushPace
+from raylog.storage.flush_pace import SAVED_S_MAX, FlushPace, Trigger, UploadPace
 from raylog.storage.wals.wal import FlushPolicy
 
 OBJECT = FlushPolicy(interval_ms=600, max_bytes=8 << 20, immediate=True, early_bytes=8 << 20)
@@ -15,37 +17,33 @@ FILE = FlushPolicy(interval_ms=10_000, max_bytes=64 << 20, immediate=False)
 MIB = 1 << 20
 
 
-def due_at_s(pace: FlushPace, first_entry_s: float, waiting_bytes: int, in_flight: int = 0) -> float:
-    return pace.due_at_s(
-        first_entry_s,
-        first_entry_s=first_entry_s,
-        waiting_bytes=waiting_bytes,
-        in_flight=in_flight,
-        in_flight_bytes=in_flight,
-    )
+def due_at_s(pace, first_entry_s, waiting_bytes):
+    return pace.due_at_s(first_entry_s, first_entry_s=first_entry_s, waiting_bytes=waiting_bytes, in_flight_bytes=0)
 
 
-def cut(pace: FlushPace, now_s: float) -> None:
+def cut(pace, now_s):
     pace.cut(now_s, first_entry_s=now_s, size_bytes=1)
 
 
-@pytest.mark.parametrize(
-    ("waiting_bytes", "in_flight", "after_s"),
-    [
-        (100, 0, 0.1),  # little data is buffered, and the last slot is durable
-        (100, 1, 0.1),
-        (100, 2, 0.6),  # the bucket is slow: more slots would not make it faster
-        (MIB // 2, 0, 0.25),  # at 2 MiB/s
-        (MIB, 0, 0.5),
-        (2 * MIB, 0, 0.6),  # under load: one slot per interval
-    ],
-)
-def test_an_object_wal_flushes_early_when_little_data_is_buffered(
-    waiting_bytes: int, in_flight: int, after_s: float
-) -> None:
+def flush(pace, now_s, waiting_bytes=1):
+    """Flush an entry that arrives at ``now_s``, and return when that happened."""
+    cut_s = max(now_s, due_at_s(pace, now_s, waiting_bytes))
+    cut(pace, cut_s)
+    return cut_s
+
+
+def upload(pace, now_s, offset_s, *, spends_savings=False):
+    """Upload an entry that arrives at ``now_s``, with a wall clock that is ``offset_s`` ahead."""
+    sizes = {"waiting_bytes": 1, "in_flight_bytes": 0, "spends_savings": spends_savings}
+    cut_s = max(now_s, pace.due_at_s(now_s, wall_ms=int(1000 * (now_s + offset_s)), first_entry_s=now_s, **sizes))
+    return cut_s, pace.cut(cut_s, first_entry_s=now_s, size_bytes=1)
+
+
+@pytest.mark.parametrize(("waiting_bytes", "after_s"), [(100, 0.1), (MIB // 2, 0.25), (MIB, 0.5), (2 * MIB, 0.6)])
+def test_an_object_wal_flushes_early_only_at_low_throughput(waiting_bytes, after_s):
     pace = FlushPace(OBJECT)
     cut(pace, 1000.0)
-    assert due_at_s(pace, 1000.05, waiting_bytes, in_flight) == pytest.approx(1000.0 + after_s)
+    assert due_at_s(pace, 1000.05, waiting_bytes) == pytest.approx(1000.0 + after_s)
 
 
 @pytest.mark.parametrize(("size_bytes", "referenced_bytes"), [(2 * MIB, 0), (100, 2 * MIB)])
@@ -67,44 +65,6 @@ def test_a_slot_of_a_file_wal_waits_for_its_interval() -> None:
     assert due_at_s(pace, 7.0, 1) == 17.0
 
 
-def test_budget_saved_while_idle_is_spent_on_early_slots() -> None:
-    pace = FlushPace(OBJECT)
-    now_s = 0.0
-    cut(pace, now_s)
-
-    def next_slot() -> float:
-        nonlocal now_s
-        before_s, now_s = now_s, due_at_s(pace, now_s, 1)
-        cut(pace, now_s)
-        return now_s - before_s
-
-    while next_slot() < 0.5:
-        pass
-    assert now_s == pytest.approx(SAVED_S_FIRST / 5, rel=0.01), (
-        "a slot after a sixth of the interval spends the rest of it"
-    )
-    assert next_slot() == pytest.approx(0.6)
-    now_s += 60.0
-    cut(pace, now_s)
-    assert next_slot() == pytest.approx(0.1)
-
-
-@given(st.lists(st.tuples(st.floats(0, 5_000), st.integers(0, MIB), st.integers(0, 3)), max_size=200))
-def test_slots_never_cost_more_than_one_put_for_each_interval_on_average(
-    entries: list[tuple[float, int, int]],
-) -> None:
-    """Each entry gives the delay since the previous slot, the size in bytes and the number of slots in flight."""
-    pace = FlushPace(OBJECT)
-    pace._saved_s = saved_s = 3.0
-    now_s = 0.0
-    cut(pace, now_s)
-    for after_s, waiting_bytes, in_flight in entries:
-        now_s += after_s
-        now_s = max(now_s, due_at_s(pace, now_s, waiting_bytes, in_flight))
-        cut(pace, now_s)
-    assert len(entries) * 0.6 <= now_s + saved_s + 1e-6
-
-
 def test_an_urgent_slot_is_flushed_immediately_but_at_most_twice_per_interval():
     pace = FlushPace(OBJECT)
     cut(pace, 10.0)
@@ -114,3 +74,44 @@ def test_an_urgent_slot_is_flushed_immediately_but_at_most_twice_per_interval():
     assert due_at_s(pace, 10.02, 2 * MIB) == pytest.approx(10.61), "the next one is not urgent"
     pace.urge()
     assert due_at_s(pace, 10.02, 2 * MIB) == pytest.approx(10.31)
+
+
+def test_a_load_settles_within_seconds_both_after_a_start_and_after_an_idle_day():
+    pace = FlushPace(OBJECT)
+    for start_s in (0.0, 86_400.0):
+        times_s = [flush(pace, start_s)]
+        for _ in range(40):
+            times_s.append(flush(pace, times_s[-1]))
+        gaps_s = [later - earlier for earlier, later in pairwise(times_s)]
+        assert gaps_s[:15] == pytest.approx([0.1] * 15) and gaps_s[20:] == pytest.approx([0.6] * 20)
+
+
+@given(st.lists(st.tuples(st.floats(0, 0.7), st.integers(0, MIB)), min_size=40, max_size=200))
+def test_slots_never_cost_more_than_one_put_for_each_interval_on_average(entries):
+    pace, now_s = FlushPace(OBJECT), 0.0
+    cut(pace, now_s)
+    for after_s, waiting_bytes in entries:
+        now_s = flush(pace, now_s + after_s, waiting_bytes)
+    assert len(entries) * 0.6 <= now_s + SAVED_S_MAX + 1e-6
+
+
+@pytest.mark.parametrize("spends_savings", [False, True])
+@pytest.mark.parametrize("offset_s", [0.0, 0.1234, 1.8e9 + 0.5999])
+def test_a_busy_gateway_uploads_at_every_tick_of_the_wall_clock(offset_s, spends_savings):
+    pace, now_s, ticks = UploadPace(OBJECT), 7.0, []
+    for number in range(60):
+        now_s, trigger = upload(pace, now_s, offset_s, spends_savings=spends_savings)
+        if number > 25 or not spends_savings:
+            assert trigger is Trigger.INTERVAL and now_s + offset_s == pytest.approx(0.6 * pace.tick, abs=0.002)
+            ticks.append(pace.tick)
+    assert ticks == list(range(ticks[0], ticks[-1] + 1))
+
+
+@pytest.mark.parametrize("jumps_s", [(0.2, 0.25), (-3600, 3600)])
+def test_a_jumping_wall_clock_neither_adds_uploads_nor_stalls_them(jumps_s):
+    pace, rng, times_s, offset_s = UploadPace(OBJECT), Random(1), [0.0], 1.8e9
+    for _ in range(500):
+        offset_s += rng.uniform(*jumps_s)
+        times_s.append(upload(pace, times_s[-1], offset_s)[0])
+    assert times_s[-1] + SAVED_S_MAX >= 498 * 0.6
+    assert max(later - earlier for earlier, later in pairwise(times_s)) <= 2 * 0.6

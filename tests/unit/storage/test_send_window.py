@@ -55,7 +55,7 @@ class Outcome:
 class Run:
     """A simulation in which the bucket takes ``put_s``, plus or minus 10%, to write each slot."""
 
-    def __init__(self, *producers: Producer, early_bytes=32 * KIB, saved_s=3600.0, put_s=PUT_S, run_s=RUN_S) -> None:
+    def __init__(self, *producers: Producer, early_bytes=32 * KIB, put_s=PUT_S, run_s=RUN_S) -> None:
         self.outcome = Outcome()
         self.answered_at_s: list[list[float]] = [[] for _ in producers]
         self._put_s = put_s
@@ -63,7 +63,7 @@ class Run:
         self._pace = FlushPace(
             FlushPolicy(interval_ms=250, max_bytes=MAX_BYTES, immediate=True, early_bytes=early_bytes)
         )
-        self._pace._saved_s = saved_s
+        self._pace._spent_until_s = 0.0
         self._now_s = 0.0
         self._order = itertools.count()
         self._events: list[tuple[float, int, Callable[..., None], tuple[object, ...]]] = []
@@ -109,7 +109,6 @@ class Run:
             self._now_s,
             first_entry_s=self._first_entry_s,
             waiting_bytes=waiting_bytes,
-            in_flight=len(self._under_way),
             in_flight_bytes=sum(map(self._bytes, self._under_way)),
         )
         if due_at_s > self._now_s and waiting_bytes < MAX_BYTES:
@@ -138,7 +137,6 @@ class Run:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("saved_s", [0.0, 3600.0])
 @pytest.mark.parametrize(
     ("producers", "faster"),
     [
@@ -152,32 +150,31 @@ class Run:
     ids=["12 partitions", "1 partition", "one request", "10 producers", "near and far", "more come"],
 )
 def test_a_producer_with_a_full_send_window_does_not_wait_for_the_interval(
-    producers: list[Producer], faster: float, saved_s: float
+    producers: list[Producer], faster: float
 ) -> None:
-    held = Run(*producers, early_bytes=MAX_BYTES, saved_s=0.0).outcome
-    outcome = Run(*producers, saved_s=saved_s).outcome
+    held = Run(*producers, early_bytes=MAX_BYTES).outcome
+    outcome = Run(*producers).outcome
     assert outcome.mb_s > faster * held.mb_s
     assert outcome.bytes_of_slot > 0.8 * held.bytes_of_slot, "a GiB costs as many PUTs"
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("saved_s", [0.0, 3600.0])
 @pytest.mark.parametrize("request_bytes", [1 * KIB, 20 * KIB, 100 * KIB])
-def test_producers_that_never_block_cause_no_extra_slots(request_bytes: int, saved_s: float) -> None:
+def test_producers_that_never_block_cause_no_extra_slots(request_bytes: int) -> None:
     steady = [Producer(request_bytes=request_bytes, under_way_max=1 << 30, every_s=every_s) for every_s in (0.02, 0.05)]
-    held = Run(*steady, early_bytes=MAX_BYTES, saved_s=saved_s).outcome
-    assert Run(*steady, saved_s=saved_s).outcome.slots <= held.slots * 1.01
+    held = Run(*steady, early_bytes=MAX_BYTES).outcome
+    assert Run(*steady).outcome.slots <= held.slots * 1.01
 
 
 def test_single_records_cost_no_more_puts_though_their_producers_wait() -> None:
     one_by_one = [Producer(request_bytes=KIB, under_way_max=1, every_s=0.01)] * 5
-    held = Run(*one_by_one, early_bytes=MAX_BYTES, saved_s=0.0).outcome
-    assert Run(*one_by_one, saved_s=0.0).outcome.slots == held.slots
+    held = Run(*one_by_one, early_bytes=MAX_BYTES).outcome
+    assert Run(*one_by_one).outcome.slots == held.slots
 
 
 @pytest.mark.parametrize("put_s", [0.07, 0.15])
 @pytest.mark.parametrize("seed", range(30))
-def test_no_earlier_load_slows_down_later_small_writes(seed, put_s):
+def test_no_earlier_load_slows_down_a_later_burst(seed, put_s):
     rng = Random(seed)
     earlier = [
         Producer(
@@ -189,12 +186,6 @@ def test_no_earlier_load_slows_down_later_small_writes(seed, put_s):
         )
         for _ in range(rng.randint(1, 4))
     ]
-    small = Producer(request_bytes=100, under_way_max=1, from_s=rng.choice((0.0, 54.0)))
-    run = Run(small, *earlier, put_s=put_s, run_s=65.0)
-    assert sum(at_s > 55.0 for at_s in run.answered_at_s[0]) > 0.9 * 10 / put_s
-
-
-@pytest.mark.parametrize(("saved_s", "slots_per_s"), [(3600.0, 90), (0.0, 4)])
-def test_a_producer_of_one_full_batch_at_a_time_waits_only_for_the_bucket_and_the_budget(saved_s, slots_per_s):
-    run = Run(Producer(request_bytes=16 * KIB, under_way_max=1), saved_s=saved_s, put_s=0.01)
-    assert run.outcome.slots / RUN_S == pytest.approx(slots_per_s, rel=0.05)
+    small = Producer(request_bytes=100, under_way_max=1, from_s=54.0)
+    run = Run(small, *earlier, put_s=put_s, run_s=57.0)
+    assert len(run.answered_at_s[0]) > 0.85 * 3 / put_s

@@ -139,14 +139,3 @@ def test_a_long_name_is_cut() -> None:
     world = World()
     world.connect("x" * 32_000)
     assert len(world.pass_time()[0].client_id) == 200
-
-
-def test_a_client_is_blocked_when_it_waits_and_has_sent_all_that_it_may():
-    world = World()
-    pipeline = world.connect()
-    assert not world.watch.is_blocked(pipeline, 5), "nothing is known yet"
-    world.pass_time()
-    assert [world.watch.is_blocked(pipeline, under_way) for under_way in (4, 5)] == [False, True]
-    del world.writing[pipeline]
-    world.pass_time()
-    assert not world.watch.is_blocked(pipeline, 5)

@@ -6,14 +6,14 @@ from dataclasses import replace
 import pytest
 from kio.schema.errors import ErrorCode
 
-from raylog.gateway.producers import watch
 from raylog.model.errors import RetryError
-from raylog.model.features import METADATA_VERSION_MIN, UPLOADS_SPREAD_SINCE, ZONE_PATHS_SINCE
+from raylog.model.features import METADATA_VERSION_MIN, PARTNERS_SINCE, UPLOADS_SPREAD_SINCE, ZONE_PATHS_SINCE
 from raylog.model.ids import BrokerId
 from raylog.model.routing import BrokerEndpoint
 from raylog.model.runtime.clock import SystemClock
 from raylog.protocol.batch import read_header
 from raylog.protocol.records import Record, encode_batch
+from raylog.storage.flush_pace import Trigger, UploadPace
 from raylog.storage.keys import UPLOADS_PREFIX, upload_key
 from raylog.storage.reference import (
     KEYS_CHECKED,
@@ -250,22 +250,29 @@ async def test_a_producers_batches_keep_their_order_when_the_path_switches_on_an
 
 
 @pytest.mark.parametrize(
-    ("size", "version", "is_urgent"),
-    [(10_000, ZONE_PATHS_SINCE, True), (100, ZONE_PATHS_SINCE, False), (10_000, ZONE_PATHS_SINCE - 1, False)],
-    ids=["blocked", "too few bytes", "before the upgrade"],
+    ("trigger", "version", "is_urgent", "has_age"),
+    [
+        (Trigger.BLOCKED, ZONE_PATHS_SINCE, True, False),
+        (Trigger.BLOCKED, ZONE_PATHS_SINCE - 1, False, False),
+        (Trigger.INTERVAL, PARTNERS_SINCE, False, True),
+        (Trigger.INTERVAL, PARTNERS_SINCE - 1, False, False),
+        (Trigger.OTHER, PARTNERS_SINCE, False, False),
+    ],
 )
-async def test_a_blocked_producers_last_reference_asks_for_an_urgent_slot(far, monkeypatch, size, version, is_urgent):
-    leader = await far.leader(1, log())
+async def test_the_last_reference_tells_each_leader_when_to_flush(
+    far, monkeypatch, trigger, version, is_urgent, has_age
+):
+    leaders = [await far.leader(number, log()) for number in (1, 2)]
     far.controller.publish(metadata_version=version)
-    await far.topic("t", [1], **BY_BUCKET)
+    await far.topic("t", [1, 2, 1, 2], **BY_BUCKET)
     client = await far.client()
-    for is_waiting in (False, True):
-        monkeypatch.setattr(watch, "is_limited_by_settings", lambda _, is_waiting=is_waiting: is_waiting)
-        client.send(*[produce({("t", 0): batch(b"v", size)})] * 5)
-        for _ in range(5):
-            await client.receive()
-    flags = [decode_reference(records_of(request)[0]).flags for request in leader.requests]
-    assert [bool(each & URGENT) for each in flags] == [False] * 9 + [is_urgent]
+    monkeypatch.setattr(UploadPace, "cut", lambda *_, **__: trigger)
+    client.send(produce({("t", number): batch(b"v", 100) for number in range(4)}))
+    await client.receive()
+    for leader in leaders:
+        references = map(decode_reference, records_of(leader.requests[0]))
+        marks = [(bool(each.flags & URGENT), each.age_ms is not None) for each in references]
+        assert marks == [(False, False), (is_urgent, has_age)]
 
 
 async def test_records_go_to_the_leader_in_order_while_an_upload_is_stalled(far, store, monkeypatch):
