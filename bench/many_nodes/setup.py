@@ -67,7 +67,7 @@ class Setup:
 
     @property
     def flush_policy(self) -> FlushPolicy:
-        return replace(self._scaled(DEFAULT_OBJECT_POLICY), interval_ms=self.interval_ms, has_starting_credit=False)
+        return replace(self._scaled(DEFAULT_OBJECT_POLICY), interval_ms=self.interval_ms)
 
     @property
     def limits(self) -> Limits:
