@@ -39,6 +39,7 @@ from raylog.gateway.producers.produce_path import ProducePaths
 from raylog.gateway.producers.recompressor import Recompressor
 from raylog.gateway.producers.watch import ProducerWatch, report_producers
 from raylog.gateway.readiness import Readiness
+from raylog.gateway.uploads.node_uploads import NodeUploads
 from raylog.gateway.uploads.uploader import Uploader
 from raylog.gateway.uploads.writer import UploadWriter
 from raylog.gateway.zone_cache.leader_slots import read_from_leader
@@ -303,8 +304,17 @@ class Gateway:
 
     def _new_uploader(self, policy: FlushPolicy) -> Uploader:
         limits = self._limits.gateway
-        return Uploader(
+        node = NodeUploads(
+            index=self._place.index,
             writer=self._upload_writer,
+            peers=self._peers,
+            policy=policy,
+            limits=limits,
+            metrics=self._metrics,
+            clock=self._clock,
+        )
+        return Uploader(
+            node=node,
             store_url=self._store.url,
             router=self._leaders.router,
             policy=policy,

@@ -122,6 +122,14 @@ class GatewayMetrics:
             "raylog_gateway_peer_read_fallbacks",
             "Object ranges read from the bucket because another gateway of the zone did not deliver them.",
         )
+        self.uploads = counter("raylog_gateway_uploads", "Uploads that this gateway has written to the bucket.")
+        self.upload_fallbacks = counter(
+            "raylog_gateway_upload_fallbacks",
+            "Times that this gateway uploaded batches itself because another gateway of its node did not.",
+        )
+        self.upload_sibling_bytes = gauge(
+            "raylog_gateway_upload_sibling_bytes", "Bytes that this gateway is uploading for its node's other gateways."
+        )
         self.client_counts = counter(
             "raylog_client_count",
             "Counters pushed by clients (KIP-714), by subscription and client metric name.",

@@ -5,6 +5,7 @@
   ``auto`` must not cost more than it saves (``path_choice``).
 - The last reference to each leader tells it when to flush: with the other gateways' references of this interval, or
   *urgently* if the upload was written early because its producers are blocked.
+- Batches that wait for the interval share their upload with those of the node's other gateways (``node_uploads``).
 - Uploads run concurrently, and may finish in any order. ``gateway.producers.sender`` keeps the batches in order.
 - The leaders may be able to reach the bucket when this gateway cannot. If an upload takes ``stall_s``, the waiting
   batches therefore go directly to their leaders, and ``auto`` stops uploading until the stalled PUTs succeed. Requests
@@ -22,8 +23,8 @@ from itertools import islice
 from typing import Final, NamedTuple
 
 from raylog.gateway.leaders.router import Router
+from raylog.gateway.uploads.node_uploads import NodeUploads, Round
 from raylog.gateway.uploads.path_choice import PathChoice
-from raylog.gateway.uploads.writer import UploadWriter
 from raylog.model.ids import LeaderId
 from raylog.model.runtime.clock import Clock
 from raylog.model.runtime.logs import RoleLogger
@@ -74,7 +75,7 @@ class Uploader:
     def __init__(
         self,
         *,
-        writer: UploadWriter,
+        node: NodeUploads,
         store_url: str,
         router: Router,
         policy: FlushPolicy,
@@ -85,7 +86,7 @@ class Uploader:
         on_fatal: Callable[[BaseException], None],
     ) -> None:
         """Create an uploader. ``on_fatal`` receives non-retriable errors, such as rejected bucket credentials."""
-        self._writer = writer
+        self._node = node
         self._store_url = store_url
         self._router = router
         self._stall_s = stall_s
@@ -104,6 +105,7 @@ class Uploader:
         self._first_entry_s = 0.0
         self._choice = PathChoice(policy.interval_ms / 1000, math.inf)
         self._priced_config: BrokerConfig | None = None
+        node.on_traffic = self._add_sibling_traffic
 
     @property
     def is_stalled(self) -> bool:
@@ -126,7 +128,10 @@ class Uploader:
         """
         if path == "leader":
             return False
-        pays_off = self._priced_choice().choose(size_bytes, self._clock.monotonic())
+        now_s = self._clock.monotonic()
+        pays_off = self._priced_choice().choose(size_bytes, now_s)
+        if report_bytes := self._choice.take_report(now_s):
+            self._node.report_traffic(report_bytes)
         return path == "bucket" or (pays_off and not self.is_stalled)
 
     def submit(
@@ -158,7 +163,7 @@ class Uploader:
 
     async def close(self) -> None:
         """Cancel the uploads in flight, and the futures of all requests that are waiting for one. Idempotent."""
-        self._writer.stop()
+        self._node.stop()
         if self._timer is not None:
             self._timer.cancel()
         for put in self._puts:
@@ -177,6 +182,9 @@ class Uploader:
             self._choice.break_even_bytes = zone_prices(self._store_url, config).upload_break_even_bytes
         return self._choice
 
+    def _add_sibling_traffic(self, size_bytes: int) -> None:
+        self._priced_choice().add_report(size_bytes, self._clock.monotonic())
+
     def _release(self, upload: _Upload, references: asyncio.Future[list[bytes]]) -> None:
         """Free the memory budget of a request that no longer waits. Drop its batches, unless their PUT has begun."""
         entry = upload.entries[references]
@@ -194,6 +202,7 @@ class Uploader:
             self._timer = None
         is_full = sum(upload.abandoned_bytes for upload in self._in_flight) > self._abandoned_bytes_max
         if not self._current.entries or is_full or len(self._in_flight) >= _UPLOADS_IN_FLIGHT_MAX:
+            self._node.leave()
             return  # called again when an upload has finished
         now = self._clock.monotonic()
         due_at_s = self._pace.due_at_s(
@@ -206,13 +215,16 @@ class Uploader:
         )
         if (delay_s := due_at_s - now) > 0 and self._current.size_bytes < self._max_bytes:
             self._timer = self._loop.call_later(delay_s, self._tick)
+            self._node.join(self._pace.tick)
             return
         upload, self._current = self._current, _Upload()
         upload.cut_s = now
         upload.trigger = self._pace.cut(now, first_entry_s=self._first_entry_s, size_bytes=upload.size_bytes)
-        self._choice.uploaded(now)
+        self._choice.uploaded(now, is_on_grid=upload.trigger is Trigger.INTERVAL)
+        if upload.trigger is not Trigger.INTERVAL:
+            self._node.leave()
         self._in_flight.append(upload)
-        put = self._loop.create_task(self._put(upload))
+        put = self._loop.create_task(self._put(upload, self._node.take_round()))
         self._puts.add(put)
         put.add_done_callback(self._put_ended)
         stall_timer = self._loop.call_later(self._stall_s, self._bypass_bucket, upload)
@@ -233,10 +245,10 @@ class Uploader:
                 if not entry.may_leave_early and not references.done():
                     references.set_result([])
 
-    async def _put(self, upload: _Upload) -> None:
+    async def _put(self, upload: _Upload, joined: Round | None) -> None:
         """Write an upload to the bucket, retrying until it succeeds, and resolve the futures of its references."""
         batches = upload.batches
-        locations = await self._writer.write(batches)
+        locations = await self._node.write(batches, joined)
         references = [
             encode_reference(number, position, batch.records, batch.flags)
             for (_, batch), (number, position) in zip(batches, locations, strict=True)

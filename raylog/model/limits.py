@@ -164,6 +164,14 @@ class GatewayLimits:
     upload_stall_s: float = 10.0
     """An upload to the bucket counts as stalled after this long. Batches with ``raylog.produce.path=auto`` then go
     directly to their leader processes until it succeeds."""
+    upload_gather_s_max: float = 0.05
+    """How long the gateway that writes a node's upload waits for the batches of the node's other gateways. A gateway
+    that is late writes its own upload. If that recurs, it does so for ``gateway.peer_pause_s``."""
+    upload_sibling_s_max: float = 2.0
+    """How long a gateway waits for another gateway of its node to upload its batches. It then uploads them itself."""
+    upload_sibling_bytes_max: int = 64 * MIB
+    """Maximum size of the batches that a gateway holds in order to upload them for its node's other gateways. Above
+    this, those gateways write their own uploads."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -21,6 +21,7 @@ from tests.sim.lasting.scenarios import RECREATED_SHAPE, recreated
 from tests.sim.log_scenarios import ORPHANS_SHAPE, TRIMMED_SHAPE, orphans, trimmed_while_compacting
 from tests.sim.loop import Process
 from tests.sim.nemesis import Nemesis
+from tests.sim.node_upload_scenarios import SHARED_UPLOADS_SHAPE, hung_uploaders, lost_uploaders
 from tests.sim.order_scenarios import (
     EXPIRED_UPLOADS_SHAPE,
     PIPELINED_SHAPE,
@@ -420,6 +421,8 @@ SCENARIOS = {
     "resting": (RESTING_SHAPE, resting),
     "zones": (ZONES_SHAPE, zones),
     "late_references": (LATE_REFERENCES_SHAPE, late_references),
+    "lost_uploaders": (SHARED_UPLOADS_SHAPE, lost_uploaders),
+    "hung_uploaders": (SHARED_UPLOADS_SHAPE, hung_uploaders),
     "skewed_uploads": (SKEWED_UPLOADS_SHAPE, skewed_uploads),
     "branched": (BRANCHED_SHAPE, branched),
     "branched_file_wals": (FLUSHED_SHAPE, branched_file_wals),

@@ -66,6 +66,8 @@ HAPPENED = {
     "failed_verifications": {"pause": 6, "tx-ended": 6},
     "zone_wals": {"outage": 4, "fenced": 4},
     "zone_takeovers": {"outage": 4, "fenced": 4},
+    "lost_uploaders": {"struck-joined": 1, "struck-gathering": 1, "struck-writing": 1, "struck-written": 1},
+    "hung_uploaders": {"struck-joined": 1, "struck-gathering": 1, "struck-writing": 1, "struck-written": 1},
     "skewed_uploads": {"pause": 2},
     "zones": {"orphan": 4, "kill": 8},
 }

@@ -77,3 +77,32 @@ def test_urgency_is_paid_from_a_surplus_and_never_switches_the_path(choice):
     paid = [choice.pay_for_urgency(2, 5.0) for _ in range(100)]
     assert paid[0] and not paid[-1]
     assert choice.choose(100, 5.0)
+
+
+def node_load(gateways, bytes_s, *, seconds, is_early=False):
+    """Spread batches over the gateways of a node, which exchange reports. Return the choices and the report count."""
+    choices = [PathChoice(INTERVAL_S, BREAK_EVEN_BYTES) for _ in range(gateways)]
+    chosen, reports = [], 0
+    for place in range(int(bytes_s * seconds / BATCH_BYTES)):
+        now_s, own = place * BATCH_BYTES / bytes_s, choices[place % gateways]
+        chosen.append(own.choose(BATCH_BYTES, now_s))
+        if size_bytes := own.take_report(now_s):
+            reports += 1
+            for other in choices:
+                if other is not own:
+                    other.add_report(size_bytes, now_s)
+            if chosen[-1]:
+                own.uploaded(now_s, is_on_grid=not is_early)
+    return chosen, reports
+
+
+@pytest.mark.parametrize("gateways", [2, 8])
+def test_the_break_even_rate_applies_to_the_whole_node(gateways):
+    assert not any(node_load(gateways, 0.9 * BREAK_EVEN_BYTES_S, seconds=30)[0])
+    chosen, reports = node_load(gateways, 1.2 * BREAK_EVEN_BYTES_S, seconds=30)
+    assert all(chosen[len(chosen) // 8 :]) and reports <= gateways * 30 / INTERVAL_S
+
+
+def test_the_nodes_savings_pay_only_once_for_uploads_that_its_gateways_write_alone():
+    chosen, _ = node_load(8, 2 * BREAK_EVEN_BYTES_S, seconds=30, is_early=True)
+    assert sum(chosen) < 0.3 * len(chosen)
