@@ -22,6 +22,7 @@ ZONES: Final = 3
 TOPIC: Final = "events"
 REGION: Final = prices.load().region("aws")
 SCALED_LIMITS: Final = (
+    "gateway.upload_sibling_bytes_max",
     "leader.checkpoint_bytes",
     "leader.plan_run_bytes_max",
     "store.hedge_bytes_max",

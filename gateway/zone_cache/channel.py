@@ -7,7 +7,9 @@ requests' timeouts.
 """
 
 import asyncio
+import socket
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Final, NamedTuple
 
 from raylog.gateway.zone_cache.frames import CORRELATION_IDS, Kind, Status, decode_frame, encode_frame
@@ -22,6 +24,9 @@ _SILENT_CHECKS_MAX: Final = 4
 """A peer counts as hung after this many consecutive checks without data from it. Counting checks instead of seconds
 ensures that a stall of this process is not blamed on the peer."""
 _UNAWAITED_ID: Final = 0
+_UNIX_SEND_BYTES: Final = 4 << 20
+"""The send buffer of a Unix socket, which does not grow as TCP's does. With the default size, a gateway's part of an
+upload would take dozens of iterations of both event loops."""
 
 
 class _InFlight(NamedTuple):
@@ -82,6 +87,10 @@ class PeerChannel(FrameProtocol):
 
     def connection_opened(self) -> None:
         self.trust_sizes()
+        connection = None if self._transport is None else self._transport.get_extra_info("socket")
+        if connection is not None and connection.family == socket.AF_UNIX:
+            with suppress(OSError):  # Linux caps a size above its limit, but macOS rejects it
+                self.limit_send_buffer(_UNIX_SEND_BYTES)
         if self.is_closed:
             self.abort()  # the channel was closed while it was connecting
         waiting, self._not_yet_sent = self._not_yet_sent, None
