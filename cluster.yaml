@@ -1,5 +1,7 @@
-# Runs Raylog on AWS with `ray up cluster.yaml`: one node in each of three zones, with all data in one S3 bucket. The
+# Runs Raylog on AWS with `ray up cluster.yaml`: two nodes in each of three zones, with all data in one S3 bucket. The
 # head node serves the clients in its zone but runs no leader processes, so the cluster survives the loss of any zone.
+# This is the cluster that `raylog cost estimate --write 300MiB/s` prices. For a third of that load, lower each
+# min_workers by one.
 #
 # See docs/guides/cloud-vms.md for instructions. `raylog cost estimate` sizes the machines for a workload. deploy/aws
 # has the IAM policies, and variants of this file with a file WAL on EBS or EFS.
@@ -16,7 +18,7 @@
 # Ray requires an authentication token. Create yours once with `ray get-auth-token --generate`, and `ray up` copies it
 # to the nodes.
 cluster_name: raylog
-max_workers: 8
+max_workers: 11
 idle_timeout_minutes: 15
 
 # Raylog has its own node provider, because Ray's `aws` provider opens SSH to the internet. `vpc` stands for the VPC's
@@ -45,7 +47,7 @@ available_node_types:
     resources: {}
     labels: {ray.io/availability-zone: us-east-1c}
     node_config: &node
-      InstanceType: m6in.xlarge
+      InstanceType: c6in.xlarge
       ImageId: resolve:ssm:/aws/service/canonical/ubuntu/server/24.04/stable/current/amd64/hvm/ebs-gp3/ami-id
       IamInstanceProfile: {Name: raylog-head}
       SubnetIds: [subnet-0123456789abcdef2]
@@ -54,7 +56,7 @@ available_node_types:
         - DeviceName: /dev/sda1
           Ebs: {VolumeSize: 50, VolumeType: gp3, Encrypted: true}
   broker-a:
-    min_workers: 1
+    min_workers: 2
     max_workers: 4
     resources: {}
     labels: {ray.io/availability-zone: us-east-1a}
@@ -63,7 +65,7 @@ available_node_types:
       IamInstanceProfile: {Name: raylog}
       SubnetIds: [subnet-0123456789abcdef0]
   broker-b:
-    min_workers: 1
+    min_workers: 2
     max_workers: 4
     resources: {}
     labels: {ray.io/availability-zone: us-east-1b}
@@ -71,7 +73,7 @@ available_node_types:
       <<: *broker
       SubnetIds: [subnet-0123456789abcdef1]
   broker-c:
-    min_workers: 0
+    min_workers: 1
     max_workers: 3
     resources: {}
     labels: {ray.io/availability-zone: us-east-1c}

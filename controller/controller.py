@@ -78,11 +78,11 @@ class Parts:
         self.node_watch = (
             None if ports.node_probe is None else NodeWatch(context, ports.node_probe, self.nodes, self.leader_keeper)
         )
-        self.balancer = Balancer(context, self.leader_keeper)
         gateways = GatewayReports(
             context.clock, context.limits.balance.report_s, lambda: shown_brokers(self.metadata.durable)
         )
         self.partners = PartnerKeeper(context, gateways)
+        self.balancer = Balancer(context, self.leader_keeper, gateways)
         self.scaler = (
             None
             if ports.autoscaler is None

@@ -24,6 +24,7 @@ from raylog.gateway.leaders.leaders import Leaders
 from raylog.gateway.leaders.router import Router
 from raylog.gateway.leaders.routing import BALANCER_BROKER, RouteFollower, RouteIndex
 from raylog.gateway.presence import LateCheck, Presence
+from raylog.gateway.producers.lag import ProducerLag
 from raylog.gateway.producers.produce_path import ProducePaths
 from raylog.gateway.producers.recompressor import Recompressor
 from raylog.gateway.producers.sender import ProduceSender
@@ -100,6 +101,7 @@ class GatewayServices:
     """The state for requests that the gateway serves without a leader process."""
     broker_probes: BrokerProbes
     client_zones: ClientZones
+    producer_lag: ProducerLag
     producers: ProducerWatch
     """Detects producers whose own settings limit their throughput."""
     readiness: Readiness

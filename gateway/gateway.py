@@ -35,6 +35,7 @@ from raylog.gateway.leaders.leader_channels import Connect
 from raylog.gateway.leaders.leaders import Leaders, LeaderSockets
 from raylog.gateway.leaders.zone_traffic import ZoneBytes, ZoneTraffic
 from raylog.gateway.metrics import GatewayMetrics
+from raylog.gateway.producers.lag import ProducerLag
 from raylog.gateway.producers.produce_path import ProducePaths
 from raylog.gateway.producers.recompressor import Recompressor
 from raylog.gateway.producers.watch import ProducerWatch, report_producers
@@ -358,6 +359,7 @@ class Gateway:
                 self._leaders.routes, self._controller, clock, zone=endpoint.rack, clients_max=limits.client_zones_max
             ),
             producers=self._producers,
+            producer_lag=ProducerLag(self._limits),
             audit=self._audit,
             readiness=self.readiness,
             has_registry=self._address.registry is not None,
@@ -394,6 +396,7 @@ class Gateway:
             routes=self._leaders.routes,
             work=self._leaders.work,
             usage=self._usage,
+            lag_factor=server.services.producer_lag.factor,
             clock=self._clock,
             limits=self._limits.balance,
         )

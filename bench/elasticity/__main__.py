@@ -26,7 +26,7 @@ def elasticity(
     table = [["simulated load", "overloaded, s", "most nodes billed", "nodes serving at the end", "moves", "drains"]]
     missed = []
     for name in case or CASES:
-        title, scenario, overloaded_s_max, billed_max = CASES[name]
+        title, scenario, overloaded_s_max, billed_max, serving_max = CASES[name]
         runs = []
         for seed in range(1 if name == "day" else seeds):
             samples = [one for one in simulate(replace(scenario, seed=seed)) if one.at_s >= EVENT_S]
@@ -35,7 +35,7 @@ def elasticity(
             overloaded_s = scenario.tick_s * sum(one.is_overloaded for one in samples)
             billed, first, last = max(one.billed for one in samples), samples[0], samples[-1]
             runs.append((overloaded_s, billed, last.serving, last.moves - first.moves, last.drains - first.drains))
-            if overloaded_s > overloaded_s_max or billed > billed_max:
+            if overloaded_s > overloaded_s_max or billed > billed_max or last.serving > serving_max:
                 missed.append(f"{name} (seed {seed})")
         table.append([title, *map(_span, zip(*runs, strict=True))])
         frame.CONSOLE.print("; ".join(f"{head}: {cell}" for head, cell in zip(table[0], table[-1], strict=True)))

@@ -1,10 +1,11 @@
-"""Models which brokers the Kafka clients use.
+"""Models which brokers the Kafka clients use, and the records that queue in producers.
 
 A client refreshes its metadata when it loses a broker, and ``_REDIRECT_S`` after Metadata has begun to advertise
 another broker for one of its partitions. A consumer also does when one of its partitions moves.
 """
 
 import math
+from collections import deque
 from dataclasses import dataclass
 from random import Random
 from typing import Final, NamedTuple
@@ -20,7 +21,7 @@ from raylog.model.routing import RoutingTable
 _PRODUCERS_PER_ZONE: Final = 10
 PRODUCERS: Final = _PRODUCERS_PER_ZONE * len(ZONES)
 _MEMBER_PARTITIONS: Final = 25
-_REDIRECT_S: Final = (5, 30)
+_REDIRECT_S: Final = (3, 7)
 
 
 class Flows(NamedTuple):
@@ -48,6 +49,38 @@ def by_producer(zones: Rates) -> Rates:
 
 def by_zone(producers: Rates) -> Rates:
     return producers.reshape(len(ZONES), _PRODUCERS_PER_ZONE, -1).sum(1)
+
+
+class Backlog:
+    """The records that wait in producers for one broker, measured in seconds of that broker's work. While the buffers
+    are full, applications create records only as fast as they are sent."""
+
+    def __init__(self) -> None:
+        self._created: deque[tuple[float, float]] = deque()
+        """Points in time, each with the total work created until then."""
+        self._done_s = 0.0
+
+    def advance(self, now_s: float, seconds: float, load: float, buffer_s: float) -> tuple[float, float]:
+        """Offer ``load`` times the broker's capacity for the past ``seconds``, of which the buffers hold ``buffer_s``.
+        Returns how long the broker worked, and when its last record was created."""
+        points = self._created
+        if not points:
+            points.append((now_s - seconds, self._done_s))
+        total_s = points[-1][1]
+        free_s = max(0.0, load * buffer_s - (total_s - self._done_s))
+        unblocked_s = min(seconds, free_s / (load - 1)) if load > 1 else seconds
+        total_s += load * unblocked_s
+        points.append((now_s - seconds + unblocked_s, total_s))
+        points.append((now_s, total_s + seconds - unblocked_s))
+        waiting_s = points[-1][1] - self._done_s
+        self._done_s += seconds
+        while len(points) > 1 and points[1][1] <= self._done_s:
+            points.popleft()
+        if len(points) == 1:
+            points.clear()
+            return waiting_s, now_s
+        (from_s, before_s), (to_s, after_s) = points[0], points[1]
+        return seconds, from_s + (to_s - from_s) * (self._done_s - before_s) / (after_s - before_s)
 
 
 class Clients:
@@ -88,11 +121,10 @@ class Clients:
                 client.refresh_at_s = math.inf
                 self._brokers[client.row, client.partitions] = self._shown_to(client)
 
-    def flows(self, produced: Rates) -> Flows:
-        """Return the traffic if the producers write at these rates, and every group reads all of it."""
-        return Flows(
-            np.vstack([produced, *[produced.sum(0)] * self._groups]), self._brokers, self._led_by, self._shards
-        )
+    def flows(self, produced: Rates, read_factor: float) -> Flows:
+        """Return the traffic if the producers write at these rates, and each group reads a multiple of that."""
+        read = produced.sum(0) * read_factor
+        return Flows(np.vstack([produced, *[read] * self._groups]), self._brokers, self._led_by, self._shards)
 
     def _shown_to(self, client: _Client) -> Ids:
         return self._advertised[client.zone, client.partitions]

@@ -115,7 +115,7 @@ class Cluster:
         """Account for the tick that began at ``at_s``."""
         gateways, leaders = self._gateways, self._leaders
         offered = by_producer(self._scenario.load(at_s) * self._rng.gauss(1, self._scenario.noise))
-        flows = self._clients.flows(offered)
+        flows = self._clients.flows(offered, self._scenario.read_factor(at_s))
         gateway_cores = gateways.cores(flows)
         arriving = offered * gateways.passing(gateway_cores)[flows.brokers[:PRODUCERS]]
         leader_cores = leaders.cores(arriving.sum(0), flows.led_by)

@@ -6,15 +6,16 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from bench.elasticity.clients import Flows
+from bench.elasticity.clients import PRODUCERS, Backlog, Flows
 from bench.elasticity.cloud import Cloud
 from bench.elasticity.scenario import Rates, Scenario
 from raylog.controller.controller import Controller
 from raylog.controller.ports import LeaderEnder
 from raylog.costs.measured import FANOUT, MEDIAN
+from raylog.gateway.producers.lag import ProducerLag
 from raylog.model.config import ClusterConfig
 from raylog.model.ids import BrokerId, LeaderId
-from raylog.model.load import CpuRate, GatewayLoad
+from raylog.model.load import CpuMeter, GatewayLoad, ProcessUsage
 from raylog.model.partners import SHARDS, Shard
 from raylog.model.runtime.clock import Clock
 
@@ -22,7 +23,9 @@ from raylog.model.runtime.clock import Clock
 @dataclass(slots=True)
 class _Broker:
     broker_id: BrokerId
-    meter: CpuRate
+    meter: CpuMeter
+    lag: ProducerLag
+    backlog: Backlog
     cpu_s: float = 0.0
     unreported_s: float = 0.0
 
@@ -66,16 +69,22 @@ class Gateways:
     async def serve(self, flows: Flows) -> None:
         """Spend one tick's CPU time, and send the reports that are due."""
         cores, tick_s = self.cores(flows).tolist(), self._scenario.tick_s
+        now_s, fixed = self._clock.monotonic(), self._fixed_cores
+        buffer_s = PRODUCERS * self._scenario.buffer_bytes / max(1.0, float(flows.rates[:PRODUCERS].sum()))
         for node, broker in list(self._brokers.items()):
-            broker.cpu_s += min(1, cores[broker.broker_id]) * tick_s
+            load = (cores[broker.broker_id] - fixed) / (1 - fixed)
+            busy_s, created_s = broker.backlog.advance(now_s, tick_s, load, buffer_s)
+            broker.cpu_s += fixed * tick_s + (1 - fixed) * busy_s
+            broker.lag.received(now_s, 0, int(created_s * 1000), int(busy_s / self._byte_s))
             broker.unreported_s += tick_s
             if broker.unreported_s >= self._scenario.limits.balance.report_s:
                 await self._report(node, broker, flows)
 
     async def _report(self, node: str, broker: _Broker, flows: Flows) -> None:
-        cpu = broker.meter.sample(broker.unreported_s, broker.cpu_s)
+        factor = broker.lag.factor(self._clock.monotonic())
+        cpu, demand = broker.meter.sample(broker.unreported_s, ProcessUsage(broker.cpu_s, 0), factor)
         broker.unreported_s = 0.0
-        load = GatewayLoad(demand=cpu, work=self._work(broker, flows))
+        load = GatewayLoad(demand=demand, busy=broker.meter.busy, work=self._work(broker, flows))
         for index in range(self._per_node):
             await self._controller().report_gateway(node, index, cpu, load=load)
 
@@ -105,4 +114,6 @@ class Gateways:
         await self._clock.sleep(self._scenario.start_s)
         if self._cloud.is_used(node) and node not in self._brokers:
             broker = await self._controller().register_broker(node, node, 9092, self._cloud.nodes[node].zone)
-            self._brokers[node] = _Broker(broker.broker_id, CpuRate(self._scenario.limits.balance.half_life_s, 0.0))
+            limits = self._scenario.limits
+            meter = CpuMeter(limits.balance.half_life_s, ProcessUsage(0.0, 0))
+            self._brokers[node] = _Broker(broker.broker_id, meter, ProducerLag(limits), Backlog())

@@ -13,15 +13,14 @@ from bench.elasticity.scenario import TOPIC, ZONES, Ids, Rates, Scenario
 from raylog.controller.controller import Controller
 from raylog.controller.ports import LeaderSite
 from raylog.costs.measured import MEDIAN
+from raylog.costs.sizing import FETCHES_HZ_MAX
 from raylog.leader.partitions.hosted import PartitionWork
 from raylog.model.admin import Adopted, LeaderAssignments, Released
 from raylog.model.ids import LeaderId, LogEpoch, TopicPartition
-from raylog.model.load import CpuRate, LoadReport, PartitionLoad, newest_share
+from raylog.model.load import CpuMeter, LoadReport, PartitionLoad, ProcessUsage, newest_share
 from raylog.model.routing import LeaderEndpoint
 from raylog.model.runtime.clock import Clock
 
-_FETCHES_HZ_MAX: Final = 8
-"""How often one group's fetches find records in a busy partition."""
 _ADOPT_S: Final = (0.05, 0.15)
 _RELEASE_S: Final = (0.2, 0.5)
 
@@ -100,13 +99,14 @@ class Leaders:
         self._processes[leader_id] = _Process(node, self._tasks.create_task(self._lead(leader_id, node)))
 
     async def _lead(self, leader_id: LeaderId, node: str) -> None:
+        zone = ZONES.index(self._cloud.nodes[node].zone)
         await self._clock.sleep(self._scenario.start_s)
         self._epochs[leader_id] += 1
         epoch, limits = LogEpoch(self._epochs[leader_id]), self._scenario.limits.balance
         endpoint = LeaderEndpoint(leader_id=leader_id, log_epoch=epoch, node_id=node, unix_path="", host=node, port=1)
         news: LeaderAssignments | None = await self._controller().register_leader(endpoint)
         work: dict[TopicPartition, PartitionWork] = {}
-        meter, cpu_s, sampled_s = CpuRate(limits.half_life_s, 0.0), 0.0, self._clock.monotonic()
+        meter, cpu_s, sampled_s = CpuMeter(limits.half_life_s, ProcessUsage(0.0, 0)), 0.0, self._clock.monotonic()
         while True:
             if news is not None:
                 version, led = news.version, [one.partition for one in news.partitions if one.topic_name == TOPIC]
@@ -116,8 +116,8 @@ class Leaders:
             if round(seconds, 3) >= limits.report_s:
                 served = self.served[:, [place.partition for place in work]]
                 cpu_s += seconds * min(1, self._fixed_cores + self._byte_s * float(served.sum()))
-                loads = self._loads(work, served, seconds)
-                report = LoadReport(partitions=loads, cpu=meter.sample(seconds, cpu_s))
+                cpu, demand = meter.sample(seconds, ProcessUsage(cpu_s, 0))
+                report = LoadReport(partitions=self._loads(work, served, zone, seconds), cpu=cpu, demand=demand)
                 sampled_s += seconds
             news = await self._controller().watch_assignments(leader_id, epoch, version, report)
 
@@ -134,14 +134,15 @@ class Leaders:
             await self._controller().report_released(leader_id, epoch, released)
 
     def _loads(
-        self, work: dict[TopicPartition, PartitionWork], served: Rates, seconds: float
+        self, work: dict[TopicPartition, PartitionWork], served: Rates, zone: int, seconds: float
     ) -> tuple[PartitionLoad, ...]:
         scenario, loads = self._scenario, []
         share = newest_share(seconds, scenario.limits.balance.half_life_s)
-        for (partition, meter), bytes_s in zip(work.items(), served.sum(0).tolist(), strict=True):
+        totals, received = served.sum(0).tolist(), served[zone].tolist()  # other zones upload their batches
+        for (partition, meter), bytes_s, received_bytes_s in zip(work.items(), totals, received, strict=True):
             batches_hz = bytes_s / scenario.batch_bytes
-            meter.bytes_in = int(bytes_s * seconds)
-            meter.requests = int((batches_hz + scenario.groups * min(batches_hz, _FETCHES_HZ_MAX)) * seconds)
+            meter.bytes_in = int(received_bytes_s * seconds)
+            meter.requests = int((batches_hz + scenario.groups * min(batches_hz, FETCHES_HZ_MAX)) * seconds)
             if rates := meter.sample(seconds, share):
                 loads.append(PartitionLoad(partition, *rates))
         return tuple(loads)

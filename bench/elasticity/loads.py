@@ -2,12 +2,16 @@
 
 import math
 from collections.abc import Callable
-from typing import Final, NamedTuple
+from dataclasses import replace
+from typing import Final, NamedTuple, TypeVar
 
 import numpy as np
 
 from bench.elasticity.scenario import ZONES, Preemption, Rates, Scenario
+from raylog.costs.sizing import TLS_ALLOWANCE
 from raylog.model.limits import MIB
+
+T = TypeVar("T")
 
 EVENT_S: Final = 400
 """When the load changes. Figures count from then on."""
@@ -19,14 +23,21 @@ class Case(NamedTuple):
     scenario: Scenario
     overloaded_s_max: float = math.inf
     billed_max: float = math.inf
+    serving_max: float = math.inf
+    """At the end of the run."""
 
 
 def even(mib_s: float, partitions: int = 1000) -> Rates:
     return np.full((len(ZONES), partitions), mib_s * MIB / len(ZONES) / partitions)
 
 
-def step(before: Rates, after: Rates, seconds: float = math.inf) -> Callable[[float], Rates]:
+def step(before: T, after: T, seconds: float = math.inf) -> Callable[[float], T]:
     return lambda at_s: after if EVENT_S <= at_s < EVENT_S + seconds else before
+
+
+def steady(mib_s: float, nodes: int, partitions: int = 1000) -> Scenario:
+    """Return a constant load, with the CPU time that the cost estimate assumes."""
+    return Scenario(load=lambda _: even(mib_s, partitions), nodes=nodes, seconds=1200, cpu_factor=TLS_ALLOWANCE)
 
 
 def _hot(zones: slice, partitions: slice, mib_s: float) -> Scenario:
@@ -39,11 +50,24 @@ def _day(at_s: float) -> Rates:
     return even(540 - 360 * math.cos(2 * math.pi * at_s / _DAY_S), 150)
 
 
+_STEP: Final = Scenario(load=step(even(300), even(3000)), nodes=6, seconds=1200)
 _SPOT: Final = tuple(Preemption(EVENT_S + 1200 * n, 0.2, notice_s) for n, notice_s in enumerate((120, 0, 120, 0)))
 
 CASES: Final = {
-    "steady": Case("300 MiB/s", Scenario(load=lambda _: even(300), nodes=6, seconds=1600), 0, 6),
-    "step": Case("300 to 3,000 MiB/s", Scenario(load=step(even(300), even(3000)), nodes=6, seconds=1300), 240),
+    "steady": Case("300 MiB/s with TLS, from three nodes", steady(300, 3), 0, serving_max=6),
+    "surplus": Case("300 MiB/s with TLS, from twelve nodes", steady(300, 12), 0, serving_max=6),
+    "step": Case("300 to 3,000 MiB/s", _STEP, 240, 54),
+    "step-java": Case("the same, with producer buffers of 32 MiB", replace(_STEP, buffer_bytes=32 * MIB)),
+    "step-blind": Case("the same, without usable timestamps", replace(_STEP, buffer_bytes=0)),
+    "threefold": Case("300 to 900 MiB/s", replace(_STEP, load=step(even(300), even(900))), 240, 18, 15),
+    "burst": Case("300 MiB/s, and 3,000 for 10 s", replace(_STEP, load=step(even(300), even(3000), 10)), 10, 9, 6),
+    "catch-up": Case(
+        "300 MiB/s, and consumers read four times as fast for 2 min",
+        replace(_STEP, load=lambda _: even(300), read_factor=step(1.0, 4.0, 120)),
+        120,
+        18,
+        6,
+    ),
     "hot-partition": Case("1,200 MiB/s, and one partition gains 150", _hot(slice(None), slice(7, 8), 150), 120),
     "hot-client": Case("1,200 MiB/s, and one client adds 450", _hot(slice(1, 2), slice(6), 450), 240),
     "spot": Case(

@@ -37,7 +37,11 @@ class Scenario:
     noise: float = 0.03
     """The load's relative standard deviation."""
     batch_bytes: int = 64 * KIB
+    buffer_bytes: int = 100_000 * KIB
+    """What each producer can queue. This is librdkafka's default, with records of 1 KiB."""
     groups: int = 2
+    read_factor: Callable[[float], float] = lambda _: 1.0
+    """Returns how much faster than the producers the groups read at a given second."""
     cpu_factor: float = 1.0
     """The roles' CPU time, relative to ``raylog.costs.measured``."""
     cpus: int = 4

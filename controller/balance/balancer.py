@@ -1,6 +1,9 @@
 """Balances load between leader processes: periodically plans partition moves, and starts them all in one metadata
 change.
 
+A round also starts early if the previous one was limited by ``moves_max`` and its moves have finished, or if a leader
+joins an overloaded cluster.
+
 Once the cluster is balanced, planning is skipped until something changes. The planner runs in a thread, because
 many partitions may have load. The metadata may change meanwhile, so planned moves are validated like any other move
 request.
@@ -22,17 +25,25 @@ from raylog.controller.balance.plan import (
 )
 from raylog.controller.balance.planner import plan
 from raylog.controller.context import Context
+from raylog.controller.gateway_reports import GatewayReports
 from raylog.controller.leaders.leader_keeper import LeaderKeeper
+from raylog.controller.leaders.leader_loads import LeaderLoad
 from raylog.controller.metadata.records import PartitionsMoving, PartitionsReleased, Record
 from raylog.controller.placement.node import can_be_placed
 from raylog.controller.placement.node_leaders import new_leaders
 from raylog.model.admin import Move
 from raylog.model.ids import LeaderId, TopicPartition
+from raylog.model.load import SATURATED
 from raylog.model.runtime.logs import fields
 
 _QUIET = frozenset({Verdict.BALANCED, Verdict.ONE_LEADER, Verdict.UNMEASURED})
 """Planner outcomes after which planning can be skipped until the metadata, the leaders' availability or their loads
 change."""
+_POLL_S = 1.0
+"""How often the balancer checks whether a round is due, and so the shortest time between two rounds."""
+_OVERLOAD_SHARE_MIN = 0.02
+"""In an overloaded cluster, a load is worth moving from this fraction of the busiest leader's on, even if it is below
+``move_bytes_min``. That limit assumes a leader with a whole core."""
 
 
 class BalanceRound(NamedTuple):
@@ -46,10 +57,11 @@ class BalanceRound(NamedTuple):
 class Balancer:
     """Moves partitions between leaders to balance their load. The controller runs ``run`` as a background task."""
 
-    def __init__(self, context: Context, leaders: LeaderKeeper) -> None:
+    def __init__(self, context: Context, leaders: LeaderKeeper, gateways: GatewayReports) -> None:
         self._context = context
         self._metadata = context.metadata
         self._leaders = leaders
+        self._gateways = gateways
         self._leader_loads = leaders.loads
         self._clock = context.clock
         self._limits = context.limits.balance
@@ -61,13 +73,31 @@ class Balancer:
         last round found work. Planning is skipped while these and the loads stay the same."""
         self._ordered: dict[PartitionName, tuple[LeaderId, float]] = {}
         """The moves that the balancer has requested, each with its target and request time."""
+        self._moved: set[TopicPartition] = set()
+        """The partitions whose cooldown stems from the balancer's own move."""
+        self._has_more = False
+        """Whether the last round used up the limit on concurrent moves."""
+        self._targets: set[tuple[LeaderId, str]] = set()
+        """The leaders that could receive partitions at the last check, with their nodes."""
 
     async def run(self) -> None:
-        """Balance the cluster periodically until cancelled."""
+        """Balance the cluster until cancelled."""
+        waited_s = 0.0
+        self._take_has_new_target()
         while True:
-            await self._clock.sleep(self._context.broker_config().leader_imbalance_check_interval_seconds)
-            if self.is_enabled() and not self._nothing_is_new():
-                await self.balance()
+            await self._clock.sleep(_POLL_S)
+            waited_s += _POLL_S
+            is_relief = self._take_has_new_target() and self._is_overloaded()
+            if not self.is_enabled():
+                continue
+            if is_relief:
+                # Otherwise the first of several new leaders would have to keep all that it has just received.
+                self._leader_loads.end_cooldowns(self._moved)
+            is_early = is_relief or (self._has_more and not self._is_moving())
+            if is_early or waited_s >= self._context.broker_config().leader_imbalance_check_interval_seconds:
+                waited_s = 0.0
+                if is_early or not self._nothing_is_new():
+                    await self.balance()
 
     async def balance(self) -> BalanceRound:
         """Run one round of balancing: cancel stalled moves, plan new ones, create any leaders that they need, and start
@@ -79,6 +109,8 @@ class Balancer:
             if self._add_leaders(computed):
                 computed = await self.compute_plan(planned=True)
             self._request_moves(computed.plan.moves)
+            moves = len(computed.plan.moves)
+            self._has_more = moves + computed.view.moving >= computed.goals.moves_max and (self._has_more or moves > 0)
             await self._metadata.settled()
             self._quiet_at = seen_at if self._is_quiet(computed) else None
             return computed
@@ -90,6 +122,7 @@ class Balancer:
         Each call also updates the estimates of the nodes' speeds.
         """
         self._leader_loads.forget_old()
+        self._moved = set(filter(self._leader_loads.has_cooldown, self._moved))
         self._leader_loads.estimate_speeds()
         state = self._metadata.planned if planned else self._metadata.durable
         capacity = float(self._limits.leader_bytes_max)
@@ -112,17 +145,60 @@ class Balancer:
                     (TopicPartition(*departure[:2]), record.leader_id) for departure in record.released
                 )
             elif isinstance(record, PartitionsMoving):
-                places = (TopicPartition(*destination[:2]) for destination in record.moves)
+                places = [TopicPartition(*destination[:2]) for destination in record.moves]
+                self._moved.difference_update(places)
+                self._moved.update(filter(self._is_ordered, places))
                 found = ((place, durable.partition(place)) for place in places)
                 self._leader_loads.moving((place, one.leader_id) for place, one in found if one is not None)
 
     def is_enabled(self) -> bool:
         return self._context.broker_config().auto_leader_rebalance_enable
 
+    def _is_ordered(self, place: TopicPartition) -> bool:
+        """Return whether the partition's pending move is the balancer's."""
+        durable = self._metadata.durable
+        if (partition := durable.partition(place)) is None:
+            return False
+        order = self._ordered.get(PartitionName(durable.topics[place.topic_id].name, place.partition))
+        return order is not None and order[0] == partition.moving_to
+
+    def _is_moving(self) -> bool:
+        """Return whether over half of the allowed moves are in flight. A few slow ones must not delay all others."""
+        state = self._metadata.planned
+        moving = sum(state.partition_count(leader_id) - state.settled_count(leader_id) for leader_id in state.leaders)
+        return moving > self._limits.moves_max // 2
+
+    def _take_has_new_target(self) -> bool:
+        """Return whether a leader has been added, has started or has returned to service since the last call."""
+        state, known = self._metadata.durable, self._targets
+        self._targets = {
+            (leader_id, leader.node)
+            for leader_id, leader in state.leaders.items()
+            if not leader.dedicated
+            and leader.node not in state.draining
+            and (self._leaders.watch.is_live(leader_id) or not state.is_needed(leader_id))
+        }
+        return not self._targets <= known
+
+    def _reports(self) -> list[LeaderLoad]:
+        state = self._metadata.durable
+        needed = (leader for leader_id, leader in state.leaders.items() if state.is_needed(leader_id))
+        return [report for leader in needed if (report := self._leader_loads.of(leader.endpoint))]
+
+    def _is_overloaded(self) -> bool:
+        """Return whether any leader or gateway is saturated, or any leader over its capacity."""
+        if any(one.demand >= SATURATED or one.weight > self._limits.leader_bytes_max for one in self._reports()):
+            return True
+        return any(one.demand >= SATURATED for loads in self._gateways.loads().values() for one in loads)
+
     def _goals(self) -> Goals:
+        load_min = float(self._limits.move_bytes_min)
+        busiest = max((one.weight for one in self._reports()), default=0.0)
+        if busiest > load_min and self._is_overloaded():
+            load_min = min(load_min, _OVERLOAD_SHARE_MIN * busiest)
         return Goals(
             band=self._context.broker_config().leader_imbalance_per_broker_percentage / 100,
-            load_min=float(self._limits.move_bytes_min),
+            load_min=load_min,
             counts_min=self._limits.move_partitions_min,
             moves_max=self._limits.moves_max,
         )

@@ -54,6 +54,7 @@ def observe(
     or idle still counts as a possible target, since it is started on demand.
     """
     too_many = surplus(state, rules.nodes)
+    led = {leader_id: state.led_by(leader_id) for leader_id in state.leaders}
     leaders = []
     for leader_id, leader in state.leaders.items():
         is_idle = not state.is_needed(leader_id) or is_suspended(leader_id)
@@ -65,13 +66,14 @@ def observe(
             capacity=capacity * leader_loads.speed(leader_id),
             dedicated=leader.dedicated,
             standing=_standing(state, leader, leader_id in too_many) if can_serve else Standing.AWAY,
-            is_measured=is_idle or leader_loads.of(leader.endpoint) is not None,
+            is_measured=is_idle
+            or leader_loads.of(leader.endpoint) is not None
+            or leader_loads.are_carried(led[leader_id]),
         )
         leaders.append(view)
     notable = list(_unsettled_or_constrained(state, leaders))
     if asked is not None and asked.topic in state.topic_ids:
         notable.append(TopicPartition(state.topic_ids[asked.topic], asked.number))
-    led = {leader_id: state.led_by(leader_id) for leader_id in state.leaders}
     return Observed(tuple(leaders), state.topics.copy(), led, notable, leader_loads.snapshot())
 
 

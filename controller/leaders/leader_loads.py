@@ -57,10 +57,12 @@ class LeaderLoad(NamedTuple):
 
     log_epoch: LogEpoch
     bytes_in: float
+    """Includes the bytes that gateways upload, which ``weight`` does not."""
     bytes_out: float
     requests: float
     weight: float
     cpu: float
+    demand: float
     memory_bytes: int
     idle_s: float
 
@@ -112,11 +114,12 @@ class LeaderLoads:
         weight = sum(load.weight for load in loads)
         self._leaders[leader_id] = LeaderLoad(
             log_epoch=log_epoch,
-            bytes_in=sum(load.bytes_in for load in loads),
+            bytes_in=sum(load.bytes_in for load in loads) + report.uploaded_bytes,
             bytes_out=sum(load.bytes_out for load in loads),
             requests=sum(load.requests for load in loads),
             weight=weight,
             cpu=report.cpu,
+            demand=max(report.cpu, report.demand),
             memory_bytes=report.memory_bytes,
             idle_s=report.idle_s,
         )
@@ -139,8 +142,23 @@ class LeaderLoads:
         for partition, source in moves:
             self._moved_s[partition] = now_s
             load = self._loads.get(source, {}).get(partition)
+            if load is None and partition in self._carried:  # it moves again before it was measured
+                load = self._carried[partition].load
+            elif load is None and source in self._loads:
+                load = 0.0
             if load is not None:
                 self._carried[partition] = _Carried(load, now_s + _CARRIED_REPORTS * self._limits.report_s)
+
+    def are_carried(self, partitions: Iterable[TopicPartition]) -> bool:
+        """Return whether the loads of all these partitions are known from their previous leaders."""
+        return all(partition in self._carried for partition in partitions)
+
+    def end_cooldowns(self, partitions: Iterable[TopicPartition]) -> None:
+        for partition in partitions:
+            self._moved_s.pop(partition, None)
+
+    def has_cooldown(self, partition: TopicPartition) -> bool:
+        return partition in self._moved_s
 
     def forget_old(self) -> None:
         now_s = self._clock.monotonic()

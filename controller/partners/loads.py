@@ -51,7 +51,9 @@ class ZoneLoads:
         if sum(totals) <= self._work_min:
             return {}
         # A least-squares fit, in which idle gateways' overhead has no weight. Demand beyond a core did no work.
-        products = (min(1.0, report.demand) * total for report, total in zip(reports, totals, strict=True))
+        products = (
+            (report.busy or min(1.0, report.demand)) * total for report, total in zip(reports, totals, strict=True)
+        )
         cores_per_work = sum(products) / sum(total * total for total in totals)
         cores: dict[LeaderId, list[float]] = defaultdict(lambda: list(NO_LOAD))
         for report in reports:

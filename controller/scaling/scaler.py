@@ -15,7 +15,7 @@ from typing import NamedTuple
 from raylog.controller.context import Context
 from raylog.controller.gateway_reports import GatewayReports
 from raylog.controller.leaders.leader_keeper import LeaderKeeper
-from raylog.controller.leaders.leader_loads import LeaderLoads
+from raylog.controller.leaders.leader_loads import LeaderLoad, LeaderLoads
 from raylog.controller.metadata.records import Record, like
 from raylog.controller.metadata.state import MetadataState
 from raylog.controller.nodes.drains import cancel_scale_down, start_scale_down
@@ -31,6 +31,7 @@ from raylog.controller.scaling.sizer import (
     SizeGoals,
     SizePlan,
     Sizer,
+    SizeRule,
     Standing,
     Stays,
     Verdict,
@@ -39,6 +40,8 @@ from raylog.model.errors import RetryError
 from raylog.model.ids import LeaderId
 from raylog.model.runtime.logs import fields
 
+_STARTING_S = 30.0
+"""For this long, a new node's gateways count as capacity although they have not reported."""
 _NEWER = (Stays.ONLY_IN_ZONE, Stays.KEPT)
 """Reasons reported under a separate key, because Raylog 0.1's commands fail on reasons that they do not know."""
 
@@ -74,20 +77,21 @@ class Observer:
             and not waits_for_a_node(leader, rules.nodes)
         ]
         measured = [(leader, report) for leader in at_work if (report := self.leader_loads.of(leader.endpoint))]
-        loads: dict[str, float] = defaultdict(float)
+        loads: dict[str, list[LeaderLoad]] = defaultdict(list)
         by_node: dict[str, float] = defaultdict(float)
         for leader, report in measured:
             by_node[leader.node] += report.weight
             if not leader.dedicated:
-                loads[leader.wal_class] += report.weight
-        reported = self.gateways.cpus()
-        gateways = {node.name: reported.get(node.name, []) for node in rules.nodes}
-        gateways_cpu = sum(sum(cpus) for cpus in gateways.values())
-        cpu = gateways_cpu + sum(report.cpu for _, report in measured)
+                loads[leader.wal_class].append(report)
+        reported, used = self.gateways.loads(), self.gateways.cpus()
+        gateways = {node.name: [load.demand for load in reported.get(node.name, ())] for node in rules.nodes}
+        cpu = sum(sum(used.get(name, ())) for name in gateways) + sum(report.cpu for _, report in measured)
         demands = self._load_demands(state, serving, loads)
         # A gateway has one event loop, so it can use only one CPU however many its node has.
-        if count := sum(len(gateways[node.name]) for node in serving):
-            demands.append(Demand(kind=Kind.GATEWAYS, use=gateways_cpu / count))
+        if counts := [len(gateways[node.name]) for node in serving if gateways[node.name]]:
+            ages_s = [now_s - self._known_since_s[node.start_id] for node in serving if not gateways[node.name]]
+            count = sum(counts) + fmean(counts) * sum(age_s < _STARTING_S for age_s in ages_s)
+            demands.append(Demand(kind=Kind.GATEWAYS, use=sum(map(sum, gateways.values())) / count))
         if cpus := sum(node.cpus for node in serving):  # Ray may report no CPUs
             demands.append(Demand(kind=Kind.CPU, use=cpu / cpus))
         partitions: Counter[str] = Counter()
@@ -107,7 +111,7 @@ class Observer:
                     partitions=partitions[node.name],
                     age_s=now_s - self._known_since_s[node.start_id],
                     is_head=node.is_head,
-                    only_coordinates=not node.leaders,
+                    only_coordinates=not node.leaders and (node.zone is None or not node.cpus),
                     has_controller=node.name == self.own_node,
                     runs_jobs=node.name in with_jobs,
                 )
@@ -124,9 +128,11 @@ class Observer:
             return Standing.DRAINED
         return Standing.LEFT if self.is_cleared(node) else Standing.LEAVING
 
-    def _load_demands(self, state: MetadataState, serving: list[Node], loads: Mapping[str, float]) -> list[Demand]:
+    def _load_demands(
+        self, state: MetadataState, serving: list[Node], loads: Mapping[str, list[LeaderLoad]]
+    ) -> list[Demand]:
         """Return the utilisation of each WAL class: its total load (``loads``) divided by the capacity of its leaders
-        on the ``serving`` nodes.
+        on the ``serving`` nodes, or their mean CPU demand if that is higher.
 
         Leaders dedicated to a single partition are excluded. A node whose leaders do not exist yet is assumed to have
         typical capacity.
@@ -136,14 +142,18 @@ class Observer:
             if not leader.dedicated:
                 speeds[leader.node, leader.wal_class].append(self.leader_loads.speed(leader.leader_id))
         capacities: dict[str, float] = defaultdict(float)
+        counts: Counter[str] = Counter()
         for node in serving:
             for wal_class in node.mounts:
+                counts[wal_class] += node.leaders
                 capacities[wal_class] += self.capacity * fmean(speeds[node.name, wal_class] or [1.0]) * node.leaders
-        return [
-            Demand(kind=Kind.LOAD, wal_class=wal_class, use=load / capacities[wal_class])
-            for wal_class, load in sorted(loads.items())
-            if capacities[wal_class]
-        ]
+        demands = []
+        for wal_class, reports in sorted(loads.items()):
+            if counts[wal_class]:
+                by_weight = sum(report.weight for report in reports) / capacities[wal_class]
+                by_cpu = sum(report.demand for report in reports) / counts[wal_class]
+                demands.append(Demand(kind=Kind.LOAD, wal_class=wal_class, use=max(by_weight, by_cpu)))
+        return demands
 
 
 class ScalingRound(NamedTuple):
@@ -187,7 +197,9 @@ class Scaler:
         """Periodically adjust the number of nodes to the load, until cancelled. Errors other than RetryError stop the
         controller."""
         while True:
-            await self._clock.sleep(self._limits.look_s)
+            # A round returns only one drained node to service, and a sudden load may need many.
+            is_returning = self.latest is not None and self.latest.plan.verdict is Verdict.TAKES_BACK
+            await self._clock.sleep(self._limits.look_s / (10 if is_returning else 1))
             try:
                 await self.run_round()
             except RetryError as error:
@@ -259,6 +271,7 @@ class Scaler:
 
 def describe(result: ScalingRound) -> dict[str, object]:
     plan, need = result.plan, result.plan.need
+    rule = SizeRule(result.goals, len(result.view.zone_sizes))
     return {
         "verdict": plan.verdict.value,
         "node": plan.node or None,
@@ -267,7 +280,7 @@ def describe(result: ScalingRound) -> dict[str, object]:
         "needed": need.unbounded,
         "nodes_min": result.goals.nodes_min,
         "nodes_max": result.goals.nodes_max,
-        "use_aimed_at": result.goals.use,
+        "use_aimed_at": round(rule.capacity(need.demand.kind if need.demand else Kind.CPU).use, 4),
         "up_s": result.goals.up_s,
         "down_s": result.goals.down_s,
         "demand": None if need.demand is None else _demand(need.demand),

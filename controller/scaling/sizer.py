@@ -2,7 +2,8 @@
 
 The planner keeps a history of recent demand and is otherwise pure, so the same samples give the same plans.
 
-- The required node count scales with actual over target utilisation, as in Kubernetes' HorizontalPodAutoscaler.
+- The required node count scales with actual over target utilisation, as in Kubernetes' HorizontalPodAutoscaler. The
+  target comes from ``raylog.model.capacity``.
 - The cluster grows quickly and shrinks slowly (``Window``), one node at a time. It never shrinks while a report from a
   leader process or from a node's gateways is missing.
 - New nodes go to the zones that need them (``controller.scaling.zones``).
@@ -22,6 +23,7 @@ from math import ceil
 
 from raylog.controller.ports import NodeRequest, SizeRequest
 from raylog.controller.scaling.zones import ClosedZones, with_reserve, zones_to_grow
+from raylog.model.capacity import GATEWAY_FIXED_CORES, Capacity
 from raylog.model.limits import ScalingLimits
 
 _ROUNDING = 1e-9
@@ -62,7 +64,7 @@ class NodeView:
     """The time since the controller first saw the node."""
     is_head: bool = False
     only_coordinates: bool = False
-    """Whether the node runs no leaders and therefore takes no share of the load."""
+    """Whether the node runs no leaders and lacks a zone or CPUs, so that it cannot replace a zone's last worker."""
     has_controller: bool = False
     runs_jobs: bool = False
     """Whether other programs use the node, so that Ray would keep it even if it were drained."""
@@ -70,9 +72,9 @@ class NodeView:
 
 class Kind(Enum):
     LOAD = "load"
-    """The load of a WAL class's shared leaders."""
+    """The load or the CPU demand of a WAL class's shared leaders, whichever is higher."""
     GATEWAYS = "gateways"
-    """The load of the gateways."""
+    """The CPU demand of the gateways."""
     CPU = "cpu"
     """The CPU time of all leaders and gateways."""
 
@@ -108,8 +110,8 @@ class ClusterView:
 
     @property
     def zone_sizes(self) -> Counter[str]:
-        """The number of serving nodes in each zone, without those that only coordinate."""
-        return Counter(node.zone for node in self.serving if node.zone is not None and not node.only_coordinates)
+        """The number of serving nodes in each zone. A head without leaders counts, because it serves clients."""
+        return Counter(node.zone for node in self.serving if node.zone is not None)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -134,22 +136,63 @@ class Need:
     """The required number of nodes in each zone, if there are several."""
 
 
+class SizeRule:
+    """Turns utilisation into numbers of nodes.
+
+    If the target follows from the reserve for a lost zone, the tolerance lies only above it, so that a cluster shrinks
+    to the size that the cost estimate prices.
+    """
+
+    def __init__(self, limits: ScalingLimits, zones: int) -> None:
+        self._limits = limits
+        self._zones = zones
+        self._follows_reserve = zones > 1 and not limits.use
+
+    def capacity(self, kind: Kind) -> Capacity:
+        if self._limits.use:
+            return Capacity(use=self._limits.use, use_after_loss=1.0)
+        return Capacity.across(self._zones, GATEWAY_FIXED_CORES if kind is Kind.GATEWAYS else 0.0)
+
+    def nodes(self, demand: Demand, present: int) -> int:
+        capacity = self.capacity(demand.kind)
+        return self._rounded(capacity.needed(capacity.load(demand.use, present)), present)
+
+    def zone_nodes(self, gateway_use: float, present: int) -> int:
+        """Return the nodes for one zone's gateways. A zone may be slightly busier than the reserve allows the mean."""
+        capacity = self.capacity(Kind.GATEWAYS)
+        needed = capacity.needed(capacity.load(gateway_use, present))
+        return self._rounded(needed / (1 + self._limits.band) if self._follows_reserve else needed, present)
+
+    def survivors(self, demand: Demand, sizes: Counter[str]) -> int:
+        """Return the nodes that must remain after the loss of any zone."""
+        capacity = self.capacity(demand.kind)
+        needed = capacity.needed_after_loss(capacity.load(demand.use, sizes.total()))
+        if self._follows_reserve:
+            return self._rounded(needed, sizes.total() - max(sizes.values()))
+        return ceil(needed - _ROUNDING)
+
+    def _rounded(self, needed: float, present: int) -> int:
+        band = self._limits.band
+        is_tolerated = (0 if self._follows_reserve else -band) <= needed / present - 1 <= band
+        return present if is_tolerated else max(1, ceil(needed - _ROUNDING))
+
+
 def need_of(view: ClusterView, goals: SizeGoals) -> Need:
-    serving = view.serving
+    serving, rule = view.serving, SizeRule(goals, len(view.zone_sizes))
     nodes, further, by_class = 0, 0, {}
     for demand in view.demands:
         takers = sum(not demand.wal_class or demand.wal_class in node.mounts for node in serving)
-        needed = _nodes_for(demand.use, max(1, takers), goals)
+        needed = rule.nodes(demand, max(1, takers))
         if takers < len(serving):
             # Only nodes that support this WAL class can meet its demand.
             by_class[demand.wal_class] = needed
             further += max(0, needed - takers)
-            needed += sum(node.only_coordinates for node in serving)
+            needed += sum(not node.mounts for node in serving)
         nodes = max(nodes, needed)
-    by_zone, sizes = _zone_needs(view, goals), view.zone_sizes
+    by_zone, sizes = _zone_needs(view, rule), view.zone_sizes
     further = max(further, sum(max(0, needed - sizes[zone]) for zone, needed in by_zone.items()))
     if by_zone:
-        nodes = max(nodes, sum(by_zone.values()) + sum(node.only_coordinates for node in serving))
+        nodes = max(nodes, sum(by_zone.values()) + sum(node.only_coordinates and not node.zone for node in serving))
     if further:
         nodes = max(nodes, len(serving) + further)
     bounded = min(max(nodes, goals.nodes_min), goals.nodes_max)
@@ -157,22 +200,17 @@ def need_of(view: ClusterView, goals: SizeGoals) -> Need:
     return Need(nodes=bounded, unbounded=nodes, demand=most, by_class=by_class, by_zone=by_zone)
 
 
-def _zone_needs(view: ClusterView, goals: SizeGoals) -> dict[str, int]:
+def _zone_needs(view: ClusterView, rule: SizeRule) -> dict[str, int]:
     sizes = view.zone_sizes
     if len(sizes) < 2:
         return {}
     needed = {}
     for zone, size in sizes.items():
-        load = sum(node.gateway_use for node in view.nodes if node.zone == zone and not node.only_coordinates)
-        wanted = _nodes_for(load / size, size, goals)
+        load = sum(node.gateway_use for node in view.nodes if node.zone == zone)
+        wanted = rule.zone_nodes(load / size, size)
         needed[zone] = min(wanted, size) if zone in view.closed_zones else wanted
-    use = max((demand.use for demand in view.demands if demand.kind is not Kind.LOAD), default=0.0)
-    return with_reserve(needed, use * sizes.total() - _ROUNDING, view.closed_zones)
-
-
-def _nodes_for(use: float, nodes: int, goals: SizeGoals) -> int:
-    off = use / goals.use
-    return nodes if abs(off - 1) <= goals.band else max(1, ceil(nodes * off - _ROUNDING))
+    survivors = max((rule.survivors(each, sizes) for each in view.demands if each.kind is not Kind.LOAD), default=0)
+    return with_reserve(needed, survivors, view.closed_zones)
 
 
 class Window:
@@ -403,7 +441,7 @@ class Sizer:
     def _next(self, view: ClusterView, need: Need, goals: SizeGoals) -> tuple[Verdict, NodeView | None]:
         serving = len(view.serving)
         if self._wanted > serving:
-            again = _to_take_back(view)
+            again = _to_take_back(view, need)
             return (Verdict.GROWS if again is None else Verdict.TAKES_BACK), again
         if self._wanted < serving:
             return self._next_to_shrink(view, need)
@@ -426,11 +464,14 @@ class Sizer:
         return (Verdict.ALL_STAY if leaving is None else Verdict.SHRINKS), leaving
 
 
-def _to_take_back(view: ClusterView) -> NodeView | None:
+def _to_take_back(view: ClusterView, need: Need) -> NodeView | None:
     """Choose a scaled-down node to return to service, because the cluster needs more nodes. Return None if there is
     none.
 
-    A node that is still draining is preferred, because Ray may already be removing a fully drained one.
+    Zones that lack nodes come first. Then a node that is still draining is preferred, because Ray may already be
+    removing a fully drained one.
     """
     went = view.standing(Standing.LEAVING, Standing.LEFT)
+    lacking = Counter(need.by_zone) - view.zone_sizes
+    went = [node for node in went if node.zone in lacking] or went
     return min(went, key=lambda node: (node.standing is Standing.LEFT, -node.partitions, node.name), default=None)

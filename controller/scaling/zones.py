@@ -1,7 +1,7 @@
 """Decides how many nodes each zone needs. Clients use the gateways of their own zone, so a node helps only there.
 
 - Each zone needs enough nodes for the load of its gateways.
-- After the loss of any zone, the other zones must be able to carry the whole load, at full utilisation.
+- After the loss of any zone, the other zones must be able to carry the whole load (``raylog.model.capacity``).
 - Further nodes go to the smallest zone.
 """
 

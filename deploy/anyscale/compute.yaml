@@ -16,7 +16,7 @@ head_node:
     CPU: 0
 worker_nodes:
   - name: broker
-    instance_type: m6in.xlarge
+    instance_type: c6in.xlarge
     min_nodes: 3
     max_nodes: 8
     market_type: ON_DEMAND

@@ -9,7 +9,7 @@
 # Ray requires an authentication token. Create yours once with `ray get-auth-token --generate`, and `ray up` copies it
 # to the nodes.
 cluster_name: raylog
-max_workers: 8
+max_workers: 11
 idle_timeout_minutes: 15
 
 # Raylog has its own node provider, because Ray's `aws` provider opens SSH to the internet. `vpc` stands for the VPC's
@@ -35,7 +35,7 @@ available_node_types:
     resources: {}
     labels: {ray.io/availability-zone: us-east-1c}
     node_config: &node
-      InstanceType: m6in.xlarge
+      InstanceType: c6in.xlarge
       ImageId: resolve:ssm:/aws/service/canonical/ubuntu/server/24.04/stable/current/amd64/hvm/ebs-gp3/ami-id
       IamInstanceProfile: {Name: raylog-head}
       SubnetIds: [subnet-0123456789abcdef2]

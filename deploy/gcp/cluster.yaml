@@ -19,7 +19,7 @@
 # Ray requires an authentication token. Create yours once with `ray get-auth-token --generate`, and `ray up` copies it
 # to the nodes.
 cluster_name: raylog
-max_workers: 8
+max_workers: 11
 idle_timeout_minutes: 15
 
 # Raylog has its own node provider, because Ray's `gcp` provider supports only one zone.

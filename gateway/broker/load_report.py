@@ -12,7 +12,7 @@ from raylog.model.admin import ControllerClient
 from raylog.model.errors import RetryError
 from raylog.model.features import PARTNERS_SINCE
 from raylog.model.limits import BalanceLimits, stretch
-from raylog.model.load import CpuRate, GatewayLoad, ProcessUsage
+from raylog.model.load import CpuMeter, GatewayLoad, ProcessUsage
 from raylog.model.runtime.clock import Clock
 
 
@@ -24,18 +24,19 @@ async def report_load(
     routes: RouteFollower,
     work: WorkMeter,
     usage: Callable[[], ProcessUsage],
+    lag_factor: Callable[[float], float],
     clock: Clock,
     limits: BalanceLimits,
 ) -> None:
     """Report periodically, until cancelled. ``index`` is the gateway's number on its node."""
-    rate = CpuRate(limits.half_life_s, usage().cpu_s)
+    meter = CpuMeter(limits.half_life_s, usage())
     sampled_s = clock.monotonic()
     while True:
         await clock.sleep(limits.report_s * stretch(len(routes.table.brokers)))
         now_s = clock.monotonic()
         seconds, sampled_s = now_s - sampled_s, now_s
-        cpu = rate.sample(seconds, usage().cpu_s)
-        load = GatewayLoad(work=work.take(routes.table, seconds), demand=cpu)
+        cpu, demand = meter.sample(seconds, usage(), lag_factor(now_s))
+        load = GatewayLoad(work=work.take(routes.table, seconds), demand=demand, busy=meter.busy)
         is_understood = routes.table.metadata_version >= PARTNERS_SINCE
         with suppress(RetryError):
             await controller.report_gateway(node_id, index, cpu, load=load if is_understood else None)

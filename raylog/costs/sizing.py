@@ -1,7 +1,8 @@
 """Finds the smallest cluster of a given machine type that can handle a workload, even after the loss of a zone.
 
 Nodes are sized by network, CPU and memory, and run the default number of processes. The Ray head counts as a node:
-it serves clients, but runs no leader processes if two other nodes can host them (docs/design/nodes.md).
+it serves clients, but runs no leader processes if two other nodes can host them (docs/design/nodes.md). The number of
+processes follows ``raylog.model.capacity``, as it does in the autoscaler.
 """
 
 import math
@@ -12,14 +13,15 @@ from typing import Final
 from raylog.costs.measured import FANOUT, Coefficients
 from raylog.costs.prices import Machine, Region
 from raylog.costs.traffic import Layout, Traffic, Workload, traffic
+from raylog.model.capacity import BUSY_MAX, Capacity
 from raylog.model.config import ClusterConfig
 from raylog.model.limits import MIB
+from raylog.model.load import weight
 from raylog.storage.wals.wal_class import WalClass
 
 NODES_MAX: Final = 3000
-BUSY_MAX: Final = 0.85
-"""The maximum utilisation at peak load after the loss of a zone. It applies to a node's network and CPUs, and to each
-process's single core."""
+FETCHES_HZ_MAX: Final = 8
+"""How often one group's fetches find records in a busy partition."""
 TLS_ALLOWANCE: Final = 1.25
 ARM_ALLOWANCE: Final = 1.25
 """Multipliers for the measured CPU time. Both are assumptions: the benchmark uses neither TLS nor an Arm machine."""
@@ -100,8 +102,8 @@ def utilisation(peak: Workload, layout: Layout, machine: Machine, region: Region
         cpu=cpus * _allowance(machine) / machine.cpus,
         memory=_node_gib(layout, leaders) / (machine.memory_gib or math.inf),
         processes=max(
-            _gateways_needed(peak, machine, measured) / nodes / layout.gateways,
-            _leaders_needed(peak, machine, layout) / layout.all_leaders,
+            _gateways_needed(peak, machine, measured) / layout.all_gateways,
+            _leaders_needed(peak, machine, layout, region) / layout.all_leaders,
         ),
         volume=peak.bytes_s / leader_nodes / _VOLUME_BYTES_S if layout.wal.kind == "file" else 0.0,
     )
@@ -122,16 +124,21 @@ def _leader_cpus(peak: Workload, measured: Coefficients) -> float:
 
 def _gateways_needed(peak: Workload, machine: Machine, measured: Coefficients) -> float:
     """Return the number of gateways that the peak load needs, given that each uses at most one core."""
-    return _gateway_cpus(peak, measured) / (BUSY_MAX / _allowance(machine) - measured.gateway.cores)
+    allowance = _allowance(machine)
+    capacity = Capacity.across(peak.zones, measured.gateway.cores * allowance)
+    return capacity.needed(_gateway_cpus(peak, measured) * allowance)
 
 
-def _leaders_needed(peak: Workload, machine: Machine, layout: Layout) -> float:
+def _leaders_needed(peak: Workload, machine: Machine, layout: Layout, region: Region) -> float:
     """Return the number of leaders that the peak load needs.
 
-    A leader is limited by its one core, and by the throughput at which the balancer moves partitions away from it.
+    A leader is limited by its one core, and by the load at which the balancer moves partitions away from it.
     """
-    for_cpu = _leader_cpus(peak, layout.measured) / (BUSY_MAX / _allowance(machine) - layout.measured.leader.cores)
-    return max(for_cpu, peak.bytes_s / layout.limits.balance.leader_bytes_max / BUSY_MAX)
+    measured, batches_hz = layout.measured, peak.bytes_s / peak.batch_bytes
+    cores = (_leader_cpus(peak, measured) + layout.all_leaders * measured.leader.cores) * _allowance(machine)
+    received_bytes_s = peak.bytes_s / (peak.zones if traffic(peak, layout, region).path == "bucket" else 1)
+    load = weight(received_bytes_s, 0, batches_hz + peak.fanout * min(batches_hz, peak.partitions * FETCHES_HZ_MAX))
+    return Capacity.across(peak.zones).needed(max(cores, load / layout.limits.balance.leader_bytes_max))
 
 
 def _node_bytes_s(peak: Workload, left: Traffic, nodes: int, leader_nodes: int) -> float:
@@ -151,5 +158,6 @@ def _node_gib(layout: Layout, leaders: int) -> float:
     gateway, leader = layout.limits.gateway, layout.limits.leader
     gateway_bytes = gateway.total_bytes_max + gateway.fetch_total_bytes_max + gateway.block_cache_bytes
     leader_bytes = leader.unflushed_bytes_max + leader.tail_cache_bytes + 2 * layout.limits.compaction.segment_bytes
+    leader_bytes += leader.recent_slots_bytes
     used = layout.gateways * (_PROCESS_BYTES + gateway_bytes) + leaders * (_PROCESS_BYTES + leader_bytes)
     return _NODE_GIB + used / _GIB

@@ -446,10 +446,11 @@ class BalanceLimits:
     move_partitions_min: int = 10
     """The balancer tolerates a leader process whose partition count differs from the mean by up to this number."""
     moves_max: int = 50
-    """Maximum number of concurrent partition moves. The balancer defers additional moves to its next check."""
+    """Maximum number of concurrent partition moves. The balancer starts further moves as these finish."""
     rest_s: float = 300.0
-    """Cooldown after any move of a partition, manual or automatic, before the balancer moves it again. Also the
-    time for which a broker's load must stay low before the clients that were sent elsewhere return."""
+    """Cooldown after any move of a partition, manual or automatic, before the balancer moves it again. After an
+    automatic move, it ends early if a leader process joins an overloaded cluster. Also the time for which a
+    broker's load must stay low before the clients that were sent elsewhere return."""
     move_s_max: float = 120.0
     """The balancer cancels a partition move that has not begun within this time because the target leader process has
     not started."""
@@ -463,12 +464,13 @@ class ScalingLimits:
     cluster size.
     """
 
-    use: float = 0.5
+    use: float = 0.0
     """Target utilisation for autoscaling, as a fraction of the leader processes' total capacity, of one CPU per
-    gateway, and of the nodes' CPUs."""
+    process, and of the nodes' CPUs. If unset (0), it leaves room for the loss of a zone: about 0.57 with three zones
+    and 0.43 with two. With one zone, it is 0.5."""
     band: float = 0.1
-    """Autoscaling tolerance. The cluster size stays the same while utilisation is within this fraction of
-    ``scaling.use``."""
+    """Autoscaling tolerance. The cluster does not grow while utilisation is within this fraction of the target. With
+    one zone, or if ``scaling.use`` is set, it does not shrink either."""
     up_s: float = 15.0
     """How long the load must require more nodes before the controller requests them."""
     down_s: float = 300.0

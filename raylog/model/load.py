@@ -12,6 +12,7 @@ from array import array
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, fields, replace
 from typing import Any, Final, NamedTuple, Self
+from uuid import UUID
 
 from raylog.model.ids import TopicId, TopicPartition
 from raylog.model.partners import Shard
@@ -22,11 +23,15 @@ PRODUCER_RESOURCE: Final = 105
 """A Raylog-specific resource type, for which DescribeConfigs returns the result of ``ControllerClient.producers``."""
 REQUEST_BYTES: Final = 8 * 1024
 """The weight of a request: it costs a leader about as much time as handling this many bytes."""
+SATURATED: Final = 0.8
+"""The fraction of time from which a busy event loop counts as saturated."""
+_TOTALS: Final = TopicId(UUID(int=0))
+"""In a pickled ``LoadReport``, a topic without partitions that holds further fields. Earlier releases skip it."""
 
 
 class PartitionLoad(NamedTuple):
     """The bytes in, bytes out and requests per second that a leader process handles for one partition. Bytes that
-    gateways read directly from the bucket do not count."""
+    gateways upload to the bucket, or read from it, do not count."""
 
     partition: TopicPartition
     bytes_in: float
@@ -53,6 +58,10 @@ class LoadReport:
     memory_bytes: int = 0
     idle_s: float = 0.0
     """How long the leader has been without requests and other work."""
+    demand: float = 0.0
+    """See ``CpuMeter``. Earlier releases report neither this nor the next field."""
+    uploaded_bytes: float = 0.0
+    """Bytes per second that gateways upload for the leader's partitions."""
 
     def __reduce__(self) -> tuple[Any, ...]:
         """Pickle by topic, with 16 bytes for each partition. The report is sent every few seconds, with up to thousands
@@ -62,6 +71,7 @@ class LoadReport:
             numbers, packed = topics.setdefault(topic_id, (array("i"), array("f")))
             numbers.append(number)
             packed.extend(rates)
+        topics[_TOTALS] = array("i"), array("d", (self.demand, self.uploaded_bytes))
         return _report_from, (topics, self.cpu, self.memory_bytes, self.idle_s)
 
 
@@ -73,7 +83,15 @@ def _report_from(
         for topic_id, (numbers, packed) in topics.items()
         for place, number in enumerate(numbers)
     )
-    return LoadReport(partitions=partitions, cpu=cpu, memory_bytes=memory_bytes, idle_s=idle_s)
+    totals = topics[_TOTALS][1] if _TOTALS in topics else (0.0, 0.0)
+    return LoadReport(
+        partitions=partitions,
+        cpu=cpu,
+        memory_bytes=memory_bytes,
+        idle_s=idle_s,
+        demand=totals[0],
+        uploaded_bytes=totals[1],
+    )
 
 
 @sent()
@@ -85,6 +103,8 @@ class GatewayLoad:
     """The cores that the gateway would use if its CPU were unlimited."""
     work: dict[Shard, float] = field(default_factory=dict)
     """The ``weight`` per second of the records that its clients have produced and fetched since the last report."""
+    busy: float = 0.0
+    """``CpuMeter.busy`` for the same period."""
 
 
 class ProcessUsage(NamedTuple):
@@ -92,6 +112,8 @@ class ProcessUsage(NamedTuple):
     """The CPU seconds that the process has used since its start."""
     memory_bytes: int
     """The resident memory, including what the process shares with others."""
+    waiting_s: float = 0.0
+    """How long its event loop has waited for a CPU since its start."""
 
 
 def newest_share(seconds: float, half_life_s: float) -> float:
@@ -100,29 +122,37 @@ def newest_share(seconds: float, half_life_s: float) -> float:
     return share
 
 
-class CpuRate:
-    """A moving average of a process's CPU usage, initialised from the first full interval."""
+class CpuMeter:
+    """Measures a process's CPU usage and its *demand*, which are equal unless its event loop is saturated.
 
-    def __init__(self, half_life_s: float, cpu_s: float) -> None:
-        """Start a moving average of CPU usage. ``cpu_s`` is the CPU time that the process has used so far."""
+    The demand of a saturated loop is the fraction of the last interval in which it ran or waited for a CPU. So it shows
+    without the delay of a moving average, and also if the process gets only a part of a core.
+    """
+
+    def __init__(self, half_life_s: float, usage: ProcessUsage) -> None:
         self._half_life_s = half_life_s
-        self._cpu_s = cpu_s
-        self._rate: float | None = None
+        self._usage = usage
+        self._cpu: float | None = None
+        """A moving average, initialised from the first full interval."""
+        self.busy = 0.0
+        """The fraction of the last interval in which the event loop ran or waited for a CPU."""
 
-    def sample(self, seconds: float, cpu_s: float) -> float:
-        """Update and return the moving average of CPU usage, in CPU seconds per second. ``seconds`` is the time since
-        the last call, and ``cpu_s`` the process's total CPU time so far."""
-        newest = (cpu_s - self._cpu_s) / seconds
-        self._cpu_s = cpu_s
-        share = newest_share(seconds, self._half_life_s)
-        self._rate = newest if self._rate is None else self._rate + share * (newest - self._rate)
-        return self._rate
+    def sample(self, seconds: float, usage: ProcessUsage, factor: float = 1.0) -> tuple[float, float]:
+        """Return (CPU usage, demand). ``seconds`` is the time since the last call, and ``factor`` the ratio of offered
+        to completed work, which counts only under saturation."""
+        before, self._usage = self._usage, usage
+        cpu = newest = (usage.cpu_s - before.cpu_s) / seconds
+        if self._cpu is not None:
+            cpu = self._cpu + newest_share(seconds, self._half_life_s) * (newest - self._cpu)
+        self._cpu = cpu
+        self.busy = busy = min(1.0, newest + (usage.waiting_s - before.waiting_s) / seconds)
+        return cpu, max(cpu, busy * factor) if busy >= SATURATED else cpu
 
 
 def process_usage() -> ProcessUsage:
-    """Return this process's resource usage, as reported by the kernel."""
+    """Return this process's resource usage, as reported by the kernel. Call it in the event loop's thread."""
     times = os.times()
-    return ProcessUsage(times.user + times.system, system.resident_bytes())
+    return ProcessUsage(times.user + times.system, system.resident_bytes(), system.cpu_wait_s())
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -54,6 +54,7 @@ class _Intake:
         self._is_remote: dict[LeaderId, bool] = {}
         """The request's leaders, and whether each is in another zone."""
         self._linked_bytes = 0
+        self._newest_ms = 0
 
     def add_topic(self, topic: TopicKey, parts: Iterable[ProducePart | PartitionProduceData]) -> None:
         batches = [self._delivery.add(topic, part.index, part.records or b"") for part in parts]
@@ -76,6 +77,8 @@ class _Intake:
         other topics continue.
         """
         response = self._delivery.response
+        now_s = self._services.clock.monotonic()
+        self._services.producer_lag.received(now_s, self._sender, self._newest_ms, len(self._context.frame))
         self._sender.submit(self._delivery)
         for leader_id in self._is_remote:
             self._hold_if_over(self._router.budget(leader_id))
@@ -103,6 +106,7 @@ class _Intake:
             batch.route, batch.leader_id = route, leader_id
             if work is not None:
                 work.add(route.name, batch.index, header.size_bytes)
+            self._newest_ms = max(self._newest_ms, header.max_timestamp_ms)
             if header.producer_id >= 0:
                 self._context.client.has_producer_id = True
             if is_linked:

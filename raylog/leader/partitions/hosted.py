@@ -66,19 +66,36 @@ class PartitionWork:
     just moved, or whose leader has just started, is therefore not mistaken for an idle one.
     """
 
-    __slots__ = ("_bytes_in", "_bytes_out", "_is_new", "_requests", "_seen", "bytes_in", "bytes_out", "requests")
+    __slots__ = (
+        "_bytes_in",
+        "_bytes_out",
+        "_is_new",
+        "_requests",
+        "_seen",
+        "_uploaded_bytes",
+        "bytes_in",
+        "bytes_out",
+        "requests",
+        "uploaded_bytes",
+    )
 
     def __init__(self) -> None:
         self.bytes_in = 0
+        self.uploaded_bytes = 0
+        """The bytes that gateways have uploaded. They are not load, because the leader receives only references."""
         self.bytes_out = 0
         """The bytes served to consumers from memory. Reads from the bucket are not counted."""
         self.requests = 0
         """The number of appends, plus the number of fetches that have found records."""
-        self._bytes_in = self._bytes_out = self._requests = 0.0
+        self._bytes_in = self._uploaded_bytes = self._bytes_out = self._requests = 0.0
         self._seen = 0.0
         """The total weight of real samples in the moving averages, used to correct for their initial value of zero."""
         self._is_new = True
         """Whether the first interval is still running. It is incomplete, so it is not sampled."""
+
+    @property
+    def uploaded_bytes_s(self) -> float:
+        return self._uploaded_bytes / self._seen if self._seen else 0.0
 
     def sample(self, seconds: float, share: float) -> tuple[float, float, float] | None:
         """Fold the traffic of the last ``seconds`` into the partition's moving averages, and reset the counters.
@@ -88,19 +105,20 @@ class PartitionWork:
         """
         if self._is_new:
             self._is_new = False
-            self.bytes_in = self.bytes_out = self.requests = 0
+            self.bytes_in = self.uploaded_bytes = self.bytes_out = self.requests = 0
         if not (self.requests or self._seen):
             return None
         self._bytes_in += share * (self.bytes_in / seconds - self._bytes_in)
+        self._uploaded_bytes += share * (self.uploaded_bytes / seconds - self._uploaded_bytes)
         self._bytes_out += share * (self.bytes_out / seconds - self._bytes_out)
         self._requests += share * (self.requests / seconds - self._requests)
         self._seen += share * (1 - self._seen)
-        self.bytes_in = self.bytes_out = self.requests = 0
+        self.bytes_in = self.uploaded_bytes = self.bytes_out = self.requests = 0
         seen = self._seen
         rates = self._bytes_in / seen, self._bytes_out / seen, self._requests / seen
         if weight(*rates) >= _NEGLIGIBLE_LOAD:
             return rates
-        self._bytes_in = self._bytes_out = self._requests = self._seen = 0.0
+        self._bytes_in = self._uploaded_bytes = self._bytes_out = self._requests = self._seen = 0.0
         return None
 
 

@@ -5,7 +5,7 @@ from collections.abc import Callable
 
 from raylog.leader.partitions.hosted import HostedPartitions
 from raylog.model.limits import BalanceLimits
-from raylog.model.load import CpuRate, LoadReport, PartitionLoad, ProcessUsage, newest_share
+from raylog.model.load import CpuMeter, LoadReport, PartitionLoad, ProcessUsage, newest_share
 from raylog.model.runtime.clock import Clock, yielding
 
 
@@ -38,7 +38,7 @@ class LoadMeter:
         self._requests_seen = 0
         self._idle_s = 0.0
         self._sampled_s = 0.0
-        self._cpu: CpuRate | None = None
+        self._cpu: CpuMeter | None = None
         """The smoothed CPU usage, or None before the first sample."""
         self._report: LoadReport | None = None
 
@@ -46,33 +46,39 @@ class LoadMeter:
         """Build a new report if one is due."""
         now_s = self._clock.monotonic()
         if self._cpu is None:
-            self._sampled_s, self._cpu = now_s, CpuRate(self._limits.half_life_s, self._usage().cpu_s)
+            self._sampled_s, self._cpu = now_s, CpuMeter(self._limits.half_life_s, self._usage())
             return
         seconds = now_s - self._sampled_s
         if seconds < self._limits.report_s:
             return
         self._sampled_s = now_s
-        loads = await self._partition_loads(seconds)
+        loads, uploaded_bytes = await self._partition_loads(seconds)
         requests = self._requests()
         is_idle = requests == self._requests_seen and not self._is_busy()
         self._idle_s = self._idle_s + seconds if is_idle else 0.0
         self._requests_seen = requests
         usage = self._usage()
+        cpu, demand = self._cpu.sample(seconds, usage)
         self._report = LoadReport(
             partitions=loads,
-            cpu=self._cpu.sample(seconds, usage.cpu_s),
+            cpu=cpu,
+            demand=demand,
+            uploaded_bytes=uploaded_bytes,
             memory_bytes=usage.memory_bytes,
             idle_s=self._idle_s,
         )
 
-    async def _partition_loads(self, seconds: float) -> tuple[PartitionLoad, ...]:
+    async def _partition_loads(self, seconds: float) -> tuple[tuple[PartitionLoad, ...], float]:
+        """Return the loads that are not negligible, and the bytes per second uploaded for their partitions."""
+        uploaded_bytes = 0.0
         share, loads = newest_share(seconds, self._limits.half_life_s), []
         async for hosted in yielding(list(self._active), self._clock):
             if (rates := hosted.work.sample(seconds, share)) is None:
                 self._active.pop(hosted, None)
             else:
                 loads.append(PartitionLoad(hosted.partition, *rates))
-        return tuple(loads)
+                uploaded_bytes += hosted.work.uploaded_bytes_s
+        return tuple(loads), uploaded_bytes
 
     @property
     def is_idle(self) -> bool:

@@ -261,7 +261,7 @@ class Appender:
                 hosted.tail = self._cache.skip(hosted.tail, outcome.last_offset + 1)
                 self._acks.appended(lsn, hosted, outcome.last_offset + 1, outcome.size_bytes)
                 self._metrics.referenced_bytes.add(outcome.size_bytes)
-                hosted.work.bytes_in += outcome.size_bytes
+                hosted.work.uploaded_bytes += outcome.size_bytes
                 if reference.flags & URGENT:
                     self._flusher.urge()
                 else:

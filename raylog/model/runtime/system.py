@@ -316,6 +316,16 @@ def resident_bytes() -> int:
     return int(psutil.Process().memory_info().rss)
 
 
+def cpu_wait_s() -> float:
+    """Return how long this thread has been runnable without running, because of other threads or a cgroup's CPU limit.
+    Returns 0 if the system does not report it."""
+    try:
+        with open("/proc/thread-self/schedstat", "rb") as schedstat:
+            return int(schedstat.read().split()[1]) / 1e9
+    except OSError:
+        return 0.0
+
+
 def available_memory_bytes() -> int:
     """Return the memory available to processes without swapping, ignoring any container limit."""
     import psutil

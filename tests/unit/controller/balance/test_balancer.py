@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from raylog.controller.metadata.records import LeaderAdded
 from raylog.controller.placement.node import Node
 from raylog.model.admin import Adopted, ConfigAlteration, ConfigChange, Move, NewTopic, Released
 from raylog.model.ids import LeaderId, LogEpoch, TopicPartition
@@ -235,3 +236,40 @@ async def test_no_leader_is_added_for_what_no_node_takes_that_does_not_drain(
     assert seen["shortages"] == [{"wal": "file", "dedicated": False, "partitions": 2}]
     assert await controller.balance_now() == {}
     assert len((await controller.status())["leaders"]) == 1
+
+
+RARELY = {**ON, "leader.imbalance.check.interval.seconds": "1000000000"}
+
+
+async def until_led(leaders: Leaders, leader_id: int, count: int) -> None:
+    async with asyncio.timeout(20):
+        while leaders.led(leader_id, "hot") < count:
+            await leaders.settle()
+
+
+async def test_the_next_moves_start_when_the_last_have_finished(make: Any) -> None:
+    leaders = await make(RARELY, hot=16)
+    await skewed(leaders)
+    await leaders.controller.balance_now()
+    await until_led(leaders, 2, 8)
+
+
+async def test_a_new_leader_relieves_an_overload_with_all_but_the_operators_partitions(make: Any) -> None:
+    leaders = await make(RARELY, hot=6)
+    await skewed(leaders)
+    controller = leaders.controller
+    automatic = (await controller.balance_now())["hot"]
+    manual = [number for number in range(6) if number not in automatic]
+    await controller.move_partitions([Move(topic="hot", partition=each, to_leader=LeaderId(2)) for each in manual])
+    await leaders.settle()
+    await leaders.report()
+    assert await controller.balance_now() == {}, "all have moved recently"
+    leaders.loads["hot"] = LIMITS.balance.leader_bytes_max
+    await leaders.report()
+    metadata = controller._parts.metadata
+    metadata.submit([LeaderAdded(leader_id=LeaderId(3), wal_class=metadata.durable.leaders[1].wal_class)])
+    await metadata.settled()
+    await leaders.register(3)
+    await until_led(leaders, 3, 1)
+    assert sorted(a.partition.partition for a in leaders.assigned[2].partitions if a.topic_name == "hot") == manual
+    assert (await controller.balance())["pools"][0]["verdict"] != "unmeasured", "the loads have moved along"

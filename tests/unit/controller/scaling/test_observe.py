@@ -18,7 +18,7 @@ from raylog.controller.scaling.sizer import Demand, Kind, Standing
 from raylog.model.admin import NewTopic
 from raylog.model.ids import LeaderId, LogEpoch
 from raylog.model.limits import BalanceLimits
-from raylog.model.load import LoadReport, PartitionLoad
+from raylog.model.load import GatewayLoad, LoadReport, PartitionLoad
 from tests.harness.clocks import ManualClock
 
 A = Node(name="a", start_id="a", mounts={"file": ""}, cpus=2.0, leaders=1, is_head=True)
@@ -32,6 +32,7 @@ class World:
         self.rules = replace(RULES, nodes=nodes)
         self.state = MetadataState()
         self.clock = ManualClock()
+        self.began_s = self.clock.monotonic()
         self.leader_loads = LeaderLoads(self.clock, BalanceLimits())
         self.gateways = GatewayReports(self.clock, 10.0)
         for node in nodes:
@@ -77,8 +78,10 @@ class World:
     def report_gateway(self, node, index, cpu):
         asyncio.run(self.gateways.report_gateway(node, index, cpu))
 
-    def observe(self, now_s=0.0):
-        return self.observer.observe(self.state, self.rules, now_s)
+    def observe(self, now_s=None):
+        return self.observer.observe(
+            self.state, self.rules, self.clock.monotonic() - self.began_s if now_s is None else now_s
+        )
 
     def uses(self):
         return {demand.kind: demand.use for demand in self.observe().demands}
@@ -129,6 +132,7 @@ def test_a_node_whose_gateways_have_not_told_lately_is_not_measured(world):
     world.report(1, 600.0)
     world.report(2, 200.0)
     world.report_gateway("a", 0, 0.25)
+    assert world.observe().is_measured
     world.clock.now_s += 20
     world.report_gateway("b", 0, 0.75)
     assert world.observe().is_measured
@@ -196,3 +200,11 @@ def test_where_ray_counts_no_cpus_none_are_judged(world):
     world.rules = replace(world.rules, nodes=(replace(A, cpus=0.0), replace(B, cpus=0.0)))
     world.report(1, 600.0, cpu=1.0)
     assert Kind.CPU not in world.uses()
+
+
+def test_the_demand_of_gateways_is_shared_with_a_node_that_has_just_joined():
+    world = World(A)
+    asyncio.run(world.gateways.report_gateway("a", 0, 1.0, GatewayLoad(demand=3.0)))
+    assert world.uses()[Kind.GATEWAYS] == 3.0
+    world.rules = replace(world.rules, nodes=(A, B))
+    assert world.uses()[Kind.GATEWAYS] == 1.5

@@ -25,7 +25,8 @@ ZONE = "ray.io/availability-zone"
 class Cluster:
     """Each zone's clients use its gateways. ``loads`` are in fully used nodes."""
 
-    def __init__(self, zones="abc", *, types="abc", label=ZONE):
+    def __init__(self, zones="abc", *, types="abc", label=ZONE, use=0.0):
+        self.goals = replace(GOALS, use=use)
         self.zones = dict(enumerate(zones))
         self.label = label
         self.types = {
@@ -37,7 +38,7 @@ class Cluster:
     def run(self, minutes, **loads):
         for _ in range(minutes):
             self.now_s += 60
-            plan = self.sizer.next_plan(self.now_s, self.view(loads), GOALS)
+            plan = self.sizer.next_plan(self.now_s, self.view(loads), self.goals)
             if plan.verdict is Verdict.SHRINKS:
                 del self.zones[int(plan.node)]
             elif plan.request.new_nodes:
@@ -115,7 +116,8 @@ def test_a_load_that_belongs_to_no_zone_is_spread():
 
 
 def test_a_busy_zone_grows_and_the_others_can_replace_it():
-    assert Cluster().run(5, b=3.0) == {"a": 2, "b": 6, "c": 1}
+    assert Cluster().run(5, b=3.0) == {"a": 2, "b": 6, "c": 2}
+    assert Cluster(use=0.5).run(5, b=3.0) == {"a": 2, "b": 6, "c": 1}
 
 
 def test_one_overloaded_zone_grows_although_the_average_is_low():
@@ -129,7 +131,7 @@ def test_an_uneven_cluster_becomes_even_and_stays_so():
 
 
 def test_other_zones_replace_one_that_cannot_grow():
-    cluster, loads = Cluster(types="ab"), {"a": 1.0, "b": 1.0, "c": 1.0}
+    cluster, loads = Cluster(types="ab", use=0.5), {"a": 1.0, "b": 1.0, "c": 1.0}
     assert cluster.run(9, **loads) == {"a": 2, "b": 2, "c": 1}
     sizes = cluster.run(30, **loads)
     assert (sizes["c"], sizes.total()) == (1, 6)

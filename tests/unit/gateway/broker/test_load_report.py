@@ -43,7 +43,17 @@ class World:
     async def run(self) -> list[float]:
         limits = BalanceLimits(report_s=10.0, half_life_s=10.0)
         with pytest.raises(asyncio.CancelledError):
-            await report_load(self, "a", 1, routes=self, work=WorkMeter(), usage=self.usage, clock=self, limits=limits)  # type: ignore[arg-type]
+            await report_load(
+                self,
+                "a",
+                1,
+                routes=self,
+                work=WorkMeter(),
+                usage=self.usage,
+                lag_factor=lambda _: 1.0,
+                clock=self,
+                limits=limits,
+            )
         assert all((node, index) == ("a", 1) for node, index, _ in self.told)
         return [cpu for _, _, cpu in self.told]
 

@@ -28,6 +28,7 @@ from raylog.gateway.leaders.leaders import Leaders
 from raylog.gateway.leaders.routing import RouteFollower
 from raylog.gateway.metrics import GatewayMetrics
 from raylog.gateway.presence import Presence
+from raylog.gateway.producers.lag import ProducerLag
 from raylog.gateway.producers.watch import ProducerWatch
 from raylog.gateway.readiness import Readiness
 from raylog.model.admin import (
@@ -43,7 +44,7 @@ from raylog.model.admin import (
 from raylog.model.config import HostPort
 from raylog.model.errors import InvalidError, RetryError
 from raylog.model.ids import BrokerId, LeaderId, LogEpoch, TopicId
-from raylog.model.limits import GatewayLimits
+from raylog.model.limits import GatewayLimits, Limits
 from raylog.model.links import Link, LinkDeletion, Promotion
 from raylog.model.routing import BrokerEndpoint, LeaderEndpoint, PartitionRoute, RoutingTable, TopicRoute
 from raylog.model.runtime.clock import SystemClock
@@ -358,6 +359,7 @@ class Desk:
             broker=broker,
             broker_probes=BrokerProbes(self.routes, self.controller, clock, log),
             client_zones=ClientZones(self.routes, self.controller, clock, zone=BROKERS[0].rack, clients_max=10),  # type: ignore[arg-type]
+            producer_lag=ProducerLag(Limits()),
             producers=ProducerWatch(leaders.router, metrics, clock, clients_max=limits.telemetry_clients_max),
             clock=clock,
             readiness=Readiness(self.routes, self.controller, clock, log),  # type: ignore[arg-type]

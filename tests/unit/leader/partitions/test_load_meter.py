@@ -139,3 +139,22 @@ def test_a_leader_with_an_open_transaction_is_not_idle(bench):
     assert bench.report_after(10).idle_s > 0
     bench.is_busy = True
     assert bench.report_after(10).idle_s == 0
+
+
+def test_uploaded_bytes_are_reported_but_are_not_load(bench):
+    bench.work(0, requests=10)
+    bench.hosted.find(TOPIC, 0).work.uploaded_bytes += 10**9
+    report = bench.report_after(10)
+    assert (report.uploaded_bytes, report.partitions[0].weight) == (10**8, REQUEST_BYTES)
+
+
+def test_a_leader_that_gets_a_fifth_of_a_core_reports_that_it_is_saturated(bench):
+    bench.used = ProcessUsage(7.0, 1000, waiting_s=8.0)
+    report = pickle.loads(pickle.dumps(bench.report_after(10)))
+    assert (report.cpu, report.demand) == (0.1, 1.0)
+
+
+def test_earlier_releases_see_no_partition_in_the_new_fields_and_may_omit_them():
+    build, (topics, *others) = LoadReport(cpu=0.5, demand=1.0, uploaded_bytes=9.0).__reduce__()
+    assert not any(numbers for numbers, _ in topics.values())
+    assert build({}, *others) == LoadReport(cpu=0.5)
