@@ -16,7 +16,7 @@ from raylog.model.limits import MIB
 
 def elasticity(
     case: Annotated[list[str] | None, typer.Option(help=f"Run only these: {', '.join(CASES)}.")] = None,
-    seeds: Annotated[int, typer.Option(min=1, help="The runs of each case. The day runs once.")] = 3,
+    seeds: Annotated[int | None, typer.Option(min=1, help="Run each case this many times.")] = None,
     trace_s: Annotated[int, typer.Option(min=0, help="Print the cluster's state at this interval.")] = 0,
 ) -> frame.Table:
     """Simulate how the autoscaler and the balancer follow changing loads. Fails if a case misses its target."""
@@ -26,9 +26,9 @@ def elasticity(
     table = [["simulated load", "overloaded, s", "most nodes billed", "nodes serving at the end", "moves", "drains"]]
     missed = []
     for name in case or CASES:
-        title, scenario, overloaded_s_max, billed_max, serving_max = CASES[name]
+        title, scenario, overloaded_s_max, billed_max, serving_max, usual_seeds = CASES[name]
         runs = []
-        for seed in range(1 if name == "day" else seeds):
+        for seed in range(seeds or usual_seeds):
             samples = [one for one in simulate(replace(scenario, seed=seed)) if one.at_s >= EVENT_S]
             if trace_s:
                 _trace(samples[:: max(1, trace_s // scenario.tick_s)])

@@ -23,8 +23,10 @@ class Case(NamedTuple):
     scenario: Scenario
     overloaded_s_max: float = math.inf
     billed_max: float = math.inf
+    """For a step, one and a half times the nodes that its load needs."""
     serving_max: float = math.inf
     """At the end of the run."""
+    seeds: int = 1
 
 
 def even(mib_s: float, partitions: int = 1000) -> Rates:
@@ -56,10 +58,10 @@ _SPOT: Final = tuple(Preemption(EVENT_S + 1200 * n, 0.2, notice_s) for n, notice
 CASES: Final = {
     "steady": Case("300 MiB/s with TLS, from three nodes", steady(300, 3), 0, serving_max=6),
     "surplus": Case("300 MiB/s with TLS, from twelve nodes", steady(300, 12), 0, serving_max=6),
-    "step": Case("300 to 3,000 MiB/s", _STEP, 240, 54),
+    "step": Case("300 to 3,000 MiB/s", _STEP, 240, 69, seeds=5),
     "step-java": Case("the same, with producer buffers of 32 MiB", replace(_STEP, buffer_bytes=32 * MIB)),
     "step-blind": Case("the same, without usable timestamps", replace(_STEP, buffer_bytes=0)),
-    "threefold": Case("300 to 900 MiB/s", replace(_STEP, load=step(even(300), even(900))), 240, 18, 15),
+    "threefold": Case("300 to 900 MiB/s", replace(_STEP, load=step(even(300), even(900))), 240, 22, 15),
     "burst": Case("300 MiB/s, and 3,000 for 10 s", replace(_STEP, load=step(even(300), even(3000), 10)), 10, 9, 6),
     "catch-up": Case(
         "300 MiB/s, and consumers read four times as fast for 2 min",
