@@ -56,7 +56,8 @@ def test_unpickling_functions_gain_no_parameters():
 
 def test_classes_that_are_packed_by_hand_have_no_field_that_would_be_lost():
     assert [each.name for each in fields(Assignment)][-1] == "taken_from"
-    assert len(fields(LoadReport)) == len(LoadReport().__reduce__()[1])
+    report = LoadReport(**{each.name: number for number, each in enumerate(fields(LoadReport)) if number})
+    assert pickle.loads(pickle.dumps(report)) == report
 
 
 @pytest.mark.parametrize("release", RELEASES)
