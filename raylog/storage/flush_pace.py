@@ -34,9 +34,8 @@ _MIN_GAP: Final = 1 / 6
 """The minimum gap between early flushes, as a fraction of the interval."""
 _URGENT_GAP: Final = 1 / 2
 """The same for urgent flushes. It is longer because every gateway may ask for them."""
-_LOW_THROUGHPUT_BYTES_S: Final = 2 << 20
 _LOW_THROUGHPUT_FILL_S: Final = 4.0
-"""Throughput is low only if it also takes this long to reach ``max_bytes``."""
+"""Throughput is low if it takes this long to reach ``max_bytes``: by default, below 2 MiB/s."""
 
 
 class Trigger(Enum):
@@ -53,7 +52,7 @@ class _Pace:
     def __init__(self, policy: FlushPolicy) -> None:
         self._policy = policy
         self._interval_s = policy.interval_ms / 1000
-        self._low_bytes_per_s = min(_LOW_THROUGHPUT_BYTES_S, policy.max_bytes / _LOW_THROUGHPUT_FILL_S)
+        self._low_bytes_per_s = policy.max_bytes / _LOW_THROUGHPUT_FILL_S
         self._window = SendWindow(self._interval_s, policy.early_bytes)
         self._spent_until_s = -math.inf
         """The time up to which the budget has been spent. Any time since then is savings."""
@@ -129,7 +128,7 @@ class FlushPace(_Pace):
         if round_s is None:
             regular_s = max(self.last_cut_s + self._interval_s, self._spent_until_s)
         else:
-            regular_s = min(round_s, first_entry_s + 2 * self._interval_s)
+            regular_s = max(min(round_s, first_entry_s + 2 * self._interval_s), self._spent_until_s - self._interval_s)
         due_at_s = self._schedule(
             now_s,
             regular_s,
@@ -142,8 +141,8 @@ class FlushPace(_Pace):
 
     def cut(self, now_s: float, *, first_entry_s: float, size_bytes: int, referenced_bytes: int = 0) -> None:
         """Record that a slot starts now. ``referenced_bytes`` is the size of its batches in uploads."""
-        self._charge(now_s, first_entry_s, size_bytes, referenced_bytes)
-        self.rounds.cut(now_s, is_full=size_bytes >= self._policy.max_bytes)
+        trigger = self._charge(now_s, first_entry_s, size_bytes, referenced_bytes)
+        self.rounds.cut(now_s, is_regular=trigger is Trigger.INTERVAL or size_bytes >= self._policy.max_bytes)
         if self._is_urgent:
             self._is_urgent, self._last_urgent_s = False, now_s
 

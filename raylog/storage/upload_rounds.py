@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 
 _ROUNDS_MIN: Final = 3
 """The number of consecutive rounds after which a gateway is expected."""
-_PATIENCE: Final = 1 / 2
+_PATIENCE: Final = 3 / 4
 """How long a slot waits beyond the usual duration of an upload, as a fraction of the interval."""
 _AGE_WEIGHT: Final = 1 / 4
 """The weight of one round in the moving average of the uploads' durations."""
@@ -70,12 +70,12 @@ class UploadRounds:
                 self._has_begun = True
                 self._expect(max(self._round_s, cut_s))
 
-    def cut(self, now_s: float, *, is_full: bool) -> None:
-        """Record that a slot starts now. It counts as the round's slot if that is due, or if it is full."""
+    def cut(self, now_s: float, *, is_regular: bool) -> None:
+        """Record that a slot starts now. A slot that is neither regular nor due leaves the round open."""
         oldest_s = now_s - self._usual_age_s - _ROUNDS_MIN * self._interval_s
         self._senders = {sender: last for sender, last in self._senders.items() if last.cut_s > oldest_s}
         due_at_s = self.due_at_s
-        if due_at_s is not None and (due_at_s <= now_s or (is_full and self._round_s <= now_s)):
+        if due_at_s is not None and (due_at_s <= now_s or (is_regular and self._round_s <= now_s)):
             self._has_begun = False
             self._expect(self._round_s + self._interval_s)
 

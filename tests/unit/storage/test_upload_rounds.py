@@ -54,9 +54,9 @@ def test_a_slot_starts_when_the_last_partners_references_arrive(age_s, skew_s):
     assert max(waits_s(slower, uploads(2, lambda _: age_s - 0.05))) == 0
 
 
-def test_a_lost_partner_delays_one_slot_by_half_an_interval():
+def test_a_lost_partner_delays_one_slot_by_less_than_an_interval():
     waited_s = waits_s(uploads(1, lambda _: 0.1), uploads(2, lambda _: 0.1, range(50)))
-    assert [each for each in waited_s if each] == [pytest.approx(INTERVAL_S / 2)]
+    assert [each for each in waited_s if each] == [pytest.approx(0.75 * INTERVAL_S)]
 
 
 def test_a_late_upload_is_not_mistaken_for_the_next_one():
@@ -75,7 +75,7 @@ def test_a_partner_that_is_always_slow_does_not_hold_the_others_back():
 def test_nearly_all_of_many_senders_reach_the_slot_of_their_round():
     rng = Random(1)
     marks = [mark for sender in range(190) for mark in uploads(sender, lambda _: S3_STANDARD.put.draw_s(rng, MIB))]
-    assert fmean(each < 0.8 * INTERVAL_S for each in waits_s(marks)) > 0.97
+    assert fmean(each < INTERVAL_S for each in waits_s(marks)) > 0.97
 
 
 @pytest.mark.parametrize("seed", range(20))
