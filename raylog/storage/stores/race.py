@@ -10,13 +10,13 @@ from raylog.model.runtime.tasks import discard_result, wait_and_discard
 
 _WINDOW = 200
 _REFRESH = 20
-_PERCENTILE = 0.95
+_PERCENTILE = 0.98
 
 
 class HedgeDelay:
     """Tracks how long to wait before hedging a slow PUT, that is, sending it a second time.
 
-    The delay is the 95th percentile of recent PUTs, so about one in twenty is hedged. It stays at the maximum until
+    The delay is the 98th percentile of recent PUTs, so about one in fifty is hedged. It stays at the maximum until
     there are enough samples, so that the slow first requests after startup are not hedged.
     """
 
@@ -34,7 +34,7 @@ class HedgeDelay:
         self._recorded += 1
         if self._recorded % _REFRESH == 0:
             ordered = sorted(self._recent_s)
-            percentile_s = ordered[int(len(ordered) * _PERCENTILE)]
+            percentile_s = ordered[min(int((len(ordered) + 1) * _PERCENTILE), len(ordered) - 1)]
             self.current_s = min(self._max_s, max(self._min_s, percentile_s))
 
 

@@ -1,4 +1,6 @@
-"""The delay follows the recent PUTs' 95th percentile, within its bounds."""
+"""The delay follows the recent PUTs' 98th percentile, within its bounds."""
+
+from random import Random
 
 import pytest
 
@@ -25,3 +27,12 @@ def test_it_follows_the_store_and_keeps_its_bounds() -> None:
     for _ in range(200):
         delay.record(9.0)
     assert delay.current_s == 1.0
+
+
+def test_about_one_put_in_fifty_is_hedged() -> None:
+    delay, rng, hedges = HedgeDelay(min_s=0.01, max_s=1.0), Random(1), 0
+    for _ in range(5000):
+        seconds = rng.random()
+        hedges += seconds > delay.current_s
+        delay.record(seconds)
+    assert 75 < hedges < 125
