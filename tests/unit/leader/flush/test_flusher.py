@@ -13,7 +13,7 @@ from raylog.model.errors import FencedError
 from raylog.model.ids import Lsn, TopicId, TopicPartition
 from raylog.model.runtime.buffers import Buffer
 from raylog.partition.outcomes import PlacedBatch
-from raylog.storage.slot_events import LogStart
+from raylog.storage.slot_events import LogStart, Release
 from raylog.storage.stores.object_store import Priority
 from raylog.storage.wals.wal import FlushPolicy
 from tests.harness.clocks import ManualClock
@@ -28,10 +28,12 @@ class Log:
 
     def __init__(self) -> None:
         self.puts: list[asyncio.Future[int]] = []
+        self.priorities: list[Priority] = []
 
     async def append(self, body: Sequence[Buffer], meta: bytes, *, by_s: float, priority: Priority) -> int:
         put: asyncio.Future[int] = asyncio.get_running_loop().create_future()
         self.puts.append(put)
+        self.priorities.append(priority)
         return await put
 
 
@@ -252,3 +254,50 @@ async def test_drain_waits_for_slots_under_way_when_nothing_else_is_there() -> N
     assert draining.done()
     assert harness.settled == [(1, Lsn(1))]
     await harness.flusher.drain()
+
+
+async def test_a_maintenance_event_shares_the_next_slot_of_an_object_wal() -> None:
+    harness = Harness(immediate=True)
+    await harness.add()
+    await harness.add()
+    written = harness.flusher.write(LogStart(partition=PARTITION, offset=1))
+    await harness.add()
+    assert harness.cuts == [1]
+    harness.clock.now_s += 1.0
+    harness.log.puts[0].set_result(1)
+    await turns()
+    assert harness.cuts == [1, 3] and harness.log.priorities == [Priority.WAL] * 2
+    harness.log.puts[1].set_result(2)
+    await written
+    await harness.add()
+    assert harness.cuts == [1, 3], "the event's deadline does not apply to later batches"
+
+
+async def test_a_change_of_leadership_does_not_wait() -> None:
+    harness = Harness(immediate=True)
+    await harness.add()
+    harness.flusher.write(Release(partition=PARTITION, end_offset=1))
+    await turns()
+    assert harness.log.priorities == [Priority.WAL, Priority.LEADERSHIP]
+
+
+async def test_a_log_start_follows_the_batches_that_are_durable_only_in_a_file_wal() -> None:
+    harness = Harness(immediate=False)
+    harness.flusher.set_low_latency(is_on=True)
+    await harness.add()
+    await harness.add()
+    harness.flusher.write(LogStart(partition=PARTITION, offset=2))
+    await turns()
+    assert harness.cuts == [1, 2, 2]
+
+
+async def test_the_last_expected_references_start_the_slot() -> None:
+    harness = Harness(immediate=True)
+    for _ in range(5):
+        harness.clock.now_s += HOUR_MS / 1000
+        before, started = len(harness.cuts), []
+        for sender in (1, 2):
+            harness.flusher.references_arrived(sender, 0.1)
+            await harness.add()
+            started.append(len(harness.cuts) - before)
+    assert started == [0, 1]
