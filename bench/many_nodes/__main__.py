@@ -1,15 +1,15 @@
 """Measure large clusters in virtual time: ``python -m bench.many_nodes``. bench/README.md describes the method."""
 
-import time
+from concurrent.futures import ProcessPoolExecutor
 from dataclasses import replace
 from functools import partial
+from multiprocessing import get_context
 from typing import Annotated
 
 import typer
 
 from bench import frame
-from bench.many_nodes.cases import CASES, case_named
-from bench.many_nodes.cluster import simulate
+from bench.many_nodes.cases import CASES, Case, case_named, measure
 from bench.many_nodes.scenarios import CALLBACKS, COST, Figures, steady_load
 
 
@@ -30,6 +30,7 @@ def many_nodes(
     quick: Annotated[bool, typer.Option("--quick", help="Warm up briefly, and omit hedging and compaction.")] = False,
     scale: Annotated[int | None, typer.Option(min=1, max=64, help="Shrink the batches by this factor.")] = None,
     seed: Annotated[int | None, typer.Option(help="The seed of all random choices.")] = None,
+    jobs: Annotated[int, typer.Option(min=1, help="Cases to run concurrently.")] = 2,
 ) -> frame.Table:
     """Count the bucket requests and internal work of the real roles, on up to 96 simulated nodes."""
     options = {
@@ -47,16 +48,23 @@ def many_nodes(
         "seed": seed,
     }
     changes = {name: value for name, value in options.items() if value is not None}
-    results: dict[str, Figures] = {}
-    for name, (setup, scenario) in {name: case_named(name) for name in case or CASES}.items():
+    cases: dict[str, Case] = {}
+    for name in case or CASES:
+        setup, scenario = case_named(name)
         if quick and scenario is steady_load:
             setup, scenario = replace(setup, warm_up_s=1.5, seconds=1), partial(steady_load, compacts=False)
-        began_s = time.process_time()
-        results[name] = simulate(replace(setup, **changes), scenario)
-        frame.CONSOLE.print(f"{name}: {time.process_time() - began_s:.0f} CPU seconds")
+        cases[name] = Case(replace(setup, **changes), scenario)
+    results = _measure_all(cases, jobs)
     _add_growth(results)
     rows = [[name, figure, _number(value)] for name, figures in results.items() for figure, value in figures.items()]
     return [["case", "figure", "measured"], *rows]
+
+
+def _measure_all(cases: dict[str, Case], jobs: int) -> dict[str, Figures]:
+    if min(jobs, len(cases)) == 1:
+        return {name: measure(name, case) for name, case in cases.items()}
+    with ProcessPoolExecutor(jobs, mp_context=get_context("spawn")) as pool:
+        return dict(zip(cases, pool.map(measure, cases, cases.values()), strict=True))
 
 
 def _add_growth(results: dict[str, Figures]) -> None:

@@ -1,12 +1,13 @@
 """The runs of the benchmark."""
 
 import csv
+import time
 from collections.abc import Callable, Coroutine
 from dataclasses import replace
 from typing import Any, Final, NamedTuple
 
-from bench import report
-from bench.many_nodes.cluster import Cluster
+from bench import frame, report
+from bench.many_nodes.cluster import Cluster, simulate
 from bench.many_nodes.scenarios import Figures, collection_during_moves, compaction_backlog, steady_load
 from bench.many_nodes.setup import PRICED, ZONES, Setup
 from bench.traffic import cases as traffic
@@ -37,6 +38,13 @@ _MIRRORED: Final = {
     for name, case in traffic.CASES.items()
     if case.wal == "object" and not case.outside_formula and "cleanup.policy" not in case.topic_settings
 }
+
+
+def measure(name: str, case: Case) -> Figures:
+    began_s = time.process_time()
+    figures = simulate(*case)
+    frame.CONSOLE.print(f"{name}: {time.process_time() - began_s:.0f} CPU seconds")
+    return figures
 
 
 def case_named(name: str) -> Case:

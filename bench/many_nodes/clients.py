@@ -25,7 +25,9 @@ Address = tuple[str, int]
 Response = bytes | memoryview | None
 """None if the connection was lost."""
 
-_PRODUCE, _FETCH, _METADATA = Api(0, 7), Api(1, 4), Api(3, 1)
+_PRODUCE, _FETCH, _METADATA, _API_VERSIONS = Api(0, 7), Api(1, 4), Api(3, 1), Api(18, 3)
+_SOFTWARE: Final = b"\0\x0blibrdkafka\x072.16.0\0"
+"""Two compact strings, between the empty tagged fields of the header and of the body."""
 _ONE_TOPIC: Final = struct.pack(">ih", 1, len(TOPIC)) + TOPIC.encode()
 _PRODUCE_HEAD: Final = struct.pack(">hhi", -1, -1, 30_000) + _ONE_TOPIC
 _FETCHED: Final = struct.Struct(">ih20xi")
@@ -94,6 +96,7 @@ class _Connection(FrameProtocol):
         self._callbacks: deque[Callable[[Response], None]] = deque()
         self._early_frames: list[bytes] | None = []
         self._connecting = asyncio.create_task(asyncio.get_running_loop().create_connection(lambda: self, *address))
+        self.send(_API_VERSIONS, _SOFTWARE, lambda _: None)
 
     def send(self, api: Api, body: bytes, on_response: Callable[[Response], None]) -> None:
         name = self._client_id

@@ -55,15 +55,21 @@ class Setup:
     """Whether the partitions move to random leaders before the load starts."""
     warm_up_s: float = 6.0
     """A writer hedges no PUT before it has timed 20, which takes five seconds."""
-    seconds: float = 2.0
+    seconds: float
     scale: int = 32
     seed: int = 1
 
     @classmethod
     def of_size(cls, nodes: int) -> "Setup":
-        """Return a setup in which each node adds the same load."""
+        """Return a setup in which each node adds the same load. Small ones run for longer, to reduce their noise."""
         return cls(
-            nodes=nodes, leaders=nodes - 1, mib_s=25 * nodes, partitions=25 * nodes, producers=2 * nodes, members=nodes
+            nodes=nodes,
+            leaders=nodes - 1,
+            mib_s=25 * nodes,
+            partitions=25 * nodes,
+            producers=2 * nodes,
+            members=nodes,
+            seconds=max(2, 36 // nodes),
         )
 
     @property
