@@ -25,7 +25,14 @@ async def read_pieces(store: ObjectStore, pieces: Sequence[Piece], reads_max: in
 
     Raises CorruptError, NotFoundError or RetryError.
     """
-    read = await in_parallel(partial(read_rows, store), ranges_to_read(pieces), concurrency=reads_max)
+    return await read_ranges(store, ranges_to_read(pieces), reads_max)
+
+
+async def read_ranges(
+    store: ObjectStore, ranges: Sequence[Sequence[IndexEntry]], reads_max: int
+) -> dict[IndexEntry, bytes]:
+    """Like ``read_pieces``, for the result of ``ranges_to_read``."""
+    read = await in_parallel(partial(read_rows, store), ranges, concurrency=reads_max)
     return {row: batches for found in read for row, batches in found.items()}
 
 
@@ -47,6 +54,11 @@ def ranges_to_read(pieces: Sequence[Piece]) -> list[list[IndexEntry]]:
     return ranges
 
 
+def range_bytes(rows: Sequence[IndexEntry]) -> int:
+    """Return the length of the GET for these rows, including the gaps between them."""
+    return rows[-1].position + rows[-1].size_bytes - rows[0].position
+
+
 async def read_rows(store: ObjectStore, rows: Sequence[IndexEntry]) -> dict[IndexEntry, bytes]:
     """Read the batches of several index entries (``rows``) with one ranged GET, and return them by entry. Batches from
     an upload have their offsets filled in.
@@ -54,9 +66,8 @@ async def read_rows(store: ObjectStore, rows: Sequence[IndexEntry]) -> dict[Inde
     The entries must refer to one object, and be sorted by byte position. Raises CorruptError if a batch is damaged or
     does not match its entry.
     """
-    key, start = object_key(rows[0]), rows[0].position
-    length = rows[-1].position + rows[-1].size_bytes - start
-    data = await store.get(key, start=start, length=length, priority=Priority.BACKGROUND)
+    key = object_key(rows[0])
+    data = await store.get(key, start=rows[0].position, length=range_bytes(rows), priority=Priority.BACKGROUND)
     return await asyncio.get_running_loop().run_in_executor(None, _checked_rows, key, rows, data)
 
 

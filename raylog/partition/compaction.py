@@ -79,6 +79,8 @@ indexes. This many index rows take 64 MB of memory."""
 
 _SOURCES_MIN: Final = 2
 """The minimum number of inputs worth compacting together. A single run would only be copied, not merged."""
+_JOINED_PART: Final = 4
+"""A window may end early by one part in this many, in order to end between objects."""
 _SPLITS_MAX: Final = 8
 """Beyond this many lifetimes in a window, only wasted storage justifies another, since each costs a GET per object."""
 _CHAIN_RUNS_MAX: Final = 64
@@ -195,11 +197,26 @@ def _full_bytes(partitions: int, limits: CompactionLimits) -> int:
     return min(max(1, jobs), WINDOW_JOBS_MAX) * limits.segment_bytes
 
 
+def _whole_objects(groups: list[list[Run]], limits: CompactionLimits) -> Iterator[list[Run]]:
+    """Join neighbouring groups that share objects, so that no window ends within an object, which would cost a second
+    GET. A slot and the uploads that it references overlap in this way. Long overlaps are left as they are."""
+    last_group = {run.source: place for place, group in enumerate(groups) for run in group}
+    start = end = 0
+    for place, group in enumerate(groups):
+        end = max(end, *(last_group[run.source] for run in group))
+        if place == end:
+            joined = list(itertools.chain.from_iterable(groups[start : end + 1]))
+            has_few = len({run.source for run in joined}) * _JOINED_PART <= limits.sources_max
+            is_short = has_few and load_bytes(joined, limits) * _JOINED_PART <= limits.segment_bytes
+            yield from [joined] if is_short else groups[start : end + 1]
+            start = end + 1
+
+
 def _windows(groups: Iterable[list[Run]], limits: CompactionLimits) -> Iterator[list[Run]]:
     """Gather the runs of slots and uploads, oldest first, into lists to compact together. Yield each list once it has
     enough bytes, objects or runs. The remainder waits for a later round."""
     window = _Window()
-    for group in groups:
+    for group in _whole_objects(list(groups), limits):
         group_bytes = load_bytes(group, limits)
         sources = {run.source for run in group}
         overflows = window.load_bytes + group_bytes > _full_bytes(len(window.partitions), limits)

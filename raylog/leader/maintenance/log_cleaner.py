@@ -77,7 +77,7 @@ async def clean_together(writer: SegmentWriter, plans: Sequence[CleaningPlan], n
         yield {row: runs[row] for row in rows}
 
     ranges = await run(None, lambda: _ranges(sorted({row for plan in plans for row in plan.rows}), _GAP_BYTES_MAX))
-    await in_parallel(prefetch, ranges, concurrency=writer.limits.compaction.reads_max)
+    await in_parallel(prefetch, ranges, concurrency=writer.concurrent_reads(ranges))
     segment = _Segment(writer, number)
     outcomes: list[Clean | Exception] = []
     for plan in plans:
@@ -211,13 +211,14 @@ class _Segment:
 
 
 async def _read_in_order(writer: SegmentWriter, rows: Sequence[IndexEntry]) -> AsyncGenerator[_Runs, None]:
-    """Read, validate and yield the runs of ``rows`` in order. Up to ``reads_max`` reads run ahead of the caller."""
+    """Read, validate and yield the runs of ``rows`` in order. Several reads run ahead of the caller."""
     loop = asyncio.get_running_loop()
     reading: deque[asyncio.Task[dict[IndexEntry, bytes]]] = deque()
-    ranges = iter(_ranges(rows))
+    ranges = _ranges(rows)
+    unread, reads_max = iter(ranges), writer.concurrent_reads(ranges)
     try:
         while True:
-            while len(reading) < writer.limits.compaction.reads_max and (wanted := next(ranges, None)) is not None:
+            while len(reading) < reads_max and (wanted := next(unread, None)) is not None:
                 reading.append(loop.create_task(read_rows(writer.store, wanted)))
             if not reading:
                 return

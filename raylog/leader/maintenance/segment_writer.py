@@ -8,18 +8,26 @@ are copied byte for byte, except that those from uploads have their offsets fill
 import asyncio
 from collections.abc import Sequence
 from dataclasses import dataclass
+from heapq import nlargest
+from itertools import accumulate
+from typing import Final
 
-from raylog.leader_log.run_reader import read_pieces
+from raylog.leader_log.run_reader import range_bytes, ranges_to_read, read_ranges
 from raylog.model.ids import LeaderEpoch, LogEpoch
 from raylog.model.limits import Limits
 from raylog.model.runtime.buffers import Buffer
 from raylog.partition.compaction import CompactionPlan, Piece
+from raylog.partition.offset_index import IndexEntry
 from raylog.storage.data_object import IndexRow
 from raylog.storage.keys import segment_key
 from raylog.storage.segment import encode_segment
 from raylog.storage.slot_events import Swap, SwapPart, SwapRow
 from raylog.storage.slot_format import RECORD_BYTES
 from raylog.storage.stores.object_store import ObjectStore, Priority
+
+_READS_USUAL: Final = 4
+"""A job may have this many GETs in flight, whatever their size."""
+_RANGES_PER_READ: Final = 8
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -41,12 +49,27 @@ class SegmentWriter:
         Returns the event that the leader must log to point its index at the new segment. Raises CorruptError,
         NotFoundError or RetryError.
         """
-        found = await read_pieces(self.store, plan.pieces, self.limits.compaction.reads_max)
+        ranges = ranges_to_read(plan.pieces)
+        found = await read_ranges(self.store, ranges, self.concurrent_reads(ranges))
         body: list[Buffer] = [found[row] for piece in plan.pieces for row in piece.rows]
         row_bytes_max = self.limits.leader.plan_run_bytes_max
         parts = await asyncio.get_running_loop().run_in_executor(None, arrange, plan.pieces, row_bytes_max)
         await self.put(number, parts, body)
         return Swap(segment=number, parts=parts)
+
+    def concurrent_reads(self, ranges: Sequence[Sequence[IndexEntry]]) -> int:
+        """Return how many of these ranges to read concurrently.
+
+        If uploads mix many leaders, a job has thousands of short ranges, and their latency limits its speed. So the
+        concurrency grows with their number, as long as even the longest ranges fit into half a segment together. It
+        does not grow for a small job, whose GETs would compete with producers for the leader's event loop.
+        """
+        limits = self.limits.compaction
+        size_bytes = sum(row.size_bytes for rows in ranges for row in rows)
+        is_small = size_bytes <= min(limits.own_bytes_max, limits.segment_bytes // 2)
+        longest = nlargest(0 if is_small else len(ranges) // _RANGES_PER_READ, map(range_bytes, ranges))
+        fitting = sum(total_bytes <= limits.segment_bytes // 2 for total_bytes in accumulate(longest))
+        return min(max(_READS_USUAL, fitting), limits.reads_max)
 
     async def put(self, number: int, parts: Sequence[SwapPart], body: Sequence[Buffer]) -> None:
         """Write segment ``number`` to the bucket. ``body`` holds its batches, and ``parts`` holds each partition's

@@ -9,12 +9,15 @@ from random import Random
 
 import pytest
 
+from raylog.leader_log.run_reader import ranges_to_read
 from raylog.model.limits import KIB, MIB, CompactionLimits
 from raylog.partition import compaction
 from raylog.partition.compaction import JOB_RUNS_MAX, WINDOW_JOBS_MAX
 from raylog.partition.config import PartitionConfig
 from raylog.partition.merge_allowance import SHARE, START_S
-from tests.unit.partition.compacted_log import CompactedLog
+from raylog.partition.offset_index import UPLOAD, IndexEntry, OffsetIndex
+from raylog.storage.upload import upload_number
+from tests.unit.partition.compacted_log import LEADER, CompactedLog
 
 pytestmark = pytest.mark.long
 
@@ -108,3 +111,23 @@ def test_stored_bytes_stay_close_to_live_bytes_with_mixed_retention(partitions):
     assert log.now_s > 9 * HOUR_S
     assert log.stored_per_live_byte() <= 1.07
     assert log.rewritten_bytes.total() <= 0.68 * log.produced_bytes, "the third that expires soon is not rewritten"
+
+
+@pytest.mark.parametrize("object_mib", [3, 5, 8])
+def test_a_slot_and_its_uploads_are_each_read_once_although_their_batches_interleave(object_mib):
+    rng, log = Random(1), CompactedLog(LIMITS)
+    log.indexes = {number: OffsetIndex() for number in range(200)}
+    for _ in range(120):
+        log.now_s += 0.25
+        log.slot += 1
+        uploads = [(UPLOAD, upload_number(log.now_ms + rng.randrange(5), rng)) for _ in range(2)]
+        slot, count, positions = (LEADER, log.slot), 16 * object_mib, Counter()
+        arrivals = [slot] * (count - 10) + [uploads[0]] * count + [slot] * 10 + [uploads[1]] * count
+        for number, _, source in sorted((rng.randrange(200), place, source) for place, source in enumerate(arrivals)):
+            at = log.indexes[number].last_offset + 1
+            log.indexes[number].append(IndexEntry(*source, positions[source], 64 * KIB, at, at, log.now_ms, 0, 1))
+            positions[source] += 64 * KIB
+    plans = log.plan()
+    objects = set().union(*(plan.sources for plan in plans))
+    assert sum(len(ranges_to_read(plan.pieces)) for plan in plans) == len(objects) > 300
+    assert sum(plan.size_bytes for plan in plans) / len(plans) > 0.9 * LIMITS.segment_bytes

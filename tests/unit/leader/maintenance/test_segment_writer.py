@@ -23,6 +23,7 @@ from raylog.storage.keys import SEGMENTS_PREFIX, leader_prefix, segment_key, slo
 from raylog.storage.slot_events import Swap
 from raylog.storage.slot_format import decode_footer, meta_from_tail
 from raylog.storage.stores.memory_store import MemoryStore
+from raylog.storage.stores.retrying_store import RetryingStore
 
 PARTITIONS = [TopicPartition(TopicId(UUID(int=3)), number) for number in range(3)]
 NUMBER = 1 << 60
@@ -182,3 +183,32 @@ async def test_a_segment_is_never_overwritten(store):
     await write(store, plan)
     with pytest.raises(AlreadyExistsError):
         await write(store, plan)
+
+
+@pytest.mark.parametrize(
+    ("sources", "gap", "changes", "expected"),
+    [
+        pytest.param(20, 0, {}, 4, id="few sources"),
+        pytest.param(80, 0, {}, 10, id="more"),
+        pytest.param(200, 0, {}, 16, id="many"),
+        pytest.param(200, 0, {"reads_max": 2}, 2, id="limited"),
+        pytest.param(200, 0, {"own_bytes_max": 100_000}, 4, id="in the leader"),
+        pytest.param(200, 4000, {}, 6, id="long ranges"),
+    ],
+)
+async def test_concurrent_reads_follow_the_number_of_sources_within_the_memory_limit(sources, gap, changes, expected):
+    in_flight = [0]
+
+    class SlowStore(CountingStore):
+        async def get(self, key, **options):
+            in_flight.append(in_flight[-1] + 1)
+            for _ in range(50):
+                await asyncio.sleep(0)
+            in_flight.append(in_flight[-1] - 1)
+            return await super().get(key, **options)
+
+    store = RetryingStore(SlowStore(), clock=SystemClock(), rng=Random(1))
+    limits = Limits(compaction=CompactionLimits(**{"segment_bytes": 100_000, "own_bytes_max": 1000, **changes}))
+    writer = SegmentWriter(store=store, limits=limits, epoch=LogEpoch(2), writer_id=bytes(16))
+    await writer.merge(await slots(store, sources, gap=gap), NUMBER)
+    assert max(in_flight) == expected
