@@ -34,7 +34,7 @@ class RayCollection:
         """Run one round of garbage collection in a Ray task.
 
         ``led`` holds the partitions that may have records. As a safety check, the round deletes nothing if one of them
-        appears in no leader's log.
+        appears in no leader's log or handover.
 
         Raises the errors of ``raylog.deletion.past.collect_bucket``, or RetryError if the task was lost.
         """

@@ -18,14 +18,15 @@ from operator import itemgetter
 from typing import Final, NamedTuple
 
 from raylog.bucket.parent_link import parent_fault
-from raylog.bucket.source import partition_of
+from raylog.bucket.source import Source, partition_of
 from raylog.controller.metadata.metadata_log import checkpoint_records, slot_records
 from raylog.controller.metadata.records import decode_records
 from raylog.controller.metadata.state import MetadataState
 from raylog.deletion.marks import DeletedTopics, mark_leader_log
 from raylog.deletion.rules import LogMark
 from raylog.leader_log.checkpoint_format import decode_checkpoint_state
-from raylog.leader_log.handover_reader import HandoverReader, Source
+from raylog.leader_log.handover_reader import HandoverReader
+from raylog.leader_log.handover_reader import Source as Handed
 from raylog.leader_log.references import referenced_objects
 from raylog.model.errors import CorruptError, InvalidError, NotFoundError, RetryError
 from raylog.model.limits import Limits
@@ -432,7 +433,7 @@ async def _read_logs(
 ) -> _Needs:
     logs: dict[str, _Log] = {}
     problems = []
-    deleted = DeletedTopics(store, clock=clock, rng=rng, limits=limits.log)
+    deleted = DeletedTopics(Source(store, clock=clock, rng=rng, limits=limits.log))
     for done, (prefix, name) in enumerate(names.items()):
         step(f"reading {prefix}", done, len(names))
         try:
@@ -497,7 +498,7 @@ async def _pending(store: ObjectStore, state: MetadataState) -> KeySet:
     for partition, source in state.pending():
         handovers.append(handover_key(source.leader_id, source.handover))
         try:
-            begins = Source(partition, source.leader_id, source.handover, source.changes)
+            begins = Handed(partition, source.leader_id, source.handover, source.changes)
             states = await reader.states([begins])
         except NotFoundError:
             continue  # a missing object is reported by its key

@@ -4,13 +4,13 @@ The metadata log lists the topics, and the logs of the leader processes locate t
 briefly be in no leader's log, after its old leader has released it and before the new one has adopted it.
 """
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import replace
 from typing import Final
 
 from raylog.controller.metadata.entities import TopicState
 from raylog.controller.metadata.metadata_log import checkpoint_records, slot_records
-from raylog.controller.metadata.records import version_of
+from raylog.controller.metadata.records import Record, version_of
 from raylog.controller.metadata.state import MetadataState
 from raylog.leader_log.followed_log import FollowedLog
 from raylog.leader_log.handover_reader import HandoverReader, MissingHandoverError
@@ -51,12 +51,18 @@ class Source:
         self.store = store
         self._may_be_replica = may_be_replica
         self.metadata = MetadataState()
+        self.on_record: Callable[[Record], None] = lambda _: None
+        """Called after each record of a slot has been applied to ``metadata``."""
+        self.metadata_starts = 0
+        """How often ``metadata`` has been rebuilt from a checkpoint, which skips the slots before it."""
         self._clock = clock
         self._rng = rng
         self._limits = limits
         self._leaders: dict[LeaderId, FollowedLog] = {}
         self._handed: dict[TopicPartition, Partition] = {}
         """The moving partitions that have been released but not yet adopted, as read from their handovers."""
+        self._outdated: set[TopicPartition] = set()
+        """The partitions in ``_handed`` that the metadata shows to have been adopted since."""
         log = LogStore(store, METADATA_PREFIX, clock, rng, replace(limits, hedges=0))
         self._metadata_log = LogReplayer(log, self._begin, self._apply)
         self._newest = b""
@@ -178,22 +184,20 @@ class Source:
         topic = self.metadata.topics.get(partition.topic_id)
         if topic is None:
             raise InvalidError(f"The topic with the id {partition.topic_id} has been deleted.")
-        found = self._led(partition) or self._handed.get(partition)
+        found = self._led(partition) or (None if partition in self._outdated else self._handed.get(partition))
         if found is None and not topic.partitions[partition.partition].was_led:
             found = partition_of(partition, topic, None)
         return found
 
-    async def read_again(self, topic: TopicState, number: int) -> Partition | None:
+    async def read_again(self, topic: TopicState, number: int) -> Partition:
         """Return a partition's latest state by replaying its leader's log separately, so that the state held by this
-        ``Source`` does not change.
-
-        Return None if that log does not have the partition, as during a move. Raises CorruptError and RetryError.
-        """
+        ``Source`` does not change. Raises the errors of ``settled``."""
         place, assigned = TopicPartition(topic.topic_id, number), topic.partitions[number]
         log = self._new_log(assigned.leader_id)
         await self._catch_up(log)
-        led = log.state.partitions.get(place)
-        return None if led is None else led.core
+        if (led := log.state.partitions.get(place)) is not None:
+            return led.core
+        return (await Source(self.store, clock=self._clock, rng=self._rng, limits=self._limits).settled([place]))[place]
 
     async def _catch_up(self, log: FollowedLog) -> None:
         try:
@@ -212,17 +216,22 @@ class Source:
         return max(led, key=lambda one: one.epoch_base).core if led else None
 
     async def _read_handed(self) -> None:
-        """Load the state of each moving partition from its handover, if it has been released but not yet adopted."""
+        """Load the state of each moving partition from its handover, if it has been released but not yet adopted.
+
+        A replayed log lists all its releases since its checkpoint, so a partition may have several. The last counts.
+        """
         wanted = {
-            partition: Handed(partition, taken.leader_id, taken.handover, taken.changes)
+            partition: (taken.epoch_base, Handed(partition, taken.leader_id, taken.handover, taken.changes))
             for partition, taken in self.metadata.pending()
         }
         for log in self._leaders.values():
             for partition, release in log.state.releases.unconfirmed.items():
-                wanted.setdefault(partition, Handed(partition, log.leader_id, release.handover, release.changes))
-        self._handed = {}
+                if partition not in wanted or release.epoch_base > wanted[partition][0]:
+                    handed = Handed(partition, log.leader_id, release.handover, release.changes)
+                    wanted[partition] = release.epoch_base, handed
+        self._handed, self._outdated = {}, set()
         reader = HandoverReader(self.store)
-        for partition, handed in wanted.items():
+        for partition, (epoch_base, handed) in wanted.items():
             topic = self.metadata.topics.get(partition.topic_id)
             if topic is None or self._led(partition) is not None:
                 continue
@@ -231,9 +240,13 @@ class Source:
             except NotFoundError:
                 continue  # The move finished long ago, but after the new leader's log was read.
             self._handed[partition] = partition_of(partition, topic, states[partition])
+            assigned = None if self._may_be_replica else self.metadata.partition(partition)
+            if assigned is not None and assigned.epoch_base is not None and assigned.epoch_base > epoch_base:
+                self._outdated.add(partition)
 
     def _begin(self, checkpoint: Checkpoint | None) -> None:
         self.metadata = MetadataState()
+        self.metadata_starts += 1
         self._newest = checkpoint.state if checkpoint else b""
         for record in checkpoint_records(checkpoint):
             self.metadata.apply(record)
@@ -242,6 +255,7 @@ class Source:
         self._newest = slot.meta or self._newest
         for record in slot_records(slot):
             self.metadata.apply(record)
+            self.on_record(record)
 
 
 def no_cluster(store: ObjectStore) -> InvalidError:

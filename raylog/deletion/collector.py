@@ -11,9 +11,9 @@ finds no candidate that an earlier one would not have found.
 Branches' pins are read after the logs (``raylog.deletion.pins``). They are read again once the collector has announced
 what it will delete (``raylog.deletion.intents``).
 
-All logs are read, because a partition that has moved still has records in its earlier leaders' slots. Nothing is
-deleted if a log or an index page cannot be read, or if an adopted partition is found in no log. A round is idempotent
-and may be interrupted anywhere.
+All logs are read, because a partition that has moved still has records in its earlier leaders' slots. A partition
+that moves meanwhile is marked from its handover (``raylog.deletion.moves``). Nothing is deleted if a log or an index
+page cannot be read, or if an adopted partition is not found. A round is idempotent and may be interrupted anywhere.
 """
 
 import asyncio
@@ -22,6 +22,7 @@ from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
 from dataclasses import KW_ONLY, dataclass, field
 from typing import Final
 
+from raylog.bucket.source import Source
 from raylog.deletion.history import Past, forget_deletions, kept_since
 from raylog.deletion.intents import forget_intents, put_intent
 from raylog.deletion.listing import (
@@ -35,6 +36,7 @@ from raylog.deletion.listing import (
     visit_candidates,
 )
 from raylog.deletion.marks import DeletedTopics, LeaderMark, mark_leader_log
+from raylog.deletion.moves import Moves
 from raylog.deletion.pins import needed_by_branches
 from raylog.deletion.rules import Doomed, LogMark, Reason, SweepRules, plan_sweep
 from raylog.deletion.vacant_logs import checkpoint_vacant_log
@@ -94,7 +96,8 @@ async def collect_garbage(
     leader logs that have no partitions left, so that a later round can delete their slots.
 
     ``led`` lists the partitions that the controller knew to be durably adopted before this round. As a safety check,
-    each must be found in some leader's log. ``past`` describes the history to retain for branches and restores.
+    each must be found in some leader's log or handover. ``past`` describes the history to retain for branches and
+    restores.
 
     Raises RetryError if that check fails or the bucket is unavailable. Also raises CorruptError. After an error, some
     or all of the garbage remains.
@@ -328,12 +331,11 @@ async def _mark(
     """Read the fenced logs to find the objects that are still needed.
 
     ``led`` lists the partitions that leaders are known to have adopted. Raises RetryError if one of them is in no
-    leader's log, because its objects would be mistaken for garbage.
+    leader's log or handover, because its objects would be mistaken for garbage.
     """
     metadata = await latest_checkpoint(store, METADATA_PREFIX)
-    marks = _Marks(logs={METADATA_PREFIX: LogMark(checkpoint_slot=metadata.slot if metadata else 0)}, vacant_ends={})
-    deleted = DeletedTopics(store, clock=clock, rng=rng, limits=limits.log)
-    missing = set(led)
+    source = Source(store, clock=clock, rng=rng, limits=limits.log)
+    deleted, moves = DeletedTopics(source), Moves(source)
 
     async def mark(leader_id: LeaderId) -> LeaderMark:
         try:
@@ -343,15 +345,21 @@ async def _mark(
                 f"An index page of leader {leader_id} was not found, so nothing is collected in this round: {error}"
             ) from error
 
-    for leader_id, marked in zip(leaders, await in_parallel(mark, leaders, concurrency=_LOG_CONCURRENCY), strict=True):
+    await moves.begin()
+    logs = dict(zip(leaders, await in_parallel(mark, leaders, concurrency=_LOG_CONCURRENCY), strict=True))
+    moved = await moves.mark(logs)
+    of_metadata = LogMark(checkpoint_slot=metadata.slot if metadata else 0, references=moved.references)
+    marks = _Marks(logs={METADATA_PREFIX: of_metadata}, vacant_ends={})
+    missing = set(led).difference(moved.partitions)
+    for leader_id, marked in logs.items():
         marks.logs[leader_prefix(leader_id)] = marked.mark
         if marked.mark.is_vacant and marked.last_append is not None:
             marks.vacant_ends[leader_id] = marked.last_append.slot
-        missing -= marked.partitions
+        missing.difference_update(marked.partitions)
     if missing:
         raise RetryError(
-            f"No leader's log holds {len(missing)} partitions (such as {min(missing)}): they are being moved or "
-            "deleted, so nothing is collected in this round."
+            f"No leader's log holds {len(missing)} partitions (such as {min(missing)}): they are being deleted, or a "
+            "log is missing, so nothing is collected in this round."
         )
     return marks
 

@@ -1,13 +1,14 @@
 """Reads a leader's log to find the objects that it still needs."""
 
 import asyncio
-from collections.abc import Set
-from dataclasses import dataclass
+from collections.abc import Mapping, Set
+from dataclasses import dataclass, field
 
 from raylog.bucket.source import Source
 from raylog.deletion.rules import LogMark
 from raylog.leader_log.followed_log import Append, FollowedLog
 from raylog.leader_log.references import referenced_objects
+from raylog.leader_log.releases import Release
 from raylog.model.errors import CorruptError
 from raylog.model.features import BRANCHES_SINCE
 from raylog.model.ids import LeaderId, TopicId, TopicPartition
@@ -23,8 +24,10 @@ class LeaderMark:
     """The objects and partitions that one leader's log refers to, for garbage collection and bucket checks."""
 
     mark: LogMark
-    partitions: frozenset[TopicPartition]
-    """The partitions that the log holds, without those of deleted topics."""
+    partitions: Mapping[TopicPartition, int]
+    """The partitions that the log holds, without those of deleted topics, each with its adoption's ``epoch_base``."""
+    releases: Mapping[TopicPartition, Release] = field(default_factory=dict)
+    """The releases that the controller may not have recorded."""
     last_append: Append | None
     """The last appended slot, or None if there is none above the newest checkpoint."""
     next_slot: int
@@ -39,8 +42,8 @@ class DeletedTopics:
     holds it and the metadata log, read *afterwards*, does not.
     """
 
-    def __init__(self, store: ObjectStore, *, clock: Clock, rng: Random, limits: LogLimits) -> None:
-        self._source = Source(store, clock=clock, rng=rng, limits=limits)
+    def __init__(self, source: Source) -> None:
+        self._source = source
         self._reading = asyncio.Lock()
 
     async def among(self, topics: Set[TopicId]) -> Set[TopicId] | None:
@@ -87,7 +90,8 @@ async def mark_leader_log(
             announced=frozenset(map(segment_key, state.announced)),
             is_vacant=gone is not None and not live,
         ),
-        partitions=frozenset(live),
+        partitions={partition: led.epoch_base for partition, led in live.items()},
+        releases=state.releases.unconfirmed,
         last_append=log.last_append,
         next_slot=log.next_slot,
     )

@@ -34,7 +34,7 @@ async def collect_bucket(
     """Run one round of garbage collection that preserves the history retained for branches and restores, and return how
     much was deleted. Some rounds also survey the deleted records that remain (``raylog.deletion.survey``).
 
-    ``led`` lists the partitions that may hold records. As a safety check, each must be found in some leader's log.
+    ``led`` lists the partitions that may hold records. As a safety check, each must be found in the bucket.
     Raises RetryError if the round must be postponed, and CorruptError if the bucket is damaged.
     """
     past = await _past(store, clock, rng, limits)

@@ -13,6 +13,7 @@ from tests.sim import lookup_scenarios, operations, page_scenarios, share_member
 from tests.sim.assignment_scenarios import ASSIGNMENTS_SHAPE, missed_assignments, outdated_idle_leader
 from tests.sim.branch_scenarios import BRANCHED_SHAPE, FLUSHED_SHAPE, branched, branched_file_wals, sleeping_creator
 from tests.sim.cleaning_scenarios import cleaned_together, cleaning_shape
+from tests.sim.collector_scenarios import COLLECTED_MOVES_SHAPE, collected_moves
 from tests.sim.control import ControllerClient
 from tests.sim.cut_scenarios import CUT_OFF_SHAPE, CUT_OFF_ZONES_SHAPE, cut_off, without_bucket
 from tests.sim.disk_scenarios import FULL_DISK_SHAPE, full_disk
@@ -383,6 +384,7 @@ SCENARIOS = {
     "collected_controller": (COLLECTED_CONTROLLER_SHAPE, sleeping_controller),
     "store_clock_behind": (COLLECTED_CONTROLLER_SHAPE, store_clock_behind),
     "sleeping_collector": (SLEEPING_COLLECTOR_SHAPE, sleeping_collector),
+    "collected_moves": (COLLECTED_MOVES_SHAPE, collected_moves),
     "interrupted_release": (INTERRUPTED_RELEASE_SHAPE, interrupted_release),
     "interrupted_take_over": (MOVES_SHAPE, interrupted_take_over),
     "missed_assignments": (ASSIGNMENTS_SHAPE, missed_assignments),

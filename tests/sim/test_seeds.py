@@ -35,6 +35,7 @@ HAPPENED = {
     "drained": {"drain": 8, "clear": 4, "wal": 5},
     "lost_nodes": {"power-cut": 6, "elsewhere": 3},
     "lost_zones": {"zone-lost": 3, "served": 3, "elsewhere": 1},
+    "collected_moves": {"in-between": 3},
     "resting": {"rest": 8},
     "full_disk": {"disk": 6, "kill": 6},
     "compacted": {"cleaned": 200, "kill": 8},

@@ -50,7 +50,7 @@ def mark_as(monkeypatch: pytest.MonkeyPatch, references: Any) -> None:
 
     async def mark(*_: Any, **__: Any) -> LeaderMark:
         mark = LogMark(checkpoint_slot=0, references=references())
-        return LeaderMark(mark=mark, partitions=frozenset(), last_append=None, next_slot=1)
+        return LeaderMark(mark=mark, partitions={}, last_append=None, next_slot=1)
 
     monkeypatch.setattr(collector, "mark_leader_log", mark)
 
