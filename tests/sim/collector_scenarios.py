@@ -24,14 +24,14 @@ async def collected_moves(run: Run) -> None:
         if what == "put-new" and "/handover/" in key:
             run.cluster.bucket.ambush = None
             run.trace.event("in-between", key)
-            fault = Fault(delay_s=0.9 * _GRACE_S, hits_response=run.rng.random() < 0.5)
+            fault = Fault(delay_s=2 * _GRACE_S, hits_response=run.rng.random() < 0.5)
             run.cluster.faults.arm(Trap(prefix="bucket controller put-new metadata/log", fault=fault, stalls="site"))
 
-    for _ in range(3):
-        await asyncio.sleep(1.5 * _GRACE_S)
+    for _ in range(2):
+        await asyncio.sleep(2.5 * _GRACE_S)
         run.cluster.bucket.ambush = delay_release
         nemesis.move()
-    await asyncio.sleep(_GRACE_S)
+    await asyncio.sleep(2 * _GRACE_S)
     nemesis.heal()
     if any("No leader's log holds" in line for line in run.trace.lines) and not run.history.deleted:
         run.world.odd("a move has stopped a round of garbage collection")

@@ -19,13 +19,14 @@ CUT_OFF_SHAPE = Shape(gateways=3, has_nodes=True, is_wal_shared=True)
 CUT_OFF_ZONES_SHAPE = Shape(gateways=3, has_nodes=True, is_wal_shared=True, has_zones=True)
 _CUT_S = 20.0
 _WAIT_S_MAX = 8.0
-_PATIENCE_S = 30.0
-"""The request timeout of real clients."""
 
 
 class Follower:
     """Produces to a partition as real clients do: it requests metadata from its current broker, and sends records to
     the broker that the response names."""
+
+    patience_s = 30.0
+    """The request timeout of real clients."""
 
     def __init__(self, run: Run, name: str, part: Part, broker: tuple[str, int]) -> None:
         """``broker`` is the only bootstrap broker."""
@@ -49,6 +50,9 @@ class Follower:
                 self._connection = None
             await asyncio.sleep(0.1)
 
+    def new_connection(self) -> Connection:
+        return Connection()
+
     def longest_wait_s(self) -> float:
         """Return the longest interval without an acknowledgement so far."""
         return max(self._waited_s, self._run.loop.time() - self._acknowledged_at_s)
@@ -67,7 +71,7 @@ class Follower:
         batch.sent_at_ms = self._run.world.clock.wall_ms()
         records = kafka.batch_of(batch.values, batch.sent_at_ms)
         batch.size_bytes = len(records)
-        answer = await connection.answer(kafka.send_batch(connection, self._part, records), _PATIENCE_S)
+        answer = await connection.answer(kafka.send_batch(connection, self._part, records), self.patience_s)
         error, offset = kafka.produce_outcome(answer)
         if error is ErrorCode.none:
             batch.is_acknowledged, batch.base_offset = True, offset
@@ -81,7 +85,7 @@ class Follower:
         """Connect to the leader that the current broker names. Raises Gone or OSError."""
         while self._connection is None or not self._has_news:
             if self._connection is None:
-                made = await self._run.loop.create_connection(Connection, *self._broker)
+                made = await self._run.loop.create_connection(self.new_connection, *self._broker)
                 self._connection = made[1]
             named = await self._named(self._connection)
             self._has_news = named is not None
@@ -89,7 +93,7 @@ class Follower:
                 await asyncio.sleep(0.1)
             elif named != self._broker:
                 self._broker, self._connection = named, None
-                made = await self._run.loop.create_connection(Connection, *named)
+                made = await self._run.loop.create_connection(self.new_connection, *named)
                 self._connection = made[1]
         return self._connection
 
@@ -102,7 +106,7 @@ class Follower:
             allow_auto_topic_creation=False,
             include_topic_authorized_operations=False,
         )
-        answer: Any = await connection.answer(asked, _PATIENCE_S)
+        answer: Any = await connection.answer(asked, self.patience_s)
         brokers = {broker.node_id: (broker.host, broker.port) for broker in answer.brokers}
         self._known |= set(brokers.values())
         partitions = {part.partition_index: part.leader_id for part in answer.topics[0].partitions}

@@ -61,8 +61,9 @@ def part_of(api: Api, kind: str, /, **values: Any) -> Any:
 class Connection(FrameProtocol):
     """A connection to one gateway. Requests may be pipelined."""
 
-    def __init__(self) -> None:
+    def __init__(self, client_id: str = "sim") -> None:
         super().__init__(max_frame_bytes=1 << 24)
+        self._client_id = client_id
         self._last_id = 0
         self._under_way: dict[int, tuple[Api, asyncio.Future[Any]]] = {}
 
@@ -80,7 +81,7 @@ class Connection(FrameProtocol):
         """Send a request without expecting a response."""
         self._last_id += 1
         request = part_of(api, f"{kind}Request", **values)
-        self.write(encode_request(request, correlation_id=self._last_id, client_id="sim"))
+        self.write(encode_request(request, correlation_id=self._last_id, client_id=self._client_id))
 
     @property
     def requests_in_flight(self) -> int:

@@ -4,12 +4,14 @@ WAL classes of topics."""
 
 import asyncio
 import contextlib
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from random import Random
 
 from raylog.controller.controller import Controller
 from raylog.model.admin import ConfigAlteration, ConfigChange, Move
 from raylog.model.errors import RetryError
+from raylog.model.partners import PartnerKey
+from raylog.storage.keys import UPLOADS_PREFIX
 from tests.harness.faulty_store import NO_FAULTS, FaultModel
 from tests.sim.cluster import SimCluster
 from tests.sim.garbage import ROLE
@@ -28,6 +30,18 @@ _PRODUCE_SITE = "call gateway leader 0"
 _UPLOAD_SITE = "bucket gateway put-new uploads"
 _DATA_PATH_SITES = ("bucket leader put-new leaders/log", _PRODUCE_SITE, "controller watch_routes")
 _DELAY_S_MIN = 0.002
+
+
+def partner_nodes(cluster: SimCluster) -> dict[PartnerKey, list[str]]:
+    """Return the nodes of the partners in the metadata log, or none while no controller is serving."""
+    process = cluster.controller
+    if process is None or process.is_dead or process.role is None:
+        return {}
+    state = process.role._parts.metadata.durable
+    return {
+        key: [node for node, broker in state.brokers.items() if broker.endpoint.broker_id in brokers]
+        for key, brokers in state.partners.items()
+    }
 
 
 class Nemesis:
@@ -50,6 +64,8 @@ class Nemesis:
             self._ambush_collection,
             self._slow_start,
         ]
+        if cluster.shape.has_zones:
+            kinds += [self._lose_partner, self._lose_uploader, self._lose_zone]
         self._kinds: list[Callable[[], None]] = rng.sample(kinds, rng.randint(2, len(kinds)))
         if not cluster.shape.has_coarse_faults:
             self._kinds = []
@@ -154,6 +170,45 @@ class Nemesis:
                 cluster.pause(process, seconds)
         if cluster.controller is not None and cluster.controller.node == node:
             cluster.loop.later(rng.uniform(0.1, 1.0), cluster.usurp_controller)
+
+    def _lose_partner(self) -> None:
+        """Hit all gateways of a broker through which another zone's clients reach a leader."""
+        cluster, zone_of = self._cluster, self._cluster.shape.zone_of
+        for process in cluster.gateways:
+            if process.is_dead or process.role is None:
+                continue
+            routes, zone = process.role._leaders.routes.index, zone_of(self._rng.choice(cluster.shape.nodes))
+            far = [id_ for id_, leader in cluster.leaders.items() if zone_of(leader.node) != zone]
+            if nodes := [broker.node_id for id_ in far for broker in routes.partners(id_, zone) if broker.rack == zone]:
+                self._kill_or_hang("partner", cluster.gateways_of(self._rng.choice(nodes)))
+                return
+
+    def _lose_uploader(self) -> None:
+        """Hit the next gateway that writes an upload, while its node's other gateways wait for the result."""
+        cluster = self._cluster
+
+        def strike(sender: Process, what: str, key: str) -> None:
+            if what == "put-new" and key.startswith(UPLOADS_PREFIX) and sender in cluster.gateways:
+                cluster.bucket.ambush = None
+                self._kill_or_hang("uploader", [sender])
+
+        cluster.bucket.ambush = strike
+
+    def _lose_zone(self) -> None:
+        cluster, zone_of = self._cluster, self._cluster.shape.zone_of
+        zone = zone_of(self._rng.choice(cluster.shape.nodes))
+        self._kill_or_hang("zone", [process for process in cluster.everyone if zone_of(process.node) == zone])
+
+    def _kill_or_hang(self, what: str, processes: Sequence[Process]) -> None:
+        cluster, rng = self._cluster, self._rng
+        kills, seconds = rng.random() < 0.5, rng.choice((0.3, 1.0, 4.0))
+        if running := [process for process in processes if not process.is_dead and not process.is_paused]:
+            cluster.trace.event(f"{what}-{'killed' if kills else 'hung'}", ", ".join(one.name for one in running))
+        for process in running:
+            if kills:
+                cluster.kill(process, power_lost=True, restart_s=seconds)
+            else:
+                cluster.pause(process, min(seconds, cluster.shape.pause_s_max))
 
     def _ambush(self) -> None:
         """Kill a role after one of its bucket writes has taken effect, but before it receives the response."""

@@ -13,10 +13,13 @@ from typing import Any
 
 from kio.schema.errors import ErrorCode
 
+from raylog.controller.metadata.records import encode_records
 from raylog.lab.history.checker import check
 from raylog.lab.history.history import History, Retention
 from raylog.leader.links.unexpected import REPLICATION_FAILED
 from raylog.model.errors import CorruptError
+from raylog.storage.checkpoint import NO_WRITER, Checkpoint, write_checkpoint
+from raylog.storage.keys import METADATA_PREFIX
 from tests.harness.clocks import LoopClock
 from tests.sim import access, kafka, share_members, streams_members, transactions
 from tests.sim.append_times import AppendTimes
@@ -167,6 +170,9 @@ class Run:
 
     async def _main(self) -> None:
         self.trace.event("shape", self.shape)
+        if (version := self.shape.metadata_version) is not None:
+            empty = Checkpoint(slot=1, epoch=1, writer_id=NO_WRITER, state=encode_records([], version))
+            await write_checkpoint(self.cluster.bucket.objects, METADATA_PREFIX, empty)
         await self.cluster.start()
         people = self._people = Process(self.loop, "clients", "clients")
         try:

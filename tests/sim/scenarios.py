@@ -32,6 +32,13 @@ from tests.sim.order_scenarios import (
     pipelined,
     slow_leaders,
 )
+from tests.sim.partner_scenarios import (
+    PARTNERS_SHAPE,
+    UPGRADE_SHAPE,
+    finished_upgrade,
+    lost_partner,
+    lost_uploading_zone,
+)
 from tests.sim.past_scenarios import COLLECTED_PAST_SHAPE, UNKEPT_SHAPE, collected_past, overslept, unkept
 from tests.sim.run import RECOVERY_S_MAX, Run, amid_random_trouble, random_trouble
 from tests.sim.shape import EAGER_BALANCE, EAGER_BALANCE_CONFIGS, SPILLING_BYTES, Shape, limits
@@ -419,6 +426,9 @@ SCENARIOS = {
     "balanced": (BALANCED_SHAPE, balanced),
     "drained": (DRAINED_SHAPE, drained),
     "lost_nodes": (LOST_NODES_SHAPE, lost_nodes),
+    "lost_partner": (PARTNERS_SHAPE, lost_partner),
+    "lost_uploading_zone": (PARTNERS_SHAPE, lost_uploading_zone),
+    "finished_upgrade": (UPGRADE_SHAPE, finished_upgrade),
     "lost_zones": (zoned_shape, lost_zones),
     "resting": (RESTING_SHAPE, resting),
     "zones": (ZONES_SHAPE, zones),

@@ -124,6 +124,8 @@ class Shape:
     """Whether the file WAL shares a disk with the bucket, and is bypassed when it has a backlog."""
     disk_bytes: int | None = None
     """The size of the bucket's disk, or None if the bucket is not on a local disk."""
+    metadata_version: int | None = None
+    """If set, the cluster starts at this earlier version, as in an unfinished upgrade."""
     has_nodes: bool = False
     """Whether the controller knows of the nodes, and places leaders on them."""
     clocks_agree: bool = False
