@@ -66,7 +66,7 @@ def _parser() -> argparse.ArgumentParser:
     )
     add = parser.add_argument
     add("--store", choices=("folder", *SERVERS), default="folder", help="the object store")
-    add("--zones", action="store_true", help="run three Ray nodes in three zones, instead of 'raylog serve'")
+    add("--zones", action="store_true", help="run Ray nodes in three zones, instead of 'raylog serve'")
     add("--wal", choices=WALS, action="append", help="test only this WAL class; repeatable")
     add("--java", action="store_true", help="add Java producers; needs a JDK and Maven")
     add(

@@ -7,16 +7,20 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from random import Random
+from typing import TypeVar
 
 import psutil
 
 from raylog.client.cluster import Cluster
 from raylog.client.controller import balance_of
-from raylog.lab.faults import paused, send
+from raylog.lab.faults import cut_power, paused, send
 from raylog.lab.history.journal import Journal
+from raylog.lab.ray_cluster import RayNode
 from tests.chaos.machine import Machine
-from tests.chaos.workload import Workload
+from tests.chaos.workload import Workload, topics_of
 from tests.chaos.zones import ThreeZones
+
+T = TypeVar("T")
 
 _LEADER, _GATEWAY, _CONTROLLER = "LeaderActor", "GatewayActor", "ControllerActor"
 _ROLES = {"leader": _LEADER, "gateway": _GATEWAY, "controller": _CONTROLLER}
@@ -26,6 +30,7 @@ _OUTAGE_S = (2.0, 15.0)
 _NEVER_MS = 1e9
 _RESTART_PAUSE_S = (0.0, 4.0)
 _REQUEST_S_MAX = 60.0
+_UPLOADED_TOPIC, _ = topics_of("object")
 
 
 class UnknownFaultError(Exception):
@@ -108,26 +113,64 @@ class Faults:
 
     def _of_hosts(self) -> Iterator[Fault]:
         if isinstance(self._cluster, ThreeZones):
-            yield Fault(name="kill-node", inject=partial(self._kill_node, self._cluster), is_heavy=True, is_final=True)
+            yield from self._of_zones(self._cluster)
             return
         yield Fault(name="kill-everything", inject=partial(self._kill_everything, self._cluster), is_heavy=True)
         for title, name in _RAY.items():
             yield Fault(name=f"kill-{title}", inject=partial(self._kill_one, name), is_heavy=True)
             yield Fault(name=f"stop-{title}", inject=partial(self._stop_one, name), is_heavy=True)
 
+    def _of_zones(self, cluster: ThreeZones) -> Iterator[Fault]:
+        """With uploads, each of these faults waits for a target that is writing some."""
+        final = partial(Fault, is_heavy=True, is_final=True)
+        if not cluster.has_uploads:
+            yield final(
+                name="kill-node", inject=lambda: self._kill_nodes(cluster, [self._rng.choice(cluster.nodes[1:])])
+            )
+            return
+        yield Fault(name="kill-uploader", inject=lambda: _kill(self._pick(cluster.uploaders())))
+        yield Fault(name="stop-uploader", inject=lambda: self._stop(self._pick(cluster.uploaders())))
+        yield Fault(name="stop-partner", inject=lambda: self._stop(_processes_of(self._partner(cluster))))
+        yield Fault(name="stop-zone", inject=lambda: self._stop(_processes_of(self._zone(cluster))), is_heavy=True)
+        yield final(name="kill-partner", inject=partial(self._kill_partner, cluster))
+        yield final(name="kill-zone", inject=lambda: self._kill_nodes(cluster, self._zone(cluster)))
+
+    def _partner(self, cluster: ThreeZones) -> list[RayNode]:
+        """Choose a node to which its zone's clients are sent, and which uploads for leaders in other zones."""
+        zone, uploading = cluster.shared_zone, cluster.uploading_nodes()
+        advertised = cluster.advertised(zone, _UPLOADED_TOPIC)
+        return self._pick([node for node in cluster.nodes_in(zone) if node in uploading and node in advertised])
+
+    def _zone(self, cluster: ThreeZones) -> list[RayNode]:
+        """Choose an uploading zone other than the head's, and return its nodes."""
+        uploading = cluster.uploading_nodes()
+        zones = [nodes for nodes in map(cluster.nodes_in, cluster.zones[1:]) if any(one in uploading for one in nodes)]
+        return [node for nodes in self._pick(zones) for node in nodes]
+
+    def _kill_partner(self, cluster: ThreeZones) -> str:
+        """Cut a partner's power, and check that its zone's clients are sent to the zone's other node."""
+        zone = cluster.shared_zone
+        if hit := self._kill_nodes(cluster, self._partner(cluster)):
+            left = cluster.nodes_in(zone)
+            self._workload.wait_for(
+                "partners", lambda: [] if cluster.advertised(zone, _UPLOADED_TOPIC) == left else [f"zone {zone}"]
+            )
+        return hit
+
     def _kill_everything(self, machine: Machine) -> str:
         machine.kill_everything(self._rng.uniform(*_RESTART_PAUSE_S))
         return "all"
 
-    def _kill_node(self, cluster: ThreeZones) -> str:
-        """Cut the power of a node other than the head, and check that none of its leaders gets two successors."""
-        leaders = len(balance_of(Cluster(bootstrap=cluster.bootstrap, timeout_s=_REQUEST_S_MAX))["leaders"])
-        node = self._rng.choice(cluster.nodes[1:])
-        node.kill()
+    def _kill_nodes(self, cluster: ThreeZones, nodes: Sequence[RayNode]) -> str:
+        """Cut the power of these nodes, and check that none of their leaders gets two successors."""
+        if not nodes:
+            return ""
+        leaders = len(balance_of(Cluster(bootstrap=cluster.nodes[0].bootstrap, timeout_s=_REQUEST_S_MAX))["leaders"])
+        cut_power(_processes_of(nodes))
         self._workload.wait_until_writable()
         if (running := len(cluster.processes(_LEADER))) > leaders:
             self._journal.oddity(f"surplus leaders: {running} processes run for {leaders} leaders after a node's loss")
-        return node.name
+        return ", ".join(node.name for node in nodes)
 
     def _make_zombies(self) -> str:
         """Suspend all leader processes, and resume them only when their successors have acknowledged records."""
@@ -165,7 +208,11 @@ class Faults:
         return found
 
     def _one_of(self, name: str) -> list[psutil.Process]:
-        found = self._find(name)
+        return self._pick(self._cluster.processes(name))
+
+    def _pick(self, found: Sequence[T]) -> list[T]:
+        """Return one of the targets, if there are any, and time the fault from now."""
+        self._hit_at = self._journal.now()
         return [self._rng.choice(found)] if found else []
 
     def _stop(self, processes: Sequence[psutil.Process]) -> str:
@@ -185,6 +232,10 @@ class Faults:
 def _kill(processes: Sequence[psutil.Process]) -> str:
     send(signal.SIGKILL, processes)
     return _pids(processes)
+
+
+def _processes_of(nodes: Sequence[RayNode]) -> list[psutil.Process]:
+    return [process for node in nodes for process in node.family()]
 
 
 def _pids(processes: Sequence[psutil.Process]) -> str:

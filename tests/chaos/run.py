@@ -66,7 +66,8 @@ def run(options: Options, journal: Journal, say: Say) -> None:
         arguments, brakes = _prepare_wals(options)
         cluster: Machine | ThreeZones
         if options.has_zones:
-            cluster = stack.enter_context(ThreeZones(url, options.folder, arguments, environment))
+            zoned = ThreeZones(url, options.folder, arguments, environment, has_uploads="object" in options.wals)
+            cluster = stack.enter_context(zoned)
         else:
             server = ServeProcess(url, options.folder, ("--gateways", "2", "--leaders", "2", *arguments), environment)
             cluster = stack.enter_context(Machine(server, journal))

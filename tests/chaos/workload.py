@@ -91,22 +91,24 @@ class Workload:
     def wait_until_writable(self) -> None:
         """Wait until each partition has acknowledged a record that was sent after this call."""
         since, progress = self._journal.now(), self._journal.progress
-        self._wait("writes", lambda: [one for one in self._partitions if progress(one).acknowledged_sent_at <= since])
+        self.wait_for(
+            "writes", lambda: [one for one in self._partitions if progress(one).acknowledged_sent_at <= since]
+        )
 
     def wait_until_healthy(self) -> None:
         """Wait until each partition is written and read again, and until each WAL class has completed a new move."""
         since, progress = self._journal.now(), self._journal.progress
         self.wait_until_writable()
         goals = {partition: progress(partition).acknowledged for partition in self._partitions}
-        self._wait("reads", lambda: [one for one, goal in goals.items() if progress(one).read < goal])
-        self._wait(_GROUP, lambda: [one for one, goal in goals.items() if progress(one).read_by_group < goal])
-        self._wait("moves", lambda: [mover.name for mover in self._movers if mover.last_move_ordered_at < since])
+        self.wait_for("reads", lambda: [one for one, goal in goals.items() if progress(one).read < goal])
+        self.wait_for(_GROUP, lambda: [one for one, goal in goals.items() if progress(one).read_by_group < goal])
+        self.wait_for("moves", lambda: [mover.name for mover in self._movers if mover.last_move_ordered_at < since])
 
     def _wait_until_read(self, reader: Reader | AiokafkaGroup) -> None:
         progress, positions = self._journal.progress, reader.positions
-        self._wait(reader.name, lambda: [one for one in positions if positions[one] <= progress(one).acknowledged])
+        self.wait_for(reader.name, lambda: [one for one in positions if positions[one] <= progress(one).acknowledged])
 
-    def _wait(self, activity: str, pending: Callable[[], Sequence[object]]) -> None:
+    def wait_for(self, activity: str, pending: Callable[[], Sequence[object]]) -> None:
         """Wait until ``pending`` returns nothing, or until the run has an anomaly. A timeout is an anomaly."""
         deadline = self._journal.now() + _RECOVERY_S_MAX
         while (left := pending()) and not self._journal.odd:

@@ -1,5 +1,6 @@
-"""The cluster under test with ``--zones``: three Ray nodes on this machine, each in its own zone."""
+"""The cluster under test with ``--zones``: Ray nodes on this machine, in three zones."""
 
+import time
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -9,12 +10,14 @@ import psutil
 
 from raylog.client.node_metrics import folder_samples
 from raylog.lab.ray_cluster import RayCluster, RayNode, folder_store
+from tests.harness.zoned_nodes import advertised_ports, uploads_of
 
 _CONFIG = """\
 listen = "127.0.0.1:9092"
 metrics = ""
 # Without an explicit number, the head node would run no leader process.
 leaders = 1
+gateways = {gateways}
 run_dir = "{run_dir}"
 [broker]
 # Free requests make gateways upload small batches, as they would under a high load.
@@ -24,14 +27,22 @@ run_dir = "{run_dir}"
 """
 _PATIENT_RAY = {"RAY_health_check_failure_threshold": "100000"}
 """Ray counts a silent node as alive for a day, so Raylog has to detect the loss itself."""
+_UPLOADING_S = 2.0
+"""A gateway counts as uploading if it publishes a new upload within this time."""
 
 
 class ThreeZones:
     """Enter it to start the cluster. Leaving it kills all of its processes."""
 
     zones = ("a", "b", "c")
+    shared_zone = "b"
 
-    def __init__(self, store: str, folder: Path, arguments: Sequence[str], environment: Mapping[str, str]) -> None:
+    def __init__(
+        self, store: str, folder: Path, arguments: Sequence[str], environment: Mapping[str, str], *, has_uploads: bool
+    ) -> None:
+        """With ``has_uploads``, each node has two gateways, and ``shared_zone`` has two nodes to choose partners from.
+        A node's name starts with its zone."""
+        self.has_uploads = has_uploads
         gcs = folder_store(folder / "gcs")
         self._ray = RayCluster(folder, replace(gcs, environment={**gcs.environment, **environment, **_PATIENT_RAY}))
         self._arguments = ("--store", store, *arguments)
@@ -41,10 +52,10 @@ class ThreeZones:
 
     def __enter__(self) -> Self:
         config = self._folder / "raylog.toml"
-        config.write_text(_CONFIG.format(run_dir=self._folder / "run"))
+        config.write_text(_CONFIG.format(run_dir=self._folder / "run", gateways=2 if self.has_uploads else 1))
         try:
-            for zone in self.zones:
-                self.nodes.append(self._ray.add_node(zone, is_head=not self.nodes, zone=zone))
+            for name in (*self.zones, *[f"{self.shared_zone}2"] * self.has_uploads):
+                self.nodes.append(self._ray.add_node(name, is_head=not self.nodes, zone=name[0]))
             self._ray.raylog("start", "--address", self._ray.address, "--config", str(config), *self._arguments)
         except BaseException:
             self._ray.close()
@@ -62,6 +73,26 @@ class ThreeZones:
         """Return the processes whose command line contains ``name``."""
         pids = {pid for node in self.nodes for pid in node.roles(name)}
         return [process for node in self.nodes for process in node.family() if process.pid in pids]
+
+    def nodes_in(self, zone: str) -> list[RayNode]:
+        """Return the zone's running nodes."""
+        return [node for node in self.nodes if node.name.startswith(zone) and node.roles()]
+
+    def uploaders(self) -> list[psutil.Process]:
+        """Watch the gateways briefly, and return those that write uploads."""
+        run_dir = self._folder / "run"
+        before = {process: uploads_of(run_dir, process.pid) for process in self.processes("GatewayActor")}
+        time.sleep(_UPLOADING_S)
+        return [one for one, count in before.items() if uploads_of(run_dir, one.pid) > count and one.is_running()]
+
+    def uploading_nodes(self) -> list[RayNode]:
+        pids = {process.pid for process in self.uploaders()}
+        return [node for node in self.nodes if pids.intersection(node.roles())]
+
+    def advertised(self, zone: str, topic: str) -> list[RayNode]:
+        """Return the nodes to which the zone's clients of a topic are sent, or none if that is unknown."""
+        ports = advertised_ports(self.nodes[0].bootstrap, zone, topic)
+        return [node for node in self.nodes if node.port in ports]
 
     def uploaded_bytes(self) -> int:
         """Return the size of the batches that reached leader processes through uploads, including killed leaders."""

@@ -191,8 +191,9 @@ def _chaos_steps() -> Iterator[Step]:
     yield _chaos("kills", ("MINUTES=0",), "--wal=file", "--wal=object", "--rate=10", f"--faults={faults}")
     yield _chaos("every-fault", ("MINUTES=0",), "--rate=10", "--faults=all")
     yield _chaos("s3", ("STORE=moto", "MINUTES=0"), "--wal=object", "--rate=6", "--faults=kill-everything,stop-bucket")
-    for wal in ("object", "file"):
-        arguments = ("--zones", "--java", f"--wal={wal}", "--faults=kill-leader,kill-all-leaders,kill-node")
+    of_uploads = "kill-uploader,stop-uploader,stop-partner,stop-zone,kill-partner,kill-zone"
+    for wal, faults in (("object", of_uploads), ("file", "kill-node")):
+        arguments = ("--zones", "--java", f"--wal={wal}", f"--faults=kill-leader,kill-all-leaders,{faults}")
         yield replace(_chaos(f"zones-{wal}", ("MINUTES=2",), "--rate=6", *arguments), tools=_LANGUAGE_TOOLS["java"])
 
 

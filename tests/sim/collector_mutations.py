@@ -10,7 +10,7 @@ from tests.sim.detection.anomalies import UNREADABLE
 from tests.sim.detection.mutation import mutation
 
 
-@mutation(anomaly=UNREADABLE, directed="collected_moves")
+@mutation(anomaly=f"{UNREADABLE}|The index references a missing object", directed="collected_moves")
 def moving_partitions_are_marked() -> Iterator[None]:
     """The garbage collector keeps a moving partition's handover, but not the objects that it references."""
 
