@@ -16,6 +16,7 @@ import asyncio
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
+from zlib import crc32
 
 from raylog.gateway.leaders.routing import RouteFollower
 from raylog.gateway.metrics import GatewayMetrics
@@ -124,7 +125,8 @@ class ZonePeers:
         ``run_dir`` is the directory for Unix sockets between this node's gateways, or None if the node has only one.
         """
         self._zone, self._homes = zone, Homes(self._routes.index, zone)
-        unix_path = None if run_dir is None else run_dir / f"gateway-{index}.sock"
+        # Nodes on one machine may share the directory, and a socket's path is too short for a node's name.
+        unix_path = None if run_dir is None else run_dir / f"gw-{crc32(node_id.encode()):08x}.{index}.sock"
         port = await self._listener.start(unix_path, self._other_nodes)
         host = "" if self._other_nodes is None else self._other_nodes.host
         if unix_path or port:
