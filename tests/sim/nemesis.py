@@ -65,7 +65,7 @@ class Nemesis:
             self._slow_start,
         ]
         if cluster.shape.has_zones:
-            kinds += [self._lose_partner, self._lose_uploader, self._lose_zone]
+            kinds += [self.lose_partner, self.lose_uploader, self.lose_zone]
         self._kinds: list[Callable[[], None]] = rng.sample(kinds, rng.randint(2, len(kinds)))
         if not cluster.shape.has_coarse_faults:
             self._kinds = []
@@ -171,7 +171,7 @@ class Nemesis:
         if cluster.controller is not None and cluster.controller.node == node:
             cluster.loop.later(rng.uniform(0.1, 1.0), cluster.usurp_controller)
 
-    def _lose_partner(self) -> None:
+    def lose_partner(self) -> None:
         """Hit all gateways of a broker through which another zone's clients reach a leader."""
         cluster, zone_of = self._cluster, self._cluster.shape.zone_of
         for process in cluster.gateways:
@@ -183,7 +183,7 @@ class Nemesis:
                 self._kill_or_hang("partner", cluster.gateways_of(self._rng.choice(nodes)))
                 return
 
-    def _lose_uploader(self) -> None:
+    def lose_uploader(self) -> None:
         """Hit the next gateway that writes an upload, while its node's other gateways wait for the result."""
         cluster = self._cluster
 
@@ -194,7 +194,7 @@ class Nemesis:
 
         cluster.bucket.ambush = strike
 
-    def _lose_zone(self) -> None:
+    def lose_zone(self) -> None:
         cluster, zone_of = self._cluster, self._cluster.shape.zone_of
         zone = zone_of(self._rng.choice(cluster.shape.nodes))
         self._kill_or_hang("zone", [process for process in cluster.everyone if zone_of(process.node) == zone])

@@ -12,7 +12,7 @@ from raylog.storage.keys import UPLOADS_PREFIX
 from tests.sim.cut_scenarios import Follower
 from tests.sim.kafka import Connection
 from tests.sim.loop import Process
-from tests.sim.nemesis import partner_nodes
+from tests.sim.nemesis import Nemesis, partner_nodes
 from tests.sim.run import Run
 from tests.sim.shape import Shape, limits
 
@@ -72,6 +72,20 @@ async def lost_uploading_zone(run: Run) -> None:
         with _lost(run, "zone", [node for node in run.shape.nodes if run.shape.zone_of(node) == zone]):
             await _until_served(run, producers, lambda one: _is_in_own_zone(run, one) == (one.zone != zone))
             await run.expect_service(f"without {zone}")
+        await _until_partners_serve(run, producers)
+
+
+async def repeated_losses(run: Run) -> None:
+    """Partners, uploaders and zones are killed or hang for a short time, while partitions move."""
+    nemesis = Nemesis(run.cluster, run.rng)
+    with _producers(run) as producers:
+        for fault in run.rng.sample(
+            [nemesis.lose_partner, nemesis.lose_uploader, nemesis.lose_zone, nemesis.move] * 2, 8
+        ):
+            await asyncio.sleep(run.rng.uniform(0.3, 1.5))
+            fault()
+        await asyncio.sleep(1.0)
+        nemesis.heal()
         await _until_partners_serve(run, producers)
 
 

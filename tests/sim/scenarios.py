@@ -38,6 +38,7 @@ from tests.sim.partner_scenarios import (
     finished_upgrade,
     lost_partner,
     lost_uploading_zone,
+    repeated_losses,
 )
 from tests.sim.past_scenarios import COLLECTED_PAST_SHAPE, UNKEPT_SHAPE, collected_past, overslept, unkept
 from tests.sim.run import RECOVERY_S_MAX, Run, amid_random_trouble, random_trouble
@@ -428,6 +429,7 @@ SCENARIOS = {
     "lost_nodes": (LOST_NODES_SHAPE, lost_nodes),
     "lost_partner": (PARTNERS_SHAPE, lost_partner),
     "lost_uploading_zone": (PARTNERS_SHAPE, lost_uploading_zone),
+    "repeated_losses": (PARTNERS_SHAPE, repeated_losses),
     "finished_upgrade": (UPGRADE_SHAPE, finished_upgrade),
     "lost_zones": (zoned_shape, lost_zones),
     "resting": (RESTING_SHAPE, resting),

@@ -36,6 +36,7 @@ HAPPENED = {
     "lost_nodes": {"power-cut": 6, "elsewhere": 3},
     "lost_partner": {"partner-killed": 1, "partner-hung": 1, "steered": 6},
     "lost_uploading_zone": {"zone-killed": 1, "zone-hung": 1, "steered": 6},
+    "repeated_losses": {"steered": 3, "kill": 3, "pause": 3},
     "finished_upgrade": {"upgraded": 2},
     "lost_zones": {"zone-lost": 3, "served": 3, "elsewhere": 1},
     "collected_moves": {"in-between": 3},
