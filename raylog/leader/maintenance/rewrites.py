@@ -16,6 +16,7 @@ length of time.
 import asyncio
 from collections.abc import Sequence
 from dataclasses import replace
+from itertools import accumulate
 from typing import Final
 
 from raylog.leader.environment import Environment
@@ -50,6 +51,9 @@ class Rewrites:
         self._flusher = flusher
         self._checkpoints = checkpoints
         self._lacks_room = False
+        self._finished: dict[int, Swap] = {}
+        """By segment, the swaps that wait for ``_committing``: at most one for each running job."""
+        self._committing = asyncio.Lock()
         self.turn = asyncio.Lock()
         """Held from planning a rewrite until its result is logged, or while adding to ``held``."""
         self.held: dict[TopicPartition, int] = {}
@@ -94,7 +98,20 @@ class Rewrites:
         while len(parts) > _SLOT_PARTS_MAX:
             await self._log([replace(swap, parts=parts[:_SLOT_PARTS_MAX])], SegmentPut(segment=swap.segment))
             parts = parts[_SLOT_PARTS_MAX:]
-        await self.commit([replace(swap, parts=parts)])
+        self._finished[swap.segment] = replace(swap, parts=parts)
+        try:
+            async with self._committing:
+                while swap.segment in self._finished:
+                    await self.commit(self._take_finished())
+        finally:
+            self._finished.pop(swap.segment, None)
+
+    def _take_finished(self) -> list[Swap]:
+        """Remove the oldest waiting swaps that fit into one slot. Swaps wait for a regular slot, so with one in each,
+        the flush interval would limit compaction's throughput."""
+        swaps = list(self._finished.values())
+        fitting = sum(parts <= _SLOT_PARTS_MAX for parts in accumulate(len(swap.parts) for swap in swaps))
+        return [self._finished.pop(swap.segment) for swap in swaps[:fitting]]
 
     async def _log(self, events: Sequence[Swap | Clean], *after: SlotEvent) -> Sequence[Swap | Clean]:
         async with self._checkpoints.lock:

@@ -170,6 +170,19 @@ async def test_many_due_jobs_run_concurrently_and_survive_a_crash(cluster, kit):
     assert await read_all(cluster, client, kit) == before
 
 
+async def test_jobs_that_finish_during_a_commit_share_the_next_slot(cluster, kit):
+    client = await cluster.lead(kit.assignment(0), kit.assignment(1))
+    await fill(cluster, client, kit, 48)
+    use(cluster).meanwhile = asyncio.Barrier(4).wait
+    before = cluster.parts.checkpoints._settled_slot
+    async with asyncio.timeout(kit.NO_WAIT_S):
+        assert await compaction_of(cluster).run_due_jobs() == 12
+    assert cluster.parts.checkpoints._settled_slot - before == 1 + 3 * 2, (
+        "the announcements, and two for each four jobs"
+    )
+    assert [row.source for row in index_of(cluster, kit)] == [SEGMENT] * 12
+
+
 async def test_records_that_expire_soon_are_not_rewritten(cluster, kit):
     short = replace(kit.assignment(0), configs={"retention.ms": "600000"})
     client = await cluster.lead(short, kit.assignment(1))
