@@ -5,7 +5,8 @@ flush policy gives the number of objects, and docs/design/zones.md the way of ea
 (``raylog.costs.measured``) turn those into requests.
 
 The cluster is in a steady state. Producers, consumers and leaders are spread evenly over the zones, every producer
-writes to all partitions, and consumers read at the end of the log.
+writes to all partitions, and consumers read at the end of the log. Clients connect to the brokers that Metadata names,
+so a node uploads only for the leaders whose partner it is.
 """
 
 import math
@@ -18,6 +19,7 @@ from raylog.model.limits import Limits
 from raylog.model.settings.zone_prices import ZonePrices
 from raylog.partition.compaction import WINDOW_JOBS_MAX
 from raylog.storage import common_moment
+from raylog.storage.upload import uploads_per_round
 from raylog.storage.wals.wal_class import WalClass
 from raylog.storage.wals.zone_bucket import PIPELINED_BYTES_MAX
 
@@ -106,11 +108,13 @@ class Traffic:
     """The path that records take to leaders in other zones."""
     between_zones_bytes_s: float
     within_zones_bytes_s: float
-    """Traffic between different nodes of the same zone."""
+    """An upper bound of the traffic between different nodes of the same zone."""
     to_bucket_bytes_s: float
     from_bucket_bytes_s: float
     rewritten_bytes_s: float
     """The part of ``to_bucket_bytes_s`` that object compaction writes."""
+    uploads_hz: float
+    slots_hz: float
     puts_hz: float
     gets_hz: float
     """GET requests, including each leader's polls for new branches."""
@@ -139,6 +143,8 @@ def traffic(load: Workload, layout: Layout, region: Region) -> Traffic:
         to_bucket_bytes_s=(sent_bytes_s + rewritten_bytes_s) * _PACKET_OVERHEAD,
         from_bucket_bytes_s=(read_bytes_s + rewritten_bytes_s) * _PACKET_OVERHEAD,
         rewritten_bytes_s=rewritten_bytes_s,
+        uploads_hz=uploads.hz,
+        slots_hz=slots.hz,
         puts_hz=(uploads.hz + slots.hz) * measured.puts_per_object + segments_hz,
         gets_hz=(read_hz + rewritten_hz) * measured.gets_per_read + layout.all_leaders / common_moment.REQUEST_POLL_S,
         wal_puts_hz=layout.all_leaders * len(layout.wal.buckets) / layout.wal.zone_limits.interval_s,
@@ -154,6 +160,8 @@ class _Objects:
     hz: float
     runs: float
     """The number of partitions that share one object."""
+    leaders: float = 1.0
+    """The number of leaders that share one object."""
 
     @property
     def runs_hz(self) -> float:
@@ -163,7 +171,7 @@ class _Objects:
 def _uploads(load: Workload, layout: Layout, region: Region) -> _Objects:
     """Estimate the bytes and objects per second that gateways upload to the bucket for leaders in other zones.
 
-    By default, a gateway uploads the batches of a flush interval only if that is cheaper than sending them across
+    By default, a node uploads the batches of a flush interval only if that is cheaper than sending them across
     zones.
     """
     if layout.wal.kind != "object" or layout.path == "leader":
@@ -173,14 +181,20 @@ def _uploads(load: Workload, layout: Layout, region: Region) -> _Objects:
         writes_1000=region.requests.writes,
         reads_1000=region.requests.reads,
     )
-    policy, gateways = layout.wal.flush_policy, layout.all_gateways / load.zones
-    bytes_s = hz = 0.0
+    policy, nodes = layout.wal.flush_policy, layout.nodes / load.zones
+    bytes_s = hz = parts_hz = 0.0
     for share in _leader_shares(load, layout):
-        far_bytes_s = load.bytes_s / layout.all_gateways * (1 - share)
-        if layout.path == "bucket" or far_bytes_s * policy.interval_ms / 1000 > prices.upload_break_even_bytes:
-            bytes_s += gateways * far_bytes_s
-            hz += gateways * _objects_hz(far_bytes_s, far_bytes_s / load.batch_bytes, layout)
-    return _Objects(bytes_s, hz, _runs(load, bytes_s, hz, load.partitions * load.cross_zone_share))
+        far_bytes_s = load.bytes_s / layout.nodes * (1 - share)
+        round_bytes = far_bytes_s * policy.interval_ms / 1000
+        if layout.path == "bucket" or round_bytes > prices.upload_break_even_bytes:
+            rounds_hz = nodes * min(1000 / policy.interval_ms, far_bytes_s / load.batch_bytes)
+            uploads = uploads_per_round(round_bytes, policy.upload_bytes_max)
+            leaders = max(1.0, layout.all_leaders * (1 - share) / nodes)
+            bytes_s += nodes * far_bytes_s
+            hz += rounds_hz * uploads
+            parts_hz += rounds_hz * (leaders + uploads - 1)
+    runs = _runs(load, bytes_s, hz, max(1.0, load.partitions * load.cross_zone_share / nodes))
+    return _Objects(bytes_s, hz, runs, min(parts_hz / hz, runs) if hz else 0.0)
 
 
 def _leader_shares(load: Workload, layout: Layout) -> list[float]:
@@ -199,14 +213,9 @@ def _slots(load: Workload, layout: Layout, uploads: _Objects) -> _Objects:
     bytes_s = load.bytes_s - uploads.bytes_s
     leaders = min(layout.all_leaders, load.partitions)
     batches_hz = load.bytes_s / load.batch_bytes / leaders
-    hz = leaders * _objects_hz(bytes_s / leaders, batches_hz, layout)
-    return _Objects(bytes_s, hz, _runs(load, bytes_s, hz, load.partitions / leaders))
-
-
-def _objects_hz(bytes_s: float, batches_hz: float, layout: Layout) -> float:
-    """Return one writer's object rate: one per flush interval, or more if objects would exceed the size limit."""
     policy = layout.wal.flush_policy
-    return min(batches_hz, max(1000 / policy.interval_ms, bytes_s / policy.max_bytes))
+    hz = leaders * min(batches_hz, max(1000 / policy.interval_ms, bytes_s / leaders / policy.max_bytes))
+    return _Objects(bytes_s, hz, _runs(load, bytes_s, hz, load.partitions / leaders))
 
 
 def _runs(load: Workload, bytes_s: float, hz: float, partitions: float) -> float:
@@ -220,7 +229,7 @@ def _rewritten(load: Workload, layout: Layout, uploads: _Objects, slots: _Object
     for each segment that it writes.
     """
     limits = layout.limits.compaction
-    bytes_s, reads_hz = uploads.bytes_s, uploads.hz * _leaders_per_upload(load, layout, uploads)
+    bytes_s, reads_hz = uploads.bytes_s, uploads.hz * uploads.leaders
     if slots.bytes_s < slots.runs_hz * limits.run_bytes_min:
         bytes_s, reads_hz = bytes_s + slots.bytes_s, reads_hz + slots.hz
     if not bytes_s or (load.retention_s or math.inf) <= limits.expiring_s:
@@ -230,21 +239,17 @@ def _rewritten(load: Workload, layout: Layout, uploads: _Objects, slots: _Object
     return done * bytes_s, done * reads_hz * min(max(1, parts), WINDOW_JOBS_MAX)
 
 
-def _leaders_per_upload(load: Workload, layout: Layout, uploads: _Objects) -> float:
-    return min(layout.all_leaders * load.cross_zone_share, uploads.runs)
-
-
 def _consumer_reads(load: Workload, layout: Layout, uploads: _Objects, slots: _Objects) -> tuple[float, float]:
     """Return the bytes and GETs per second that gateways read from the bucket for consumers.
 
-    Each zone fetches an object at most once, however many consumers read it. The zone that wrote the object normally
-    does not fetch it. The exception is a cluster whose gateways write uploads. Leaders then direct gateways to the
-    bucket for slots as well as uploads, so slots are fetched even in the zone that wrote them.
+    Each zone fetches an object at most once, however many consumers read it. The zone that wrote the object does not
+    fetch it.
     """
     if layout.wal.kind != "object":
         return 0.0, 0.0
     bytes_s = gets_hz = 0.0
-    for objects, zones in ((uploads, load.zones - 1), (slots, load.zones if uploads.hz else load.zones - 1)):
+    zones = load.zones - 1
+    for objects in (uploads, slots):
         wanted = 1 - math.pow(1 - load.reading_zones / load.zones, max(1.0, objects.runs))
         bytes_s += zones * wanted * objects.bytes_s
         gets_hz += zones * wanted * objects.hz
@@ -254,7 +259,7 @@ def _consumer_reads(load: Workload, layout: Layout, uploads: _Objects, slots: _O
 def _between_zones(load: Workload, layout: Layout, uploads: _Objects, slots: _Objects) -> float:
     records = load.bytes_s * load.cross_zone_share - uploads.bytes_s
     descriptions = uploads.bytes_s / load.batch_bytes * _REFERENCE_BYTES
-    exchanges_hz = uploads.hz * _leaders_per_upload(load, layout, uploads)
+    exchanges_hz = uploads.hz * uploads.leaders
     if layout.wal.kind == "object":
         descriptions += (uploads.runs_hz + slots.runs_hz) * load.fanout * load.cross_zone_share * _RANGE_BYTES
         polls_hz = slots.hz * load.fanout * (load.zones - 1)
@@ -267,10 +272,10 @@ def _between_zones(load: Workload, layout: Layout, uploads: _Objects, slots: _Ob
 
 
 def _within_zones(load: Workload, layout: Layout) -> float:
-    """Return the byte rate between nodes of the same zone.
+    """Return an upper bound of the byte rate between nodes of the same zone.
 
-    A client's gateway exchanges records with the leader or with the gateway that caches an object. Either may be on
-    another node.
+    A client's gateway exchanges records with the leader or with the gateway that caches an object. Both are usually on
+    its node, but the network must also suffice while they are not, as after the loss of a zone.
     """
     on_another_node = 1 - load.zones / layout.nodes
     return (load.bytes_s / load.zones + load.bytes_s * load.fanout) * on_another_node * _PACKET_OVERHEAD

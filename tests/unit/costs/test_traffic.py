@@ -46,3 +46,13 @@ def test_in_one_zone_consumers_read_from_the_leaders() -> None:
     found = traffic(replace(LOAD, zones=1), THREE, AWS)
     assert found.between_zones_bytes_s == 0
     assert found.from_bucket_bytes_s == pytest.approx(found.rewritten_bytes_s, rel=0.05)
+
+
+def test_a_nodes_gateways_share_their_uploads() -> None:
+    assert traffic(LOAD, replace(THREE, gateways=8), AWS) == traffic(LOAD, THREE, AWS)
+
+
+def test_requests_per_byte_do_not_grow_with_the_cluster() -> None:
+    small = traffic(LOAD, THREE, AWS)
+    large = traffic(replace(LOAD, bytes_s=32 * LOAD.bytes_s, partitions=32 * 48), replace(THREE, nodes=96), AWS)
+    assert (large.puts_hz, large.gets_hz) == pytest.approx((32 * small.puts_hz, 32 * small.gets_hz))
