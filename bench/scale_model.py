@@ -1,20 +1,24 @@
-"""Estimate a cluster's resource needs from measured unit costs. This is pure arithmetic, with named assumptions."""
+"""Estimate a large cluster: its data path by the cost estimate's formula, and its controller from measured costs."""
 
 import math
 from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
-from raylog.model.limits import Limits, stretch
+from raylog.costs import prices
+from raylog.costs.measured import FANOUT, MEDIAN
+from raylog.costs.traffic import Layout, Workload, traffic
+from raylog.model.limits import KIB, Limits, stretch
 from raylog.storage.upload import LANES
-from raylog.storage.wals.wal_class import DEFAULT_OBJECT_POLICY
+from raylog.storage.wals.wal_class import parse_wal_class
 
-_GB_OF_GIB: Final = (1 << 30) / 1e9
-_DAY_S: Final = 86_400
-BUSY_MAX: Final = 0.65
-"""The target CPU utilisation in normal operation, which leaves headroom for a lost zone's load."""
-_PREFIX_PUTS_S: Final = 3_500
-"""S3's documented PUT rate per prefix, once it has partitioned the bucket by prefix."""
+_BATCH_BYTES: Final = 64 * KIB
+_CONTROLLER_CORES_MAX: Final = 0.65
+_PREFIX_PUTS_HZ: Final = 3_500
+_PREFIX_GETS_HZ: Final = 5_500
+"""S3's documented request rates per prefix, once it has partitioned the bucket by prefix."""
+_UPDATES_PER_MOVE: Final = 3
+"""The routes change when a move starts, when the old leader releases the partition, and when the new one adopts it."""
 _OFFERS_AND_ROUTES: Final = 2
 """The number of long polls that a leader keeps open in addition to its poll for assignments."""
 _STARTS_CALLS: Final = 4
@@ -24,29 +28,13 @@ _LIMITS: Final = Limits()
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Load:
+    """Each node has one gateway and one leader process. Batches and consumer groups are those of the cost estimate."""
+
     nodes: int
     gib_s: float
     """The write rate, in bytes of batches as producers send them."""
-    messages_day: float
     partitions: int
     zones: int = 3
-    fanout: float = 1.0
-    """How often each byte is read."""
-    batch_records: int = 100
-    """Records per Produce request."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class UnitCosts:
-    """CPU seconds per GB, request or call."""
-
-    gateway_written_gb: float
-    gateway_read_gb: float
-    leader_written_gb: float
-    gateway_request: float
-    leader_request: float
-    controller_call: float
-    """A Ray call to the controller that finds nothing new."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -81,58 +69,46 @@ class Row(NamedTuple):
         return self.value <= self.at_most
 
 
-def rows(load: Load, costs: UnitCosts, central: Central) -> Iterator[Row]:
-    """Yield the estimates for the data path, the bucket, the controller and the loss of a zone."""
-    gateway_s, leader_s = _processors(load, costs)
-    leaders = leaders_on(load, costs) * load.nodes
-    subscribers = load.nodes + leaders
-    yield Row("requests to produce", _requests_hz(load), "1/s")
-    yield Row("processors for gateways", gateway_s / BUSY_MAX, "cores")
-    yield Row("processors for leaders", leader_s / BUSY_MAX, "cores")
-    yield Row("of these on each node", (gateway_s + leader_s) / BUSY_MAX / load.nodes, "cores")
-    yield Row("leaders", leaders, "")
-    yield Row(
-        "written by each leader", load.gib_s * 1024 / leaders, "MiB/s", _LIMITS.balance.leader_bytes_max / (1 << 20)
+def data_path(load: Load) -> Iterator[Row]:
+    bytes_s = load.gib_s * 2**30
+    rates = traffic(
+        Workload(
+            bytes_s=bytes_s, fanout=FANOUT, zones=load.zones, partitions=load.partitions, batch_bytes=_BATCH_BYTES
+        ),
+        Layout(nodes=load.nodes, gateways=1, leaders=1, wal=parse_wal_class("object", "object:")),
+        prices.load().region("aws"),
     )
+    for role, cost in (("gateways", MEDIAN.gateway), ("leaders", MEDIAN.leader)):
+        yield Row(role, load.nodes * cost.cores + cost.variable_cores(bytes_s, _BATCH_BYTES), "busy cores", load.nodes)
+    yield Row("object compaction", rates.rewritten_bytes_s / 1e9 * MEDIAN.compaction_gb_s, "busy cores")
+    yield Row("PUTs", rates.puts_hz, "1/s")
+    yield Row("PUTs in each upload lane", rates.uploads_hz * MEDIAN.puts_per_object / LANES, "1/s", _PREFIX_PUTS_HZ)
+    yield Row("GETs", rates.gets_hz, "1/s")
+    yield Row("GETs in each upload lane, at most", rates.gets_hz / LANES, "1/s", _PREFIX_GETS_HZ)
+    yield Row("slots and uploads to collect", (rates.slots_hz + rates.uploads_hz) * 3600 / 1e6, "million an hour")
 
-    slots_hz = max(
-        leaders * 1000 / DEFAULT_OBJECT_POLICY.interval_ms, load.gib_s * (1 << 30) / DEFAULT_OBJECT_POLICY.max_bytes
-    )
-    yield Row("slots put into the bucket", slots_hz, "1/s")
-    yield Row("of these under a leader's prefix", slots_hz / leaders, "1/s", _PREFIX_PUTS_S)
-    uploads_hz = load.nodes * 1000 / DEFAULT_OBJECT_POLICY.interval_ms
-    yield Row("uploads put into the bucket, if producers are in other zones", uploads_hz, "1/s")
-    yield Row("of these in each lane", uploads_hz / LANES, "1/s", _PREFIX_PUTS_S)
 
-    busy = calls_hz(load.nodes, leaders) * costs.controller_call
-    yield Row("the controller's time for polls", busy, "cores", BUSY_MAX)
-    yield Row("the controller's time for the polls that wait, at each commit", central.commit_s * 1e3, "ms")
-    yield Row("the routing table in each gateway and leader", central.table_bytes / 1e6, "MB")
-    yield Row("what each of them hears when a leader starts again", central.change_bytes / 1e3, "kB")
-    yield Row(
-        "until all have heard it", _spread_s(subscribers, costs, central, busy), "s", _LIMITS.controller.poll_s_max
-    )
+def controller(load: Load, central: Central, call_s: float) -> Iterator[Row]:
+    """Yield the estimates for a controller that spends ``call_s`` on each Ray call."""
+    busy = calls_hz(load.nodes, load.nodes) * call_s
+    slowdown = 1 / (1 - busy) if busy < 1 else math.inf
+    update_s = central.change_s + 2 * load.nodes * call_s
+    yield Row("one call to the controller", call_s * 1e3, "CPU ms")
+    yield Row("polls of the controller", busy, "cores", _CONTROLLER_CORES_MAX)
+    yield Row("checking the waiting polls at each commit", central.commit_s * 1e3, "CPU ms")
+    yield Row("the routing table", central.table_bytes / 1e6, "MB")
+    yield Row("its update for a restarted leader", central.change_bytes / 1e3, "kB")
+    yield Row("until all processes have that update", update_s * slowdown, "s", _LIMITS.controller.poll_s_max)
+    yield Row("routing updates for one round of moves", _UPDATES_PER_MOVE * update_s, "CPU s")
     yield Row("a snapshot of the metadata", central.log_bytes / 1e6, "MB")
     yield Row("until a new controller has read it", central.replay_s, "s")
-    yield Row("a plan of the balance", central.plan_s, "s", 60.0)
-
-    lost = leaders / load.zones
-    yield Row("leaders that start elsewhere when a zone is lost", lost, "")
-    yield Row("partitions without a leader meanwhile", load.partitions / load.zones, "")
-    registered_s = lost * _STARTS_CALLS * costs.controller_call / max(1e-9, 1 - busy)
-    yield Row("until the controller has heard them all", registered_s if busy < 1 else math.inf, "s")
-    others = load.zones / max(1, load.zones - 1)
-    yield Row("processors in use on the other nodes", BUSY_MAX * others, "of all", 1.0)
+    yield Row("planning moves", central.plan_s, "s", 60.0)
+    yield Row("registering a lost zone's leaders", load.nodes / load.zones * _STARTS_CALLS * call_s * slowdown, "s")
 
 
 def waiting_polls(nodes: int, leaders: int) -> int:
     """Return the number of long polls waiting in an idle controller."""
     return nodes + leaders * (1 + _OFFERS_AND_ROUTES)
-
-
-def leaders_on(load: Load, costs: UnitCosts) -> int:
-    """Return the number of leader processes needed per node, given that each can use one core."""
-    return max(1, math.ceil(_processors(load, costs)[1] / BUSY_MAX / load.nodes))
 
 
 def calls_hz(nodes: int, leaders: int) -> float:
@@ -141,21 +117,3 @@ def calls_hz(nodes: int, leaders: int) -> float:
     polls_hz = leaders / limits.leader_poll_s_max
     long_hz = (nodes + leaders * _OFFERS_AND_ROUTES) / limits.poll_s_max
     return (polls_hz + long_hz) / stretch(leaders) + nodes / _LIMITS.balance.report_s / stretch(nodes)
-
-
-def _requests_hz(load: Load) -> float:
-    return load.messages_day / _DAY_S / load.batch_records
-
-
-def _processors(load: Load, costs: UnitCosts) -> tuple[float, float]:
-    """Return the number of cores that the gateways and the leaders keep busy."""
-    written_gb, requests_hz = load.gib_s * _GB_OF_GIB, _requests_hz(load)
-    gateway_s = written_gb * (costs.gateway_written_gb + load.fanout * costs.gateway_read_gb)
-    return (
-        gateway_s + requests_hz * costs.gateway_request,
-        written_gb * costs.leader_written_gb + requests_hz * costs.leader_request,
-    )
-
-
-def _spread_s(subscribers: int, costs: UnitCosts, central: Central, busy: float) -> float:
-    return (central.change_s + subscribers * costs.controller_call) / (1 - busy) if busy < 1 else math.inf

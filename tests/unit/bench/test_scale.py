@@ -6,38 +6,20 @@ import pytest
 
 from bench.large_cluster import Size, state_of
 from bench.scale import central_costs
-from bench.scale_model import BUSY_MAX, Central, Load, Row, UnitCosts, calls_hz, leaders_on, rows
+from bench.scale_model import Central, Load, Row, calls_hz, controller, data_path
 
-LOAD = Load(nodes=10, gib_s=1e9 / (1 << 30), messages_day=86_400 * 1_000, partitions=100, batch_records=10)
-COSTS = UnitCosts(
-    gateway_written_gb=0.5,
-    gateway_read_gb=0.5,
-    leader_written_gb=1.0,
-    gateway_request=0.001,
-    leader_request=0.002,
-    controller_call=0.001,
-)
+LOAD = Load(nodes=120, gib_s=3, partitions=3000)
 CENTRAL = Central(
     table_bytes=1_000_000, change_bytes=1_000, change_s=0.1, commit_s=0.001, log_bytes=0, replay_s=1, plan_s=1
 )
 
 
-def by_name(load: Load, costs: UnitCosts = COSTS) -> dict[str, Row]:
-    return {row.what: row for row in rows(load, costs, CENTRAL)}
+def by_name(load: Load) -> dict[str, Row]:
+    return {row.what: row for row in (*data_path(load), *controller(load, CENTRAL, 0.001))}
 
 
-def test_processors_follow_from_bytes_and_requests() -> None:
-    found = by_name(LOAD)
-    assert found["requests to produce"].value == pytest.approx(100)
-    assert found["processors for gateways"].value == pytest.approx((0.5 + 0.5 + 0.1) / BUSY_MAX)
-    assert found["processors for leaders"].value == pytest.approx((1.0 + 0.2) / BUSY_MAX)
-    twice = by_name(replace(LOAD, gib_s=2 * LOAD.gib_s, messages_day=2 * LOAD.messages_day))
-    assert twice["processors for leaders"].value == pytest.approx(2 * found["processors for leaders"].value)
-
-
-def test_leaders_have_a_processor_each() -> None:
-    assert leaders_on(LOAD, COSTS) == 1
-    assert leaders_on(replace(LOAD, gib_s=20 * LOAD.gib_s), COSTS) == 4
+def test_each_node_leaves_a_slot_and_an_upload_per_interval_to_collect() -> None:
+    assert by_name(LOAD)["slots and uploads to collect"].value == pytest.approx(120 * 2 * 4 * 3600 / 1e6)
 
 
 def test_polls_of_thousands_of_leaders_stay_bounded() -> None:
@@ -46,9 +28,9 @@ def test_polls_of_thousands_of_leaders_stay_bounded() -> None:
 
 
 def test_what_is_beyond_a_limit_does_not_hold() -> None:
-    uploads = "of these in each lane"
-    assert by_name(replace(LOAD, nodes=4_000))[uploads].holds
-    assert not by_name(replace(LOAD, nodes=400_000))[uploads].holds
+    gets = "GETs in each upload lane, at most"
+    assert by_name(replace(LOAD, nodes=4_000, gib_s=100))[gets].holds
+    assert not by_name(replace(LOAD, nodes=40_000, gib_s=1000))[gets].holds
 
 
 def test_the_metadata_are_a_clusters_and_a_change_is_a_small_part_of_them() -> None:
