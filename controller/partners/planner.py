@@ -70,6 +70,16 @@ class _Part(NamedTuple):
     load: float
 
 
+class _Transfer(NamedTuple):
+    """A way to relieve a broker. Better ones sort first."""
+
+    cost: tuple[bool, int, bool]
+    """Whether it leaves the leader's node, the number of partners that it adds, and whether it leaves the team."""
+    excess_left: float
+    part: _Part
+    target: BrokerId
+
+
 class _Planner:
     def __init__(self, view: ZoneView) -> None:
         self._view = view
@@ -132,10 +142,10 @@ class _Planner:
         gateways = self._view.gateways
         goal = max(self._calm, fmean(self._use.values(), gateways.values()))
         for source in self._busiest_first():
-            if self._needs_relief(source):
-                self._shed(source, goal)
-                while self._needs_relief(source) and self._displace(source, goal):
-                    pass
+            while self._needs_relief(source):
+                halfway = (self._use[source] + min(self._use.values())) / 2  # for shards too coarse to reach the goal
+                if not (self._shed(source, goal) or self._displace(source, goal) or self._shed(source, halfway)):
+                    break
 
     def _needs_relief(self, broker_id: BrokerId) -> bool:
         use = self._use[broker_id]
@@ -144,28 +154,34 @@ class _Planner:
     def _shed(self, source: BrokerId, goal: float) -> list[_Part]:
         """Move load to other brokers until the use of ``source`` is at most ``goal``, and return what has moved."""
         moved = []
-        while self._use[source] > goal and (found := self._next_transfer(source, goal)) is not None:
-            moved.append(self._move(*found))
+        while self._use[source] > goal:
+            options = sorted(filter(None, (self._transfer(part, goal) for part in self._parts_on(source))))
+            if not options:
+                break
+            for option in options:  # a broker may have hundreds of leaders, so all equally cheap ones share a pass
+                current = self._transfer(self._part(option.part.leader_id, source), goal)
+                if self._use[source] <= goal or current is None or current.cost > options[0].cost:
+                    break
+                moved.append(self._move(current.part, current.target))
         return moved
 
-    def _next_transfer(self, source: BrokerId, goal: float) -> tuple[_Part, BrokerId] | None:
-        """Choose shards and their new broker, if possible without giving their leader a further partner."""
-        leaders, gateways, idlest = self._view.leaders, self._view.gateways, self._idlest()
+    def _transfer(self, part: _Part, goal: float) -> _Transfer | None:
+        """Return the cheapest way to take some or all of a part from its broker, or None if nothing fits elsewhere."""
+        source, gateways = part.broker_id, self._view.gateways
+        leader, present = self._view.leaders[part.leader_id], set(self.partners[part.leader_id])
+        is_preferred = leader.preferred == source
         excess = (self._use[source] - goal) * gateways[source]
         ceiling = min(goal * (1 + _SPREAD / 8), self._use[source] * (1 - _GAIN_MIN))  # shards rarely fit exactly
         options = []
-        for part in self._parts_on(source):
-            leader, present = leaders[part.leader_id], set(self.partners[part.leader_id])
-            is_preferred = leader.preferred == source
-            for target in sorted({*present, idlest} - {source}):
-                free = (ceiling - self._use[target]) * gateways[target]
-                taken = part if part.load <= free else self._select(part, excess, free)
-                if self._is_worthwhile(taken):
-                    added = (target not in present) - (taken is part)
-                    options.append(
-                        ((is_preferred and leader.is_local, added, is_preferred, -taken.load), taken, target)
-                    )
-        return min(options)[1:] if options else None
+        for target in {*present, self._idlest()} - {source}:
+            free = (ceiling - self._use[target]) * gateways[target]
+            # A split costs the same whatever its size, and equal uses leave the most room for noise.
+            equalizing = (self._use[source] - self._use[target]) / (1 / gateways[source] + 1 / gateways[target])
+            taken = part if part.load <= free else self._select(part, max(excess, equalizing), free)
+            if self._is_worthwhile(taken):
+                cost = is_preferred and leader.is_local, (target not in present) - (taken is part), is_preferred
+                options.append(_Transfer(cost, excess - taken.load, taken, target))
+        return min(options, default=None)
 
     def _select(self, part: _Part, wanted: float, load_max: float) -> _Part:
         """Return few of a part's shards that have the ``wanted`` load, or as much as fits into ``load_max``."""

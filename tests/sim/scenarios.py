@@ -40,6 +40,7 @@ from tests.sim.partner_scenarios import (
     lost_uploading_zone,
     repeated_losses,
 )
+from tests.sim.partner_view_scenarios import PARTNER_VIEWS_SHAPE, partner_views
 from tests.sim.past_scenarios import COLLECTED_PAST_SHAPE, UNKEPT_SHAPE, collected_past, overslept, unkept
 from tests.sim.run import RECOVERY_S_MAX, Run, amid_random_trouble, random_trouble
 from tests.sim.shape import EAGER_BALANCE, EAGER_BALANCE_CONFIGS, SPILLING_BYTES, Shape, limits
@@ -448,6 +449,7 @@ SCENARIOS = {
     "overslept": (UNKEPT_SHAPE, overslept),
     "cut_off": (CUT_OFF_SHAPE, cut_off),
     "cut_off_zones": (CUT_OFF_ZONES_SHAPE, cut_off),
+    "partner_views": (PARTNER_VIEWS_SHAPE, partner_views),
     "without_bucket": (CUT_OFF_SHAPE, without_bucket),
     "zone_wals": (ZONE_WALS_SHAPE, zone_wals),
     "zone_takeovers": (ZONE_TAKEOVERS_SHAPE, zone_takeovers),

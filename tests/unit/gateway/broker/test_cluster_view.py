@@ -9,6 +9,7 @@ from raylog.gateway.broker.cluster_view import broker_for, partition_view
 from raylog.gateway.leaders.routing import OutOfReach, RouteIndex
 from raylog.model.features import PARTNERS_SINCE
 from raylog.model.ids import BrokerId, LeaderId, LogEpoch, TopicId
+from raylog.model.partners import shard_of
 from raylog.model.routing import EMPTY_ROUTING_TABLE, BrokerEndpoint, LeaderEndpoint, PartitionRoute, TopicRoute
 
 
@@ -53,6 +54,35 @@ def test_a_leader_on_a_node_without_a_broker_is_reached_through_any_in_the_zone(
     assert {sent_to(5, None, place, EARLIER) for place in range(10)} == {1, 2, 3, 4}
     assert {sent_to(5, "east", place, EARLIER) for place in range(10)} == {1, 2}
     assert broker_for(RouteIndex(EMPTY_ROUTING_TABLE), LeaderId(1), "east", 0) is None
+
+
+def test_only_the_partitions_of_a_reassigned_shard_change_their_broker():
+    table = replace(TABLE, partners={(3, "east"): (1,) + (2,) * 31})
+    assert [each.broker_id for each in RouteIndex(table).partners(3, "east")] == [2, 1]
+    assert all((sent_to(3, "east", place, table) == 1) == (shard_of(place) == 0) for place in range(100))
+
+
+def test_shards_are_stable_and_spread_partitions_that_were_placed_in_turn():
+    assert shard_of(0) == 9
+    for leaders in range(1, 130):
+        assert len({shard_of(2000 + turn * leaders) for turn in range(64)}) >= 8
+
+
+def test_a_partner_that_has_left_and_an_unreachable_one_get_the_same_replacement():
+    east = tuple(broker(number, "east") for number in range(10, 20))
+    table = replace(TABLE, brokers=(BROKERS[2], *east), partners={(3, "east"): (19,)})
+    assert RouteIndex(table).partners(3, "east") == east[-1:]
+    found = RouteIndex(table, "n10", OutOfReach(brokers=frozenset({"n19"}))).partners(3, "east")
+    assert found == RouteIndex(replace(table, brokers=table.brokers[:-1]), "n11").partners(3, "east")
+    assert [each.rack for each in found] == ["east"]
+
+
+@pytest.mark.parametrize("zone", [None, "east"])
+def test_assigned_replicas_stay_with_a_relieved_broker(zone):
+    route = PartitionRoute(leader_id=1, epoch_base=0, adopted=True)
+    topic = TopicRoute(topic_id=UUID(int=1), name="t", partitions=(route, replace(route, replicas=(1,))))
+    routes = RouteIndex(replace(TABLE, partners={(1, "east"): (2,)}))
+    assert [partition_view(routes, topic, index, zone).replica_nodes for index in range(2)] == [(2,), (1,)]
 
 
 def seen_from(own, *, lost=(), leaders=(), lasts=False):

@@ -7,6 +7,8 @@ import pytest
 from kio.schema.errors import ErrorCode
 
 from raylog.gateway.fetch.context import FetchServices
+from raylog.model.load import weight
+from raylog.model.partners import first_place, shard_of
 from raylog.protocol.batch import read_header
 from raylog.protocol.gather import RecordsParts
 from raylog.protocol.internal import PLAN_BIT
@@ -471,3 +473,13 @@ async def test_one_fetch_of_a_connection_runs_at_a_time(world):
     log.append(0, batch(0))
     for _ in range(3):
         assert records_of((await client.receive())[1]) == {("t", 0): batch(0)}
+
+
+async def test_only_partitions_with_records_count_as_the_gateways_work(world):
+    log = Log()
+    log.append(1, batch(0))
+    await world.leader(1, log)
+    topic_id = await world.topic("t", [1, 1])
+    await (await world.client()).ask(fetch({("t", 0): 0, ("t", 1): 0}))
+    leaders, shard = world.gateway._leaders, shard_of(first_place(topic_id) + 1)
+    assert leaders.work.take(leaders.routes.table, 1.0) == {(1, shard): weight(0, len(batch(0)), 1)}

@@ -7,6 +7,8 @@ import pytest
 from kio.schema.errors import ErrorCode
 
 from raylog.model.ids import LeaderId
+from raylog.model.load import weight
+from raylog.model.partners import first_place, shard_of
 from raylog.model.runtime.clock import SystemClock
 from raylog.protocol.batch import TRANSACTIONAL, headers, read_header, write_header
 from raylog.protocol.messages import make, request_types, response_types
@@ -414,3 +416,12 @@ async def test_a_leader_gets_enough_time_to_make_records_durable(world, requeste
     for _ in range(2):  # the second request has a known shape, and takes the fast path
         await client.ask(produce({("t", 0): BATCH}, timeout_ms=requested_ms))
     assert [request.timeout for request in leader.requests] == [ms(passed_ms)] * 2
+
+
+async def test_a_batch_counts_once_as_the_gateways_work(world):
+    await world.leader(1, log(0))
+    topic_id = await world.topic("t", [1, 1])
+    await (await world.client()).ask(produce({("t", 1): BATCH, ("t", 9): BATCH}))
+    leaders, shard = world.gateway._leaders, shard_of(first_place(topic_id) + 1)
+    assert leaders.work.take(leaders.routes.table, 2.0) == {(1, shard): weight(len(BATCH), 0, 1) / 2}
+    assert not leaders.work.take(leaders.routes.table, 2.0)
