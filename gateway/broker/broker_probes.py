@@ -5,9 +5,9 @@ controller is lost together with Ray's head, which is also a broker, and other n
 gateway would not notice, because it only sends requests to the nodes of a few leaders (``gateway.leaders.reach``).
 
 So when a gateway may have directed a client to a partner broker, it pings the controller. Until the controller
-responds, it probes the brokers of that zone, and stops choosing those that are silent. A node without leaders is probed
-at its advertised address, which may be unreachable from inside the cluster. That is why the probes do not run all the
-time. A wrong result only sends clients to other brokers.
+responds, it probes the brokers of that zone, and stops choosing those that are silent. Unless a leader on its node
+accepts connections, a broker is probed at its advertised address, which may be unreachable from inside the cluster.
+That is why the probes do not run all the time. A wrong result only sends clients to other brokers.
 """
 
 import asyncio
@@ -15,7 +15,6 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
-from raylog.gateway.leaders.reach import is_node_reachable
 from raylog.gateway.leaders.routing import RouteFollower
 from raylog.model.admin import ControllerClient
 from raylog.model.config import HostPort
@@ -25,7 +24,7 @@ from raylog.model.routing import BrokerEndpoint, LeaderEndpoint
 from raylog.model.runtime.clock import Clock
 from raylog.model.runtime.logs import RoleLogger, fields
 from raylog.model.runtime.tasks import gather
-from raylog.protocol.knock import is_serving
+from raylog.protocol.knock import is_serving, knock
 
 _INTERVAL_S: Final = 1.0
 _RESPONSE_S_MAX: Final = 1.0
@@ -101,5 +100,7 @@ class BrokerProbes:
 
 async def _responds(broker: BrokerEndpoint, leader: LeaderEndpoint | None) -> bool:
     if leader is not None:
-        return await is_node_reachable(leader)
+        with suppress(OSError):  # even a refusal is in doubt, because the node's gateways may have exited too
+            await knock(HostPort(host=leader.host, port=leader.port), _RESPONSE_S_MAX)
+            return True
     return await is_serving(HostPort(host=broker.host, port=broker.port), _RESPONSE_S_MAX)

@@ -80,13 +80,14 @@ async def test_no_broker_is_probed_while_the_controller_responds(monkeypatch):
 
 @in_virtual_time
 async def test_a_partner_with_a_leader_is_probed_at_its_internal_address_even_without_zones(monkeypatch):
-    cluster = Cluster(monkeypatch, controller="down", head_responds=True)
-    monkeypatch.setattr(broker_probes, "is_node_reachable", AsyncMock(return_value=False))
+    cluster = Cluster(monkeypatch, controller="down", head_responds=False)
+    monkeypatch.setattr(broker_probes, "knock", knock := AsyncMock())
     table = cluster.routes.table
     brokers = tuple(replace(broker, rack=None) for broker in table.brokers)
     leaders = table.leaders | {2: replace(table.leaders[1], leader_id=2, node_id="head")}
     cluster.routes.offer(replace(table, version=2, brokers=brokers, leaders=leaders, partners={(1, ""): (0,)}))
-    assert broker_for(cluster.routes.index, 1, None, 0).node_id == "head"
+    assert await cluster.broker_for_the_heads_zone() == "head"
+    knock.side_effect = ConnectionRefusedError
     assert await cluster.broker_for_the_heads_zone() == "worker"
 
 
