@@ -5,8 +5,9 @@ which broker serves the shard, and stays valid while clients are still following
 """
 
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
-from statistics import median_high
+from collections.abc import Collection, Mapping, Sequence
+from itertools import chain
+from statistics import fmean, median_high
 from typing import Final
 
 from raylog.model.ids import LeaderId
@@ -33,7 +34,7 @@ class ZoneLoads:
         """Add the latest reports of the zone's gateways, by node."""
         self._counts = self._counts[1], {node: len(own) for node, own in reports.items()}
         self._usual_count = median_high(self._counts[1].values() or (1,))
-        latest = self._cores([report for own in reports.values() for report in own])
+        latest = self._cores(reports.values())
         if latest and self.recent:
             for leader_id in self.recent.keys() | latest.keys():
                 pairs = zip(self.recent.get(leader_id, NO_LOAD), latest.get(leader_id, NO_LOAD), strict=True)
@@ -46,17 +47,25 @@ class ZoneLoads:
         """Return a node's number of gateways. A new node counts as a usual one until all of them can have reported."""
         return max(counts.get(node, self._usual_count) for counts in self._counts)
 
-    def _cores(self, reports: Sequence[GatewayLoad]) -> dict[LeaderId, list[float]]:
-        totals = [sum(report.work.values()) for report in reports]
-        if sum(totals) <= self._work_min:
+    def _cores(self, nodes: Collection[Sequence[GatewayLoad]]) -> dict[LeaderId, list[float]]:
+        reports = list(chain.from_iterable(nodes))
+        if sum(map(_work, reports)) <= self._work_min:
             return {}
-        # A least-squares fit, in which idle gateways' overhead has no weight. Demand beyond a core did no work.
-        products = (
-            (report.busy or min(1.0, report.demand)) * total for report, total in zip(reports, totals, strict=True)
-        )
-        cores_per_work = sum(products) / sum(total * total for total in totals)
+        # Under a CPU quota, use jumps at saturation. The other nodes must not hide that the busiest has reached it.
+        busiest = max(nodes, key=lambda own: fmean(map(_work, own)))
+        cores_per_work = max(_cores_per_work(reports), _cores_per_work(busiest))
         cores: dict[LeaderId, list[float]] = defaultdict(lambda: list(NO_LOAD))
         for report in reports:
             for (leader_id, shard), work in report.work.items():
                 cores[leader_id][shard] += work * cores_per_work
         return dict(cores) if cores_per_work else {}
+
+
+def _work(report: GatewayLoad) -> float:
+    return sum(report.work.values())
+
+
+def _cores_per_work(reports: Sequence[GatewayLoad]) -> float:
+    """Return a least-squares fit, in which the overhead of idle gateways has no weight."""
+    points = [(_work(report), report.busy) for report in reports]
+    return sum(work * busy for work, busy in points) / sum(work * work for work, _ in points)

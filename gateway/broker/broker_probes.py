@@ -24,7 +24,7 @@ from raylog.model.routing import BrokerEndpoint, LeaderEndpoint
 from raylog.model.runtime.clock import Clock
 from raylog.model.runtime.logs import RoleLogger, fields
 from raylog.model.runtime.tasks import gather
-from raylog.protocol.knock import is_serving, knock
+from raylog.protocol.knock import accepts, is_serving
 
 _INTERVAL_S: Final = 1.0
 _RESPONSE_S_MAX: Final = 1.0
@@ -99,8 +99,6 @@ class BrokerProbes:
 
 
 async def _responds(broker: BrokerEndpoint, leader: LeaderEndpoint | None) -> bool:
-    if leader is not None:
-        with suppress(OSError):  # even a refusal is in doubt, because the node's gateways may have exited too
-            await knock(HostPort(host=leader.host, port=leader.port), _RESPONSE_S_MAX)
-            return True
+    if leader is not None and await accepts(HostPort(host=leader.host, port=leader.port), _RESPONSE_S_MAX):
+        return True
     return await is_serving(HostPort(host=broker.host, port=broker.port), _RESPONSE_S_MAX)

@@ -14,6 +14,7 @@ from raylog.controller.metadata.changes import MetadataChanges
 from raylog.controller.metadata.snapshot import records_of
 from raylog.controller.metadata.state import MetadataState
 from raylog.controller.partners.keeper import PartnerKeeper
+from raylog.controller.partners.loads import ZoneLoads
 from raylog.controller.placement.node import Node
 from raylog.controller.placement.node_leaders import shown_brokers
 from raylog.gateway.leaders.routing import RouteIndex
@@ -99,7 +100,9 @@ class World:
                     work[own[shard % len(own)]][n, shard] = each * 100 * MIB
             uses = {broker: overhead + sum(own.values()) / 100 / MIB for broker, own in work.items()}
             for broker, use in uses.items():
-                await self.reports.report_gateway(str(broker), 0, use, GatewayLoad(demand=use, work=work[broker]))
+                await self.reports.report_gateway(
+                    str(broker), 0, use, GatewayLoad(demand=use, busy=min(1, use), work=work[broker])
+                )
             await asyncio.sleep(10)
         assert not self.task.done()
         return uses
@@ -217,3 +220,9 @@ async def test_partners_begin_with_the_upgrade_and_end_with_the_deployment(clust
     await controller.allocate_producer_ids(1)  # waits for the next slot
     assert len((await controller.watch_routes(0)).partners) == 4
     assert not (await (await cluster.restart(deployment_id="two")).watch_routes(0)).partners
+
+
+def test_a_broker_that_has_reached_its_cpu_quota_counts_as_saturated():
+    loads, nodes = ZoneLoads(0), [(10, 1.0), (7, 0.1), (7, 0.1)]
+    loads.sample({n: [GatewayLoad(demand=0, busy=busy, work={(n, 0): work})] for n, (work, busy) in enumerate(nodes)})
+    assert sum(loads.recent[0]) == pytest.approx(1.0)

@@ -81,13 +81,13 @@ async def test_no_broker_is_probed_while_the_controller_responds(monkeypatch):
 @in_virtual_time
 async def test_a_partner_with_a_leader_is_probed_at_its_internal_address_even_without_zones(monkeypatch):
     cluster = Cluster(monkeypatch, controller="down", head_responds=False)
-    monkeypatch.setattr(broker_probes, "knock", knock := AsyncMock())
+    monkeypatch.setattr(broker_probes, "accepts", accepts := AsyncMock(return_value=True))
     table = cluster.routes.table
     brokers = tuple(replace(broker, rack=None) for broker in table.brokers)
     leaders = table.leaders | {2: replace(table.leaders[1], leader_id=2, node_id="head")}
     cluster.routes.offer(replace(table, version=2, brokers=brokers, leaders=leaders, partners={(1, ""): (0,)}))
     assert await cluster.broker_for_the_heads_zone() == "head"
-    knock.side_effect = ConnectionRefusedError
+    accepts.return_value = False
     assert await cluster.broker_for_the_heads_zone() == "worker"
 
 

@@ -1,13 +1,14 @@
 """A gateway's reports of its CPU usage."""
 
 import asyncio
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 import pytest
 
 from raylog.gateway.broker.load_report import report_load
 from raylog.gateway.leaders.work_meter import WorkMeter
 from raylog.model.errors import RetryError
+from raylog.model.features import PARTNERS_SINCE
 from raylog.model.limits import BalanceLimits
 from raylog.model.load import ProcessUsage
 from raylog.model.routing import EMPTY_ROUTING_TABLE
@@ -38,6 +39,7 @@ class World:
         if self.away:
             self.away -= 1
             raise RetryError("The controller is away.")
+        self.load = load
         self.told.append((node_id, index, cpu))
 
     async def run(self) -> list[float]:
@@ -64,3 +66,11 @@ async def test_the_rate_is_smoothed_and_excludes_earlier_usage() -> None:
 
 async def test_the_next_report_makes_up_for_a_lost_one() -> None:
     assert await World([0.0, 8.0, 8.0], away=1).run() == pytest.approx([0.4])
+
+
+@pytest.mark.parametrize("version", [PARTNERS_SINCE - 1, PARTNERS_SINCE])
+async def test_a_controller_that_may_be_of_an_earlier_release_gets_only_the_cpu_usage(version) -> None:
+    world = World([0.0, 8.0])
+    world.table = replace(world.table, metadata_version=version)
+    await world.run()
+    assert (world.load is None) == (version < PARTNERS_SINCE)
