@@ -2,7 +2,7 @@
 change.
 
 A round also starts early if the previous one was limited by ``moves_max`` and its moves have finished, or if a leader
-joins an overloaded cluster.
+joins a cluster that has load.
 
 Once the cluster is balanced, planning is skipped until something changes. The planner runs in a thread, because
 many partitions may have load. The metadata may change meanwhile, so planned moves are validated like any other move
@@ -87,10 +87,10 @@ class Balancer:
         while True:
             await self._clock.sleep(_POLL_S)
             waited_s += _POLL_S
-            is_relief = self._take_has_new_target() and self._is_overloaded()
+            is_relief = self._take_has_new_target() and self._highest_load() > self._limits.move_bytes_min
             if not self.is_enabled():
                 continue
-            if is_relief:
+            if is_relief and self._is_overloaded():
                 # Otherwise the first of several new leaders would have to keep all that it has just received.
                 self._leader_loads.end_cooldowns(self._moved)
             is_early = is_relief or (self._has_more and not self._is_moving())
@@ -185,6 +185,9 @@ class Balancer:
         needed = (leader for leader_id, leader in state.leaders.items() if state.is_needed(leader_id))
         return [report for leader in needed if (report := self._leader_loads.of(leader.endpoint))]
 
+    def _highest_load(self) -> float:
+        return max((one.weight for one in self._reports()), default=0.0)
+
     def _is_overloaded(self) -> bool:
         """Return whether any leader or gateway is saturated, or any leader over its capacity."""
         if any(one.demand >= SATURATED or one.weight > self._limits.leader_bytes_max for one in self._reports()):
@@ -193,7 +196,7 @@ class Balancer:
 
     def _goals(self) -> Goals:
         load_min = float(self._limits.move_bytes_min)
-        busiest = max((one.weight for one in self._reports()), default=0.0)
+        busiest = self._highest_load()
         if busiest > load_min and self._is_overloaded():
             load_min = min(load_min, _OVERLOAD_SHARE_MIN * busiest)
         return Goals(

@@ -157,6 +157,7 @@ def _node_gib(layout: Layout, leaders: int) -> float:
     """Return the memory of a node whose buffers and caches are all full."""
     gateway, leader = layout.limits.gateway, layout.limits.leader
     gateway_bytes = gateway.total_bytes_max + gateway.fetch_total_bytes_max + gateway.block_cache_bytes
+    gateway_bytes += gateway.upload_sibling_bytes_max
     leader_bytes = leader.unflushed_bytes_max + leader.tail_cache_bytes + 2 * layout.limits.compaction.segment_bytes
     leader_bytes += leader.recent_slots_bytes
     used = layout.gateways * (_PROCESS_BYTES + gateway_bytes) + leaders * (_PROCESS_BYTES + leader_bytes)
