@@ -6,6 +6,7 @@ from dataclasses import replace
 import pytest
 from kio.schema.errors import ErrorCode
 
+from raylog.gateway.producers.lag import ProducerLag
 from raylog.model.ids import LeaderId
 from raylog.model.load import weight
 from raylog.model.partners import first_place, shard_of
@@ -425,3 +426,16 @@ async def test_a_batch_counts_once_as_the_gateways_work(world):
     leaders, shard = world.gateway._leaders, shard_of(first_place(topic_id) + 1)
     assert leaders.work.take(leaders.routes.table, 2.0) == {(1, shard): weight(len(BATCH), 0, 1) / 2}
     assert not leaders.work.take(leaders.routes.table, 2.0)
+
+
+async def test_a_requests_newest_timestamp_counts_towards_the_gateways_demand(world, monkeypatch):
+    seen = []
+    monkeypatch.setattr(ProducerLag, "received", lambda _, now_s, *request: seen.append(request))
+    await world.leader(1, log())
+    await world.topic("t", [1, 1])
+    client = await world.client()
+    for timestamp_ms in (70, 90):  # the second takes the fast path
+        await client.ask(produce({("t", 0): encode_batch([Record(timestamp_ms=timestamp_ms)]), ("t", 1): BATCH}))
+    connections, timestamps_ms, sizes = zip(*seen, strict=True)
+    assert (len(set(connections)), timestamps_ms) == (1, (70, 90))
+    assert min(sizes) > len(BATCH)
