@@ -96,6 +96,7 @@ nav:
   - Internals:
       - project/ARCHITECTURE.md
       - design/produce-order.md
+      - design/redirects.md
       - design/late-requests.md
       - design/reads.md
       - design/index-pages.md

@@ -17,6 +17,7 @@ after it:
 The remaining modules are:
 
 - ``routes`` builds and serves the routing table.
+- ``broker_switches`` orders the batches of producers that switch brokers.
 - ``client_zones`` decides which zone each client is in.
 - ``gateway_directory`` lists each zone's gateways, and ``gateway_reports`` keeps their latest reports.
 - ``rounds`` schedules garbage collection and Iceberg table writes.

@@ -19,6 +19,7 @@ from raylog.controller.balance.balancer import Balancer
 from raylog.controller.balance.describe import describe as describe_balance
 from raylog.controller.balance.describe import moved
 from raylog.controller.balance.plan import PartitionName
+from raylog.controller.broker_switches import BrokerSwitches
 from raylog.controller.client_zones import ClientZoneRegistry
 from raylog.controller.context import Context
 from raylog.controller.gateway_directory import GatewayDirectory
@@ -94,6 +95,7 @@ class Parts:
         clients_max = context.limits.controller.client_zones_max
         zones = ClientZoneRegistry(context.clock, self._broker_zones, clients_max=clients_max)
         serving = (
+            BrokerSwitches(context.clock),
             zones,
             self.admin,
             past,

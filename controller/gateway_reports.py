@@ -72,17 +72,17 @@ class GatewayReports:
         self._cpus.put(node_id, index, cpu)
         self._loads.put(node_id, index, load or GatewayLoad(demand=cpu))
         if (now_s := self._clock.monotonic()) - self._means_at_s >= _MEANS_S:
-            self._means, self._means_at_s = self._mean_cpus(), now_s
+            self._means, self._means_at_s = self._mean_busy(), now_s
         return self._means.get(node_id)
 
-    def _mean_cpus(self) -> dict[str, tuple[float, float]]:
-        cpus = self._cpus.by_node()
-        zones = {broker.node_id: broker.rack for broker in self._brokers() if broker.node_id in cpus}
+    def _mean_busy(self) -> dict[str, tuple[float, float]]:
+        busy = {node: [load.busy for load in loads] for node, loads in self._loads.by_node().items()}
+        zones = {broker.node_id: broker.rack for broker in self._brokers() if broker.node_id in busy}
         by_zone: dict[str | None, list[float]] = {}
         for node, zone in zones.items():
-            by_zone.setdefault(zone, []).extend(cpus[node])
+            by_zone.setdefault(zone, []).extend(busy[node])
         means = {zone: fmean(own) for zone, own in by_zone.items()}
-        return {node: (fmean(cpus[node]), means[zone]) for node, zone in zones.items()}
+        return {node: (fmean(busy[node]), means[zone]) for node, zone in zones.items()}
 
     async def report_producers(self, node_id: str, index: int, producers: Sequence[Mapping[str, object]]) -> None:
         self._producers.put(node_id, index, producers)

@@ -13,5 +13,6 @@ A request passes through these packages:
 
 ``gateway`` assembles these components. ``readiness`` decides whether a load balancer should send clients to this
 gateway. ``producers`` detects producers that are limited by their own settings, and ``metrics`` defines the metrics.
+``redirects`` sends clients to the brokers that Metadata advertises, and to less busy gateways.
 ``kafka_apis`` lists Kafka's APIs, and ``compatibility`` generates docs/compatibility.md from the handlers.
 """

@@ -30,6 +30,7 @@ from raylog.gateway.producers.recompressor import Recompressor
 from raylog.gateway.producers.sender import ProduceSender
 from raylog.gateway.producers.watch import ProducerWatch
 from raylog.gateway.readiness import Readiness
+from raylog.gateway.redirects.redirector import Redirector
 from raylog.gateway.uploads.uploader import Uploader
 from raylog.model.acls import CLUSTER_NAME, Operation, Resource
 from raylog.model.admin import ControllerClient, TopicResult
@@ -130,6 +131,7 @@ class Client(MetadataClient, Protocol):
     user: str
     """The client's user, as Kafka names it: ``alice``."""
     presence: Presence
+    redirector: Redirector
     router: Router
     """Sends requests to leaders on this client's behalf."""
     fetch_lock: asyncio.Lock

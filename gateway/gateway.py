@@ -40,6 +40,7 @@ from raylog.gateway.producers.produce_path import ProducePaths
 from raylog.gateway.producers.recompressor import Recompressor
 from raylog.gateway.producers.watch import ProducerWatch, report_producers
 from raylog.gateway.readiness import Readiness
+from raylog.gateway.redirects.redirector import Redirects
 from raylog.gateway.uploads.node_uploads import NodeUploads
 from raylog.gateway.uploads.uploader import Uploader
 from raylog.gateway.uploads.writer import UploadWriter
@@ -375,6 +376,14 @@ class Gateway:
             zones=self._zones,
             log=self._log,
             tls=self._tls,
+            redirects=Redirects(
+                self._leaders.routes,
+                endpoint,
+                self._place.index,
+                controller=self._controller,
+                metrics=self._metrics,
+                clock=clock,
+            ),
         )
 
     def _background_tasks(self, server: ClientServer) -> Iterator[Coroutine[Any, Any, None]]:
@@ -384,6 +393,8 @@ class Gateway:
         yield self._audit.run()
         yield self._audit.writer.run()
         yield server.run()
+        yield server.redirects.run()
+        yield server.redirects.switches.run()
         yield self.readiness.run()
         yield self._stay_registered(server.services.broker.endpoint)
         yield server.services.broker.producer_ids.run(self._clock)
@@ -395,6 +406,7 @@ class Gateway:
             self._place.index,
             routes=self._leaders.routes,
             work=self._leaders.work,
+            shed=server.shed_load,
             usage=self._usage,
             lag_factor=server.services.producer_lag.factor,
             clock=self._clock,

@@ -77,6 +77,17 @@ class GatewayMetrics:
             "Throttle time imposed on clients that exceeded their quotas, by API.",
             ["api"],
         )
+        self.redirects = counter(
+            "raylog_gateway_redirects",
+            "Attempts to send a client to a partition's current broker (`error`, `hint`, `close`), or to a less busy "
+            "gateway (`shed`).",
+            ["means"],
+        )
+        self.unordered_switches = counter(
+            "raylog_gateway_unordered_switches",
+            "Times that a producer's first batches for a partition stopped waiting for its previous gateway, because "
+            "that gateway or the controller did not respond. Without idempotence, they may overtake earlier batches.",
+        )
         self.refused = counter(
             "raylog_gateway_refused_connections",
             "Connections closed by the gateway, by reason: limit, idle, slow, frame, request, login, proxy.",

@@ -11,6 +11,7 @@ from typing import Final
 from uuid import UUID
 
 from raylog.gateway.broker.client_zones import ClientZones, Location
+from raylog.gateway.broker.redirect_backoff import RedirectBackoff
 from raylog.gateway.leaders.leaders import Leaders
 from raylog.model.client_zones import RACK_RENEWAL_S, Evidence
 from raylog.model.crossings import Cause
@@ -19,7 +20,6 @@ from raylog.model.text.hosts import is_loopback
 
 _FIRST_REDIRECT_S: Final = 1.0
 """A connection's first redirect lasts this long, because kafka-python fetches again before its metadata has arrived."""
-_REDIRECT_GAP_S_MIN: Final = 2.0
 
 
 class ConnectionZone:
@@ -41,8 +41,7 @@ class ConnectionZone:
         self._rack: str | None = None
         self._rack_reported_s = -inf
         self._first_redirect_ends_s = inf
-        self._redirect_due_s = -inf
-        self._redirect_gap_s = _REDIRECT_GAP_S_MIN
+        self._backoff = RedirectBackoff(-inf, RACK_RENEWAL_S)
 
     def note_rack(self, rack: str | None) -> None:
         """Record the client's ``client.rack``. If no broker is in that rack, ignore the value, because it might not be
@@ -87,11 +86,7 @@ class ConnectionZone:
         if rack in (None, self._zones.own_zone) or rack not in self._leaders.routes.index.brokers_by_zone:
             return False
         self._first_redirect_ends_s = min(self._first_redirect_ends_s, now_s + _FIRST_REDIRECT_S)
-        if now_s < self._redirect_due_s:
-            return now_s < self._first_redirect_ends_s
-        self._redirect_due_s = now_s + self._redirect_gap_s
-        self._redirect_gap_s = min(2 * self._redirect_gap_s, RACK_RENEWAL_S)
-        return True
+        return self._backoff.take_turn(now_s) or now_s < self._first_redirect_ends_s
 
     async def is_routed_by_rack(self) -> bool:
         """Report the client's ``client.rack`` to the controller, and return whether it now counts as the client's zone.

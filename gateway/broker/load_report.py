@@ -25,10 +25,14 @@ async def report_load(
     work: WorkMeter,
     usage: Callable[[], ProcessUsage],
     lag_factor: Callable[[float], float],
+    shed: Callable[[float, float, float], None],
     clock: Clock,
     limits: BalanceLimits,
 ) -> None:
-    """Report periodically, until cancelled. ``index`` is the gateway's number on its node."""
+    """Report periodically, until cancelled. ``index`` is the gateway's number on its node.
+
+    ``shed`` is told how busy this gateway is, and how busy those of its node and of its zone are on average.
+    """
     meter = CpuMeter(limits.half_life_s, usage())
     sampled_s = clock.monotonic()
     while True:
@@ -39,4 +43,6 @@ async def report_load(
         load = GatewayLoad(work=work.take(routes.table, seconds), demand=demand, busy=meter.busy)
         is_understood = routes.table.metadata_version >= PARTNERS_SINCE
         with suppress(RetryError):
-            await controller.report_gateway(node_id, index, cpu, load=load if is_understood else None)
+            means = await controller.report_gateway(node_id, index, cpu, load=load if is_understood else None)
+            if is_understood and means is not None:
+                shed(meter.busy, *means)

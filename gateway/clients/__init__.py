@@ -2,7 +2,6 @@
 
 - ``ports`` binds the listeners' ports, and ``registry_sockets`` binds the Unix sockets for the schema registry.
 - ``server`` accepts and tracks the connections.
-- ``shedding`` decides when to close a load-balanced connection, so that its client can move to another gateway.
 - ``proxy_server`` and ``proxy_header`` read a client's address from a load balancer's PROXY protocol header.
 - ``connection`` dispatches requests to their handlers and sends the responses.
 - ``gates`` applies backpressure, and blocks requests from unauthenticated clients.

@@ -30,7 +30,6 @@ from raylog.gateway.clients.gates import HandlerLimit, LoginGate, ReadingRule
 from raylog.gateway.clients.late_requests import serve_unless_late
 from raylog.gateway.clients.quotas import QuotaUsage
 from raylog.gateway.clients.response_queue import PendingResponse, ResponseQueue
-from raylog.gateway.clients.shedding import SheddingRule
 from raylog.gateway.context import GatewayServices, RequestContext
 from raylog.gateway.fetch.responses import FetchOutcome
 from raylog.gateway.fetch.sessions import FetchSessions
@@ -43,6 +42,8 @@ from raylog.gateway.metrics import GatewayMetrics
 from raylog.gateway.presence import LATE_AFTER_GRACE, Presence
 from raylog.gateway.producers.pipeline import Pipeline
 from raylog.gateway.producers.sender import ProduceSender
+from raylog.gateway.redirects.redirector import Redirector, Redirects
+from raylog.gateway.redirects.shedding import SheddingRule
 from raylog.gateway.registry import Api, ApiTable, CloseConnection, Response
 from raylog.model.client_quotas import FETCHED_BYTES, PRODUCED_BYTES
 from raylog.model.client_zones import Evidence
@@ -59,6 +60,7 @@ from raylog.protocol.fetch_codec import FETCH_KEY
 from raylog.protocol.frame_memory import SIZE_BYTES
 from raylog.protocol.framing import FrameProtocol
 from raylog.protocol.internal import ERROR_BIT
+from raylog.protocol.kafka.records import ProduceResponse
 from raylog.protocol.list_offsets_codec import read_any_request
 from raylog.protocol.topic_produce import PRODUCE, ProduceRecogniser, ProduceShapes, TopicProduce
 from raylog.protocol.turns import TurnQueue, Turns
@@ -101,6 +103,7 @@ class SharedByClients:
     arriving: Budget
     """The memory budget for large requests that are only partly received."""
     turn_queue: TurnQueue
+    redirects: Redirects
     produce_shapes: ProduceShapes = field(default_factory=ProduceShapes)
 
 
@@ -144,6 +147,8 @@ class ClientConnection(FrameProtocol):
         self.zone: ConnectionZone | None = None
         self.last_active_s = services.clock.monotonic()
         self.shedding = SheddingRule(self.last_active_s) if listener.is_load_balanced else None
+        self.redirector = Redirector(shared.redirects, self)
+        self.request_bytes = self.response_bytes = 0
         self.arriving = BudgetShare(shared.arriving, services.clock)
         """The size of the large request that is arriving, if there is one."""
         self.unsent_responses = BudgetShare(services.fetches.response_budget, services.clock)
@@ -255,7 +260,7 @@ class ClientConnection(FrameProtocol):
 
     def hold(self, budget: Budget) -> None:
         self._reading.hold()
-        budget.when_below(self._released)
+        budget.when_below(self.resume_requests)
         self._regulate_reading()
 
     async def ready_for_records(self) -> None:
@@ -331,6 +336,7 @@ class ClientConnection(FrameProtocol):
         self._owner.gone(self, self._tasks)
         if self._sender is not None:
             self._sender.close(self._shared.in_flight)
+        self.redirector.close()
         in_flight_bytes = self._queue.size_bytes
         self._queue.clear()
         self._shared.in_flight.give_back(in_flight_bytes)
@@ -464,6 +470,7 @@ class ClientConnection(FrameProtocol):
         """
         pending = PendingResponse(api, head, size_bytes, self._clock.monotonic())
         self.last_active_s = pending.received_s
+        self.request_bytes += size_bytes
         self._queue.add(pending)
         if api.key == PRODUCE and self._routes.index.quotas:
             self._charge(pending, PRODUCED_BYTES, size_bytes)
@@ -511,10 +518,15 @@ class ClientConnection(FrameProtocol):
             self.close()
 
     def _response_ready(self, pending: PendingResponse, context: RequestContext, response: Response) -> None:
-        head = pending.head
+        head, redirector = pending.head, self.redirector
+        hinted = redirector.hints.pop(head.correlation_id, None) if redirector.hints else None
+        if redirector.closing.is_throttling and head.api_key == PRODUCE:
+            pending.throttled_until_s = max(pending.throttled_until_s, redirector.closing.throttle(pending.received_s))
         try:
-            if isinstance(response, BUFFERS) and response[0] & _ERROR_FLAG:
+            if isinstance(response, BUFFERS) and (hinted or response[0] & _ERROR_FLAG):
                 response = read_response(head.api_key, head.api_version, response)
+            if hinted and isinstance(response, ProduceResponse):
+                response = redirector.with_hint(hinted, response)
             if isinstance(response, BUFFERS):
                 pending.buffers = with_correlation_id(response, head.correlation_id, request=False)
             else:
@@ -523,7 +535,7 @@ class ClientConnection(FrameProtocol):
                     self._note_errors(pending, codes)
                     if not isinstance(response, FetchOutcome):  # whose handler audits its denials
                         self._services.audit.error_response(context, response, codes)
-            if self._routes.index.quotas:
+            if self._routes.index.quotas or pending.throttled_until_s:
                 self._apply_throttle(pending, response)
         except Exception as error:  # noqa: BLE001  (kio raises many kinds of error for an invalid value)
             failure = AssertionError(f"The response cannot be encoded: {error!r}")
@@ -550,6 +562,7 @@ class ClientConnection(FrameProtocol):
             response_bytes = self.write(buffers) if buffers else 0
             if not self.is_writable:
                 self.unsent_responses.take(response_bytes)
+            self.response_bytes += response_bytes
             request_bytes += pending.size_bytes
             metrics = self._shared.metrics.apis[pending.api.key]
             metrics.record_response(now - pending.received_s, pending.size_bytes + SIZE_BYTES, response_bytes)
@@ -576,9 +589,8 @@ class ClientConnection(FrameProtocol):
         if throttle_s:
             pending.throttled_until_s = self._clock.monotonic() + throttle_s
             self._shared.metrics.throttled_s.labels(pending.api.name).inc(throttle_s)
-            self._reading.hold()
-            self._loop.call_later(throttle_s, self._released)
-            self._regulate_reading()
+            self.pause_requests()
+            self._loop.call_later(throttle_s, self.resume_requests)
 
     def _apply_throttle(self, pending: PendingResponse, response: Response) -> None:
         """Count a fetch response against the quota, and set the throttle time of a throttled response (KIP-219)."""
@@ -602,7 +614,11 @@ class ClientConnection(FrameProtocol):
             if self._pipeline is not None:
                 self._pipeline.window.was_held = True
 
-    def _released(self) -> None:
+    def pause_requests(self) -> None:
+        self._reading.hold()
+        self._regulate_reading()
+
+    def resume_requests(self) -> None:
         self._reading.release()
         if not self._is_gone:
             self.presence.hold_ended()

@@ -16,6 +16,8 @@ from raylog.gateway.leaders.budget import Budget
 from raylog.gateway.leaders.zone_traffic import ZoneTraffic
 from raylog.gateway.metrics import GatewayMetrics
 from raylog.gateway.readiness import ReadyState
+from raylog.gateway.redirects.redirector import Redirects
+from raylog.gateway.redirects.shedding import LoadShedder
 from raylog.gateway.registry import ApiTable, Response
 from raylog.model.config import HostPort
 from raylog.model.errors import InvalidError
@@ -46,10 +48,12 @@ class ClientServer:
         zones: ZoneTraffic,
         log: RoleLogger,
         tls: Mapping[str, Tls],
+        redirects: Redirects,
     ) -> None:
         """Create the server without listening yet. ``tls`` maps each encrypted listener's name to its TLS context."""
         broker = services.broker
         self.services = services
+        self.redirects = redirects
         self.quotas = QuotaUsage(services.leaders.routes, services.clock)
         self.in_flight = Budget(broker.limits.total_bytes_max)
         self.arriving = Budget(broker.limits.total_bytes_max)
@@ -63,7 +67,9 @@ class ClientServer:
             in_flight=self.in_flight,
             arriving=self.arriving,
             turn_queue=TurnQueue(services.clock, CLIENT_TURN_S),
+            redirects=redirects,
         )
+        self._shedder = LoadShedder(broker.limits.shed_connections_max)
         self._tls = tls
         self._metrics = metrics
         self._log = log
@@ -141,6 +147,11 @@ class ClientServer:
                 await server.wait_closed()
         while self._connections or self._ending:
             await (asyncio.wait(self._ending, timeout=_FINISH_POLL_S) if self._ending else self._clock.sleep(0))
+
+    def shed_load(self, busy: float, node_mean: float, zone_mean: float) -> None:
+        """Close some connections if this gateway is much busier than those of its node or zone."""
+        now_s = self._clock.monotonic()
+        self._shedder.shed(self._connections, now_s, busy=busy, node_mean=node_mean, zone_mean=zone_mean)
 
     def opened(self, connection: ClientConnection) -> bool:
         self._connections[connection] = None

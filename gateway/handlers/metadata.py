@@ -19,12 +19,14 @@ from kio.schema.errors import ErrorCode
 from kio.schema.types import TopicName
 
 from raylog.gateway.broker.balancer_view import with_spare_ids
+from raylog.gateway.broker.cluster_view import partition_view
 from raylog.gateway.broker.metadata_cache import Audience, TopicEncoder
 from raylog.gateway.broker.producer_view import broker_view
 from raylog.gateway.context import RequestContext
 from raylog.gateway.handlers.common.topic_creation import create_topics
 from raylog.gateway.registry import handles
 from raylog.model.acls import Operation, Resource
+from raylog.model.ids import BROKER_ID_NONE
 from raylog.model.routing import BrokerEndpoint, TopicRoute
 from raylog.model.settings.topic_config import topic_name_fault
 from raylog.protocol.frame_memory import SIZE_BYTES
@@ -61,6 +63,8 @@ async def metadata(context: RequestContext, request: MetadataRequest) -> Metadat
         error_code=ErrorCode.none,
     )
     if request.topics is not None:
+        if context.client.redirector.closing.is_rejecting:
+            found = [_leaderless(context, topic) if isinstance(topic, TopicRoute) else topic for topic in found]
         return replace(response, topics=await _entries(context, request, encoder, found))
     key = audience, _principal(context), response.brokers, operations, request.include_topic_authorized_operations
     if (frame := cache.listing(routes, key)) is not None:
@@ -72,6 +76,20 @@ async def metadata(context: RequestContext, request: MetadataRequest) -> Metadat
     frame = cache.listing(routes, key) or b"".join(in_memory(encode_response(0, response, version)))[SIZE_BYTES:]
     cache.keep_listing(routes, key, frame)
     return frame
+
+
+def _leaderless(context: RequestContext, topic: TopicRoute) -> MetadataResponseTopic:
+    """Describe a topic without leaders, which pauses a producer whose connection is about to be closed."""
+    context.client.redirector.closing.note_leaderless(topic.name)
+    partitions = tuple(
+        replace(
+            partition_view(context.shown_routes, topic, index),
+            error_code=ErrorCode.leader_not_available,
+            leader_id=broker_id(BROKER_ID_NONE),
+        )
+        for index in range(len(topic.partitions))
+    )
+    return replace(_missing(ErrorCode.none, topic_name(topic.name), topic.topic_id), partitions=partitions)
 
 
 def _principal(context: RequestContext) -> Hashable:

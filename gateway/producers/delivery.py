@@ -1,7 +1,7 @@
 """A Produce request on its way through the gateway: its batches, the requests to leaders, and the client's response."""
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Hashable, Sequence
 from functools import partial
 from typing import Any, Final
 
@@ -29,6 +29,8 @@ from raylog.protocol.wire import RequestHead, encode_request, read_response, wit
 from raylog.storage.upload import UploadBatch
 
 _PORTION_BYTES: Final = 1 << 20
+_TOPIC_NAME_MAX: Final = 250
+"""Longer than any valid topic name. It bounds the memory for remembering failures."""
 _RETAINED_RATIO_MAX: Final = 16
 """A view of a batch keeps its whole frame in memory, while only the batch counts against its leader's limit. So a
 leader's part of a frame is copied if the frame is this many times larger."""
@@ -80,6 +82,10 @@ class Batch:
         self.may_be_written = False
         """Whether a leader may have received the batch, but has not responded."""
         self.result: PartitionProduceResponse | None = None
+
+    def partition_key(self) -> Hashable:
+        topic = self.topic
+        return topic[:_TOPIC_NAME_MAX] if isinstance(topic, str) else topic.int, self.index
 
     def leave_order(self) -> None:
         """Note that the batch's outcome is known, so that it will not be sent again."""

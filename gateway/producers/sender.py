@@ -15,6 +15,8 @@
 """
 
 import asyncio
+import math
+from collections.abc import Hashable
 from functools import partial
 from heapq import heappop, heappush
 from typing import Final
@@ -47,8 +49,6 @@ _RESPONSE_S_MIN: Final = 1.0
 """The least time that a leader gets for a batch that has spent most of its timeout in the gateway."""
 _ERROR_FLAG: Final = ERROR_BIT >> 24
 """``ERROR_BIT`` in the first byte of a response."""
-_TOPIC_NAME_MAX: Final = 250
-"""Longer than any valid topic name. It bounds the memory for remembering failures."""
 
 
 class _LeaderRequest:
@@ -95,6 +95,8 @@ class ProduceSender:
         """The requests that may have a batch to send, by number."""
         self._ready_numbers: list[int] = []
         """The keys of ``_ready``, as a heap."""
+        self._holds: dict[Hashable, int] = {}
+        """The number of holds on each partition that has any."""
         self._awaited_budgets: set[Budget] = set()
         self._is_sending = False
         self._is_closed = False
@@ -108,6 +110,14 @@ class ProduceSender:
             self._recompressions = RecompressionQueue(self._recompressor, self._recompressed)
         return self._recompressions
 
+    @property
+    def last_request(self) -> int:
+        return self._request
+
+    @property
+    def last_request_s(self) -> float:
+        return self._now_s
+
     def begin(self, request: int) -> None:
         """Note that the connection's request number ``request`` has arrived."""
         self._request, self._now_s = request, self._clock.monotonic()
@@ -120,11 +130,9 @@ class ProduceSender:
     def admit(self, batch: Batch, header: BatchHeader, error: ErrorCode | None = None) -> bool:
         """Give a batch its position in the order. Return False if the batch has failed instead.
 
-        ``error`` is the retriable error of a batch that cannot be routed.
+        ``error`` is the retriable error of a batch that cannot be routed, or whose producer is redirected.
         """
-        topic = batch.topic
-        partition = topic[:_TOPIC_NAME_MAX] if isinstance(topic, str) else topic.int, batch.index
-        turn = Turn(batch, partition, header.sequenced, header.crc, self._request)
+        turn = Turn(batch, batch.partition_key(), header.sequenced, header.crc, self._request)
         is_admitted = self._order.admit(turn, self._now_s)
         if error is not None:
             if is_admitted:
@@ -149,6 +157,23 @@ class ProduceSender:
             self._mark_ready(delivery)
         else:
             self._send_ready(delivery)
+
+    def hold(self, partition: Hashable) -> None:
+        """Send no batch of a partition until ``release``, because earlier ones may be in another gateway."""
+        self._holds[partition] = self._holds.get(partition, 0) + 1
+
+    def release(self, partitions: list[Hashable]) -> None:
+        for partition in partitions:
+            if others := self._holds.pop(partition) - 1:
+                self._holds[partition] = others
+            elif (turn := self._order.next(partition)) is not None:
+                self._mark_ready(turn.batch.delivery)
+        self._send_ready()
+
+    def oldest_request(self, partition: Hashable) -> float:
+        """Return the request number of a partition's oldest batch that has no outcome and is not held, or infinity."""
+        turns = self._order.first_sent(partition), None if partition in self._holds else self._order.next(partition)
+        return min([float(turn.request) for turn in turns if turn is not None], default=math.inf)
 
     def fail_blocking_requests(self, now_s: float) -> None:
         """Ping the leaders whose overdue responses hold up completed ones. Give up on those that have missed a ping.
@@ -216,7 +241,13 @@ class ProduceSender:
             turn = batch.turn
             if turn is None or turn.chain is not None:
                 continue
-            if batch.awaits_codec or batch.upload is not None or self._order.next(turn.partition) is not turn:
+            is_held = bool(self._holds) and turn.partition in self._holds
+            if (
+                is_held
+                or batch.awaits_codec
+                or batch.upload is not None
+                or self._order.next(turn.partition) is not turn
+            ):
                 self._limit_wait(delivery)
                 continue
             try:

@@ -14,6 +14,7 @@ from itertools import count, groupby
 from typing import Any, Final, NamedTuple, Protocol, TypeVar
 
 from raylog.model.acls import Acl, AclFilter
+from raylog.model.broker_switches import ClientKey, SwitchReply, Ticket
 from raylog.model.client_quotas import QuotaAlteration
 from raylog.model.client_zones import ZoneQuery, ZoneResponse
 from raylog.model.features import RoleVersion
@@ -414,7 +415,7 @@ class ControllerClient(Protocol):
         """Report a gateway's smoothed CPU usage in CPU seconds per second. ``index`` identifies the gateway on its
         node. Pass ``load`` by name, and only from metadata version ``PARTNERS_SINCE`` on.
 
-        Returns the mean CPU usage of the gateways of its node, and of the advertised brokers in its zone. Returns None
+        Returns the mean ``busy`` of the gateways of its node, and of the advertised brokers in its zone. Returns None
         if its own broker is not advertised, or if the controller runs an earlier version.
         """
         ...
@@ -453,6 +454,17 @@ class ControllerClient(Protocol):
     @_waits(TimeoutPolicy.ONCE)
     async def locate_clients(self, queries: Sequence[ZoneQuery]) -> list[ZoneResponse]:
         """Return each queried client's availability zone and how it was determined. All gateways get the same zone."""
+        ...
+
+    @_waits(TimeoutPolicy.ONCE)
+    async def sync_switches(
+        self, gateway: str, drained: Mapping[ClientKey, Ticket], waits: Sequence[tuple[ClientKey, Ticket]]
+    ) -> SwitchReply:
+        """Order the batches of producers that switch brokers. Needs the metadata version ``PARTNERS_SINCE``.
+
+        ``drained`` has the clients that may leave this gateway, and ``waits`` those that have arrived at it. A new wait
+        has ``NO_TICKET``.
+        """
         ...
 
     async def report_adopted(self, leader_id: LeaderId, log_epoch: LogEpoch, adopted: Sequence[Adopted]) -> None: ...

@@ -140,6 +140,9 @@ class GatewayLimits:
     crossings_reported_max: int = 20
     """Maximum number of cross-zone traffic entries (client id, topic and cause) that a gateway reports individually for
     ``raylog doctor`` and the console. The rest are summed by cause."""
+    shed_connections_max: int = 200
+    """Maximum number of connections that a gateway closes after each load report, if it is much busier than others at
+    the same address."""
     client_zones_max: int = 20_000
     """Maximum number of clients whose zone a gateway caches. The least recently seen client is evicted, and its zone is
     looked up again when it returns."""

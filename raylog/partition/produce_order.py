@@ -144,6 +144,10 @@ class SendOrder(Generic[T]):
         queue = self._queues.get(partition)
         return queue.unsent[0][1] if queue is not None and queue.unsent else None
 
+    def first_sent(self, partition: Hashable) -> Turn[T] | None:
+        queue = self._queues.get(partition)
+        return queue.sent[0] if queue is not None and queue.sent else None
+
     def all_next(self) -> list[Turn[T]]:
         return [queue.unsent[0][1] for queue in self._queues.values() if queue.unsent]
 

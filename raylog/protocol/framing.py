@@ -172,6 +172,14 @@ class FrameProtocol(asyncio.BufferedProtocol):
         return connection is not None and system.has_peer_closed(connection)
 
     @property
+    def has_unread(self) -> bool:
+        """Whether bytes may have arrived that have not been delivered in a frame."""
+        if self._end or self._large is not None or (self._is_transport_paused and self.is_encrypted):
+            return True
+        connection = None if self._transport is None or self.is_closed else self._transport.get_extra_info("socket")
+        return connection is not None and system.is_readable(connection)
+
+    @property
     def silent_s(self) -> float:
         """The time since the peer's last bytes reached this machine. Infinite once this side has closed."""
         connection = None if self._transport is None or self.is_closed else self._transport.get_extra_info("socket")

@@ -42,6 +42,7 @@ from tests.sim.partner_scenarios import (
 )
 from tests.sim.partner_view_scenarios import PARTNER_VIEWS_SHAPE, partner_views
 from tests.sim.past_scenarios import COLLECTED_PAST_SHAPE, UNKEPT_SHAPE, collected_past, overslept, unkept
+from tests.sim.redirect_scenarios import REDIRECTS_SHAPE, redirects
 from tests.sim.run import RECOVERY_S_MAX, Run, amid_random_trouble, random_trouble
 from tests.sim.shape import EAGER_BALANCE, EAGER_BALANCE_CONFIGS, SPILLING_BYTES, Shape, limits
 from tests.sim.subscribers.scenarios import subscribers, subscribers_shape
@@ -400,6 +401,7 @@ SCENARIOS = {
     "outdated_idle_leader": (ASSIGNMENTS_SHAPE, outdated_idle_leader),
     "returning": (MOVES_SHAPE, returning),
     "pipelined": (PIPELINED_SHAPE, pipelined),
+    "redirects": (REDIRECTS_SHAPE, redirects),
     "slow_leaders": (SLOW_LEADERS_SHAPE, slow_leaders),
     "expired_uploads": (EXPIRED_UPLOADS_SHAPE, expired_uploads),
     "failed_verifications": (TRANSACTIONS_SHAPE, failed_verifications),

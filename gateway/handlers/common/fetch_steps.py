@@ -10,7 +10,7 @@ from functools import partial
 from kio.schema.errors import ErrorCode
 
 from raylog.gateway.context import RequestContext
-from raylog.gateway.fetch.answers import PartitionResponse, inline_bytes
+from raylog.gateway.fetch.answers import PartitionResponse, failed_partition, inline_bytes
 from raylog.gateway.fetch.context import FetchContext
 from raylog.gateway.fetch.planned_reads import fill_in
 from raylog.gateway.fetch.responses import FetchOutcome
@@ -51,6 +51,8 @@ async def _serve(
         responses = subscription.refuse_all(ErrorCode.not_leader_or_follower)
     else:
         responses = await _collect_within_budget(fetch_context, request, subscription)
+        for stray in await context.client.redirector.check_fetch(context.client_id, subscription):
+            responses[stray] = failed_partition(stray.position.partition, ErrorCode.not_leader_or_follower)
     filled = await fill_in(fetch_context, responses)
     results = {entry: filled[entry.position.key] for entry in responses}
     if not context.client.listener.is_load_balanced:

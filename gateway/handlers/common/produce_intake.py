@@ -94,6 +94,7 @@ class _Intake:
         settings, is_linked = routes.settings(route), LINK in route.configs
         codec = CODECS.get(settings.compression_type)
         work = None if self._context.client.listener.is_load_balanced else self._services.leaders.work
+        redirector = self._context.client.redirector
         remote: list[tuple[Batch, BatchHeader]] = []
         for batch in batches:
             error, leader_id = routes.leader_of(route, batch.index)
@@ -101,7 +102,10 @@ class _Intake:
                 self._add_unroutable(batch, error)
                 continue
             header = self._validate(batch, settings, codec)
-            if header is None or not self._sender.admit(batch, header):
+            if header is None:
+                continue
+            redirect = redirector.check_batch(self._sender, route.name, batch, is_idempotent=header.producer_id >= 0)
+            if not self._sender.admit(batch, header, redirect):
                 continue
             batch.route, batch.leader_id = route, leader_id
             if work is not None:

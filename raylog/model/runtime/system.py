@@ -232,6 +232,15 @@ def has_peer_closed(connection: socket.socket) -> bool:
     return bool(watch.poll(0))
 
 
+def is_readable(connection: socket.socket) -> bool:
+    """Return whether the open socket has unread data, or has reached its end."""
+    if connection.fileno() < 0:
+        return False
+    watch = select.poll()
+    watch.register(connection.fileno(), select.POLLIN)
+    return bool(watch.poll(0))
+
+
 def is_reset(connection: socket.socket) -> bool:
     """Return whether a write to the open socket would fail, because the peer no longer reads."""
     if connection.fileno() < 0:

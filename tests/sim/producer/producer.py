@@ -129,7 +129,7 @@ class Producer:
     async def _connect(self) -> None:
         while True:
             with suppress(Gone):
-                connection = await self._client.connect(TimedConnection)
+                connection = await self._open()
                 self._connections.append(connection)
                 if self.identity is not None or not self.settings.is_idempotent or await self._request_id(connection):
                     break
@@ -137,6 +137,9 @@ class Producer:
             await self._client.rest(0.5)
         self._current, self._connecting = connection, None
         self._loop.call_soon(self._advance)
+
+    async def _open(self) -> TimedConnection:
+        return await self._client.connect(TimedConnection)
 
     async def _request_id(self, connection: TimedConnection) -> bool:
         response = await connection.ask(

@@ -90,6 +90,10 @@ class Profile:
     and for all requests before an epoch bump. Otherwise it retries only a partition's oldest batch."""
     infers_delivery: bool
     """With idempotence, an acknowledgement also counts for the partition's earlier batches."""
+    software: tuple[str, str]
+    obeys_throttle: bool
+    follows_hints: bool
+    """The producer follows a leader hint (KIP-951) even in a successful response."""
 
 
 LIBRDKAFKA = Profile(
@@ -100,6 +104,9 @@ LIBRDKAFKA = Profile(
     socket_timeout_s=60.0,
     drains=True,
     infers_delivery=True,
+    software=("librdkafka", "2.12.0"),
+    obeys_throttle=False,
+    follows_hints=True,
 )
 JAVA = Profile(
     name="java",
@@ -109,6 +116,9 @@ JAVA = Profile(
     socket_timeout_s=None,
     drains=False,
     infers_delivery=False,
+    software=("apache-kafka-java", "4.4.0"),
+    obeys_throttle=True,
+    follows_hints=False,
 )
 PROFILES = (LIBRDKAFKA, JAVA)
 

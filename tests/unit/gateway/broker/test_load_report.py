@@ -53,6 +53,7 @@ class World:
                 work=WorkMeter(),
                 usage=self.usage,
                 lag_factor=lambda _: 1.0,
+                shed=lambda *_: None,
                 clock=self,
                 limits=limits,
             )

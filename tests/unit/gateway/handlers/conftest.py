@@ -323,6 +323,7 @@ class Desk:
             has_producer_id=False,
             presence=Presence(SimpleNamespace(has_disconnected=False, is_closed=False), SystemClock()),
             is_consumer=False,
+            redirector=SimpleNamespace(closing=SimpleNamespace(is_rejecting=False)),
             zone=None,
         )
         self.controller = Controller()

@@ -1,0 +1,104 @@
+"""Tracks the partitions that one connection writes, and decides when to redirect the stray ones."""
+
+from collections.abc import Callable, Hashable
+from typing import Final
+
+from raylog.gateway.broker.redirect_backoff import RedirectBackoff
+from raylog.gateway.producers.delivery import Batch
+from raylog.gateway.redirects.libraries import Means
+from raylog.gateway.redirects.placement import SETTLE_S, Changed, Placement, affected
+from raylog.gateway.redirects.switches import SwitchOrder
+
+_PARTITIONS_MAX: Final = 20_000
+"""How many partitions are tracked per connection. Further ones are left to the client's periodic refresh."""
+
+
+class _Partition:
+    __slots__ = ("backoff", "has_left", "is_expected", "key", "written_s")
+
+    def __init__(self, key: Hashable) -> None:
+        self.key = key
+        self.written_s = 0.0
+        self.is_expected = True
+        """Whether the next batch may follow batches that the producer has sent to another gateway."""
+        self.backoff: RedirectBackoff | None = None
+        """None unless the partition is stray."""
+        self.has_left = False
+        """Whether a routing change made it stray. If not, a proxy or another gateway has sent the client here."""
+
+
+class ProducerTracker:
+    def __init__(
+        self, placement: Placement, zone: Callable[[], str | None], means: Means | None, order: SwitchOrder | None
+    ) -> None:
+        """``order`` is None for a producer that keeps its own order when it switches brokers."""
+        self.order = order
+        self._placement = placement
+        self._zone = zone
+        self._means = means
+        self._first_version = placement.settled().table.version
+        self._topics: dict[str, dict[int, _Partition]] = {}
+        self._size = 0
+
+    def note_batch(self, name: str, batch: Batch, now_s: float) -> Means | None:
+        """Note a batch that is about to be admitted, and return how to redirect its producer, if that is due."""
+        partitions = self._topics.get(name)
+        partition = None if partitions is None else partitions.get(batch.index)
+        if partition is None:
+            if self._size >= _PARTITIONS_MAX:
+                return None
+            partition = self._add(name, batch, now_s)
+        partition.written_s = now_s
+        order = self.order
+        if partition.is_expected and order is not None:
+            partition.is_expected = False
+            is_early = self._placement.has_just_switched(name, batch.index, self._zone())
+            order.hold(partition.key, now_s, timeout_s=batch.delivery.timeout_ms / 1000, is_early=is_early)
+        if partition.backoff is None:
+            return None
+        if order is not None:
+            order.note_stray(partition.key, now_s)
+            if not order.is_protected:
+                return None
+        if not (partition.has_left or self._means is Means.ERROR) or not partition.backoff.take_turn(now_s):
+            return None
+        self._locate(name, batch.index, partition, self._zone(), now_s)
+        return None if partition.backoff is None else self._means
+
+    def follow_routes(self, changed: Changed | None, now_s: float) -> int:
+        """Look up the brokers of the ``changed`` partitions again, and return how many this connection writes."""
+        count = 0
+        for name in self._topics if changed is None else [name for name in changed if name in self._topics]:
+            partitions, zone = self._topics[name], self._zone()
+            for number in affected(partitions, changed, name):
+                self._locate(name, number, partitions[number], zone, now_s)
+                count += 1
+        return count
+
+    def forget_unwritten(self, since_s: float) -> int:
+        """Forget the partitions without a batch since the given time, and return how many were checked."""
+        checked, topics = self._size, self._topics
+        self._topics, self._size = {}, 0
+        for name, partitions in topics.items():
+            if kept := {number: one for number, one in partitions.items() if one.written_s >= since_s}:
+                self._topics[name] = kept
+                self._size += len(kept)
+        return checked
+
+    def _add(self, name: str, batch: Batch, now_s: float) -> _Partition:
+        partition = self._topics.setdefault(name, {})[batch.index] = _Partition(batch.partition_key())
+        self._size += 1
+        self._locate(name, batch.index, partition, self._zone(), now_s)
+        if partition.has_left:
+            changed = self._placement.changed_since(self._first_version)
+            partition.has_left = changed is None or batch.index in changed.get(name, ())
+        return partition
+
+    def _locate(self, name: str, number: int, partition: _Partition, zone: str | None, now_s: float) -> None:
+        is_stray = self._placement.other_broker(name, number, zone) is not None
+        if is_stray and partition.backoff is None:
+            partition.backoff, partition.has_left = RedirectBackoff(now_s + SETTLE_S), True
+            if self.order is not None:
+                self.order.note_stray(partition.key, now_s)
+        elif not is_stray and partition.backoff is not None:
+            partition.backoff, partition.has_left, partition.is_expected = None, False, True

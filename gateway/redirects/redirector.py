@@ -1,0 +1,220 @@
+"""Applies the means of redirection to each connection, and keeps the connections' trackers up to date."""
+
+from dataclasses import replace
+from typing import Final, Protocol
+
+from kio.schema.errors import ErrorCode
+from kio.schema.produce.v13.response import LeaderIdAndEpoch, NodeEndpoint
+
+from raylog.gateway.broker.connection_zone import ConnectionZone
+from raylog.gateway.broker.producer_view import MetadataClient
+from raylog.gateway.fetch.subscribed import Subscribed
+from raylog.gateway.fetch.subscription import Subscription
+from raylog.gateway.leaders.routing import RouteFollower
+from raylog.gateway.metrics import GatewayMetrics
+from raylog.gateway.producers.delivery import Batch
+from raylog.gateway.producers.sender import ProduceSender
+from raylog.gateway.redirects.consumers import ConsumerTracker
+from raylog.gateway.redirects.libraries import Library, Means, library_of
+from raylog.gateway.redirects.placement import Placement
+from raylog.gateway.redirects.producers import ProducerTracker
+from raylog.gateway.redirects.quiet_close import Closable, QuietClose
+from raylog.gateway.redirects.switches import STALE_S_MAX, Incoming, Switches, SwitchOrder
+from raylog.model.admin import ControllerClient
+from raylog.model.routing import BrokerEndpoint
+from raylog.model.runtime.clock import Clock
+from raylog.model.settings.client_id import named_zone
+from raylog.model.settings.listeners import Listener
+from raylog.protocol.kafka.records import ProduceResponse
+from raylog.protocol.values import broker_id, i32
+
+_FOLLOW_GAP_S: Final = 0.1
+_STEP: Final = 1000
+"""After this many partitions, clients get a turn."""
+_HINTS_SINCE: Final = 10
+"""The first Produce version with leader hints."""
+_THROTTLES_SINCE: Final = 6
+"""The first Produce version whose throttle time a client must wait for."""
+_CLIENT_ID_CHARS_MAX: Final = 200
+
+
+class Redirected(MetadataClient, Closable, Incoming, Protocol):
+    """A client connection."""
+
+    listener: Listener
+    host: str
+    zone: ConnectionZone | None
+
+
+class Redirects:
+    """The state that a gateway's redirectors share. ``run`` and ``switches.run`` must be running while it serves."""
+
+    def __init__(
+        self,
+        routes: RouteFollower,
+        own: BrokerEndpoint,
+        index: int,
+        *,
+        controller: ControllerClient,
+        metrics: GatewayMetrics,
+        clock: Clock,
+    ) -> None:
+        self.own = own
+        self.placement = Placement(routes, own, clock)
+        self.switches = Switches(f"{own.node_id}/{index}", self.placement, controller, metrics, clock)
+        self.producers: dict[ProducerTracker, None] = {}
+        self.metrics = metrics
+        self.clock = clock
+
+    async def run(self) -> None:
+        """Tell the producers' trackers of routing changes, until cancelled."""
+        routes, clock = self.placement.routes, self.clock
+        version, cleaned_s = routes.table.version, clock.monotonic()
+        while True:
+            await routes.newer_than(version, STALE_S_MAX)
+            changed, version, now_s = self.placement.changed_since(version), routes.table.version, clock.monotonic()
+            cleans, steps = now_s - cleaned_s >= STALE_S_MAX, 0
+            for tracker in list(self.producers):
+                if tracker in self.producers:
+                    steps += tracker.forget_unwritten(cleaned_s) if cleans else 1
+                    steps += tracker.follow_routes(changed, now_s)
+                if steps >= _STEP:
+                    steps = 0
+                    await clock.sleep(0)
+            cleaned_s = now_s if cleans else cleaned_s
+            await clock.sleep(_FOLLOW_GAP_S)
+
+
+class Redirector:
+    """Redirects the client of one connection."""
+
+    def __init__(self, shared: Redirects, connection: Redirected) -> None:
+        self.closing = QuietClose(connection, shared.clock)
+        self.hints: dict[int, str] = {}
+        """The topic of each Produce request whose response gets a leader hint, by correlation id."""
+        self._shared = shared
+        self._connection = connection
+        self._client_id = ""
+        self._library: Library | None = None
+        self._has_produced = False
+        self._has_fetched = False
+        self._may_close = True
+        self._needs_quiet = False
+        """False for consumers, and for idempotent producers that cannot be throttled: both repeat their requests."""
+        self._counted_bytes = 0
+        self._producer: ProducerTracker | None = None
+        self._consumer: ConsumerTracker | None = None
+
+    def check_batch(self, sender: ProduceSender, name: str, batch: Batch, *, is_idempotent: bool) -> ErrorCode | None:
+        """Note a batch of the topic ``name`` before it is admitted, and return the error to reject it with, if any."""
+        if not batch.delivery.acks:
+            self._may_close = False
+            return None
+        if not self._has_produced:
+            self._start_producing(sender, batch, is_idempotent=is_idempotent)
+        if self.closing.is_rejecting:
+            self.closing.note_rejected(name)
+            return ErrorCode.not_leader_or_follower
+        means = None if self._producer is None else self._producer.note_batch(name, batch, sender.last_request_s)
+        if means is None or self.closing.is_started:
+            return None
+        head = batch.delivery.head
+        if means is Means.CLOSE and self._may_close:
+            self.closing.start(obeys_throttle=True)
+        elif means is Means.HINT and head.api_version >= _HINTS_SINCE:
+            self.hints[head.correlation_id] = name
+        elif means is not Means.ERROR:
+            return None
+        self._shared.metrics.redirects.labels(means.value).inc()
+        return ErrorCode.not_leader_or_follower if means is Means.ERROR else None
+
+    def with_hint(self, name: str, response: ProduceResponse) -> ProduceResponse:
+        """Add the partition's broker to a response for librdkafka, which writes one partition per request."""
+        if len(response.responses) != 1 or len(response.responses[0].partition_responses) != 1:
+            return response
+        placement, topic = self._shared.placement, response.responses[0]
+        result, table = topic.partition_responses[0], placement.routes.table
+        broker = placement.other_broker(name, result.index, self._zone())
+        if broker is None or not (route := table.topics[name].partitions[result.index]).is_served:
+            return response
+        address, shown_id = self._connection.listener.address_of(broker), broker_id(broker.broker_id)
+        leader = LeaderIdAndEpoch(leader_id=shown_id, leader_epoch=i32(table.leader_epoch(route)))
+        endpoint = NodeEndpoint(node_id=shown_id, host=address.host, port=i32(address.port), rack=broker.rack)
+        topic = replace(topic, partition_responses=(replace(result, current_leader=leader),))
+        return replace(response, responses=(topic,), node_endpoints=(endpoint,))
+
+    async def check_fetch(self, client_id: str, subscription: Subscription) -> list[Subscribed]:
+        """Return the partitions of a fetch that get NOT_LEADER_OR_FOLLOWER."""
+        if not self._has_fetched:
+            self._has_fetched = True
+            if self._identify(client_id) is not None:
+                self._consumer = ConsumerTracker(self._shared.placement, self._shared.clock)
+        if self._consumer is None or not self._consumer.has_work:
+            return []
+        entries = await self._consumer.due(subscription, self._zone())
+        if entries:
+            self._shared.metrics.redirects.labels(Means.ERROR.value).inc(len(entries))
+        return entries
+
+    def new_bytes(self, total_bytes: int) -> int:
+        """Return by how much the connection's traffic has grown since the last call."""
+        counted_bytes, self._counted_bytes = self._counted_bytes, total_bytes
+        return total_bytes - counted_bytes
+
+    @property
+    def may_shed(self) -> bool:
+        """Whether ``shed`` is safe. A client that sees the brokers also refreshes its metadata after the close."""
+        library, listener = self._library, self._connection.listener
+        if library is None or not self._may_close or self.closing.is_started or listener.is_unix_socket:
+            return False
+        if self._producer is None:
+            return True
+        # Where there are several brokers, a rejected producer may request its metadata from another.
+        return self._producer.order is None or (library.obeys_throttle and self._shared.switches.is_enabled)
+
+    def shed(self) -> None:
+        """Close the connection, so that its client may reach another gateway at the same address."""
+        assert self._library is not None
+        self._may_close = self._needs_quiet
+        self._shared.metrics.redirects.labels("shed").inc()
+        if self._needs_quiet:
+            self.closing.start(obeys_throttle=self._library.obeys_throttle)
+        else:
+            self._connection.finish()
+
+    def close(self) -> None:
+        if self._producer is not None:
+            del self._shared.producers[self._producer]
+            if self._producer.order is not None:
+                self._producer.order.close()
+            self._producer = None
+
+    def _identify(self, client_id: str) -> Library | None:
+        """Find the client's library. Return it, unless the client sees no other broker."""
+        listener = self._connection.listener
+        self._client_id, self._library = client_id, library_of(self._connection, client_id)
+        return None if listener.is_load_balanced or listener.is_unix_socket else self._library
+
+    def _start_producing(self, sender: ProduceSender, batch: Batch, *, is_idempotent: bool) -> None:
+        shared, head = self._shared, batch.delivery.head
+        self._has_produced = True
+        self._may_close = self._may_close and head.api_version >= _THROTTLES_SINCE
+        library = self._identify(head.client_id or "")
+        self._needs_quiet = not is_idempotent or (self._library is not None and self._library.obeys_throttle)
+        if library is None:
+            return
+        order: SwitchOrder | None = None
+        if not (is_idempotent and library.drains):
+            key = self._connection.host, self._client_id[:_CLIENT_ID_CHARS_MAX]
+            order = SwitchOrder(shared.switches, key, self._connection, sender)
+        means = Means.ERROR if is_idempotent else library.without_idempotence
+        self._producer = ProducerTracker(shared.placement, self._zone, means, order)
+        shared.producers[self._producer] = None
+
+    def _zone(self) -> str | None:
+        placement, known = self._shared.placement, self._connection.zone
+        if known is not None:
+            return placement.zone_for(known.location().zone)
+        return placement.zone_for(
+            named_zone(self._client_id, placement.routes.index.zone_sizes) or self._shared.own.rack
+        )

@@ -1,0 +1,45 @@
+"""How often a producer is redirected."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from raylog.gateway.redirects.libraries import Means
+from raylog.gateway.redirects.producers import ProducerTracker
+
+BATCH = SimpleNamespace(index=0, partition_key=lambda: ("events", 0))
+
+
+class Placement:
+    def __init__(self, broker):
+        self.broker, self.lookups = broker, 0
+
+    def settled(self):
+        return SimpleNamespace(table=SimpleNamespace(version=1))
+
+    def changed_since(self, version):
+        return {}
+
+    def other_broker(self, name, number, zone):
+        self.lookups += 1
+        return self.broker
+
+
+def redirects_s(tracker, times_s):
+    return [now_s for now_s in times_s if tracker.note_batch("events", BATCH, now_s)]
+
+
+@pytest.mark.parametrize("means", Means)
+def test_a_producer_that_stays_is_redirected_ever_less_often(means):
+    tracker = ProducerTracker(placement := Placement(None), lambda: None, means, None)
+    assert not redirects_s(tracker, range(-100, 0))
+    tracker.follow_routes({"events": {1}, "others": {0}}, 0)
+    assert placement.lookups == 1, "neither batches nor unrelated changes cost a lookup"
+    placement.broker = "other"
+    tracker.follow_routes({"events": {0}}, 0)
+    assert redirects_s(tracker, range(1200)) == [1, 3, 7, 15, 31, 63, 127, 255, 511, 811, 1111]
+
+
+@pytest.mark.parametrize("means", [Means.CLOSE, Means.HINT])
+def test_a_producer_that_returns_on_a_new_connection_is_served(means):
+    assert not redirects_s(ProducerTracker(Placement("other"), lambda: None, means, None), range(1000))
