@@ -40,7 +40,7 @@ def siblings_get_locations_after_the_put() -> Iterator[None]:
         yield
 
 
-@mutation(anomaly=f"{UNREADABLE}|{LOST_WRITE}", directed="hung_uploaders")
+@mutation(anomaly=f"{UNREADABLE}|{LOST_WRITE}", directed="lost_uploaders")
 def locations_keep_the_order_of_their_part() -> Iterator[None]:
     """A writer returns a sibling's locations in the order in which the batches are stored."""
     right = messages.encode_locations

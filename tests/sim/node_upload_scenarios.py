@@ -8,7 +8,7 @@ from dataclasses import replace
 from raylog.gateway.uploads.node_uploads import NodeUploads
 from raylog.storage.keys import UPLOADS_PREFIX
 from tests.sim.loop import Process
-from tests.sim.run import Run
+from tests.sim.run import RECOVERY_S_MAX, Run
 from tests.sim.shape import Shape, limits
 
 SHARED_UPLOADS_SHAPE = Shape(
@@ -16,9 +16,9 @@ SHARED_UPLOADS_SHAPE = Shape(
     wal_classes=("object",),
     has_zones=True,
     produce_path="auto",
-    broker_configs={"raylog.price.writes.1000": "0", "raylog.price.reads.1000": "0"},
-    has_streaming_producers=True,
-    object_policy=replace(Shape().object_policy, upload_bytes_max=1 << 10),
+    broker_configs=Shape().broker_configs | {"raylog.price.writes.1000": "0", "raylog.price.reads.1000": "0"},
+    leaders_per_class=1,
+    object_policy=replace(Shape().object_policy, upload_bytes_max=800),
     limits=replace(limits(trim_grace_s=60.0), gateway=replace(limits().gateway, peer_pause_s=0.5)),
 )
 """All batches for the other zone are uploaded on the grid, and some rounds need several uploads."""
@@ -34,16 +34,24 @@ _PHASE_WAIT_S = 5.0
 
 async def lost_uploaders(run: Run) -> None:
     """Kill a gateway at each phase of a shared upload."""
-    for phase in _PHASES:
-        await _strike(run, phase, run.cluster.kill)
-        await asyncio.sleep(1.0)
+    await _strike_each_phase(run, run.cluster.kill, rest_s=1.0)
 
 
 async def hung_uploaders(run: Run) -> None:
     """Pause a gateway at each phase of a shared upload. It resumes before or after its siblings have given up."""
+    await _strike_each_phase(run, lambda process: run.cluster.pause(process, run.rng.choice((0.2, 1.5))), rest_s=1.6)
+
+
+async def _strike_each_phase(run: Run, fault: Callable[[Process], None], *, rest_s: float) -> None:
+    """Add producers, so that several gateways of a node have batches in the same round."""
+    people = Process(run.loop, "busy", "clients")
+    producers = [run.producers.application(f"b{i}", is_idempotent=i % 2 == 0, pause_s=0.3) for i in range(6)]
+    writing = [people.run(producer.run()) for producer in producers]
     for phase in _PHASES:
-        await _strike(run, phase, lambda process: run.cluster.pause(process, run.rng.choice((0.2, 1.5))))
-        await asyncio.sleep(2.0)
+        await _strike(run, phase, fault)
+        await asyncio.sleep(rest_s)
+    run.world.is_over = True
+    await asyncio.wait_for(asyncio.gather(*writing), RECOVERY_S_MAX)
 
 
 async def _strike(run: Run, phase: str, fault: Callable[[Process], None]) -> None:
