@@ -54,6 +54,9 @@ _SUBSCRIBE_AGAIN_S: Final = 30.0
 """How long to send full fetches to a leader that has not kept the subscription."""
 _SERVED_PARTITIONS_MAX: Final = 4000
 """A fetch asks a leader for no more records once it has them from this many partitions."""
+_LINGER_SHARE: Final = 0.5
+"""A poll may linger for this fraction of the time between the leader's last responses, counted from the later one."""
+_LINGER_S_MAX: Final = 0.02
 _NEVER: Final = float("inf")
 
 
@@ -97,6 +100,9 @@ class LeaderFeed:
         """The last poll, while it is in flight."""
         self._in_flight: dict[Poll, asyncio.Future[Buffer]] = {}
         self._heard_s = -_NEVER
+        self._period_s = 0.0
+        """The time between the leader's last two responses if both had records, or else 0."""
+        self._had_records = False
         self._wake: Callable[[], None] | None = None
         """Wakes the running fetch. None between fetches."""
         self._share_bytes = self._room_bytes = self._served = 0
@@ -272,13 +278,28 @@ class LeaderFeed:
         request.topics = leader_codec(self._context).encode_topics([entry.position for entry in named])
         self.must_ask = bool(self._due)
         try:
-            response = send(self._context, self._leader_id, request)
+            response = send(self._context, self._leader_id, request, linger_s=self._linger_s(request, named))
         except StaleRouteError as error:
             self._fail(unanswered_code(error))
             return
         poll = self._poll = Poll(self._polls, request, named, is_awaited, self._services.clock.monotonic())
         self._in_flight[poll] = response
         response.add_done_callback(partial(self._poll_ended, poll))
+
+    def _linger_s(self, request: RawFetch, named: list[Subscribed]) -> float:
+        """Return how long a poll may wait for those of other consumers, so that the leader gets them in one write.
+
+        With an object WAL, each slot wakes all consumers at the tail, and they can expect nothing before the next one.
+        """
+        if request.max_wait_ms < WAIT_MS_MIN or not named or not self._services.leaders.routes.index.has_zones:
+            return 0.0
+        route, read_committed = named[0].topic.route, self._context.read_committed
+        if route is None or not self._context.router.is_on_bucket(route):
+            return 0.0
+        left_s = self._heard_s + _LINGER_SHARE * self._period_s - self._services.clock.monotonic()
+        if left_s <= 0 or not all(entry.was_at_end_since(-_NEVER, read_committed) for entry in named):
+            return 0.0
+        return min(left_s, _LINGER_S_MAX)
 
     def _take_changes(self, request: RawFetch) -> list[Subscribed]:
         if self._epoch == EPOCH_MAX:
@@ -337,7 +358,8 @@ class LeaderFeed:
             else:
                 are_all_current = False
         if is_last:
-            self._poll, self._heard_s = None, now_s
+            self._period_s = now_s - self._heard_s if self._had_records and self._has_responded else 0.0
+            self._poll, self._heard_s, self._had_records = None, now_s, self._has_responded
         if fetched.session_id == NO_SESSION and request.session_id != NO_SESSION:
             self._fall_back()
             self.must_ask = self.must_ask or not (is_last and are_all_current)

@@ -44,11 +44,17 @@ def leader_codec(context: FetchContext) -> FetchCodec:
 
 
 def send(
-    context: FetchContext, leader_id: LeaderId, request: RawFetch, grace_s: float = _RESPONSE_GRACE_S
+    context: FetchContext,
+    leader_id: LeaderId,
+    request: RawFetch,
+    grace_s: float = _RESPONSE_GRACE_S,
+    linger_s: float = 0.0,
 ) -> asyncio.Future[Buffer]:
     """Send a request. Raises StaleRouteError, and the future may also fail with RetryError."""
     encode = partial(leader_codec(context).encode_request, request, _client_id_for(context, leader_id))
-    return context.router.send_fetch(leader_id, encode, timeout_s=request.max_wait_ms / 1000 + grace_s)
+    return context.router.send_fetch(
+        leader_id, encode, timeout_s=request.max_wait_ms / 1000 + grace_s, linger_s=linger_s
+    )
 
 
 def _client_id_for(context: FetchContext, leader_id: LeaderId) -> str:

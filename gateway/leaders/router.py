@@ -267,12 +267,14 @@ class Router:
         if self._backlog is not None:
             self._backlog.add(channel, REQUEST_BATCHES)
 
-    def send_fetch(self, leader_id: LeaderId, encode: Encode, *, timeout_s: float) -> asyncio.Future[Buffer]:
-        """Send a Fetch to a leader immediately, and return a future of the response frame. Raises StaleRouteError if
-        the leader is stuck."""
+    def send_fetch(
+        self, leader_id: LeaderId, encode: Encode, *, timeout_s: float, linger_s: float = 0.0
+    ) -> asyncio.Future[Buffer]:
+        """Send a Fetch to a leader within ``linger_s``, and return a future of the response frame. Raises
+        StaleRouteError if the leader is stuck."""
         self.raise_if_stuck(leader_id, Lane.FETCH)
         channel = self._channels.channel(leader_id, Lane.FETCH)
-        return channel.send(encode, timeout_s=timeout_s, may_repeat=True, has_records=False)
+        return channel.send(encode, timeout_s=timeout_s, may_repeat=True, has_records=False, linger_s=linger_s)
 
     def budget(self, leader_id: LeaderId) -> Budget:
         """Return the budget that counts the bytes in flight to the leader."""

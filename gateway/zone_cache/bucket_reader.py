@@ -9,6 +9,7 @@
 - Freshness is estimated without a request to the bucket. A wrong estimate costs only GETs or bandwidth.
 """
 
+import asyncio
 from collections import OrderedDict, defaultdict
 from collections.abc import Iterator, Sequence, Set
 from functools import partial
@@ -101,6 +102,15 @@ class BucketReader:
                 views.append(await self._extents.view(extent, position, wanted.end))
                 position = extent.end
         return views
+
+    def cached(self, wanted: WantedRange) -> list[memoryview]:
+        """Return the result of ``read`` if one cached extent has the whole range, or else an empty list."""
+        extent = self._find_from(wanted, wanted.position)
+        if extent is None or extent.start + (self._extents.size_of(extent) or 0) < wanted.end:
+            return []
+        views: Views = asyncio.get_running_loop().create_future()
+        self._extents.view_into(views, extent, wanted.position, wanted.end)
+        return views.result()
 
     def try_read_into(self, views: Views, wanted: WantedRange) -> bool:
         """Resolve ``views`` with the result of ``read`` if one cached or loading extent has the whole range, as is

@@ -15,13 +15,13 @@ from raylog.model.limits import GatewayLimits
 from raylog.model.runtime.buffers import Buffer
 from raylog.model.runtime.clock import Clock
 from raylog.model.runtime.logs import RoleLogger
-from raylog.model.runtime.tasks import start_background, wait_and_discard
+from raylog.model.runtime.tasks import wait_and_discard
 from raylog.model.runtime.unexpected import report
 from raylog.protocol.framing import FrameProtocol
 from raylog.protocol.internal import FRAME_BYTES_MAX
 from raylog.protocol.node_listener import NodeListener, OtherNodes
 
-Handler = Callable[[memoryview], Awaitable[Sequence[Buffer]]]
+Handler = Callable[[memoryview], Sequence[Buffer] | Awaitable[Sequence[Buffer]]]
 """Builds a response body from a request body, or rejects the request by raising RaylogError. A handler must never call
 another peer: gateways may disagree about a key's owner, and would forward the request in a loop."""
 
@@ -30,7 +30,7 @@ class _PeerConnection(FrameProtocol):
     def __init__(self, listener: "PeerListener") -> None:
         super().__init__(max_frame_bytes=FRAME_BYTES_MAX)
         self._listener = listener
-        self.tasks: dict[asyncio.Task[None], None] = {}
+        self.tasks: dict[asyncio.Future[Sequence[Buffer]], Frame] = {}
         """The requests in flight. A dict keeps their order, so that simulations are repeatable."""
 
     def connection_opened(self) -> None:
@@ -65,20 +65,36 @@ class _PeerConnection(FrameProtocol):
         elif len(self.tasks) >= self._listener.limits.connection_requests_max:
             self._send_refusal(request, "The gateway has too many requests in flight on this connection.")
         else:
-            task = start_background(self._serve(handler, request))
-            self.tasks[task] = None
-            task.add_done_callback(self.tasks.pop)
+            self._serve(handler, request)
 
-    async def _serve(self, handler: Handler, request: Frame) -> None:
+    def _serve(self, handler: Handler, request: Frame) -> None:
         try:
-            response = encode_frame(request.correlation_id, Status.OK, await handler(request.body))
-        except RaylogError as error:
-            self._send_refusal(request, str(error))
+            body = handler(request.body)
         except Exception as error:  # noqa: BLE001 (without a response, the peer would time out and disconnect)
+            self._send_failure(request, error)
+            return
+        if isinstance(body, Awaitable):
+            task = asyncio.ensure_future(body)
+            self.tasks[task] = request
+            task.add_done_callback(self._task_ended)
+        else:
+            self.write(encode_frame(request.correlation_id, Status.OK, body))
+
+    def _task_ended(self, task: asyncio.Future[Sequence[Buffer]]) -> None:
+        request = self.tasks.pop(task)
+        if task.cancelled():
+            self._send_refusal(request, "The gateway has cancelled the request.")
+        elif (error := task.exception()) is not None:
+            self._send_failure(request, error)
+        else:
+            self.write(encode_frame(request.correlation_id, Status.OK, task.result()))
+
+    def _send_failure(self, request: Frame, error: BaseException) -> None:
+        if isinstance(error, RaylogError):
+            self._send_refusal(request, str(error))
+        else:
             report("another gateway's request failed", error)
             self._send_refusal(request, "The gateway could not serve the request.")
-        else:
-            self.write(response)
 
     def _send_refusal(self, request: Frame, reason: str) -> None:
         self.write(encode_frame(request.correlation_id, Status.REFUSED, (reason.encode(),)))

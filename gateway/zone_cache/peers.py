@@ -115,8 +115,7 @@ class ZonePeers:
         return await channel.ask(kind, body, timeout_s)
 
     def serve(self, kind: Kind, handler: Handler) -> None:
-        """Register the handler for one kind of request from the zone's other gateways. Each request gets its own
-        task."""
+        """Register the handler for one kind of request from the zone's other gateways."""
         self._listener.handlers[kind] = handler
 
     async def listen(self, *, node_id: str, index: int, zone: str, run_dir: Path | None) -> None:

@@ -9,7 +9,7 @@
 
 import asyncio
 from collections import OrderedDict, defaultdict
-from collections.abc import Hashable, Iterable, Iterator, Sequence
+from collections.abc import Awaitable, Hashable, Iterable, Iterator, Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
@@ -32,7 +32,7 @@ from raylog.model.limits import GatewayLimits
 from raylog.model.routing import GatewayEndpoint
 from raylog.model.runtime.buffers import Buffer
 from raylog.model.runtime.clock import Clock
-from raylog.model.runtime.tasks import gather, resolve_with, start_background, wait_and_discard
+from raylog.model.runtime.tasks import discard_result, gather, resolve_with
 from raylog.storage.block_cache import BlockCache, blocks_of
 from raylog.storage.extent_cache import NearbySource, Views
 from raylog.storage.stores.object_store import ObjectStore
@@ -84,7 +84,7 @@ class SharedCache(BlockCache):
         self._metrics = metrics
         self._bucket = BucketReader(self._extents, clock, protected_s=limits.fresh_objects_s)
         self._unsent: list[_Asked] = []
-        self._requests: dict[asyncio.Task[None], None] = {}
+        self._requests: dict[asyncio.Future[memoryview], None] = {}
         self._readers: OrderedDict[Hashable, float] = OrderedDict()
         """The readers that are behind, each with the time of its last read-ahead. The earliest is first."""
         peers.serve(Kind.READ, self._serve)
@@ -110,7 +110,7 @@ class SharedCache(BlockCache):
         self._unsent.clear()
         for request in self._requests:
             request.cancel()
-        await wait_and_discard(self._requests)
+        self._requests.clear()
         await super().close()
 
     def _blocks_per_reader(self, reader: Hashable, *, is_behind: bool) -> int:
@@ -156,14 +156,7 @@ class SharedCache(BlockCache):
                 self._read_here(owned)
                 continue
             for batch in _batches(owned):
-                request = start_background(self._request(owner, batch))
-                self._requests[request] = None
-                request.add_done_callback(partial(self._request_ended, batch))
-
-    def _request_ended(self, batch: Sequence[_Asked], request: asyncio.Task[None]) -> None:
-        del self._requests[request]
-        if request.cancelled() or request.exception() is not None:
-            _abandon(batch)
+                self._request(owner, batch)
 
     def _read_here(self, batch: Sequence[_Asked]) -> None:
         self._bucket.load([asked.wanted for asked in batch])
@@ -171,14 +164,22 @@ class SharedCache(BlockCache):
             if views is not None and not views.done() and not self._bucket.try_read_into(views, wanted):
                 resolve_with(views, self._bucket.read(wanted))
 
-    async def _request(self, owner: GatewayEndpoint, batch: Sequence[_Asked]) -> None:
-        ranges = [asked.wanted for asked in batch]
-        deadline_s = self._clock.monotonic() + self._limits.peer_read_s_max
+    def _request(self, owner: GatewayEndpoint, batch: Sequence[_Asked]) -> None:
+        body, timeout_s = encode_request([asked.wanted for asked in batch]), self._limits.peer_read_s_max
+        response = self._peers.live[owner].ask(Kind.READ, (body,), timeout_s)
+        self._requests[response] = None
+        response.add_done_callback(partial(self._request_ended, owner, batch, self._clock.monotonic() + timeout_s))
+
+    def _request_ended(
+        self, owner: GatewayEndpoint, batch: Sequence[_Asked], deadline_s: float, response: asyncio.Future[memoryview]
+    ) -> None:
+        if response not in self._requests:  # the cache is closed
+            discard_result(response)
+            _abandon(batch)
+            return
+        del self._requests[response]
         try:
-            body = await self._peers.ask(
-                owner, Kind.READ, (encode_request(ranges),), timeout_s=self._limits.peer_read_s_max
-            )
-            data = decode_response(body, ranges)
+            data = decode_response(response.result(), [asked.wanted for asked in batch])
         except (RetryError, CorruptError):
             data = [None] * len(batch)
         self._metrics.peer_read_bytes.inc(sum(len(view) for view in data if view is not None))
@@ -197,15 +198,20 @@ class SharedCache(BlockCache):
             self._metrics.peer_read_fallbacks.inc(len(missing))
             self._read_here(missing)
 
-    async def _serve(self, body: memoryview) -> list[Buffer]:
+    def _serve(self, body: memoryview) -> list[Buffer] | Awaitable[list[Buffer]]:
         ranges = decode_request(body)
         if sum(wanted.size_bytes for wanted in ranges if not wanted.is_ahead) > _RESPONSE_BYTES_MAX:
             raise InvalidError(f"A request may ask for at most {_RESPONSE_BYTES_MAX} bytes.")
         self._bucket.load(ranges)
-        data: list[list[memoryview]] = [[] for _ in ranges]
+        data = [[] if wanted.is_ahead else self._bucket.cached(wanted) for wanted in ranges]
+        if all(views or wanted.is_ahead for views, wanted in zip(data, ranges, strict=True)):
+            return encode_response(data)
+        return self._serve_missing(ranges, data)
+
+    async def _serve_missing(self, ranges: list[WantedRange], data: list[list[memoryview]]) -> list[Buffer]:
         failed: set[str] = set()
         for views, wanted in zip(data, ranges, strict=True):
-            if not wanted.is_ahead and wanted.key not in failed:
+            if not views and not wanted.is_ahead and wanted.key not in failed:
                 try:
                     views += await self._bucket.read(wanted)
                 except RaylogError:  # the peer reads the range itself, and gets the error from the bucket
