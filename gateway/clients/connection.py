@@ -559,7 +559,10 @@ class ClientConnection(FrameProtocol):
         request_bytes = 0
         for pending in ready:
             buffers = pending.buffers or ()
-            response_bytes = self.write(buffers) if buffers else 0
+            if pending.api.key == FETCH_KEY and not self._queue:
+                response_bytes = self.write_now(buffers)
+            else:
+                response_bytes = self.write(buffers) if buffers else 0
             if not self.is_writable:
                 self.unsent_responses.take(response_bytes)
             self.response_bytes += response_bytes

@@ -247,6 +247,14 @@ class FrameProtocol(asyncio.BufferedProtocol):
                 self._send()
         return size_bytes
 
+    def write_now(self, buffers: Sequence[Part]) -> int:
+        """Like ``write``, but send immediately. Use it when no other frame can follow in this event loop iteration."""
+        size_bytes = sum([len(buffer) for buffer in buffers])
+        self._unsent += buffers
+        self._unsent_bytes += size_bytes
+        self._send()
+        return size_bytes
+
     async def drained(self) -> None:
         """Wait until the write buffer has drained enough to accept more data (``is_writable``). Raises
         ConnectionResetError if the connection is closed, or closes during the wait."""
