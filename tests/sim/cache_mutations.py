@@ -9,7 +9,7 @@ from tests.sim.detection.anomalies import UNREADABLE
 from tests.sim.detection.mutation import mutation
 
 
-@mutation(anomaly=UNREADABLE, directed="zones")
+@mutation(anomaly=f"{UNREADABLE}|CorruptError.*record batch", directed="zones")
 def a_leader_sends_the_slot_that_was_asked_for() -> Iterator[None]:
     """A leader assumes that its zone's cache wants the newest slot."""
     right = RecentSlots.read
