@@ -4,11 +4,12 @@ Records move only between the task and the bucket. The job and its result consis
 and can amount to megabytes, so a task runs on the node of its leader process to avoid cross-zone traffic.
 
 Ray does not retry a failed task; the leader plans a new job instead. Tasks have a lower CPU priority than brokers
-(actors/nice_task.py), and a job's bucket requests queue behind all others in its process. A leader runs several object
-compaction tasks concurrently only if the machine has enough memory.
+(actors/nice_task.py), and their own connections to the bucket. A leader runs several object compaction tasks
+concurrently only if the machine has enough memory.
 """
 
 import asyncio
+from dataclasses import replace
 from functools import partial
 from typing import Final
 
@@ -19,7 +20,7 @@ from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 from raylog.actors.asking import LostTaskError, submit_task, task_result
 from raylog.actors.role import set_up_role
 from raylog.actors.this_node import this_node
-from raylog.leader.maintenance.compactor import CompactionJob, StoreCompactor
+from raylog.leader.maintenance.compactor import CompactionJob, StoreCompactor, task_limits
 from raylog.model.config import ClusterConfig
 from raylog.model.ids import LeaderId
 from raylog.model.limits import MIB
@@ -88,5 +89,5 @@ def compact_in_task(config: ClusterConfig, leader_id: LeaderId, job: CompactionJ
 
 async def _compact(config: ClusterConfig, leader_id: LeaderId, job: CompactionJob) -> Swap | Clean:
     setup = set_up_role(config, "compaction", this_node().name, leader=leader_id)
-    async with await setup.open_store(is_proven=True) as store:
+    async with await replace(setup, limits=task_limits(setup.limits)).open_store(is_proven=True) as store:
         return await StoreCompactor(store, setup.limits).compact(job)

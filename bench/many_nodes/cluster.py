@@ -182,7 +182,8 @@ class _TaskCompactor:
         jobs.running += 1
         jobs.running_max = max(jobs.running_max, jobs.running)
         try:
-            event = await process.run(StoreCompactor(self.roles.store(process), cluster.shape.limits).compact(job))
+            store = self.roles.store(process, is_task=True)
+            event = await process.run(StoreCompactor(store, cluster.shape.limits).compact(job))
             await asyncio.sleep(measured.MEDIAN.compaction_gb_s * size_bytes / 1e9)
         finally:
             jobs.running -= 1

@@ -390,12 +390,12 @@ class CompactionLimits:
     expiring_s: float = 3600.0
     """Object compaction skips records that retention or DeleteRecords will remove within this time."""
     jobs_max: int = 4
-    """Maximum number of object compaction jobs that a leader process runs concurrently. It runs one, plus one for
-    every four that are due."""
-    reads_max: int = 16
+    """Maximum number of object compaction jobs that a leader process runs concurrently. The number follows the
+    backlog: the jobs that are due, and the objects that they read."""
+    reads_max: int = 32
     """Maximum number of source objects that an object compaction job reads concurrently. More than four are read only
-    by a large job with many sources, and only up to half of ``compaction.segment_bytes``. Background work gets at most
-    half of ``store.requests_max``."""
+    by a large job with many sources, and only up to half of ``compaction.segment_bytes``. ``store.requests_max`` also
+    applies."""
     own_bytes_max: int = 8 * MIB
     """Compaction jobs up to this size run inside the leader process. Larger jobs run as Ray tasks, which may need a
     separate process."""

@@ -21,7 +21,7 @@ from raylog.gateway.gateway import ClientAddress, Gateway, GatewayPlace
 from raylog.gateway.leaders.leaders import LeaderSockets
 from raylog.gateway.leaders.peers import LeaderPeers
 from raylog.leader.leader import Leader
-from raylog.leader.maintenance.compactor import Compactor
+from raylog.leader.maintenance.compactor import Compactor, task_limits
 from raylog.model.config import HostPort
 from raylog.model.ids import LeaderId
 from raylog.model.load import ProcessUsage
@@ -233,9 +233,9 @@ class Roles:
     async def _wal_stores(self, process: Process) -> list[RetryingStore]:
         return [self.store(process, bucket) for bucket in self._wal_buckets]
 
-    def store(self, process: Process, bucket: Bucket | None = None) -> RetryingStore:
-        """Return a client for the cluster's bucket, or for the given one."""
-        limits = self._shape.limits.store
+    def store(self, process: Process, bucket: Bucket | None = None, *, is_task: bool = False) -> RetryingStore:
+        """Return a client for the cluster's bucket, or for the given one. ``is_task`` is for a compaction task."""
+        limits = (task_limits(self._shape.limits) if is_task else self._shape.limits).store
         return RetryingStore(
             self.backend(process, bucket or self._bucket),
             clock=self.clock(process),

@@ -3,6 +3,7 @@
 Jobs run one at a time, or a few at a time when many are due.
 """
 
+import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
 from functools import partial
@@ -37,6 +38,14 @@ Finish = Callable[[Sequence[tuple[CompactionPlan, Swap]]], Awaitable[None]]
 _JOBS_PER_WORKER: Final = 4
 """Concurrency rises by one for each multiple of this many due jobs. A job spends most of its time waiting for the
 bucket."""
+_SOURCES_PER_JOB: Final = 1024
+"""Reading this many objects takes about as long as the rest of a job, so it counts as one more."""
+
+
+def concurrent_jobs(plans: Sequence[CompactionPlan], jobs_max: int) -> int:
+    """Return how many of the due jobs to run concurrently."""
+    backlog = len(plans) + sum(len(plan.sources) for plan in plans[: jobs_max * _JOBS_PER_WORKER]) // _SOURCES_PER_JOB
+    return min(1 + backlog // _JOBS_PER_WORKER, jobs_max)
 
 
 class Compaction:
@@ -135,7 +144,8 @@ class Compaction:
             assert all(one.rows[0].first_offset >= held.get(one.partition, 0) for one in pieces), "two jobs share a row"
         plans = [plan for plan in plans if self.rewrites.has_room(plan)]
         jobs = [self.rewrites.job(plan) for plan in plans]
-        concurrency = min(1 + len(jobs) // _JOBS_PER_WORKER, self._limits.jobs_max)
+        run = asyncio.get_running_loop().run_in_executor
+        concurrency = await run(None, concurrent_jobs, plans, self._limits.jobs_max) if len(plans) > 1 else 1
         async with self._checkpoints.announced([job.number for job in jobs]):
             events = await in_parallel(partial(self._run_job, finish), jobs, concurrency=concurrency)
             done = [(plan, event) for plan, event in zip(plans, events, strict=True) if event is not None]

@@ -5,7 +5,7 @@ A Ray task may need a new process, which takes two CPU seconds to start: as much
 wasteful for a lightly loaded leader, which has a job of a few kilobytes every 16 s.
 """
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Protocol
 
 from raylog.leader.maintenance.log_cleaner import clean_log
@@ -41,6 +41,15 @@ class CompactionJob:
 
     def writer(self, store: ObjectStore, limits: Limits) -> SegmentWriter:
         return SegmentWriter(store=store, limits=limits, epoch=self.epoch, writer_id=self.writer_id)
+
+
+def task_limits(limits: Limits) -> Limits:
+    """Return the limits for the store of a process that only runs a compaction job.
+
+    A store reserves half of ``requests_max`` for urgent requests. This process has none, so doubling that limit lets
+    the job use the configured number.
+    """
+    return replace(limits, store=replace(limits.store, requests_max=2 * limits.store.requests_max))
 
 
 class Compactor(Protocol):

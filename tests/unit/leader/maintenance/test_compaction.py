@@ -6,13 +6,14 @@ import contextlib
 import logging
 from collections.abc import AsyncIterator
 from dataclasses import replace
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from raylog.deletion.collector import collect_garbage
 from raylog.deletion.marks import mark_leader_log
-from raylog.leader.maintenance.compaction import Compaction
+from raylog.leader.maintenance.compaction import Compaction, concurrent_jobs
 from raylog.leader.maintenance.compactor import CompactionJob, StoreCompactor
 from raylog.model.errors import RetryError
 from raylog.model.ids import LeaderId
@@ -168,6 +169,11 @@ async def test_many_due_jobs_run_concurrently_and_survive_a_crash(cluster, kit):
     await cluster.start()
     assert [row.source for row in index_of(cluster, kit)] == [SEGMENT] * 4
     assert await read_all(cluster, client, kit) == before
+
+
+@pytest.mark.parametrize(("jobs", "sources", "expected"), [(3, 30, 1), (6, 30, 2), (6, 1800, 4), (100, 1800, 4)])
+def test_jobs_with_many_sources_count_as_a_larger_backlog(jobs, sources, expected):
+    assert concurrent_jobs([SimpleNamespace(sources=range(sources))] * jobs, jobs_max=4) == expected
 
 
 async def test_jobs_that_finish_during_a_commit_share_the_next_slot(cluster, kit):

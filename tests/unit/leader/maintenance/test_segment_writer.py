@@ -8,6 +8,7 @@ from uuid import UUID
 
 import pytest
 
+from raylog.leader.maintenance.compactor import task_limits
 from raylog.leader.maintenance.segment_writer import SegmentWriter, arrange
 from raylog.model.errors import AlreadyExistsError, CorruptError, NotFoundError
 from raylog.model.ids import LeaderId, LogEpoch, TopicId, TopicPartition
@@ -190,7 +191,7 @@ async def test_a_segment_is_never_overwritten(store):
     [
         pytest.param(20, 0, {}, 4, id="few sources"),
         pytest.param(80, 0, {}, 10, id="more"),
-        pytest.param(200, 0, {}, 16, id="many"),
+        pytest.param(300, 0, {}, 32, id="many"),
         pytest.param(200, 0, {"reads_max": 2}, 2, id="limited"),
         pytest.param(200, 0, {"own_bytes_max": 100_000}, 4, id="in the leader"),
         pytest.param(200, 4000, {}, 6, id="long ranges"),
@@ -207,7 +208,7 @@ async def test_concurrent_reads_follow_the_number_of_sources_within_the_memory_l
             in_flight.append(in_flight[-1] - 1)
             return await super().get(key, **options)
 
-    store = RetryingStore(SlowStore(), clock=SystemClock(), rng=Random(1))
+    store = RetryingStore(SlowStore(), clock=SystemClock(), rng=Random(1), limits=task_limits(Limits()).store)
     limits = Limits(compaction=CompactionLimits(**{"segment_bytes": 100_000, "own_bytes_max": 1000, **changes}))
     writer = SegmentWriter(store=store, limits=limits, epoch=LogEpoch(2), writer_id=bytes(16))
     await writer.merge(await slots(store, sources, gap=gap), NUMBER)
