@@ -4,6 +4,7 @@ import csv
 import time
 from collections.abc import Callable, Coroutine
 from dataclasses import replace
+from functools import partial
 from typing import Any, Final, NamedTuple
 
 from bench import frame, report
@@ -33,6 +34,13 @@ CASES: Final = {
     "backlog-balanced": Case(replace(_BACKLOG, is_load_balanced=True), compaction_backlog),
     "garbage": Case(replace(Setup.of_size(18), partitions=90), collection_during_moves),
 }
+_COMPARED: Final = (
+    "billed as PUT, per GiB",
+    "billed as GET, per GiB",
+    "to the bucket, per byte",
+    "from the bucket, per byte",
+    "between zones, per byte",
+)
 _MIRRORED: Final = {
     f"traffic-{name}": case
     for name, case in traffic.CASES.items()
@@ -51,18 +59,18 @@ def case_named(name: str) -> Case:
     if name in CASES:
         return CASES[name]
     if name in _MIRRORED:
-        return Case(_mirror(_MIRRORED[name]))
+        return _mirror(_MIRRORED[name])
     count = name.removesuffix("-nodes")
     if count.isdecimal() and int(count) >= ZONES:
         return Case(Setup.of_size(int(count)))
     raise InvalidError(f"There is no case '{name}': choose N-nodes with N from 3, or {', '.join(CASES | _MIRRORED)}.")
 
 
-def _mirror(case: traffic.Case) -> Setup:
+def _mirror(case: traffic.Case) -> Case:
     """Return the processes and load that the traffic benchmark last recorded for one of its cases."""
     with (report.RESULTS / "traffic.csv").open(encoding="utf-8") as file:
         real = {row["figure"]: float(row["measured"]) for row in csv.DictReader(file) if row["case"] == case.name}
-    return Setup(
+    setup = Setup(
         nodes=case.nodes,
         leaders=round(real["nodes with leaders"]),
         gateways_per_node=round(real["gateways"] / case.nodes),
@@ -75,5 +83,12 @@ def _mirror(case: traffic.Case) -> Setup:
         produce_path=case.topic_settings.get("raylog.produce.path", "auto"),
         warm_up_s=15,
         seconds=30,
+        compacted_share=real["rewritten by compaction, per byte"],
         scale=1,
     )
+    return Case(setup, partial(_compare, real))
+
+
+async def _compare(real: Figures, cluster: Cluster) -> Figures:
+    figures = await steady_load(cluster, compacts=cluster.setup.compacted_share > 0)
+    return figures | {f"{name}, over real hosts": figures[name] / real[name] for name in _COMPARED}

@@ -66,7 +66,7 @@ def _sustained_rates(setup: Setup, window: Counter[str], whole_run: Counter[str]
     rates["PUT: checkpoints"] = rates["PUT: slots"] / setup.limits.leader.checkpoint_slots
     if compacted_bytes := whole_run["bytes compacted"]:
         for name in ("PUT: segments", "GET: compaction", "bytes of PUT: segments", "bytes of GET: compaction"):
-            rates[name] = whole_run[name] / compacted_bytes * setup.mib_s * MIB
+            rates[name] = whole_run[name] / compacted_bytes * setup.compacted_share * setup.mib_s * MIB
     return rates
 
 

@@ -25,6 +25,7 @@ SCALED_LIMITS: Final = (
     "gateway.upload_sibling_bytes_max",
     "leader.checkpoint_bytes",
     "leader.plan_run_bytes_max",
+    "leader.recent_slots_bytes",
     "store.hedge_bytes_max",
     "store.leadership_bytes_max",
 )
@@ -56,6 +57,8 @@ class Setup:
     warm_up_s: float = 6.0
     """A writer hedges no PUT before it has timed 20, which takes five seconds."""
     seconds: float
+    compacted_share: float = 1.0
+    """The share of the bytes whose compaction is billed. A short run on real hosts ends before it reaches 1."""
     scale: int = 32
     seed: int = 1
 
