@@ -25,6 +25,11 @@ REQUEST_BYTES: Final = 8 * 1024
 """The weight of a request: it costs a leader about as much time as handling this many bytes."""
 SATURATED: Final = 0.8
 """The fraction of time from which a busy event loop counts as saturated."""
+_WAIT_RATIO_MAX: Final = 32
+"""The wait for a CPU counts up to this multiple of the CPU time. Other programs can starve even an idle process, which
+more nodes would not help."""
+_BUSY_WEIGHT: Final = 0.8
+"""Discounts the busy time of an unsaturated process, because some waiting is normal on a well-used machine."""
 _TOTALS: Final = TopicId(UUID(int=0))
 """In a pickled ``LoadReport``, a topic without partitions that holds further fields. Earlier releases skip it."""
 
@@ -123,10 +128,11 @@ def newest_share(seconds: float, half_life_s: float) -> float:
 
 
 class CpuMeter:
-    """Measures a process's CPU usage and its *demand*, which are equal unless its event loop is saturated.
+    """Measures a process's CPU usage and its *demand*, which are equal unless its event loop is short of CPU time.
 
     The demand of a saturated loop is the fraction of the last interval in which it ran or waited for a CPU. So it shows
-    without the delay of a moving average, and also if the process gets only a part of a core.
+    without the delay of a moving average, and also if the process gets only a part of a core. Long waits also
+    count below saturation. Otherwise such a cluster would shrink until it is saturated again.
     """
 
     def __init__(self, half_life_s: float, usage: ProcessUsage) -> None:
@@ -134,6 +140,7 @@ class CpuMeter:
         self._usage = usage
         self._cpu: float | None = None
         """A moving average, initialised from the first full interval."""
+        self._mean_busy = 0.0
         self.busy = 0.0
         """The fraction of the last interval in which the event loop ran or waited for a CPU."""
 
@@ -142,11 +149,15 @@ class CpuMeter:
         to completed work, which counts only under saturation."""
         before, self._usage = self._usage, usage
         cpu = newest = (usage.cpu_s - before.cpu_s) / seconds
+        share = 1.0
         if self._cpu is not None:
-            cpu = self._cpu + newest_share(seconds, self._half_life_s) * (newest - self._cpu)
+            share = newest_share(seconds, self._half_life_s)
+            cpu = self._cpu + share * (newest - self._cpu)
         self._cpu = cpu
-        self.busy = busy = min(1.0, newest + (usage.waiting_s - before.waiting_s) / seconds)
-        return cpu, max(cpu, busy * factor) if busy >= SATURATED else cpu
+        waiting = min((usage.waiting_s - before.waiting_s) / seconds, _WAIT_RATIO_MAX * newest)
+        self.busy = busy = min(1.0, newest + waiting)
+        self._mean_busy += share * (busy - self._mean_busy)
+        return cpu, max(cpu, busy * factor if busy >= SATURATED else _BUSY_WEIGHT * self._mean_busy)
 
 
 def process_usage() -> ProcessUsage:

@@ -3,8 +3,9 @@
 import pytest
 
 from raylog.gateway.producers.lag import FACTOR_MAX, ProducerLag
+from raylog.model.capacity import Capacity
 from raylog.model.limits import Limits
-from raylog.model.load import CpuMeter, ProcessUsage
+from raylog.model.load import SATURATED, CpuMeter, ProcessUsage
 
 
 class Producers:
@@ -53,3 +54,15 @@ def test_silent_connections_are_forgotten():
 def test_the_factor_counts_only_under_saturation(cpu_s, waiting_s, demand):
     meter = CpuMeter(30, ProcessUsage(0, 0))
     assert meter.sample(10, ProcessUsage(cpu_s, 0, waiting_s), 3) == (cpu_s / 10, demand)
+
+
+def test_an_idle_process_that_other_programs_starve_has_little_demand():
+    _, demand = CpuMeter(30, ProcessUsage(0, 0)).sample(10, ProcessUsage(0.05, 0, 9), 3)
+    assert demand < 0.2
+
+
+def test_a_throttled_process_just_below_saturation_does_not_invite_a_scale_down():
+    meter = CpuMeter(30, ProcessUsage(0, 0))
+    for n in range(1, 20):
+        _, demand = meter.sample(10, ProcessUsage(n, 0, 6.5 * n))
+        assert Capacity.across(3).use < demand < SATURATED
