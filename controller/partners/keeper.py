@@ -19,6 +19,7 @@ from raylog.controller.metadata.changes import MetadataChanges
 from raylog.controller.metadata.records import PartnersAssigned, Partnership
 from raylog.controller.metadata.state import MetadataState
 from raylog.controller.partners.loads import ShardLoads, ZoneLoads
+from raylog.controller.partners.newcomers import Newcomers
 from raylog.controller.partners.planner import LeaderView, ZoneView, plan
 from raylog.controller.partners.teams import Team, recover_teams, update_teams
 from raylog.controller.placement.node_leaders import shown_brokers
@@ -52,6 +53,7 @@ class PartnerKeeper:
         self._layout = _Layout({}, {}, {})
         self._teams: list[Team] = []
         self._loads: dict[str, ZoneLoads] = {}
+        self._newcomers = Newcomers()
         self._samples_missing = 0
         """While this is positive, the load that made the previous controller split leaders is still unknown."""
 
@@ -99,6 +101,7 @@ class PartnerKeeper:
                 by_zone.setdefault(brokers[node].endpoint.rack or "", {})[node] = reports
         for zone, loads in self._loads.items():
             loads.sample(by_zone.get(zone, {}))
+        self._newcomers.sample(self._metadata.planned)
         self._samples_missing = max(0, self._samples_missing - 1)
 
     def _consolidate(self) -> None:
@@ -121,6 +124,7 @@ class PartnerKeeper:
             for leader_id, home in homes.items()
             if serves_all or home in gateways
         }
+        loads = self._newcomers.expected(self._metadata.planned, loads)
         return ZoneView(
             gateways=gateways, leaders=leaders, loads=loads, use_max=use_max or self._limits.gateway_use_max
         )

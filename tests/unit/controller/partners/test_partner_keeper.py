@@ -226,3 +226,17 @@ def test_a_broker_that_has_reached_its_cpu_quota_counts_as_saturated():
     loads, nodes = ZoneLoads(0), [(10, 1.0), (7, 0.1), (7, 0.1)]
     loads.sample({n: [GatewayLoad(demand=0, busy=busy, work={(n, 0): work})] for n, (work, busy) in enumerate(nodes)})
     assert sum(loads.recent[0]) == pytest.approx(1.0)
+
+
+@in_virtual_time
+async def test_a_new_broker_is_not_filled_up_before_its_own_leaders_load_is_reported():
+    world = World([None] * 5)
+    await world.load(60, lambda n: 1.1)
+    world.commit(
+        records.BrokerRegistered(node_id="5", broker_id=5, host="h", port=5, rack=None),
+        records.LeaderAdded(leader_id=5, wal_class="object", node="5"),
+        records.LeaderRegistered(leader_id=5, log_epoch=1, node_id="5", unix_path="", host="h", port=1),
+        records.TopicCreated(topic_id=UUID(int=5), name="5", configs={}, leaders=(5,)),
+    )
+    for _ in range(6):
+        assert (await world.load(10, lambda n: 0.88))[5] < 1
