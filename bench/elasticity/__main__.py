@@ -9,7 +9,7 @@ import typer
 
 from bench import frame
 from bench.elasticity.cluster import simulate
-from bench.elasticity.loads import CASES, EVENT_S
+from bench.elasticity.loads import CASES
 from bench.elasticity.scenario import Sample
 from raylog.model.limits import MIB
 
@@ -26,12 +26,12 @@ def elasticity(
     table = [["simulated load", "overloaded, s", "most nodes billed", "nodes serving at the end", "moves", "drains"]]
     missed = []
     for name in case or CASES:
-        title, scenario, overloaded_s_max, billed_max, serving_max, usual_seeds = CASES[name]
+        title, scenario, overloaded_s_max, billed_max, serving_max, usual_seeds, from_s = CASES[name]
         runs = []
         for seed in range(seeds or usual_seeds):
-            samples = [one for one in simulate(replace(scenario, seed=seed)) if one.at_s >= EVENT_S]
+            samples = [one for one in simulate(replace(scenario, seed=seed)) if one.at_s >= from_s]
             if trace_s:
-                _trace(samples[:: max(1, trace_s // scenario.tick_s)])
+                _trace(samples[:: max(1, trace_s // scenario.tick_s)], from_s)
             overloaded_s = scenario.tick_s * sum(one.is_overloaded for one in samples)
             billed, first, last = max(one.billed for one in samples), samples[0], samples[-1]
             runs.append((overloaded_s, billed, last.serving, last.moves - first.moves, last.drains - first.drains))
@@ -47,11 +47,11 @@ def _span(values: Sequence[int]) -> str:
     return " to ".join(f"{value:,}" for value in sorted({min(values), max(values)}))
 
 
-def _trace(samples: Sequence[Sample]) -> None:
+def _trace(samples: Sequence[Sample], from_s: int) -> None:
     frame.CONSOLE.print("second   MiB/s  served serving  billed gateway    mean  leader   moves")
     for one in samples:
         frame.CONSOLE.print(
-            f"{one.at_s - EVENT_S:6.0f}{one.offered_bytes_s / MIB:8.0f}{one.served_bytes_s / MIB:8.0f}{one.serving:8}"
+            f"{one.at_s - from_s:6.0f}{one.offered_bytes_s / MIB:8.0f}{one.served_bytes_s / MIB:8.0f}{one.serving:8}"
             f"{one.billed:8}{one.busiest_gateway:8.2f}{one.mean_gateway:8.2f}{one.busiest_leader:8.2f}{one.moves:8}"
         )
 

@@ -14,7 +14,7 @@ from raylog.model.limits import MIB
 T = TypeVar("T")
 
 EVENT_S: Final = 400
-"""When the load changes. Figures count from then on."""
+"""When the load changes."""
 _DAY_S: Final = 86_400
 
 
@@ -27,6 +27,8 @@ class Case(NamedTuple):
     serving_max: float = math.inf
     """At the end of the run."""
     seeds: int = 1
+    from_s: int = EVENT_S
+    """Figures count from then on."""
 
 
 def even(mib_s: float, partitions: int = 1000) -> Rates:
@@ -56,10 +58,10 @@ _STEP: Final = Scenario(load=step(even(300), even(3000)), nodes=6, seconds=1200)
 _SPOT: Final = tuple(Preemption(EVENT_S + 1200 * n, 0.2, notice_s) for n, notice_s in enumerate((120, 0, 120, 0)))
 
 CASES: Final = {
-    "steady": Case("300 MiB/s with TLS, from three nodes", steady(300, 3), 0, serving_max=6),
-    "surplus": Case("300 MiB/s with TLS, from twelve nodes", steady(300, 12), 0, serving_max=6),
+    "steady": Case("300 MiB/s with TLS, from three nodes", steady(300, 3), 240, serving_max=6, from_s=0),
+    "surplus": Case("300 MiB/s with TLS, from twelve nodes", steady(300, 12), 0, serving_max=6, from_s=0),
     "step": Case("300 to 3,000 MiB/s", _STEP, 240, 69, seeds=5),
-    "step-java": Case("the same, with producer buffers of 32 MiB", replace(_STEP, buffer_bytes=32 * MIB)),
+    "step-java": Case("the same, with Java's buffers of 32 MiB", replace(_STEP, buffer_bytes=32 * MIB), 240, 69),
     "step-blind": Case("the same, without usable timestamps", replace(_STEP, buffer_bytes=0)),
     "threefold": Case("300 to 900 MiB/s", replace(_STEP, load=step(even(300), even(900))), 240, 22, 15),
     "burst": Case("300 MiB/s, and 3,000 for 10 s", replace(_STEP, load=step(even(300), even(3000), 10)), 10, 9, 6),
