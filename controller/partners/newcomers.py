@@ -19,23 +19,24 @@ _SAMPLES: Final = 4
 
 class Newcomers:
     def __init__(self) -> None:
-        self._leading: deque[set[LeaderId]] = deque(maxlen=_SAMPLES)
-        """The leaders that had partitions at each recent sample."""
+        self._leading: deque[dict[LeaderId, int]] = deque(maxlen=_SAMPLES)
+        """The leaders that had partitions at each recent sample, and how many."""
 
     def sample(self, state: MetadataState) -> None:
-        self._leading.append(set(filter(state.partition_count, state.leaders)))
+        self._leading.append({each: count for each in state.leaders if (count := state.partition_count(each))})
 
     def expected(self, state: MetadataState, loads: ShardLoads) -> ShardLoads:
         """Return one zone's ``loads`` as they will be once the reports show the moves to new leaders."""
-        if not self._leading:
-            return loads
+        old = self._leading[0] if self._leading else {}
+        if all(state.partition_count(each) - len(state.leaving(each)) >= count for each, count in old.items()):
+            return loads  # only moves shift load, and new topics do not
         pools: dict[str, dict[LeaderId, int]] = {}
         for leader_id, leader in state.leaders.items():
             if not leader.dedicated and (count := state.projected_count(leader_id)):
                 pools.setdefault(leader.wal_class, {})[leader_id] = count
         expected = dict(loads)
         for counts in pools.values():
-            expected.update(_shifted(loads, counts, self._leading[0]))
+            expected.update(_shifted(loads, counts, old.keys()))
         return expected
 
 

@@ -231,12 +231,14 @@ def test_a_broker_that_has_reached_its_cpu_quota_counts_as_saturated():
 @in_virtual_time
 async def test_a_new_broker_is_not_filled_up_before_its_own_leaders_load_is_reported():
     world = World([None] * 5)
+    topic_id = UUID(int=99)
+    world.commit(records.TopicCreated(topic_id=topic_id, name="wide", configs={}, leaders=(1, 2, 3, 4) * 4))
     await world.load(60, lambda n: 1.1)
     world.commit(
         records.BrokerRegistered(node_id="5", broker_id=5, host="h", port=5, rack=None),
         records.LeaderAdded(leader_id=5, wal_class="object", node="5"),
         records.LeaderRegistered(leader_id=5, log_epoch=1, node_id="5", unix_path="", host="h", port=1),
-        records.TopicCreated(topic_id=UUID(int=5), name="5", configs={}, leaders=(5,)),
+        records.PartitionsMoving(moves=tuple(records.Destination(topic_id, n, 5) for n in range(4))),
     )
     for _ in range(6):
         assert (await world.load(10, lambda n: 0.88))[5] < 1
