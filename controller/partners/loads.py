@@ -11,11 +11,13 @@ from statistics import fmean, median_high
 from typing import Final
 
 from raylog.model.ids import LeaderId
-from raylog.model.load import GatewayLoad
+from raylog.model.load import SATURATED, GatewayLoad
 from raylog.model.partners import SHARDS
 
 ShardLoads = Mapping[LeaderId, Sequence[float]]
 NO_LOAD: Final = (0.0,) * SHARDS
+_SATURATION_SAMPLES: Final = 360
+"""The number of samples for which a saturation is remembered, by default an hour. Its cause may have passed by then."""
 
 
 class ZoneLoads:
@@ -28,37 +30,56 @@ class ZoneLoads:
         self.recent: ShardLoads = {}
         """A moving average in which the latest sample counts half. Empty if the zone is idle."""
         self.peaks: dict[LeaderId, Sequence[float]] = {}
-        """Each leader's highest ``recent`` since this was last cleared."""
+        """Each leader's highest load since this was last cleared. Under a CPU quota, a relieved broker seems almost
+        idle, so this also counts work at its cost during the last saturation."""
+        self._saturated_cores_per_work = 0.0
+        self._samples_since_saturation = 0
 
     def sample(self, reports: Mapping[str, Sequence[GatewayLoad]]) -> None:
         """Add the latest reports of the zone's gateways, by node."""
         self._counts = self._counts[1], {node: len(own) for node, own in reports.items()}
         self._usual_count = median_high(self._counts[1].values() or (1,))
-        latest = self._cores(reports.values())
+        cores_per_work = self._calibrate(reports.values())
+        latest = _cores(reports.values(), cores_per_work)
+        if 0 < cores_per_work < self._saturated_cores_per_work:
+            self._raise_peaks(_cores(reports.values(), self._saturated_cores_per_work))
         if latest and self.recent:
             for leader_id in self.recent.keys() | latest.keys():
                 pairs = zip(self.recent.get(leader_id, NO_LOAD), latest.get(leader_id, NO_LOAD), strict=True)
                 latest[leader_id] = [(old + new) / 2 for old, new in pairs]
         self.recent = latest
-        for leader_id, loads in latest.items():
-            self.peaks[leader_id] = max(self.peaks.get(leader_id, NO_LOAD), loads, key=sum)
+        self._raise_peaks(latest)
 
     def gateways(self, node: str) -> int:
         """Return a node's number of gateways. A new node counts as a usual one until all of them can have reported."""
         return max(counts.get(node, self._usual_count) for counts in self._counts)
 
-    def _cores(self, nodes: Collection[Sequence[GatewayLoad]]) -> dict[LeaderId, list[float]]:
+    def _raise_peaks(self, latest: ShardLoads) -> None:
+        for leader_id, loads in latest.items():
+            self.peaks[leader_id] = max(self.peaks.get(leader_id, NO_LOAD), loads, key=sum)
+
+    def _calibrate(self, nodes: Collection[Sequence[GatewayLoad]]) -> float:
+        """Return the cores per unit of work, or 0 if the zone is idle. Remember them if a broker is saturated."""
+        self._samples_since_saturation += 1
+        if self._samples_since_saturation > _SATURATION_SAMPLES:
+            self._saturated_cores_per_work = 0.0
         reports = list(chain.from_iterable(nodes))
         if sum(map(_work, reports)) <= self._work_min:
-            return {}
+            return 0.0
         # Under a CPU quota, use jumps at saturation. The other nodes must not hide that the busiest has reached it.
         busiest = max(nodes, key=lambda own: fmean(map(_work, own)))
         cores_per_work = max(_cores_per_work(reports), _cores_per_work(busiest))
-        cores: dict[LeaderId, list[float]] = defaultdict(lambda: list(NO_LOAD))
-        for report in reports:
-            for (leader_id, shard), work in report.work.items():
-                cores[leader_id][shard] += work * cores_per_work
-        return dict(cores) if cores_per_work else {}
+        if fmean(report.busy for report in busiest) >= SATURATED:
+            self._saturated_cores_per_work, self._samples_since_saturation = cores_per_work, 0
+        return cores_per_work
+
+
+def _cores(nodes: Collection[Sequence[GatewayLoad]], cores_per_work: float) -> dict[LeaderId, list[float]]:
+    cores: dict[LeaderId, list[float]] = defaultdict(lambda: list(NO_LOAD))
+    for report in chain.from_iterable(nodes):
+        for (leader_id, shard), work in report.work.items():
+            cores[leader_id][shard] += work * cores_per_work
+    return dict(cores) if cores_per_work else {}
 
 
 def _work(report: GatewayLoad) -> float:

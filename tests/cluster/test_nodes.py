@@ -71,11 +71,13 @@ def _shown(cluster: RayCluster) -> str:
 
 
 def test_a_killed_node_costs_no_acknowledged_record_and_comes_back_as_it_was(
-    cluster: RayCluster, start_raylog: StartRaylog
+    cluster: RayCluster, start_raylog: StartRaylog, tmp_path: Path
 ) -> None:
     a = cluster.add_node("a", is_head=True)
     b = cluster.add_node("b")
-    start_raylog()
+    config = tmp_path / "raylog.toml"
+    config.write_text("[limits.balance]\ngateway_use_max = 100.0\n")  # a busy machine must not change the brokers
+    start_raylog("--config", str(config))
     before = broker_ports(a.bootstrap)
     create_topic(a.bootstrap, "load", "file")
     assert set(_leaders(a.bootstrap, "load")) == set(before)

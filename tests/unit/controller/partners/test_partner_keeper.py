@@ -31,6 +31,7 @@ class World:
     """A keeper, its metadata and nodes with one gateway each. A node's broker and leader have its number."""
 
     version = PARTNERS_SINCE
+    quota = 1.0
 
     def __init__(self, zones):
         """Node 0 is the head, which has no leader."""
@@ -101,7 +102,10 @@ class World:
             uses = {broker: overhead + sum(own.values()) / 100 / MIB for broker, own in work.items()}
             for broker, use in uses.items():
                 await self.reports.report_gateway(
-                    str(broker), 0, use, GatewayLoad(demand=use, busy=min(1, use), work=work[broker])
+                    str(broker),
+                    0,
+                    use,
+                    GatewayLoad(demand=use, busy=use if use < self.quota else 1.0, work=work[broker]),
                 )
             await asyncio.sleep(10)
         assert not self.task.done()
@@ -242,3 +246,15 @@ async def test_a_new_broker_is_not_filled_up_before_its_own_leaders_load_is_repo
     )
     for _ in range(6):
         assert (await world.load(10, lambda n: 0.88))[5] < 1
+
+
+@pytest.mark.parametrize(("cores", "quota", "seconds"), [(0.1, 0.2, 620), (0.25, 1.0, 2700)])
+@in_virtual_time
+async def test_relief_under_a_cpu_quota_lasts_until_the_load_or_the_quota_ends(cores, quota, seconds):
+    world = World([None] * 2)
+    world.quota = 0.2
+    await world.load(1600, lambda n: 0.25)
+    assert world.writes == 1
+    world.quota = quota
+    await world.load(seconds, lambda n: cores)
+    assert not world.planned.partners
