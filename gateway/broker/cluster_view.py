@@ -6,7 +6,8 @@ Any gateway can serve any partition, so Metadata may advertise any broker as the
    cost and latency.
 2. In the leader's own zone, that is the broker on its node, whose gateways connect over a Unix socket, unless the
    controller has relieved that broker.
-3. Coordinators and partitions with user-assigned replicas are *pinned*: they stay with that broker even then.
+3. Coordinators and partitions with user-assigned replicas are *pinned*: they stay with that broker even then. So do
+   all partitions in the admin APIs, and for clients that could not leave a partner (``ignores_partner_changes``).
 4. If this gateway cannot reach the leader process, it chooses another broker, which may still reach it. A network
    partition may have isolated this gateway, and its routes may be stale. If the outage lasts, Metadata advertises the
    broker on the leader's node again (``gateway.leaders.reach``).
@@ -34,11 +35,11 @@ _IN_SYNC_MIN: Final = "min.insync.replicas"
 
 
 def partition_view(
-    routes: RouteIndex, topic: TopicRoute, index: int, zone: str | None = None
+    routes: RouteIndex, topic: TopicRoute, index: int, zone: str | None = None, *, is_pinned: bool = False
 ) -> MetadataResponsePartition:
     """Build the metadata of one partition for Metadata and DescribeTopicPartitions."""
     table, route = routes.table, topic.partitions[index]
-    broker = broker_of(routes, topic, index, zone)
+    broker = broker_of(routes, topic, index, zone, is_pinned=is_pinned)
     replicas: tuple[BrokerId, ...] = ()
     in_sync: tuple[BrokerId, ...] = ()
     if broker != BROKER_ID_NONE:
@@ -91,13 +92,15 @@ def _replicas(routes: RouteIndex, first: BrokerId, named: Sequence[BrokerId], co
     return tuple(islice(cycle(each), count))
 
 
-def broker_of(routes: RouteIndex, topic: TopicRoute, index: int, zone: str | None = None) -> BrokerId:
+def broker_of(
+    routes: RouteIndex, topic: TopicRoute, index: int, zone: str | None = None, *, is_pinned: bool = False
+) -> BrokerId:
     """Return the broker to advertise as a partition's leader to clients in ``zone``, or -1 if there are no brokers.
 
     A ``zone`` of None means that any zone will do.
     """
     route, place = topic.partitions[index], first_place(topic.topic_id) + index
-    broker = broker_for(routes, route.leader_id, zone, place, is_pinned=bool(route.replicas))
+    broker = broker_for(routes, route.leader_id, zone, place, is_pinned=is_pinned or bool(route.replicas))
     return BROKER_ID_NONE if broker is None else broker.broker_id
 
 

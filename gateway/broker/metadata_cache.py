@@ -49,6 +49,8 @@ class Audience(NamedTuple):
     zone: str | None
     """The client's zone, which must have brokers, or None for any zone."""
     view: BrokerView
+    is_pinned: bool = False
+    """Whether all partitions stay with a relieved broker (``gateway.broker.cluster_view``)."""
 
 
 _Leader = tuple[LeaderEndpoint | None, tuple[BrokerEndpoint, ...]]
@@ -142,7 +144,7 @@ class TopicEncoder:
     def __init__(self, cached: _Topics, routes: RouteIndex, audience: Audience, clock: Clock) -> None:
         self._cached = cached
         self._routes = routes
-        self._version, self._zone, self._view = audience
+        self._version, self._zone, self._view, self._is_pinned = audience
         self._clock = clock
         self._types = response_types(MetadataResponse.__api_key__, audience.api_version)
         self._is_flexible = self._types.MetadataResponse.__flexible__
@@ -160,7 +162,7 @@ class TopicEncoder:
     async def topic(self, route: TopicRoute, operations: int) -> WrittenTopic:
         """Return a topic's entry. ``operations`` are the client's authorized operations on it."""
         ids, leaders = self._view.ids_for(self._routes, route), self._routes.table.leaders
-        key, end = (route.name, self._version, self._zone, ids), self._end(operations)
+        key, end = (route.name, self._version, self._zone, ids, self._is_pinned), self._end(operations)
         topic, partners = self._cached.by_key.get(key), self._routes.table.partners
         if (
             topic is not None
@@ -203,7 +205,8 @@ class TopicEncoder:
             if ids > 1:  # the virtual id depends on the index
                 view, rest = self._partition(topic, index, ids)
             else:
-                broker = broker_for(routes, route.leader_id, zone, place + index, is_pinned=bool(route.replicas))
+                is_pinned = self._is_pinned or bool(route.replicas)
+                broker = broker_for(routes, route.leader_id, zone, place + index, is_pinned=is_pinned)
                 kind = route, broker and broker.broker_id, replicas
                 view, rest = self._samples.get(kind) or self._samples.setdefault(kind, self._partition(topic, index, 1))
             data += _ERROR_AND_INDEX.pack(view.error_code, index) + rest
@@ -213,7 +216,7 @@ class TopicEncoder:
         return _Chunk(partitions, leaders, bytes(data), failure)
 
     def _partition(self, topic: TopicRoute, index: int, ids: int) -> tuple[MetadataResponsePartition, bytes]:
-        view = partition_view(self._routes, topic, index, self._zone)
+        view = partition_view(self._routes, topic, index, self._zone, is_pinned=self._is_pinned)
         if ids > 1:
             (view,) = views_for_producers(self._routes, topic, (view,), ids)
         return view, bytes(_encoded(self._types.MetadataResponsePartition, view)[_ERROR_AND_INDEX.size :])

@@ -143,6 +143,11 @@ def librdkafka_release(client: MetadataClient) -> tuple[int, ...]:
     return tuple(map(int, releases[-1])) if releases else ()
 
 
+def ignores_partner_changes(client: MetadataClient) -> bool:
+    """Return whether the client keeps a partition's broker, even a lost one, until the leader epoch rises."""
+    return (2, 4) <= librdkafka_release(client) < (2, 8)
+
+
 def views_for_producers(
     routes: RouteIndex, topic: TopicRoute, views: Iterable[MetadataResponsePartition], ids: int
 ) -> Iterator[MetadataResponsePartition]:

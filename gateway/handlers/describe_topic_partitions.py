@@ -68,7 +68,7 @@ def _topic(
     context: RequestContext, topic: TopicRoute, indexes: range, zone: str | None
 ) -> DescribeTopicPartitionsResponseTopic:
     routes = context.shown_routes
-    views = (partition_view(routes, topic, index, zone) for index in indexes)
+    views = (partition_view(routes, topic, index, zone, is_pinned=True) for index in indexes)
     partitions = tuple(
         DescribeTopicPartitionsResponsePartition(
             error_code=view.error_code,

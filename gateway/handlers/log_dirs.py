@@ -75,7 +75,7 @@ def _is_own(context: RequestContext, name: str, partition: int) -> bool:
     topic = context.router.topic(name)
     if topic is None or partition >= len(topic.partitions):
         return False
-    return broker_of(context.shown_routes, topic, partition) == context.shown_broker.broker_id
+    return broker_of(context.shown_routes, topic, partition, is_pinned=True) == context.shown_broker.broker_id
 
 
 _DESCRIBE_VERSION: Final = 4

@@ -21,7 +21,7 @@ from kio.schema.types import TopicName
 from raylog.gateway.broker.balancer_view import with_spare_ids
 from raylog.gateway.broker.cluster_view import partition_view
 from raylog.gateway.broker.metadata_cache import Audience, TopicEncoder
-from raylog.gateway.broker.producer_view import broker_view
+from raylog.gateway.broker.producer_view import broker_view, ignores_partner_changes
 from raylog.gateway.context import RequestContext
 from raylog.gateway.handlers.common.topic_creation import create_topics
 from raylog.gateway.registry import handles
@@ -50,7 +50,7 @@ async def metadata(context: RequestContext, request: MetadataRequest) -> Metadat
     cache = broker.balancer_metadata_cache if context.client.listener.is_load_balanced else broker.metadata_cache
     version, configured = context.head.api_version, routes.config.raylog_producer_brokers
     view = broker_view(context.client, context.client_id, request, api_version=version, configured=configured)
-    audience = Audience(version, zone, view)
+    audience = Audience(version, zone, view, ignores_partner_changes(context.client))
     encoder = cache.encoder(routes, audience, context.services.clock)
     operations = context.allowed(Resource.CLUSTER, is_asked=request.include_cluster_authorized_operations)
     response = MetadataResponse(

@@ -6,7 +6,7 @@ from functools import partial
 from kio.schema.errors import ErrorCode
 
 from raylog.gateway.broker.balancer_view import real_replicas
-from raylog.gateway.broker.cluster_view import broker_for, partition_view
+from raylog.gateway.broker.cluster_view import broker_of, partition_view
 from raylog.gateway.context import RequestContext
 from raylog.gateway.handlers.common.topic_creation import wait_for_routes
 from raylog.gateway.registry import handles
@@ -108,10 +108,10 @@ def _move(context: RequestContext, name: str, number: int, replicas: Sequence[in
     if replicas[0] >= LEADER_REPLICAS:
         return Move(topic=name, partition=number, to_leader=LeaderId(replicas[0] - LEADER_REPLICAS))
     routes, table = context.routes.index, context.table
-    present = None
+    present = BROKER_ID_NONE
     if table.has_partition(name, number):
-        present = broker_for(routes, table.topics[name].partitions[number].leader_id, None, number, is_pinned=True)
-    brokers = real_replicas(routes, replicas, BROKER_ID_NONE if present is None else present.broker_id)
+        present = broker_of(routes, table.topics[name], number, is_pinned=True)
+    brokers = real_replicas(routes, replicas, present)
     return Move(topic=name, partition=number, to_broker=brokers[0], replicas=brokers)
 
 
@@ -166,7 +166,7 @@ def _moving(context: RequestContext, topic: TopicRoute, number: int) -> OngoingP
     coming, going = broker_id(LEADER_REPLICAS + target), broker_id(LEADER_REPLICAS + source)
     return OngoingPartitionReassignment(
         partition_index=i32(number),
-        replicas=(*partition_view(context.shown_routes, topic, number).replica_nodes, coming, going),
+        replicas=(*partition_view(context.shown_routes, topic, number, is_pinned=True).replica_nodes, coming, going),
         adding_replicas=(coming,),
         removing_replicas=(going,),
     )

@@ -60,7 +60,10 @@ async def cached(cache, routes, audience=PLAIN, operations=0, clock=asyncio):
 
 def from_scratch(routes, audience, operations):
     for each in routes.table.topics.values():
-        views = [partition_view(routes, each, number, audience.zone) for number in range(len(each.partitions))]
+        views = [
+            partition_view(routes, each, number, audience.zone, is_pinned=audience.is_pinned)
+            for number in range(len(each.partitions))
+        ]
         yield MetadataResponseTopic(
             error_code=ErrorCode.none,
             name=each.name,
@@ -113,6 +116,7 @@ async def test_concurrent_responses_equal_those_built_from_scratch(version, monk
         for _ in range(60):
             routes = random_change(rng, routes)
             audience = Audience(version, rng.choice((None, "a", "a")), BrokerView(ids=rng.choice((1, 1, 1, 6))))
+            audience = audience._replace(is_pinned=rng.random() < 0.3)
             tasks.create_task(check(routes, audience, rng.randrange(2)))
             for _ in range(rng.randrange(8)):
                 await asyncio.sleep(0)

@@ -321,3 +321,13 @@ async def test_a_cached_list_of_topics_follows_the_user_the_host_and_the_acls(de
     assert await listed("bob", "127.0.0.1") == await listed("ann", "127.0.0.2") == ["beta"]
     publish(desk, acls=(acl._replace(principal="User:bob"),))
     assert await listed("ann", "127.0.0.1") == ["beta"]
+
+
+async def test_relief_is_hidden_from_admin_tools_and_from_clients_that_could_not_return(desk, see):
+    desk.controller.change(partners={(1, ""): (2,)})
+    for topics in (("logs",), None):
+        for release, leaders in (("2.3.0", {2}), ("2.4.0", {1, 2}), ("2.6.1", {1, 2}), ("2.8.0", {2})):
+            assert (await see(("librdkafka", release), topics=topics))[1] == leaders
+    described = await desk.ask(75, 0, topics=(), response_partition_limit=100, cursor=None)
+    [logs] = [topic for topic in described.topics if topic.name == "logs"]
+    assert [part.replica_nodes for part in logs.partitions] == [(1,), (2,)] * 6
