@@ -38,6 +38,9 @@ from raylog.storage.upload import UploadBatch
 from raylog.storage.wals.wal import FlushPolicy
 
 _UPLOADS_IN_FLIGHT_MAX: Final = 8
+_FULL_FRACTION: Final = 7 / 8
+"""An upload is full at this fraction of the default ``upload_bytes_max``, which leaves room for its last request and
+its index. A larger object would not be hedged, and would cost each zone a second GET."""
 
 
 class _Entry(NamedTuple):
@@ -91,7 +94,8 @@ class Uploader:
         self._router = router
         self._stall_s = stall_s
         self._abandoned_bytes_max = abandoned_bytes_max
-        self._max_bytes = policy.upload_bytes_max
+        is_configured = policy.upload_bytes_max <= policy.max_bytes
+        self._max_bytes = policy.upload_bytes_max if is_configured else int(_FULL_FRACTION * policy.upload_bytes_max)
         self._pace = UploadPace(policy)
         self._clock = clock
         self._log = log

@@ -6,9 +6,11 @@ from dataclasses import replace
 import pytest
 from kio.schema.errors import ErrorCode
 
+from raylog.gateway.zone_cache.ranges import PIECE_BYTES
 from raylog.model.errors import RetryError
 from raylog.model.features import METADATA_VERSION_MIN, PARTNERS_SINCE, UPLOADS_SPREAD_SINCE, ZONE_PATHS_SINCE
-from raylog.model.ids import BrokerId
+from raylog.model.ids import BrokerId, TopicPartition
+from raylog.model.limits import Limits
 from raylog.model.routing import BrokerEndpoint
 from raylog.model.runtime.clock import SystemClock
 from raylog.protocol.batch import read_header
@@ -25,7 +27,7 @@ from raylog.storage.reference import (
     is_reference,
 )
 from raylog.storage.stores.memory_store import MemoryStore
-from raylog.storage.upload import uploaded_at_ms
+from raylog.storage.upload import UploadBatch, uploaded_at_ms
 from tests.harness.clocks import ManualClock
 from tests.harness.requests_in_flight import requests_received
 from tests.unit.gateway.conftest import NODE
@@ -470,3 +472,16 @@ async def test_closing_the_gateway_fails_waiting_requests(far, store):
     await far.until(lambda: store.puts == 1)
     await far.gateway.abort()
     assert await client.is_closed()
+
+
+@pytest.mark.parametrize("batch_bytes", [16_000, 1_000_000])
+async def test_a_full_upload_can_be_hedged_and_read_with_one_get(far, store, batch_bytes):
+    await far.leader(1, log())
+    topic_id = await far.topic("t", [1])
+    records, uploader, waiting = batch(b"v", batch_bytes), far.gateway._uploader, []
+    while not uploader._in_flight:
+        one = UploadBatch(TopicPartition(topic_id, len(waiting)), records, read_header(records))
+        waiting.append(uploader.submit([(1, one)]))
+    await asyncio.gather(*waiting)
+    (upload,) = [found async for found in store.list(UPLOADS_PREFIX)]
+    assert PIECE_BYTES * 3 / 4 < len(await store.get(upload.key)) <= min(PIECE_BYTES, Limits().store.hedge_bytes_max)
