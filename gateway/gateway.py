@@ -228,7 +228,11 @@ class Gateway:
             self._server = self._client_server(broker)
             if (place := self._place).rack is not None:
                 await self._peers.listen(
-                    node_id=place.node_id, index=place.index, zone=place.rack, run_dir=place.run_dir
+                    node_id=place.node_id,
+                    index=place.index,
+                    zone=place.rack,
+                    run_dir=place.run_dir,
+                    store_url=self._store.url,
                 )
             for part in self._background_tasks(self._server):
                 self._start_task(part)

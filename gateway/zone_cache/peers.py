@@ -118,14 +118,16 @@ class ZonePeers:
         """Register the handler for one kind of request from the zone's other gateways."""
         self._listener.handlers[kind] = handler
 
-    async def listen(self, *, node_id: str, index: int, zone: str, run_dir: Path | None) -> None:
+    async def listen(self, *, node_id: str, index: int, zone: str, run_dir: Path | None, store_url: str) -> None:
         """Start accepting connections from the zone's other gateways. Raises OSError if a socket cannot be bound.
 
         ``run_dir`` is the directory for Unix sockets between this node's gateways, or None if the node has only one.
         """
         self._zone, self._homes = zone, Homes(self._routes.index, zone)
-        # Nodes on one machine may share the directory, and a socket's path is too short for a node's name.
-        unix_path = None if run_dir is None else run_dir / f"gw-{crc32(node_id.encode()):08x}.{index}.sock"
+        # Nodes on one machine may share the directory, and a gateway of another cluster would upload this one's batches
+        # to the wrong bucket. A socket's path is too short for the full names.
+        tag = crc32(f"{store_url} {node_id}".encode())
+        unix_path = None if run_dir is None else run_dir / f"gw-{tag:08x}.{index}.sock"
         port = await self._listener.start(unix_path, self._other_nodes)
         host = "" if self._other_nodes is None else self._other_nodes.host
         if unix_path or port:

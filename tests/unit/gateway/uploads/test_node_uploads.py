@@ -95,7 +95,7 @@ class Sibling:
         self.process.run(self._live(index))
 
     async def _live(self, index):
-        await self.peers.listen(node_id="node", index=index, zone="east", run_dir=Path("/run"))
+        await self.peers.listen(node_id="node", index=index, zone="east", run_dir=Path("/run"), store_url="s3://own")
         await self.peers.run()
 
     def metric(self, name):
@@ -189,6 +189,21 @@ async def test_an_idle_or_old_sibling_causes_no_wait(zone, is_old):
     await produce(busy, range(6))
     assert store.puts == {one.process: 3 for one in busy}
     assert not any(one.delayed or one.metric("peer_failures_total") for one in busy)
+
+
+class OtherClustersGateway(Sibling):
+    async def _live(self, index):
+        await self.peers.listen(node_id="node", index=index, zone="east", run_dir=Path("/run"), store_url="s3://other")
+
+
+@in_a_zone
+async def test_another_cluster_with_the_same_run_directory_and_node_name_gets_no_batches(zone):
+    store, (first,) = await start(zone, 1)
+    other = OtherClustersGateway(zone, Store(zone.clock), 0)
+    second = Sibling(zone, store, 1)
+    await asyncio.sleep(SETTLE_S)
+    await produce([first, second], range(4))
+    assert not other.peers._listener.connections and store.puts.total() == 4
 
 
 @in_a_zone

@@ -92,7 +92,7 @@ class Member:
         self.process.run(self._live(node))
 
     async def _live(self, node: str) -> None:
-        await self.peers.listen(node_id=node, index=0, zone="east", run_dir=None)
+        await self.peers.listen(node_id=node, index=0, zone="east", run_dir=None, store_url="memory://")
         await self.peers.run()
 
     @property
