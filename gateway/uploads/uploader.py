@@ -216,6 +216,7 @@ class Uploader:
             waiting_bytes=self._current.size_bytes,
             in_flight_bytes=sum(upload.size_bytes for upload in self._in_flight),
             spends_savings=self._current.may_leave_early,
+            break_even_bytes=self._choice.break_even_bytes,
         )
         if (delay_s := due_at_s - now) > 0 and self._current.size_bytes < self._max_bytes:
             self._timer = self._loop.call_later(delay_s, self._tick)

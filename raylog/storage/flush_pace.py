@@ -93,7 +93,8 @@ class _Pace:
         """Charge a flush that starts now to the budget, and return why it was due."""
         trigger = self._due[1] if self._due[0] <= now_s else Trigger.OTHER
         is_blocked = trigger is Trigger.BLOCKED
-        self._window.cut(now_s, first_entry_s=first_entry_s, size_bytes=size_bytes, is_complete=is_blocked)
+        if self.last_cut_s > -math.inf:  # a first upload spans only part of an interval, so it understates the load
+            self._window.cut(now_s, first_entry_s=first_entry_s, size_bytes=size_bytes, is_complete=is_blocked)
         if not is_blocked:
             # An aligned flush may borrow from the next interval. A forced one leaves no debt.
             limit_s = now_s + self._interval_s * (2 if trigger is Trigger.INTERVAL else 1)
@@ -165,11 +166,15 @@ class UploadPace(_Pace):
         waiting_bytes: int,
         in_flight_bytes: int,
         spends_savings: bool,
+        break_even_bytes: float = 0.0,
     ) -> float:
         """Return when the buffered batches should be uploaded, and update ``recheck_at_bytes``.
 
-        The first call for an upload fixes ``tick``, so that a jump of the wall clock affects only later uploads.
+        The first call for an upload fixes ``tick``, so that a jump of the wall clock affects only later uploads. An
+        early upload is not shared with the node's other gateways. So without ``spends_savings``, it needs
+        ``break_even_bytes`` to pay for its PUT.
         """
+        self._window.bytes_min = max(self._policy.early_bytes, 0.0 if spends_savings else break_even_bytes)
         if self._tick_s < first_entry_s:
             # The margins keep rounding errors from repeating or skipping a tick.
             earliest_s = max(now_s, self.last_cut_s + self._interval_s / 2, self._spent_until_s - self._interval_s / 2)

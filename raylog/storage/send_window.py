@@ -37,7 +37,6 @@ class SendWindow:
     """
 
     __slots__ = (
-        "_bytes_min",
         "_complete_in_row",
         "_interval_s",
         "_known_until_s",
@@ -47,13 +46,14 @@ class SendWindow:
         "_seen_bytes",
         "_seen_s",
         "_window_bytes",
+        "bytes_min",
     )
 
-    def __init__(self, interval_s: float, bytes_min: int) -> None:
+    def __init__(self, interval_s: float, bytes_min: float) -> None:
         """``interval_s`` is the flush interval. While fewer than ``bytes_min`` bytes are buffered, producers are never
         assumed to be blocked waiting for responses."""
         self._interval_s = interval_s
-        self._bytes_min = bytes_min
+        self.bytes_min = bytes_min
         self._window_bytes = 0
         """The estimated send window, or 0 between trials."""
         self._known_until_s = 0.0
@@ -68,7 +68,7 @@ class SendWindow:
     def complete_bytes_min(self) -> float:
         """The number of bytes that must be buffered before producers are assumed to have reached their limit of
         requests in flight. It is infinite while there is no estimate of that limit."""
-        return max(self._bytes_min, self._window_bytes * _COMPLETE_FRACTION) if self._window_bytes else math.inf
+        return max(self.bytes_min, self._window_bytes * _COMPLETE_FRACTION) if self._window_bytes else math.inf
 
     def complete_at_s(
         self, now_s: float, *, first_entry_s: float, waiting_bytes: int, in_flight_bytes: int
@@ -98,7 +98,7 @@ class SendWindow:
         It should while the leader is measuring how much producers send before they block, or is waiting for that amount
         to arrive.
         """
-        return self._has_window(now_s) or (waiting_bytes >= self._bytes_min and now_s >= self._next_trial_s)
+        return self._has_window(now_s) or (waiting_bytes >= self.bytes_min and now_s >= self._next_trial_s)
 
     def cut(self, now_s: float, *, first_entry_s: float, size_bytes: int, is_complete: bool) -> None:
         """Record that a flush of ``size_bytes`` starts now, to refine the estimate of how much producers send before
@@ -125,7 +125,7 @@ class SendWindow:
         if self._has_window(now_s):
             self._misses += 1
             self._window_bytes = max(self._window_bytes, size_bytes)
-        elif size_bytes >= self._bytes_min:
+        elif size_bytes >= self.bytes_min:
             if not self._window_bytes:
                 self._misses = _MISSES_MAX - 1
             self._window_bytes = size_bytes

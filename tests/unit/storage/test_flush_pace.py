@@ -115,3 +115,14 @@ def test_a_jumping_wall_clock_neither_adds_uploads_nor_stalls_them(jumps_s):
         times_s.append(upload(pace, times_s[-1], offset_s)[0])
     assert times_s[-1] + SAVED_S_MAX >= 498 * 0.6
     assert max(later - earlier for earlier, later in pairwise(times_s)) <= 2 * 0.6
+
+
+@pytest.mark.parametrize(("size_bytes", "leaves_early"), [(MIB // 16, False), (MIB, True)])
+def test_an_upload_leaves_the_grid_for_blocked_producers_only_if_it_pays_for_its_put(size_bytes, leaves_early):
+    pace, now_s, triggers = UploadPace(FlushPolicy(interval_ms=600, max_bytes=8 * MIB, immediate=True)), 0.1, []
+    sizes = {"waiting_bytes": size_bytes, "in_flight_bytes": 0, "break_even_bytes": MIB // 3}
+    for _ in range(5):
+        cut_s = pace.due_at_s(now_s, wall_ms=int(1000 * now_s), first_entry_s=now_s, spends_savings=False, **sizes)
+        triggers.append(pace.cut(cut_s, first_entry_s=now_s, size_bytes=size_bytes))
+        now_s = cut_s + 0.15
+    assert [each is Trigger.BLOCKED for each in triggers] == [False] * 2 + [leaves_early] * 3
