@@ -29,6 +29,8 @@ class Library:
     without_idempotence: Means | None
     obeys_throttle: bool
     """Whether it sends nothing during a throttle time (KIP-219). If not, it always retries ``Means.ERROR``."""
+    has_free_close: bool = True
+    """Whether ``quiet_close`` costs it no retry. franz-go notices a close only when its next request fails."""
     drains: bool = True
     """Whether its idempotent producer waits for a partition's batches in flight before it switches brokers."""
 
@@ -36,7 +38,7 @@ class Library:
 _BY_NAME: Final = {
     "apache-kafka-java": Library(without_idempotence=Means.CLOSE, obeys_throttle=True, drains=False),
     "kafka-python": Library(without_idempotence=Means.CLOSE, obeys_throttle=True),
-    "kgo": Library(without_idempotence=None, obeys_throttle=True),
+    "kgo": Library(without_idempotence=None, obeys_throttle=True, has_free_close=False),
 }
 _LIBRDKAFKA: Final = Library(without_idempotence=Means.HINT, obeys_throttle=False)
 _LIBRDKAFKA_WITHOUT_HINTS: Final = Library(without_idempotence=None, obeys_throttle=False)

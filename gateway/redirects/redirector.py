@@ -200,7 +200,9 @@ class Redirector:
         self._has_produced = True
         self._may_close = self._may_close and head.api_version >= _THROTTLES_SINCE
         library = self._identify(head.client_id or "")
-        self._needs_quiet = not is_idempotent or (self._library is not None and self._library.obeys_throttle)
+        if self._library is not None:
+            self._needs_quiet = not is_idempotent or self._library.obeys_throttle
+            self._may_close &= is_idempotent or self._library.has_free_close
         if library is None:
             return
         order: SwitchOrder | None = None
