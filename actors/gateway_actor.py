@@ -91,7 +91,7 @@ class GatewayActor:
                 interfaces=interface_addresses(),
                 run_dir=setup.sockets_dir,
             ),
-            object_wals=object_wals(setup.config.wal, setup.config.default_wal),
+            object_wals=object_wals(setup.config.wal, setup.config.default_wal, setup.config.store),
             security=setup.config.security,
             connect=LeaderSockets(setup.node_id, self._secret, is_encrypted=bool(between_nodes.certificate)),
             other_nodes=other_nodes(between_nodes, node.address, self._secret),

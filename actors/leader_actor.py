@@ -66,7 +66,6 @@ class LeaderActor:
         from raylog.gateway.leaders.peers import LeaderPeers
         from raylog.leader.leader import Leader
         from raylog.storage.stores.silence import report_silence
-        from raylog.storage.stores.store_url import folder_at_disk_speed
         from raylog.storage.wals.wal_class import open_wal, parse_wal_class
 
         # Relative, because this file is also installed as ``actors.*`` for upgrades from 0.1 (docs/decisions/0001).
@@ -91,7 +90,7 @@ class LeaderActor:
                 self._leader_id,
                 clock=setup.clock,
                 rng=setup.rng,
-                bucket=folder_at_disk_speed(setup.config.store),
+                store_url=setup.config.store,
             ),
             controller=controller,
             peers=LeaderPeers(

@@ -7,7 +7,8 @@ first entry. With an object WAL, producers wait for the PUT, and every PUT costs
    interval on the wall clock. A leader cuts its slot when their references have arrived (``upload_rounds``), or an
    interval after the last slot if it expects none.
 2. **Burst.** A writer saves up to ten seconds of unused budget. At low throughput it spends these savings on flushing
-   immediately, which serves an occasional record, a transaction or a group's rebalance.
+   immediately, which serves an occasional record, a transaction or a group's rebalance. Where PUTs are free, the
+   savings never run out, and a producer that sends one full batch at a time is exempt from rule 4.
 3. **Blocked producers.** An object that holds everything that its producers can send without a response
    (``send_window``) is flushed immediately, outside the budget. For an upload, the gateway passes this finding on to
    the leaders, as an *urgent* reference.
@@ -36,6 +37,8 @@ _URGENT_GAP: Final = 1 / 2
 """The same for urgent flushes. It is longer because every gateway may ask for them."""
 _LOW_THROUGHPUT_FILL_S: Final = 4.0
 """Throughput is low if it takes this long to reach ``max_bytes``: by default, below 2 MiB/s."""
+_FULL_BATCH_BYTES_MIN: Final = 8 * 1024
+"""Half the default batch size of kafka-python and aiokafka."""
 
 
 class Trigger(Enum):
@@ -57,6 +60,8 @@ class _Pace:
         self._spent_until_s = -math.inf
         """The time up to which the budget has been spent. Any time since then is savings."""
         self._last_bytes = 0
+        self._has_overlapped = False
+        """Whether any buffered entry arrived while a flush was in flight."""
         self._due = math.inf, Trigger.OTHER
         self.last_cut_s = -math.inf
         self.recheck_at_bytes = math.inf
@@ -78,11 +83,14 @@ class _Pace:
             now_s, first_entry_s=first_entry_s, waiting_bytes=waiting_bytes, in_flight_bytes=in_flight_bytes
         )
         self.recheck_at_bytes = window.complete_bytes_min if waiting_bytes < window.complete_bytes_min else math.inf
-        has_savings = self._spent_until_s <= first_entry_s
+        self._has_overlapped |= in_flight_bytes > 0
+        has_savings = self._policy.has_free_puts or self._spent_until_s <= first_entry_s
         self._due = regular_s, Trigger.INTERVAL
         if complete_at_s is not None:
             self._due = max(spaced_s, complete_at_s), Trigger.BLOCKED
         elif spends_savings and has_savings and not window.should_keep_filling(now_s, waiting_bytes):
+            if self._policy.has_free_puts and waiting_bytes >= _FULL_BATCH_BYTES_MIN and not self._has_overlapped:
+                spaced_s = self.last_cut_s
             # Batches arrive in bursts, so the previous object's size also counts as throughput.
             early_s = max(spaced_s, self.last_cut_s + max(waiting_bytes, self._last_bytes) / self._low_bytes_per_s)
             if early_s < regular_s:
@@ -101,6 +109,7 @@ class _Pace:
             self._spent_until_s = min(max(self._spent_until_s, now_s - SAVED_S_MAX) + self._interval_s, limit_s)
         self._due = math.inf, Trigger.OTHER
         self._last_bytes = size_bytes + referenced_bytes
+        self._has_overlapped = False
         self.last_cut_s = now_s
         return trigger
 

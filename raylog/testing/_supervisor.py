@@ -37,7 +37,7 @@ from raylog.model.settings.listener_settings import named_listeners
 from raylog.protocol.handshake import ClusterSecret
 from raylog.protocol.node_listener import OtherNodes
 from raylog.storage.stores.object_store import ObjectStore
-from raylog.storage.stores.store_url import folder_at_disk_speed, open_store
+from raylog.storage.stores.store_url import open_store
 from raylog.storage.wals.wal_class import object_wals, open_wal, parse_wal_class
 from raylog.testing._options import ClusterOptions
 
@@ -215,7 +215,7 @@ class Supervisor:
                 leader_id,
                 clock=options.clock,
                 rng=options.rng,
-                bucket=folder_at_disk_speed(options.store_url),
+                store_url=options.store_url,
             ),
             controller=self.controller,
             peers=LeaderPeers(
@@ -261,7 +261,7 @@ class Supervisor:
             registry=self.gateway_registries[-1],
             address=self._client_address(index, port),
             place=GatewayPlace(node_id=f"node-{index}", rack=options.zones[index] if options.zones else None),
-            object_wals=object_wals(options.wal, options.default_wal),
+            object_wals=object_wals(options.wal, options.default_wal, options.store_url),
             usage=lambda: ProcessUsage(0.0, 0),
             security=options.security,
             connect=self._sockets(f"node-{index}"),

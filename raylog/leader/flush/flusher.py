@@ -1,7 +1,7 @@
 """Flushes the write buffer to the bucket, as slots of the leader's fenced log, following the WAL's flush policy.
 
 - ``raylog.storage.flush_pace`` lists the rules for when a slot is due.
-- With an object WAL, the events of retention and compaction share the next slot with its batches, and so cost no PUT.
+- With an object WAL, the events of retention and compaction join the next slot, so they cost a busy leader no PUT.
 - While a file WAL is bypassed, acknowledgements depend on slots, so a faster flush policy applies.
 - If a slot's batches exist only in the WAL, they are read back as soon as they fit in memory. The slot keeps its
   position in the log.

@@ -167,6 +167,12 @@ def folder_at_disk_speed(url: str) -> Path | None:
     return None if "latency" in _parse(url)[2] else local_folder(url)
 
 
+def has_free_puts(url: str) -> bool:
+    """Return whether the bucket is a folder or in memory, and does not model a cloud with the ``latency`` option."""
+    scheme, _, options = _parse(url)
+    return scheme in ("file", "memory") and "latency" not in options
+
+
 async def _open_backend(
     scheme: str, place: str, options: Mapping[str, str], clock: Clock, limits: StoreLimits
 ) -> ObjectStore:

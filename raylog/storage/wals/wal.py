@@ -40,6 +40,8 @@ class FlushPolicy:
     upload_bytes_max: int = 16 << 20
     """The size at which gateways start another upload. By default it exceeds ``max_bytes``, because with three zones a
     node uploads twice as much as it writes to slots."""
+    has_free_puts: bool = False
+    """With ``immediate``, whether PUTs cost nothing, so that a light load is always flushed early."""
 
     @property
     def gather_s(self) -> float:

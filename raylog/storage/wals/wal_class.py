@@ -33,7 +33,7 @@ from raylog.storage.in_parallel import in_parallel
 from raylog.storage.stores.object_store import ObjectStore
 from raylog.storage.stores.s3.directory_bucket import zone_of
 from raylog.storage.stores.store_selftest import self_test
-from raylog.storage.stores.store_url import local_folder, open_store
+from raylog.storage.stores.store_url import folder_at_disk_speed, has_free_puts, local_folder, open_store
 from raylog.storage.wals.file_wal import FileWal, FileWalLimits
 from raylog.storage.wals.object_wal import ObjectWal
 from raylog.storage.wals.wal import FlushPolicy, Wal
@@ -109,12 +109,12 @@ def open_wal(
     *,
     clock: Clock,
     rng: Random | None = None,
-    bucket: Path | None = None,
+    store_url: str = "",
 ) -> Wal:
-    """Create one leader's WAL of this class, without opening it. ``bucket`` is the bucket's folder, if it is local."""
+    """Create one leader's WAL of this class, without opening it. ``store_url`` is the cluster's bucket, if known."""
     rng = rng or system_random()
     if wal_class.kind == "object":
-        return ObjectWal(flush_policy=wal_class.flush_policy)
+        return ObjectWal(flush_policy=_object_policy(wal_class, store_url))
     if wal_class.kind == "zones":
         return ZoneWal(
             name=wal_class.name,
@@ -126,6 +126,7 @@ def open_wal(
             rng=rng,
         )
     assert wal_class.mount is not None
+    bucket = folder_at_disk_speed(store_url) if store_url else None
     return FileWal(
         name=wal_class.name,
         leader_id=leader_id,
@@ -209,12 +210,16 @@ def default_wal_folder(bucket: Path) -> Path:
     return bucket.with_name(bucket.name + "-wal")
 
 
-def object_wals(classes: Mapping[str, str], default_wal: str = "") -> dict[str, FlushPolicy]:
+def object_wals(classes: Mapping[str, str], default_wal: str = "", store_url: str = "") -> dict[str, FlushPolicy]:
     """Return the flush policy of each object WAL class by name. If the default class is one of them, it also appears
     under the empty name."""
     parsed = [parse_wal_class(name, url) for name, url in classes.items()]
-    found = {wal_class.name: wal_class.flush_policy for wal_class in parsed if wal_class.kind == "object"}
+    found = {each.name: _object_policy(each, store_url) for each in parsed if each.kind == "object"}
     return {**found, "": found[default_wal]} if default_wal in found else found
+
+
+def _object_policy(wal_class: WalClass, store_url: str) -> FlushPolicy:
+    return replace(wal_class.flush_policy, has_free_puts=bool(store_url) and has_free_puts(store_url))
 
 
 def parse_size(text: str) -> int:

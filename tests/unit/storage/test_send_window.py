@@ -55,13 +55,13 @@ class Outcome:
 class Run:
     """A simulation in which the bucket takes ``put_s``, plus or minus 10%, to write each slot."""
 
-    def __init__(self, *producers: Producer, early_bytes=32 * KIB, put_s=PUT_S, run_s=RUN_S) -> None:
+    def __init__(self, *producers: Producer, early_bytes=32 * KIB, put_s=PUT_S, run_s=RUN_S, **policy) -> None:
         self.outcome = Outcome()
         self.answered_at_s: list[list[float]] = [[] for _ in producers]
         self._put_s = put_s
         self._rng = Random(1)
         self._pace = FlushPace(
-            FlushPolicy(interval_ms=250, max_bytes=MAX_BYTES, immediate=True, early_bytes=early_bytes)
+            FlushPolicy(interval_ms=250, max_bytes=MAX_BYTES, immediate=True, early_bytes=early_bytes, **policy)
         )
         self._pace._spent_until_s = 0.0
         self._now_s = 0.0
@@ -189,3 +189,11 @@ def test_no_earlier_load_slows_down_a_later_burst(seed, put_s):
     small = Producer(request_bytes=100, under_way_max=1, from_s=54.0)
     run = Run(small, *earlier, put_s=put_s, run_s=57.0)
     assert len(run.answered_at_s[0]) > 0.85 * 3 / put_s
+
+
+@pytest.mark.parametrize(
+    ("has_free_puts", "request_bytes", "slots_per_s"), [(True, 100, 24), (True, 16 * KIB, 90), (False, 16 * KIB, 4)]
+)
+def test_one_request_at_a_time_waits_for_the_budget_only_if_puts_cost_money(has_free_puts, request_bytes, slots_per_s):
+    run = Run(Producer(request_bytes=request_bytes, under_way_max=1), has_free_puts=has_free_puts, put_s=0.01)
+    assert run.outcome.slots / RUN_S == pytest.approx(slots_per_s, rel=0.05)

@@ -15,7 +15,7 @@ from raylog.storage.stores.store_url import open_store
 from raylog.storage.wals import wal_class
 from raylog.storage.wals.file_wal import FileWal
 from raylog.storage.wals.object_wal import ObjectWal
-from raylog.storage.wals.wal_class import check_buckets, open_wal, parse_size, parse_wal_class
+from raylog.storage.wals.wal_class import check_buckets, object_wals, open_wal, parse_size, parse_wal_class
 
 
 def test_a_file_class_with_all_its_parameters() -> None:
@@ -141,3 +141,13 @@ async def test_a_class_opens_its_leaders_wal(tmp_path: Path) -> None:
     await file.close()
     assert os.listdir(tmp_path) == ["leader-000012"]
     assert isinstance(open_wal(parse_wal_class("object", "object:"), LeaderId(1), clock=SystemClock()), ObjectWal)
+
+
+@pytest.mark.parametrize("query", ["", "?latency=s3-standard"])
+@pytest.mark.parametrize(
+    ("url", "is_local"), [("b", True), ("file:///b", True), ("memory://", True), ("s3://b", False)]
+)
+def test_puts_are_free_in_a_local_bucket_without_a_latency_model(url, is_local, query):
+    wal = open_wal(parse_wal_class("w", "object:"), LeaderId(1), clock=SystemClock(), store_url=url + query)
+    assert wal.flush_policy.has_free_puts == (is_local and not query)
+    assert object_wals({"w": "object:"}, "w", url + query)[""] == wal.flush_policy
