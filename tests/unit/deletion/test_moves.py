@@ -187,3 +187,17 @@ async def test_a_partition_is_read_again_after_it_has_moved():
     await source.refresh()
     await moving.advance(STEPS_PER_MOVE + RELEASED)
     assert (await source.read_again(source.metadata.topic("t"), 0)).log_end_offset == 2
+
+
+async def test_nothing_is_deleted_if_the_metadata_log_is_reopened_during_a_round(monkeypatch):
+    """It may then start at a newer checkpoint, and skip releases."""
+    moving, mark = await Moving().start(RECORDED), collector.Moves.mark
+
+    async def reopened(moves, logs):
+        moves._source.metadata_log._replay = None
+        return await mark(moves, logs)
+
+    monkeypatch.setattr(collector.Moves, "mark", reopened)
+    with pytest.raises(RetryError, match="metadata log were not read"):
+        await collect(moving.store, moving.clock, LIMITS, [PARTITION])
+    assert GARBAGE in moving.store._objects
