@@ -335,11 +335,17 @@ def cpu_wait_s() -> float:
         return 0.0
 
 
-def available_memory_bytes() -> int:
-    """Return the memory available to processes without swapping, ignoring any container limit."""
+def available_memory_bytes(cgroup: Path = Path("/sys/fs/cgroup")) -> int:
+    """Return the memory available to processes without swapping, within the container's limit under cgroup v2."""
     import psutil
 
-    return int(psutil.virtual_memory().available)
+    available = int(psutil.virtual_memory().available)
+    try:
+        unused = int((cgroup / "memory.max").read_text()) - int((cgroup / "memory.current").read_text())
+        sizes = dict(line.split() for line in (cgroup / "memory.stat").read_text().splitlines())
+        return min(available, unused + int(sizes["active_file"]) + int(sizes["inactive_file"]))
+    except (OSError, KeyError, ValueError):  # there is no container, or its limit is "max"
+        return available
 
 
 def lower_thread_priority(niceness: int) -> None:

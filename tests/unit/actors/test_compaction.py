@@ -93,3 +93,13 @@ async def test_a_bug_in_a_task_is_not_mistaken_for_a_lost_worker(monkeypatch, fa
     monkeypatch.setattr(compaction.ray, "get_runtime_context", lambda: SimpleNamespace(get_node_id=lambda: "ab" * 28))
     with pytest.raises(expected):
         await compaction.RayCompactor(ClusterConfig(), LeaderId(1)).compact(JOB)
+
+
+def test_available_memory_is_within_a_containers_limit_and_includes_its_page_cache(tmp_path):
+    assert system.available_memory_bytes(tmp_path) > MIB
+    (tmp_path / "memory.current").write_text("7000\n")
+    (tmp_path / "memory.stat").write_text("anon 6700\nactive_file 100\ninactive_file 200\n")
+    (tmp_path / "memory.max").write_text("max\n")
+    assert system.available_memory_bytes(tmp_path) > MIB
+    (tmp_path / "memory.max").write_text("8000\n")
+    assert system.available_memory_bytes(tmp_path) == 1300
