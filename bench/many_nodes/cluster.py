@@ -30,8 +30,8 @@ from tests.sim.run import logging_to
 from tests.sim.shape import Shape
 from tests.sim.trace import Trace
 
-_CALLBACK_CPU_S: Final = 0.0001
-"""Gateways report this much CPU time for each callback, so that the controller sees how their loads differ."""
+_CALLBACK_CPU_S: Final = 0.0002
+"""Gateways report this much CPU time for each callback. At the priced load, that is about what real ones use."""
 _BALANCERS: Final = {f"zone-{number}": HostPort(host=f"balancer-{number}", port=9092) for number in range(ZONES)}
 _WAIT_S_MAX: Final = 120.0
 
