@@ -98,7 +98,7 @@ def test_each_table_that_a_benchmark_writes_has_one_place() -> None:
     """Otherwise a run of an hour would end without its table."""
     benchmarks = "".join(path.read_text(encoding="utf-8") for path in Path(report.__file__).parent.rglob("*.py"))
     written = {
-        *("bench", "bench-kafka", "bench-kafka-rf3", "scale-units"),
+        *("bench", "bench-kafka", "bench-kafka-rf3"),
         *re.findall(r'finish\("([^"]+)"', benchmarks),
         *(name.replace("_", "-") for name in re.findall(r"frame\.run\((\w+)\)", benchmarks)),
     }

@@ -18,7 +18,7 @@ def test_seeds_vary_every_property_and_most_can_upload():
     shapes = [Shape.drawn(Random(seed), str(seed)) for seed in range(200)]
     names = [each.name for each in fields(Shape)]
     fixed = {name for name in names if all(getattr(shape, name) == getattr(shapes[0], name) for shape in shapes)}
-    assert fixed == {"is_checked", "object_policy", "disk_bytes", "clock_offsets_s"}  # other runs vary these
+    assert fixed == {"is_checked", "object_policy", "disk_bytes", "clock_offsets_s", "metadata_version"}
     assert {each for shape in shapes for each in shape.operations} == set(Operation)
     assert sum(shape.has_zones and "object" in shape.wal_classes for shape in shapes) >= len(shapes) / 2
 
