@@ -52,7 +52,7 @@ _RECONNECT_PAUSE_S = 0.01
 _BACK_OFF_S_MIN = 0.05
 _BACK_OFF_S_MAX = 1.0
 _SWEEP_S = 0.5
-"""The time between two checks for overdue requests. No request has a timeout below a second."""
+"""The time between two checks for overdue requests, by which a request may outlast its timeout."""
 _PING_S_MAX = 0.5
 """How long a leader may take to respond to a ping, which requires no real work."""
 _WAKE_S_MAX = 1.0

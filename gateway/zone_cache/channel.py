@@ -63,11 +63,7 @@ class PeerChannel(FrameProtocol):
             return response
         self._last_id = self._last_id % (CORRELATION_IDS - 1) + 1
         self._in_flight[self._last_id] = _InFlight(response, self._clock.monotonic() + timeout_s)
-        if self._not_yet_sent is None:
-            self.write(encode_frame(self._last_id, kind, body))
-        else:
-            self._not_yet_sent += encode_frame(self._last_id, kind, body)
-            self.needed.set()
+        self._write_when_open(encode_frame(self._last_id, kind, body))
         if self._timer is None:
             self._silent_checks = 0
             self._check_later()
@@ -113,6 +109,13 @@ class PeerChannel(FrameProtocol):
         else:
             request.response.set_exception(RetryError(str(decoded.body, "utf-8", "replace")))
 
+    def _write_when_open(self, frame: Sequence[Buffer]) -> None:
+        if self._not_yet_sent is None:
+            self.write(frame)
+        else:
+            self._not_yet_sent += frame
+            self.needed.set()
+
     def _check_later(self) -> None:
         self._timer = self._loop.call_later(self._check_s, self._check, self.traffic.received_bytes)
 
@@ -128,5 +131,5 @@ class PeerChannel(FrameProtocol):
             self.fail("The gateway did not respond in time.")
         else:
             if self._silent_checks == 1:
-                self.write(encode_frame(_UNAWAITED_ID, Kind.PING, ()))
+                self._write_when_open(encode_frame(_UNAWAITED_ID, Kind.PING, ()))
             self._check_later()

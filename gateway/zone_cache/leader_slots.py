@@ -24,11 +24,13 @@ async def read_from_leader(leaders: Leaders, extent: Extent) -> bytes | None:
     """Return a range of a slot, in which only the batches are valid. Return None if the bucket must be read."""
     routes, name = leaders.routes.index, object_name(extent.key)
     leader = None if name.leader_id is None else routes.table.leaders.get(name.leader_id)
+    zone = node_zone(routes, routes.own_node)
     if (
         leader is None
+        or zone is None
         or not routes.has_zones
         or routes.table.metadata_version < PARTNERS_SINCE
-        or node_zone(routes, leader.node_id) != node_zone(routes, routes.own_node)
+        or node_zone(routes, leader.node_id) != zone
     ):
         return None
     wanted = FetchPartition(
@@ -44,7 +46,11 @@ async def read_from_leader(leaders: Leaders, extent: Extent) -> bytes | None:
         frame = await leaders.router.send_entity(
             leader.leader_id, request, client_id=FarFetch.SLOT, timeout_s=_TIMEOUT_S, lane=Lane.FETCH, version=_VERSION
         )
-    except (StaleRouteError, RetryError):
+    except StaleRouteError:
+        return None
+    except RetryError:
+        # Each wait holds cache memory, for which the fresh objects of other leaders queue.
+        leaders.router.check_liveness(leader.leader_id, Lane.FETCH)
         return None
     response: FetchResponse = read_response(request.__api_key__, _VERSION, frame)
     records = response.responses[0].partitions[0].records

@@ -72,7 +72,8 @@ class ZonePeers:
         self._own: GatewayEndpoint | None = None
         self._keepers: dict[GatewayEndpoint, asyncio.Task[None]] = {}
         """For each listed peer, the task that keeps it connected."""
-        self._owners = Owners(())
+        self._owners: Owners | None = None
+        """Built on demand, because all peers of a large zone become live together."""
         self._homes = Homes(routes.index, "")
         self._zone = ""
         self.live: dict[GatewayEndpoint, PeerChannel] = {}
@@ -91,8 +92,10 @@ class ZonePeers:
 
         Return None if this gateway is responsible itself. The key may be any string, and only live gateways are chosen.
         """
-        if not self.live:
+        if self._own is None or not self.live:
             return None
+        if self._owners is None:
+            self._owners = Owners((self._own, *self.live))
         owner = self._owners.of(key, home)
         return None if owner is self._own else owner
 
@@ -223,14 +226,15 @@ class ZonePeers:
 
     def _add_live(self, own: GatewayEndpoint, peer: GatewayEndpoint, channel: PeerChannel) -> None:
         self.live[peer] = channel
-        self._choose_owners(own)
+        self._peer_changed(own, peer)
         channel.failure.add_done_callback(lambda _: self._drop_if_failed(own, peer))  # also while it is connecting
 
     def _drop_if_failed(self, own: GatewayEndpoint, peer: GatewayEndpoint) -> None:
         if self.has_failed(peer) and self.live.pop(peer, None) is not None:
-            self._choose_owners(own)
+            self._peer_changed(own, peer)
 
-    def _choose_owners(self, own: GatewayEndpoint) -> None:
-        self._owners = Owners((own, *self.live))
-        self.siblings = {peer.index: channel for peer, channel in self.live.items() if peer.node_id == own.node_id}
+    def _peer_changed(self, own: GatewayEndpoint, peer: GatewayEndpoint) -> None:
+        self._owners = None
+        if peer.node_id == own.node_id:
+            self.siblings = {one.index: channel for one, channel in self.live.items() if one.node_id == own.node_id}
         self._metrics.peers.set(len(self.live))

@@ -336,6 +336,17 @@ async def test_an_upload_gets_a_key_that_the_gateway_prefers(far, store):
     assert [decode_reference(records_of(request)[0]).upload % 11 for request in leader.requests] == [7, 7, 7]
 
 
+async def test_an_upload_whose_number_is_taken_gets_another(far, store, monkeypatch):
+    leader = await far.leader(1, log())
+    await far.topic("t", [1], **BY_BUCKET)
+    monkeypatch.setattr(far.gateway._upload_writer, "_draw_number", iter([5, 5, 6]).__next__)
+    client, sent = await far.client(), [batch(b"a"), batch(b"b")]
+    for records in sent:
+        await client.ask(produce({("t", 0): records}))
+    assert [await batch_of(store, records_of(request)[0]) for request in leader.requests] == sent
+    assert store.puts == 3
+
+
 async def test_a_leader_in_the_gateways_zone_gets_the_records_directly(make_world, store):
     world = await make_world(store=store, zone="east")
     leader = await world.leader(1, log())

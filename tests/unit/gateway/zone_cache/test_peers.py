@@ -3,9 +3,11 @@
 import asyncio
 from collections import Counter
 from dataclasses import replace
+from unittest.mock import Mock
 
 import pytest
 
+from raylog.gateway.zone_cache import peers
 from raylog.gateway.zone_cache.frames import Kind
 from raylog.gateway.zone_cache.owners import Owners
 from raylog.model.errors import RetryError
@@ -57,6 +59,28 @@ async def test_a_long_poll_outlasts_the_limit_for_silence(zone):
     first, second = await zone.start(2)
     second.peers.serve(Kind.TAIL, long_poll)
     assert await ask(first, Kind.TAIL, b"hello") == b"hello!"
+
+
+@in_a_zone
+async def test_a_peer_whose_connection_opens_slowly_is_still_pinged(zone, monkeypatch):
+    connect = peers.connect
+
+    async def connect_slowly(*arguments, **options):
+        await asyncio.sleep(0.6 * zone.limits.peer_silence_s_max)
+        await connect(*arguments, **options)
+
+    monkeypatch.setattr(peers, "connect", connect_slowly)
+    first, second = await zone.start(2)
+    second.peers.serve(Kind.TAIL, long_poll)
+    assert await ask(first, Kind.TAIL, b"hello") == b"hello!"
+
+
+@in_a_zone
+async def test_the_zone_is_ranked_once_however_many_peers_have_joined(zone, monkeypatch):
+    monkeypatch.setattr(peers, "Owners", ranked := Mock(wraps=Owners))
+    *_, last = await zone.start(6)
+    assert {last.peers.owns(key) for key in KEYS} == {True, False}
+    assert ranked.call_count == 1
 
 
 @in_a_zone
