@@ -42,9 +42,12 @@ class CpuCap:
                 (self._group / "cgroup.procs").write_text(str(process.pid))
 
     def close(self) -> None:
-        """Remove the group. Its processes must have been killed, but their threads may still be exiting."""
+        """Kill the group's remaining processes, and remove it."""
         deadline = time.monotonic() + _EXIT_S_MAX
         while self._group.exists() and time.monotonic() < deadline:
+            for pid in (self._group / "cgroup.procs").read_text().split():
+                with contextlib.suppress(psutil.NoSuchProcess):
+                    psutil.Process(int(pid)).kill()
             try:
                 self._group.rmdir()
             except OSError:

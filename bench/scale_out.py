@@ -15,6 +15,7 @@ from bisect import bisect_left
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
+from dataclasses import replace
 from pathlib import Path
 from typing import Annotated, Final, NamedTuple
 
@@ -33,7 +34,8 @@ _WARM_UP_S: Final = 10
 _WINDOW_S: Final = 10
 _AFTER_S: Final = 45
 _GAIN: Final = 1.25
-_UNLIMITED_MIB_S: Final = 1000
+_OVERLOAD: Final = Case(name="", mib_per_s=1000, groups=1, topic_settings={"retention.ms": "600000"})
+"""The short retention avoids compaction tasks, whose processes take half a minute to start on a capped node."""
 
 
 class Setup(NamedTuple):
@@ -46,12 +48,12 @@ class Setup(NamedTuple):
 
 _SETUPS: Final = (
     Setup(
-        Case(name="java-file", client="java", wal="file", producer_settings={}, mib_per_s=_UNLIMITED_MIB_S, groups=1),
+        replace(_OVERLOAD, name="java-file", client="java", wal="file", producer_settings={}),
         zones=("a",),
         cores=0.25,
     ),
     Setup(
-        Case(name="librdkafka-object", producer_settings={"batch.size": "16384"}, mib_per_s=_UNLIMITED_MIB_S, groups=1),
+        replace(_OVERLOAD, name="librdkafka-object", producer_settings={"batch.size": "16384"}),
         zones=("a", "b", "c"),
         cores=0.2,
     ),

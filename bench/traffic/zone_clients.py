@@ -83,7 +83,7 @@ def _produce(producer: Producer, topic: str, number: int, records_per_s: float, 
 
 def main() -> None:
     bootstrap, zone, topic, groups, number, records_per_s, record_bytes, *pairs = sys.argv[1:]
-    settings = {"bootstrap.servers": bootstrap, "client.rack": zone}
+    settings = {"bootstrap.servers": bootstrap, "client.rack": zone, "client.id": f"client-{number}"}
     for group in groups.split(","):
         threading.Thread(target=_consume, args=(settings, topic, group)).start()
     producer = Producer(settings | dict(pair.split("=", 1) for pair in pairs))

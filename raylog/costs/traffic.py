@@ -37,7 +37,7 @@ _NODE_BYTES_S: Final = 5_500
 """A node's background traffic with the Ray head and the controller, which is independent of the load."""
 _PACKET_OVERHEAD: Final = 1.01
 """Bytes on the wire per payload byte of a large transfer."""
-_HEDGED_SHARE: Final = 0.05
+_HEDGED_SHARE: Final = 0.02
 """The fraction of an object WAL's bytes that are sent twice (``raylog.storage.stores.race``)."""
 _ZONES_WAL_PUT_S: Final = 0.006
 """The modelled PUT latency of S3 Express. Until a record's first PUT completes, a zones WAL includes the record again
