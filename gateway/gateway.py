@@ -384,6 +384,7 @@ class Gateway:
                 self._leaders.routes,
                 endpoint,
                 self._place.index,
+                window_s=services.broker.limits.redirect_window_s,
                 controller=self._controller,
                 metrics=self._metrics,
                 clock=clock,

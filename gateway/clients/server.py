@@ -69,7 +69,7 @@ class ClientServer:
             turn_queue=TurnQueue(services.clock, CLIENT_TURN_S),
             redirects=redirects,
         )
-        self._shedder = LoadShedder(broker.limits.shed_connections_max)
+        self._shedder = LoadShedder(broker.limits)
         self._tls = tls
         self._metrics = metrics
         self._log = log

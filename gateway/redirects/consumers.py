@@ -38,6 +38,8 @@ class ConsumerTracker:
         now_s = self._clock.monotonic()
         if len(self._strays) > known and self._has_redirected:
             self._backoff, self._has_redirected = RedirectBackoff(now_s + SETTLE_S), False
+        if not self._placement.is_recent(now_s):
+            self._strays, self._has_redirected = {}, True
         if not self._strays or not self._backoff.take_turn(now_s):
             return []
         entries = [

@@ -11,14 +11,17 @@ from raylog.gateway.redirects.switches import SwitchOrder
 
 _PARTITIONS_MAX: Final = 20_000
 """How many partitions are tracked per connection. Further ones are left to the client's periodic refresh."""
+_PINNED_REDIRECTS_MAX: Final = 4
+"""How often a stray partition is rejected if its producer may be unable to leave."""
 
 
 class _Partition:
-    __slots__ = ("backoff", "has_left", "is_expected", "key", "written_s")
+    __slots__ = ("backoff", "has_left", "is_expected", "key", "redirects", "written_s")
 
     def __init__(self, key: Hashable) -> None:
         self.key = key
         self.written_s = 0.0
+        self.redirects = 0
         self.is_expected = True
         """Whether the next batch may follow batches that the producer has sent to another gateway."""
         self.backoff: RedirectBackoff | None = None
@@ -29,9 +32,19 @@ class _Partition:
 
 class ProducerTracker:
     def __init__(
-        self, placement: Placement, zone: Callable[[], str | None], means: Means | None, order: SwitchOrder | None
+        self,
+        placement: Placement,
+        zone: Callable[[], str | None],
+        means: Means | None,
+        order: SwitchOrder | None,
+        *,
+        is_pinned: bool = False,
     ) -> None:
-        """``order`` is None for a producer that keeps its own order when it switches brokers."""
+        """``order`` is None for a producer that keeps its own order when it switches brokers.
+
+        ``is_pinned`` means that the producer ignores changes of partner.
+        """
+        self._is_pinned = is_pinned
         self.order = order
         self._placement = placement
         self._zone = zone
@@ -40,8 +53,11 @@ class ProducerTracker:
         self._topics: dict[str, dict[int, _Partition]] = {}
         self._size = 0
 
-    def note_batch(self, name: str, batch: Batch, now_s: float) -> Means | None:
-        """Note a batch that is about to be admitted, and return how to redirect its producer, if that is due."""
+    def note_batch(self, name: str, batch: Batch, now_s: float, *, is_first: bool = False) -> Means | None:
+        """Note a batch that is about to be admitted, and return how to redirect its producer, if that is due.
+
+        ``is_first`` means that its sequence number shows that no batch precedes it.
+        """
         partitions = self._topics.get(name)
         partition = None if partitions is None else partitions.get(batch.index)
         if partition is None:
@@ -52,9 +68,10 @@ class ProducerTracker:
         order = self.order
         if partition.is_expected and order is not None:
             partition.is_expected = False
-            is_early = self._placement.has_just_switched(name, batch.index, self._zone())
-            order.hold(partition.key, now_s, timeout_s=batch.delivery.timeout_ms / 1000, is_early=is_early)
-        if partition.backoff is None:
+            if not is_first:
+                reported_s = self._placement.reported_s(name, batch.index, self._zone())
+                order.hold(partition.key, now_s, timeout_s=batch.delivery.timeout_ms / 1000, reported_s=reported_s)
+        if partition.backoff is None or not self._placement.is_recent(now_s):
             return None
         if order is not None:
             order.note_stray(partition.key, now_s)
@@ -63,7 +80,9 @@ class ProducerTracker:
         if not (partition.has_left or self._means is Means.ERROR) or not partition.backoff.take_turn(now_s):
             return None
         self._locate(name, batch.index, partition, self._zone(), now_s)
-        return None if partition.backoff is None else self._means
+        partition.redirects += 1
+        is_futile = self._is_pinned and partition.redirects > _PINNED_REDIRECTS_MAX
+        return None if partition.backoff is None or is_futile else self._means
 
     def follow_routes(self, changed: Changed | None, now_s: float) -> int:
         """Look up the brokers of the ``changed`` partitions again, and return how many this connection writes."""
@@ -95,10 +114,11 @@ class ProducerTracker:
         return partition
 
     def _locate(self, name: str, number: int, partition: _Partition, zone: str | None, now_s: float) -> None:
-        is_stray = self._placement.other_broker(name, number, zone) is not None
+        is_stray = self._placement.other_broker(name, number, zone, is_pinned=self._is_pinned) is not None
         if is_stray and partition.backoff is None:
             partition.backoff, partition.has_left = RedirectBackoff(now_s + SETTLE_S), True
-            if self.order is not None:
+            partition.redirects = 0
+            if self.order is not None and self._placement.is_recent(now_s):
                 self.order.note_stray(partition.key, now_s)
         elif not is_stray and partition.backoff is not None:
             partition.backoff, partition.has_left, partition.is_expected = None, False, True

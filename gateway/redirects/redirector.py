@@ -7,7 +7,7 @@ from kio.schema.errors import ErrorCode
 from kio.schema.produce.v13.response import LeaderIdAndEpoch, NodeEndpoint
 
 from raylog.gateway.broker.connection_zone import ConnectionZone
-from raylog.gateway.broker.producer_view import MetadataClient
+from raylog.gateway.broker.producer_view import MetadataClient, ignores_partner_changes
 from raylog.gateway.fetch.subscribed import Subscribed
 from raylog.gateway.fetch.subscription import Subscription
 from raylog.gateway.leaders.routing import RouteFollower
@@ -16,19 +16,22 @@ from raylog.gateway.producers.delivery import Batch
 from raylog.gateway.producers.sender import ProduceSender
 from raylog.gateway.redirects.consumers import ConsumerTracker
 from raylog.gateway.redirects.libraries import Library, Means, library_of
-from raylog.gateway.redirects.placement import Placement
+from raylog.gateway.redirects.placement import SETTLE_S, Placement
 from raylog.gateway.redirects.producers import ProducerTracker
 from raylog.gateway.redirects.quiet_close import Closable, QuietClose
-from raylog.gateway.redirects.switches import STALE_S_MAX, Incoming, Switches, SwitchOrder
+from raylog.gateway.redirects.switches import Incoming, Switches, SwitchOrder
 from raylog.model.admin import ControllerClient
 from raylog.model.routing import BrokerEndpoint
 from raylog.model.runtime.clock import Clock
 from raylog.model.settings.client_id import named_zone
 from raylog.model.settings.listeners import Listener
+from raylog.protocol.batch import BatchHeader
 from raylog.protocol.kafka.records import ProduceResponse
 from raylog.protocol.values import broker_id, i32
 
 _FOLLOW_GAP_S: Final = 0.1
+_UNWRITTEN_S_MAX: Final = 600.0
+"""A connection's partition may be forgotten after this long without a batch."""
 _STEP: Final = 1000
 """After this many partitions, clients get a turn."""
 _HINTS_SINCE: Final = 10
@@ -55,12 +58,13 @@ class Redirects:
         own: BrokerEndpoint,
         index: int,
         *,
+        window_s: float,
         controller: ControllerClient,
         metrics: GatewayMetrics,
         clock: Clock,
     ) -> None:
         self.own = own
-        self.placement = Placement(routes, own, clock)
+        self.placement = Placement(routes, own, clock, window_s)
         self.switches = Switches(f"{own.node_id}/{index}", self.placement, controller, metrics, clock)
         self.producers: dict[ProducerTracker, None] = {}
         self.metrics = metrics
@@ -71,10 +75,12 @@ class Redirects:
         routes, clock = self.placement.routes, self.clock
         version, cleaned_s = routes.table.version, clock.monotonic()
         while True:
-            await routes.newer_than(version, STALE_S_MAX)
+            await routes.newer_than(version, SETTLE_S)
             changed, version, now_s = self.placement.changed_since(version), routes.table.version, clock.monotonic()
-            cleans, steps = now_s - cleaned_s >= STALE_S_MAX, 0
-            for tracker in list(self.producers):
+            if self.placement.take_outage_change():
+                changed = None
+            cleans, steps = now_s - cleaned_s >= _UNWRITTEN_S_MAX, 0
+            for tracker in list(self.producers) if cleans or changed is None or changed else ():
                 if tracker in self.producers:
                     steps += tracker.forget_unwritten(cleaned_s) if cleans else 1
                     steps += tracker.follow_routes(changed, now_s)
@@ -105,17 +111,20 @@ class Redirector:
         self._producer: ProducerTracker | None = None
         self._consumer: ConsumerTracker | None = None
 
-    def check_batch(self, sender: ProduceSender, name: str, batch: Batch, *, is_idempotent: bool) -> ErrorCode | None:
+    def check_batch(self, sender: ProduceSender, name: str, batch: Batch, *, header: BatchHeader) -> ErrorCode | None:
         """Note a batch of the topic ``name`` before it is admitted, and return the error to reject it with, if any."""
         if not batch.delivery.acks:
             self._may_close = False
             return None
         if not self._has_produced:
-            self._start_producing(sender, batch, is_idempotent=is_idempotent)
+            self._start_producing(sender, batch, is_idempotent=header.producer_id >= 0)
         if self.closing.is_rejecting:
             self.closing.note_rejected(name)
             return ErrorCode.not_leader_or_follower
-        means = None if self._producer is None else self._producer.note_batch(name, batch, sender.last_request_s)
+        if self._producer is None:
+            return None
+        is_first = header.base_sequence == 0 and header.producer_id >= 0
+        means = self._producer.note_batch(name, batch, sender.last_request_s, is_first=is_first)
         if means is None or self.closing.is_started:
             return None
         head = batch.delivery.head
@@ -147,7 +156,7 @@ class Redirector:
         """Return the partitions of a fetch that get NOT_LEADER_OR_FOLLOWER."""
         if not self._has_fetched:
             self._has_fetched = True
-            if self._identify(client_id) is not None:
+            if self._identify(client_id) is not None and not ignores_partner_changes(self._connection):
                 self._consumer = ConsumerTracker(self._shared.placement, self._shared.clock)
         if self._consumer is None or not self._consumer.has_work:
             return []
@@ -210,7 +219,8 @@ class Redirector:
             key = self._connection.host, self._client_id[:_CLIENT_ID_CHARS_MAX]
             order = SwitchOrder(shared.switches, key, self._connection, sender)
         means = Means.ERROR if is_idempotent else library.without_idempotence
-        self._producer = ProducerTracker(shared.placement, self._zone, means, order)
+        is_pinned = ignores_partner_changes(self._connection)
+        self._producer = ProducerTracker(shared.placement, self._zone, means, order, is_pinned=is_pinned)
         shared.producers[self._producer] = None
 
     def _zone(self) -> str | None:

@@ -9,12 +9,11 @@ from kio.schema.errors import ErrorCode
 from raylog.gateway.broker.redirect_backoff import RedirectBackoff
 from raylog.gateway.leaders.routing import OutOfReach
 from raylog.gateway.redirects.redirector import Redirector
+from raylog.model.limits import GatewayLimits
 from raylog.model.settings.listeners import Listener
 
 SERVED_S_MIN: Final = 2.0
 """Every connection is served this long, so that clients make progress if the load balancer keeps choosing this node."""
-_BUSY: Final = 0.7
-"""A gateway sheds load only if its event loop is busy for more than this share of the time."""
 _OVER_MEAN: Final = 1.25
 _SHARE_MAX: Final = 0.5
 """The largest share of its traffic that a gateway sheds in one round."""
@@ -67,8 +66,10 @@ class LoadShedder:
     A load balancer may always choose the same gateway for a client, so rounds back off while the imbalance lasts.
     """
 
-    def __init__(self, connections_max: int) -> None:
-        self._connections_max = connections_max
+    def __init__(self, limits: GatewayLimits) -> None:
+        self._connections_max = limits.shed_connections_max
+        self._busy_min = limits.shed_busy_min
+        self._was_over_node = False
         self._backoff = RedirectBackoff(-inf)
 
     def shed(
@@ -76,13 +77,17 @@ class LoadShedder:
     ) -> None:
         """Run one round. The means are those of the gateways' ``busy`` shares, including this gateway's."""
         traffic = [(one.redirector.new_bytes(one.request_bytes + one.response_bytes), one) for one in connections]
-        if busy <= max(_BUSY, _OVER_MEAN * min(node_mean, zone_mean)):
+        is_busy = min(busy, 1.0) > self._busy_min
+        was_over_node, self._was_over_node = self._was_over_node, is_busy and busy > _OVER_MEAN * node_mean
+        if not is_busy or busy <= _OVER_MEAN * min(node_mean, zone_mean):
             self._backoff = RedirectBackoff(-inf)
             return
         total = sum(size for size, _ in traffic)
         chosen: list[Sheddable] = []
         shed_bytes, is_worthwhile = 0, False
         for size, one in sorted(traffic, key=lambda pair: -pair[0]):
+            if not (one.listener.is_load_balanced or was_over_node):
+                continue  # a close pauses its client, which a single burst does not justify
             mean = zone_mean if one.listener.is_load_balanced else node_mean
             excess = total * (1 - mean / busy) if busy > _OVER_MEAN * mean else 0.0
             fits = 0 < size <= min(_OVERSHOOT * (excess - shed_bytes), _SHARE_MAX * total - shed_bytes)

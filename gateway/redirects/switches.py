@@ -29,8 +29,6 @@ from raylog.model.errors import RetryError
 from raylog.model.features import PARTNERS_SINCE
 from raylog.model.runtime.clock import Clock
 
-STALE_S_MAX: Final = 600.0
-"""For how long after a routing change clients may still switch: twice their default refresh interval."""
 _STRAY_S: Final = 10.0
 """For how long a client is reported after its last stray batch."""
 _HELD_SHARE_MAX: Final = 2 / 3
@@ -99,11 +97,11 @@ class SwitchOrder:
                 self._switches.activate(self)
             self.strays[partition] = now_s
 
-    def hold(self, partition: Hashable, now_s: float, *, timeout_s: float, is_early: bool) -> None:
-        """Hold a partition's batches. ``is_early`` means that its previous gateway may not have reported it yet."""
-        if not self._switches.needs_holds(now_s) or (not is_early and self._switches.is_clear(self, now_s)):
+    def hold(self, partition: Hashable, now_s: float, *, timeout_s: float, reported_s: float) -> None:
+        """Hold a partition's batches. Its previous gateway may not report it before ``reported_s``."""
+        if not self._switches.needs_holds(now_s) or (reported_s <= now_s and self._switches.is_clear(self, now_s)):
             return
-        asks_s = now_s + SETTLE_S * is_early
+        asks_s = max(now_s, reported_s)
         if not self.holds or self.holds[-1].is_asked or abs(self.holds[-1].asks_s - asks_s) > _ACTIVE_GAP_S:
             self.holds.append(_Hold(asks_s=asks_s, ends_s=now_s + min(_HELD_S_MAX, _HELD_SHARE_MAX * timeout_s)))
         self.holds[-1].partitions.append(partition)
@@ -181,7 +179,7 @@ class Switches:
     def needs_holds(self, now_s: float) -> bool:
         if not self.is_enabled or self._is_controller_unavailable or not self._placement.has_had_other_brokers:
             return False
-        return now_s - self._placement.changed_s < STALE_S_MAX
+        return self._placement.is_recent(now_s)
 
     def is_clear(self, order: SwitchOrder, now_s: float) -> bool:
         """Return whether the controller's last reply still applies, which saves a call for each new partition."""

@@ -140,6 +140,12 @@ class GatewayLimits:
     crossings_reported_max: int = 20
     """Maximum number of cross-zone traffic entries (client id, topic and cause) that a gateway reports individually for
     ``raylog doctor`` and the console. The rest are summed by cause."""
+    redirect_window_s: float = 600.0
+    """For how long after a routing change a gateway redirects clients, and holds batches to keep their order. The
+    default is twice the clients' metadata refresh interval. A value of 1 or less turns both off."""
+    shed_busy_min: float = 0.7
+    """A gateway closes connections to shed load only if it is busy for more than this share of the time. A value of 1
+    or more turns that off."""
     shed_connections_max: int = 200
     """Maximum number of connections that a gateway closes after each load report, if it is much busier than others at
     the same address."""

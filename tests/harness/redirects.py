@@ -56,6 +56,7 @@ class Site:
     def create(self, topic):
         self.cluster.create_topic(topic, PARTITIONS, {})
         self._topics.append(topic)
+        until(lambda: len(self.cluster.leader_ids) >= NODES, "every node has a leader")
 
     def place(self, nodes):
         """Move each topic's partitions to the leaders of these nodes."""
@@ -144,6 +145,8 @@ def three_nodes(folder, wal, **options):
         return Gateway(**arguments | {"usage": usage})
 
     with ExitStack() as stack, patch("raylog.testing._supervisor.Gateway", gateway):
+        # A starved process would take its own nodes for unreachable, and fail the batches in flight.
+        stack.enter_context(patch("raylog.gateway.leaders.reach._RESPONSE_S_MAX", PATIENCE_S))
         balancer = stack.enter_context(TcpBalancer())
         configs = {
             "listeners": "INSIDE://127.0.0.1:9092,OUTSIDE://127.0.0.1:9094",

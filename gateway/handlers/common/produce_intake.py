@@ -104,7 +104,7 @@ class _Intake:
             header = self._validate(batch, settings, codec)
             if header is None:
                 continue
-            redirect = redirector.check_batch(self._sender, route.name, batch, is_idempotent=header.producer_id >= 0)
+            redirect = redirector.check_batch(self._sender, route.name, batch, header=header)
             if not self._sender.admit(batch, header, redirect):
                 continue
             batch.route, batch.leader_id = route, leader_id

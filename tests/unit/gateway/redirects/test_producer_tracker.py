@@ -20,7 +20,10 @@ class Placement:
     def changed_since(self, version):
         return {}
 
-    def other_broker(self, name, number, zone):
+    def is_recent(self, now_s):
+        return True
+
+    def other_broker(self, name, number, zone, is_pinned):
         self.lookups += 1
         return self.broker
 

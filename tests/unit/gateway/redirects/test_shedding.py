@@ -8,7 +8,9 @@ from kio.schema.errors import ErrorCode
 
 from raylog.gateway.leaders.routing import OutOfReach
 from raylog.gateway.redirects.shedding import SERVED_S_MIN, LoadShedder, SheddingRule
+from raylog.model.limits import GatewayLimits
 
+LIMITS = GatewayLimits(shed_connections_max=20)
 NODES = frozenset({"other"})
 
 
@@ -58,12 +60,21 @@ class Connection:
 )
 def test_a_busy_gateway_sheds_its_excess_where_that_helps(sizes, options, busy, zone_mean, closed):
     connections = [Connection(size, **options) for size in sizes]
-    LoadShedder(20).shed(connections, 0, busy=busy, node_mean=busy, zone_mean=zone_mean)
+    LoadShedder(LIMITS).shed(connections, 0, busy=busy, node_mean=busy, zone_mean=zone_mean)
     assert sum(one.redirector.shed.call_count for one in connections) == closed
 
 
 def test_clients_that_keep_returning_are_shed_ever_less_often():
-    shedder, connections = LoadShedder(20), [Connection(10, is_load_balanced=False) for _ in range(2)]
+    shedder, connections = LoadShedder(LIMITS), [Connection(10, is_load_balanced=False) for _ in range(2)]
     for now_s in range(0, 3600, 10):
         shedder.shed(connections, now_s, busy=1.0, node_mean=0.5, zone_mean=1.0)
     assert sum(one.redirector.shed.call_count for one in connections) == 19
+
+
+@pytest.mark.parametrize(("busy_min", "shares"), [(0.7, [1.0, 0.2] * 5), (1, [1.01] * 10)])
+def test_nothing_is_shed_for_bursts_on_one_node_or_if_turned_off(busy_min, shares):
+    shedder = LoadShedder(GatewayLimits(shed_busy_min=busy_min))
+    connections = [Connection(10, is_load_balanced=False) for _ in range(4)]
+    for report, busy in enumerate(shares):
+        shedder.shed(connections, 10 * report, busy=busy, node_mean=busy / 2, zone_mean=busy / 2)
+    assert not any(one.redirector.shed.called for one in connections)
