@@ -15,6 +15,7 @@ from raylog.gateway.clients.api_errors import API_ERRORS
 from raylog.gateway.fetch.responses import FetchOutcome
 from raylog.gateway.registry import Api, EncodedResponse, Response
 from raylog.protocol.error_codes import error_codes
+from raylog.protocol.frame_memory import SIZE_BYTES
 from raylog.protocol.gather import Part
 from raylog.protocol.values import ms
 from raylog.protocol.wire import RequestHead, encode_response, read_response, with_correlation_id
@@ -90,3 +91,8 @@ def encode_throttled(head: RequestHead, response: Response, throttle_s: float) -
 
 def _encode_fetch(head: RequestHead, outcome: FetchOutcome, throttle_ms: int) -> tuple[list[Part], set[ErrorCode]]:
     return outcome.encode(partial(API_ERRORS[head.api_key].sent, version=head.api_version), throttle_ms)
+
+
+def decode_for_change(head: RequestHead, buffers: Sequence[Any]) -> Any:
+    """Decode a response that is ready to be sent, and has no file ranges."""
+    return read_response(head.api_key, head.api_version, b"".join(buffers)[SIZE_BYTES:])

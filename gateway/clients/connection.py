@@ -24,7 +24,7 @@ from raylog.gateway.authentication.mechanisms import (
 )
 from raylog.gateway.authentication.tls import certificate_user
 from raylog.gateway.broker.connection_zone import ConnectionZone
-from raylog.gateway.clients.answers import BUFFERS, encode_for_client, encode_throttled
+from raylog.gateway.clients.answers import BUFFERS, decode_for_change, encode_for_client, encode_throttled
 from raylog.gateway.clients.client_log import ClientLog
 from raylog.gateway.clients.gates import HandlerLimit, LoginGate, ReadingRule
 from raylog.gateway.clients.late_requests import serve_unless_late
@@ -60,7 +60,6 @@ from raylog.protocol.fetch_codec import FETCH_KEY
 from raylog.protocol.frame_memory import SIZE_BYTES
 from raylog.protocol.framing import FrameProtocol
 from raylog.protocol.internal import ERROR_BIT
-from raylog.protocol.kafka.records import ProduceResponse
 from raylog.protocol.list_offsets_codec import read_any_request
 from raylog.protocol.topic_produce import PRODUCE, ProduceRecogniser, ProduceShapes, TopicProduce
 from raylog.protocol.turns import TurnQueue, Turns
@@ -519,14 +518,11 @@ class ClientConnection(FrameProtocol):
 
     def _response_ready(self, pending: PendingResponse, context: RequestContext, response: Response) -> None:
         head, redirector = pending.head, self.redirector
-        hinted = redirector.hints.pop(head.correlation_id, None) if redirector.hints else None
         if redirector.closing.is_throttling and head.api_key == PRODUCE:
             pending.throttled_until_s = max(pending.throttled_until_s, redirector.closing.throttle(pending.received_s))
         try:
-            if isinstance(response, BUFFERS) and (hinted or response[0] & _ERROR_FLAG):
+            if isinstance(response, BUFFERS) and response[0] & _ERROR_FLAG:
                 response = read_response(head.api_key, head.api_version, response)
-            if hinted and isinstance(response, ProduceResponse):
-                response = redirector.with_hint(hinted, response)
             if isinstance(response, BUFFERS):
                 pending.buffers = with_correlation_id(response, head.correlation_id, request=False)
             else:
@@ -556,9 +552,17 @@ class ClientConnection(FrameProtocol):
         if not ready:
             return
         now = self._clock.monotonic()
-        request_bytes = 0
+        request_bytes, hints = 0, self.redirector.hints
         for pending in ready:
             buffers = pending.buffers or ()
+            if (
+                hints
+                and buffers
+                and pending.api.key == PRODUCE
+                and (name := hints.pop(pending.head.correlation_id, ""))
+            ):
+                response = self.redirector.with_hint(name, decode_for_change(pending.head, buffers))
+                buffers, _ = encode_for_client(pending.api, pending.head, response)
             if pending.api.key == FETCH_KEY and not self._queue:
                 response_bytes = self.write_now(buffers)
             else:
@@ -616,6 +620,11 @@ class ClientConnection(FrameProtocol):
                 self.limit_read_ahead()
             if self._pipeline is not None:
                 self._pipeline.window.was_held = True
+
+    def extend_limits(self, *, is_extended: bool) -> None:
+        if is_extended != self._reading.is_extended and not self._is_gone:
+            self._reading.is_extended = is_extended
+            self._regulate_reading()
 
     def pause_requests(self) -> None:
         self._reading.hold()

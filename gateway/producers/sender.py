@@ -95,8 +95,8 @@ class ProduceSender:
         """The requests that may have a batch to send, by number."""
         self._ready_numbers: list[int] = []
         """The keys of ``_ready``, as a heap."""
-        self._holds: dict[Hashable, int] = {}
-        """The number of holds on each partition that has any."""
+        self._holds: dict[Hashable, list[int]] = {}
+        """For each held partition, the first request of each of its holds, in ascending order."""
         self._awaited_budgets: set[Budget] = set()
         self._is_sending = False
         self._is_closed = False
@@ -158,21 +158,23 @@ class ProduceSender:
         else:
             self._send_ready(delivery)
 
-    def hold(self, partition: Hashable) -> None:
-        """Send no batch of a partition until ``release``, because earlier ones may be in another gateway."""
-        self._holds[partition] = self._holds.get(partition, 0) + 1
+    def hold(self, partition: Hashable, first_request: int) -> None:
+        """Keep a partition's batches from this request on until ``release``. Earlier ones may be in another gateway."""
+        self._holds.setdefault(partition, []).append(first_request)
 
-    def release(self, partitions: list[Hashable]) -> None:
+    def release(self, partitions: list[Hashable], first_request: int) -> None:
         for partition in partitions:
-            if others := self._holds.pop(partition) - 1:
-                self._holds[partition] = others
-            elif (turn := self._order.next(partition)) is not None:
+            self._holds[partition].remove(first_request)
+            if not self._holds[partition]:
+                del self._holds[partition]
+            if (turn := self._order.next(partition)) is not None:
                 self._mark_ready(turn.batch.delivery)
         self._send_ready()
 
     def oldest_request(self, partition: Hashable) -> float:
         """Return the request number of a partition's oldest batch that has no outcome and is not held, or infinity."""
-        turns = self._order.first_sent(partition), None if partition in self._holds else self._order.next(partition)
+        unsent = self._order.next(partition)
+        turns = self._order.first_sent(partition), None if unsent is None or self._is_held(unsent) else unsent
         return min([float(turn.request) for turn in turns if turn is not None], default=math.inf)
 
     def fail_blocking_requests(self, now_s: float) -> None:
@@ -241,7 +243,7 @@ class ProduceSender:
             turn = batch.turn
             if turn is None or turn.chain is not None:
                 continue
-            is_held = bool(self._holds) and turn.partition in self._holds
+            is_held = bool(self._holds) and self._is_held(turn)
             if (
                 is_held
                 or batch.awaits_codec
@@ -320,6 +322,10 @@ class ProduceSender:
         self._backlog.add(request.channel, len(request.batches))
 
     # Waiting
+
+    def _is_held(self, turn: Turn[Batch]) -> bool:
+        holds = self._holds.get(turn.partition)
+        return holds is not None and turn.request >= holds[0]
 
     def _has_room(self, budget: Budget) -> bool:
         """Return whether a leader's budget allows another request. If not, resume sending once it does."""

@@ -7,7 +7,7 @@ from raylog.gateway.broker.redirect_backoff import RedirectBackoff
 from raylog.gateway.producers.delivery import Batch
 from raylog.gateway.redirects.libraries import Means
 from raylog.gateway.redirects.placement import SETTLE_S, Changed, Placement, affected
-from raylog.gateway.redirects.switches import SwitchOrder
+from raylog.gateway.redirects.switches import Drain, SwitchOrder
 
 _PARTITIONS_MAX: Final = 20_000
 """How many partitions are tracked per connection. Further ones are left to the client's periodic refresh."""
@@ -16,7 +16,7 @@ _PINNED_REDIRECTS_MAX: Final = 4
 
 
 class _Partition:
-    __slots__ = ("backoff", "has_left", "is_expected", "key", "redirects", "written_s")
+    __slots__ = ("backlog", "backoff", "has_left", "is_expected", "key", "redirects", "reported_s", "written_s")
 
     def __init__(self, key: Hashable) -> None:
         self.key = key
@@ -24,6 +24,10 @@ class _Partition:
         self.redirects = 0
         self.is_expected = True
         """Whether the next batch may follow batches that the producer has sent to another gateway."""
+        self.backlog: Drain | None = None
+        """What was unread when the partition returned. Those batches precede the other gateway's, and are not held."""
+        self.reported_s = 0.0
+        """By when all gateways have reported the change that made it stray."""
         self.backoff: RedirectBackoff | None = None
         """None unless the partition is stray."""
         self.has_left = False
@@ -65,8 +69,8 @@ class ProducerTracker:
                 return None
             partition = self._add(name, batch, now_s)
         partition.written_s = now_s
-        order = self.order
-        if partition.is_expected and order is not None:
+        order, backlog = self.order, partition.backlog
+        if partition.is_expected and order is not None and (backlog is None or backlog.last_request is not None):
             partition.is_expected = False
             if not is_first:
                 reported_s = self._placement.reported_s(name, batch.index, self._zone())
@@ -75,7 +79,10 @@ class ProducerTracker:
             return None
         if order is not None:
             order.note_stray(partition.key, now_s)
-            if not order.is_protected:
+            if self._means is None or not (partition.has_left or self._means is Means.ERROR):
+                return None
+            timeout_s = batch.delivery.timeout_ms / 1000
+            if not order.request_redirect(now_s, timeout_s=timeout_s, reported_s=partition.reported_s):
                 return None
         if not (partition.has_left or self._means is Means.ERROR) or not partition.backoff.take_turn(now_s):
             return None
@@ -89,6 +96,8 @@ class ProducerTracker:
         count = 0
         for name in self._topics if changed is None else [name for name in changed if name in self._topics]:
             partitions, zone = self._topics[name], self._zone()
+            if self.order is not None:
+                self.order.note_routing_change(now_s)
             for number in affected(partitions, changed, name):
                 self._locate(name, number, partitions[number], zone, now_s)
                 count += 1
@@ -117,8 +126,9 @@ class ProducerTracker:
         is_stray = self._placement.other_broker(name, number, zone, is_pinned=self._is_pinned) is not None
         if is_stray and partition.backoff is None:
             partition.backoff, partition.has_left = RedirectBackoff(now_s + SETTLE_S), True
-            partition.redirects = 0
+            partition.redirects, partition.reported_s = 0, now_s + SETTLE_S
             if self.order is not None and self._placement.is_recent(now_s):
                 self.order.note_stray(partition.key, now_s)
         elif not is_stray and partition.backoff is not None:
             partition.backoff, partition.has_left, partition.is_expected = None, False, True
+            partition.backlog = None if self.order is None else self.order.note_routing_change(now_s)

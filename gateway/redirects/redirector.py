@@ -138,7 +138,13 @@ class Redirector:
         return ErrorCode.not_leader_or_follower if means is Means.ERROR else None
 
     def with_hint(self, name: str, response: ProduceResponse) -> ProduceResponse:
-        """Add the partition's broker to a response for librdkafka, which writes one partition per request."""
+        """Add the partition's broker to a response for librdkafka, which writes one partition per request.
+
+        Call this just before sending. An outdated hint would send the client where no gateway expects it.
+        """
+        order = None if self._producer is None else self._producer.order
+        if order is None or not order.drains_quickly(self._shared.clock.monotonic()):
+            return response
         if len(response.responses) != 1 or len(response.responses[0].partition_responses) != 1:
             return response
         placement, topic = self._shared.placement, response.responses[0]
@@ -214,11 +220,11 @@ class Redirector:
             self._may_close &= is_idempotent or self._library.has_free_close
         if library is None:
             return
+        means = Means.ERROR if is_idempotent else library.without_idempotence
         order: SwitchOrder | None = None
         if not (is_idempotent and library.drains):
             key = self._connection.host, self._client_id[:_CLIENT_ID_CHARS_MAX]
-            order = SwitchOrder(shared.switches, key, self._connection, sender)
-        means = Means.ERROR if is_idempotent else library.without_idempotence
+            order = SwitchOrder(shared.switches, key, self._connection, sender, is_strict=means is not Means.ERROR)
         is_pinned = ignores_partner_changes(self._connection)
         self._producer = ProducerTracker(shared.placement, self._zone, means, order, is_pinned=is_pinned)
         shared.producers[self._producer] = None

@@ -180,6 +180,12 @@ class FrameProtocol(asyncio.BufferedProtocol):
         return connection is not None and system.is_readable(connection)
 
     @property
+    def unread_bytes(self) -> int:
+        """The number of bytes in the socket's receive buffer."""
+        connection = None if self._transport is None or self.is_closed else self._transport.get_extra_info("socket")
+        return 0 if connection is None else system.unread_bytes(connection)
+
+    @property
     def silent_s(self) -> float:
         """The time since the peer's last bytes reached this machine. Infinite once this side has closed."""
         connection = None if self._transport is None or self.is_closed else self._transport.get_extra_info("socket")

@@ -13,6 +13,7 @@ from tests.harness.redirects import Program, check_moves, check_shedding, python
 pytestmark = pytest.mark.long
 
 LIBRDKAFKA, KAFKA_PYTHON, AIOKAFKA = map(python_command, ("librdkafka", "kafka-python", "aiokafka"))
+TWO_REQUESTS = Limits(gateway=GatewayLimits(connection_requests_max=2))
 PROGRAMS = {
     "librdkafka": Program(LIBRDKAFKA),
     "librdkafka-no-retries": Program(LIBRDKAFKA, {"retries": 0}),
@@ -46,15 +47,33 @@ def test_a_saturated_gateway_sheds_one_of_two_producers(tmp_path):
         site.audit()
 
 
-def test_producers_with_a_backlog_in_their_sockets_keep_their_order(tmp_path):
-    """The previous gateway reads two requests at a time, more slowly than the producers send them."""
-    programs = {name: PROGRAMS[name] for name in ("librdkafka-no-retries", "kafka-python-no-retries")}
-    with three_nodes(tmp_path, "file", limits=Limits(gateway=GatewayLimits(connection_requests_max=2))) as site:
+def test_a_producer_whose_backlog_exceeds_its_timeout_is_redirected_once_it_has_caught_up(tmp_path):
+    """The previous gateway reads four requests a second, while the producers send twenty."""
+    programs = {
+        "librdkafka": Program(LIBRDKAFKA, {"retries": 0, "request.timeout.ms": 4000}),
+        "kafka-python": PROGRAMS["kafka-python-no-retries"],
+    }
+    with three_nodes(tmp_path, "file", limits=TWO_REQUESTS) as site:
         site.start(programs, site.cluster.bootstrap, (0, 1, 1), pause_ms=50)
-        site.stray_delay_s = 0.15
+        site.stray_delay_s = 0.5
         site.place((2, 1, 1))
+        until(lambda: site.delayed_batches["librdkafka"] >= 26, "a hold would have run out of time")
+        site.stray_delay_s = 0
         site.await_nodes(programs, (2, 1, 1))
         site.audit()
+
+
+def test_gateways_that_swap_partitions_drain_connections_that_are_full_of_held_batches(tmp_path):
+    programs = {"librdkafka": Program(LIBRDKAFKA, {"retries": 0, "topic.metadata.refresh.interval.ms": 300})}
+    with three_nodes(tmp_path, "file", limits=TWO_REQUESTS) as site:
+        site.start(programs, site.cluster.bootstrap, (0, 1, 2), pause_ms=20)
+        site.place((1, 0, 2))
+        site.await_nodes(programs, (1, 0, 2))
+        site.audit()
+        for node in (0, 1):
+            assert (
+                site.cluster.gateway_registries[node].get_sample_value("raylog_gateway_unordered_switches_total") == 0
+            )
 
 
 def test_clients_follow_a_change_of_partner_although_no_epoch_rises(tmp_path):

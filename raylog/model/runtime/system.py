@@ -19,6 +19,7 @@ import resource
 import select
 import socket
 import sys
+import termios
 import threading
 import time
 from collections.abc import Callable
@@ -239,6 +240,13 @@ def is_readable(connection: socket.socket) -> bool:
     watch = select.poll()
     watch.register(connection.fileno(), select.POLLIN)
     return bool(watch.poll(0))
+
+
+def unread_bytes(connection: socket.socket) -> int:
+    """Return the number of bytes in the open socket's receive buffer."""
+    if connection.fileno() < 0:
+        return 0
+    return int.from_bytes(fcntl.ioctl(connection.fileno(), termios.FIONREAD, bytes(4)), sys.byteorder)
 
 
 def is_reset(connection: socket.socket) -> bool:
