@@ -148,6 +148,11 @@ def ignores_partner_changes(client: MetadataClient) -> bool:
     return (2, 4) <= librdkafka_release(client) < (2, 8)
 
 
+def duplicates_at_omitted_brokers(client: MetadataClient) -> bool:
+    """Return whether the client resends, without idempotence, what is in flight to a broker that Metadata omits."""
+    return not client.has_producer_id and librdkafka_release(client) >= (2, 10)
+
+
 def views_for_producers(
     routes: RouteIndex, topic: TopicRoute, views: Iterable[MetadataResponsePartition], ids: int
 ) -> Iterator[MetadataResponsePartition]:

@@ -21,7 +21,7 @@ from kio.schema.types import TopicName
 from raylog.gateway.broker.balancer_view import with_spare_ids
 from raylog.gateway.broker.cluster_view import partition_view
 from raylog.gateway.broker.metadata_cache import Audience, TopicEncoder
-from raylog.gateway.broker.producer_view import broker_view, ignores_partner_changes
+from raylog.gateway.broker.producer_view import broker_view, duplicates_at_omitted_brokers, ignores_partner_changes
 from raylog.gateway.context import RequestContext
 from raylog.gateway.handlers.common.topic_creation import create_topics
 from raylog.gateway.registry import handles
@@ -120,10 +120,25 @@ async def _entries(
 def _brokers(context: RequestContext, brokers: Sequence[BrokerEndpoint]) -> tuple[MetadataResponseBroker, ...]:
     if context.client.listener.is_load_balanced:
         brokers = with_spare_ids(brokers, context.client)
+    elif _needs_own_broker(context):
+        brokers = (*brokers, context.shown_broker)
     return tuple(
         MetadataResponseBroker(node_id=broker_id(one.broker_id), host=at.host, port=i32(at.port), rack=one.rack)
         for one in brokers
         for at in [context.address_of(one)]
+    )
+
+
+def _needs_own_broker(context: RequestContext) -> bool:
+    """Return whether to list this gateway's broker although the routing table omits it, as it does after a pause.
+
+    Otherwise librdkafka would drop this connection, and resend the batches that follow the request regardless of
+    ``retries``. The broker leads no partition, so the producer still leaves.
+    """
+    return (
+        context.shown_broker.broker_id not in context.shown_routes.broker_places
+        and duplicates_at_omitted_brokers(context.client)
+        and context.client.redirector.has_produced
     )
 
 

@@ -171,6 +171,11 @@ class Redirector:
             self._shared.metrics.redirects.labels(Means.ERROR.value).inc(len(entries))
         return entries
 
+    @property
+    def has_produced(self) -> bool:
+        """Whether the connection has carried a batch that gets a response."""
+        return self._has_produced
+
     def new_bytes(self, total_bytes: int) -> int:
         """Return by how much the connection's traffic has grown since the last call."""
         counted_bytes, self._counted_bytes = self._counted_bytes, total_bytes

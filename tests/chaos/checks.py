@@ -5,7 +5,9 @@ producers. This module adds the order of the other producers, whole transactions
 than it should have.
 """
 
+from collections import defaultdict
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 
 from raylog.lab.history.checker import check
 from raylog.lab.history.history import History, Part
@@ -18,6 +20,7 @@ _UPLOADED_SHARE_MIN = 0.1
 def anomalies(events: Sequence[Event]) -> list[str]:
     """Return a sentence for each anomaly. Its first words classify it."""
     history = history_of(iter(events))
+    _separate_abandoned_copies(events, history)
     offsets = {found.value: found.offset for log in history.logs.values() for found in log}
     return [
         *check(history),
@@ -26,6 +29,27 @@ def anomalies(events: Sequence[Event]) -> list[str]:
         *_idle_producers(history),
         *_missing_uploads(events, offsets),
     ]
+
+
+def _separate_abandoned_copies(events: Sequence[Event], history: History) -> None:
+    """Turn the extra copies that abandoned batches explain (``tests.chaos.resends``) into unacknowledged records.
+
+    A batch explains at most one copy of each record, and no more copies than it had records.
+    """
+    batches = {batch.values[0]: batch for batch in history.batches if not batch.is_idempotent}
+    copies: defaultdict[str, list[int]] = defaultdict(list)
+    for log in history.logs.values():
+        for found in log:
+            copies[found.value].append(found.offset)
+    renamed: dict[tuple[str, int], str] = {}
+    for event in (event for event in events if event["event"] == "abandoned"):
+        for label in [one for one in event["labels"] if one in batches and len(copies[one]) > 1][: event["count"]]:
+            offset = next(one for one in copies[label] if one != batches[label].base_offset)
+            copies[label].remove(offset)
+            name = renamed[label, offset] = f"{label} (abandoned, @{offset})"
+            history.batches.append(replace(batches[label], values=(name,), is_acknowledged=False))
+    for records in (*history.logs.values(), *(poll.found for poll in history.polls)):
+        records[:] = [one._replace(value=renamed.get((one.value, one.offset), one.value)) for one in records]
 
 
 def _plain_order(events: Sequence[Event], history: History, offsets: dict[str, int]) -> Iterator[str]:

@@ -2,7 +2,6 @@
 
 import base64
 import json
-import re
 import shutil
 import subprocess
 import threading
@@ -19,10 +18,9 @@ from confluent_kafka import KafkaError, KafkaException, Message, Producer
 from raylog.lab.history.history import UNKNOWN_OFFSET
 from tests.chaos.payloads import HEADER
 from tests.chaos.plans import PATIENCE_S, Burst, Outcome, Plan, Report
+from tests.chaos.resends import ResendLog
 from tests.harness.programs import NoProgramError
 from tests.interop.builds import java_command
-
-_RESENT = re.compile(r"\[(\d+)\]: MessageSet .* encountered error: Broker: .*\(actions [^)]*Refresh")
 
 
 class Librdkafka:
@@ -35,28 +33,14 @@ class Librdkafka:
         return _LibrdkafkaProducer(plan).run()
 
 
-class _ResendLog:
-    """A librdkafka logger that collects the partitions with resent batches.
-
-    After an error that makes it refresh its metadata, such as NOT_LEADER_OR_FOLLOWER, librdkafka resends a batch even
-    with ``retries=0``. Only its debug log reveals this.
-    """
-
-    def __init__(self, partitions: set[int]) -> None:
-        self._partitions = partitions
-
-    def log(self, _level: int, template: str, *arguments: object) -> None:
-        if found := _RESENT.search(template % arguments):
-            self._partitions.add(int(found[1]))
-
-
 class _LibrdkafkaProducer:
     def __init__(self, plan: Plan) -> None:
         self._plan = plan
-        self._outcome = Outcome()
+        self._log = ResendLog(lambda count, labels: self._outcome.abandoned.append((count, labels)))
+        self._outcome: Outcome = Outcome(resent=self._log.partitions)
         settings: dict[str, Any] = {**plan.settings}
         if settings.get("retries") == "0":
-            settings |= {"log_level": 7, "debug": "msg", "logger": _ResendLog(self._outcome.resent)}
+            settings |= self._log.settings
         self._producer = Producer(settings)
 
     def run(self) -> Outcome:
@@ -91,6 +75,7 @@ class _LibrdkafkaProducer:
 
     def _send(self, burst: Burst) -> None:
         for record in burst.records:
+            self._log.pending[record.number] = record.partition, record.label
             self._producer.produce(
                 self._plan.topic,
                 record.body,
@@ -102,6 +87,7 @@ class _LibrdkafkaProducer:
             time.sleep(record.pause_ms / 1000)
 
     def _note(self, number: int, error: KafkaError | None, message: Message) -> None:
+        del self._log.pending[number]
         offset = message.offset()
         report = Report(number, UNKNOWN_OFFSET if offset is None else offset, error.name() if error else "")
         self._outcome.reports.append(report)

@@ -65,6 +65,8 @@ class Outcome:
     resent: set[int] = field(default_factory=set)
     """The partitions for which the library resent a batch in spite of ``retries=0``, or changed brokers without
     waiting for the batches in flight. Raylog keeps the order only on one connection."""
+    abandoned: list[tuple[int, list[str]]] = field(default_factory=list)
+    """For each abandoned batch (``tests.chaos.resends``), its number of records and the labels that they may have."""
     fatal: str = ""
     """The error that made the producer unusable, if any."""
 

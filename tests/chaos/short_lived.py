@@ -107,6 +107,8 @@ class ProducerSeries(Client):
         if outcome.resent:
             labels = [one.label for burst in plan.bursts for one in burst.records if one.partition in outcome.resent]
             self.journal.write("resent", producer=self.name, labels=labels)
+        for size, labels in outcome.abandoned:
+            self.journal.write("abandoned", count=size, labels=labels)
         reports = {report.number: report for report in outcome.reports}
         for burst, is_committed in zip_longest(plan.bursts, outcome.committed):
             numbers = [record.number for record in burst.records]

@@ -18,6 +18,7 @@ from raylog.lab.shapes import Steady, arrivals, zipf
 from tests.chaos.mover import Mover
 from tests.chaos.plans import Kind, Library
 from tests.chaos.readers import AiokafkaGroup, Reader
+from tests.chaos.resends import PlainProducer
 from tests.chaos.short_lived import ProducerSeries, client_id
 
 _PARTITIONS = 4
@@ -129,7 +130,7 @@ class Workload:
         topic, _ = topics_of(wal)
         for kind in ("idempotent-1", "idempotent-2", "plain"):
             rate = Steady(per_second=self._per_second)
-            producer = NumberedProducer(
+            producer = (PlainProducer if kind == "plain" else NumberedProducer)(
                 f"{topic}-{kind}",
                 self._place,
                 self._journal,

@@ -126,6 +126,25 @@ def test_a_resend_explains_reordering_only_in_its_partition(partition: int, expe
     assert found_after(resend, Kind.PLAIN, tmp_path) == expected
 
 
+@pytest.mark.parametrize(
+    ("kind", "repeated", "count", "expected"),
+    [
+        (Kind.PLAIN, [0], 1, set()),
+        (Kind.PLAIN, [0, 1], 2, set()),
+        (Kind.PLAIN, [0, 1], 1, {"duplicate"}),
+        (Kind.PLAIN, [0, 0], 2, {"duplicate"}),
+        (Kind.PLAIN, [2], 2, {"duplicate"}),
+        (Kind.IDEMPOTENT, [0], 1, {"duplicate", "order"}),
+    ],
+)
+def test_an_abandoned_batch_explains_one_copy_of_its_own_records(kind, repeated, count, expected, tmp_path):
+    def abandon(log: list[str], outcome: Outcome) -> None:
+        outcome.abandoned.append((count, log[:2]))
+        log[:0] = [log[index] for index in repeated]
+
+    assert found_after(abandon, kind, tmp_path) == expected
+
+
 def test_a_transaction_is_visible_entirely_and_only_if_committed(tmp_path: Path) -> None:
     assert "torn transaction" in found_after(lose_first, Kind.TRANSACTIONAL, tmp_path)
     assert found_after(report_abort, Kind.TRANSACTIONAL, tmp_path) == {"aborted write", "not tested"}
