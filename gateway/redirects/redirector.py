@@ -123,6 +123,8 @@ class Redirector:
             return ErrorCode.not_leader_or_follower
         if self._producer is None:
             return None
+        if self._producer.order is not None:
+            self._producer.order.timestamp_ms = header.max_timestamp_ms
         is_first = header.base_sequence == 0 and header.producer_id >= 0
         means = self._producer.note_batch(name, batch, sender.last_request_s, is_first=is_first)
         if means is None or self.closing.is_started:

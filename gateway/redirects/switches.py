@@ -46,6 +46,9 @@ _STALLED_S_MAX: Final = 60.0
 """A connection that has been inactive for this long counts as read. Its client has stopped reading responses."""
 _UNSENT_BYTES_MAX: Final = 16 << 20
 """More than a client's socket and the network hold. A saturated connection is never found empty."""
+_USUAL_UNSENT_BYTES_MAX: Final = 5 << 20
+"""Linux's default limit of a send buffer, and a request. This suffices if a record is also newer than the drain.
+Neither is proof alone, because clients choose their buffers and their timestamps."""
 _REDIRECTED_BYTES_MAX: Final = 64 << 20
 """How much a gateway's redirects may be expected to put on hold at a time. A gateway without memory cannot drain."""
 _DRAINS_MAX: Final = 400
@@ -89,7 +92,8 @@ class _Hold:
 class Drain:
     ticket: Ticket
     started_s: float
-    until_bytes: int
+    started_ms: int
+    arrived_bytes: int
     empty_samples: int = 0
     last_request: int | None = None
     """The last request that may have been sent before the drain started, once it has been read."""
@@ -113,6 +117,8 @@ class SwitchOrder:
         self.is_strict = is_strict
         self.trial: _Trial | None = None
         self.key = key
+        self.timestamp_ms = -1
+        """The newest timestamp in the last batch that was read."""
         self.holds: list[_Hold] = []
         self.drains: deque[Drain] = deque()
         self.strays: dict[Hashable, float] = {}
@@ -127,6 +133,7 @@ class SwitchOrder:
         self._drained = NO_TICKET
         self._backlogs: deque[Drain] = deque()
         """What was unread at each routing change. It may contain stray partitions that are not known yet."""
+        self._wants_trial = False
         self._trial_s_max = 0.0
         self._trials_from_s = self._trials_until_s = -inf
         self._passed_s = -inf
@@ -138,6 +145,12 @@ class SwitchOrder:
     @property
     def is_reported(self) -> bool:
         return bool(self.strays or self._backlogs)
+
+    @property
+    def waiting_since_s(self) -> float:
+        """When the oldest hold, drain or trial started, or minus infinity if there is none."""
+        starts_s = [hold.asks_s for hold in self.holds] + [drain.started_s for drain in self.drains]
+        return min(starts_s + ([self.trial.own.started_s] if self.trial else []), default=-inf)
 
     def note_routing_change(self, now_s: float) -> Drain | None:
         """Return the drain of the requests that the client has sent before the change, if any are unread."""
@@ -154,7 +167,7 @@ class SwitchOrder:
             return self.is_protected
         if now_s > self._trials_until_s:
             self._trials_from_s, self._passed_s = reported_s, -inf
-        self._trials_until_s = now_s + _STRAY_S
+        self._wants_trial, self._trials_until_s = True, now_s + _STRAY_S
         self._trial_s_max = _TRIAL_SHARE_MAX * min(timeout_s, _TIMEOUT_S_MAX)
         if self._passed_s < reported_s or not self.drains_quickly(now_s):
             return False
@@ -169,13 +182,13 @@ class SwitchOrder:
 
     def advance_trial(self, now_s: float) -> None:
         if (trial := self.trial) is None:
-            if self._trials_from_s <= now_s <= self._trials_until_s:
+            if self._wants_trial and self._trials_from_s <= now_s <= self._trials_until_s:
                 self.trial = _Trial(own=self._new_drain(NO_TICKET, now_s), first_bytes=self._connection.request_bytes)
         elif not (trial.awaits_others or self.holds) and _precedes(trial.own, self._oldest_stray()):
             self._tried_s = now_s - trial.own.started_s
             self._tried_bytes = self._connection.request_bytes - trial.first_bytes
             self._passed_s = trial.own.started_s if self._tried_s <= self._trial_s_max else -inf
-            self.trial, self._trials_from_s = None, now_s + _IDLE_GAP_S
+            self.trial, self._wants_trial, self._trials_from_s = None, False, now_s + _IDLE_GAP_S
 
     def note_stray(self, partition: Hashable, now_s: float) -> None:
         if self._switches.is_enabled:
@@ -237,8 +250,8 @@ class SwitchOrder:
             self.release(hold)
 
     def _new_drain(self, ticket: Ticket, now_s: float) -> Drain:
-        until_bytes = self._connection.request_bytes + self._connection.unread_bytes + _UNSENT_BYTES_MAX
-        return Drain(ticket=ticket, started_s=now_s, until_bytes=until_bytes)
+        arrived_bytes = self._connection.request_bytes + self._connection.unread_bytes
+        return Drain(ticket=ticket, started_s=now_s, started_ms=self._switches.wall_ms(), arrived_bytes=arrived_bytes)
 
     def _oldest_stray(self) -> float:
         return min(map(self._sender.oldest_request, self.strays), default=inf)
@@ -250,7 +263,9 @@ class SwitchOrder:
             is_empty = not connection.has_unread or now_s - connection.last_active_s > _STALLED_S_MAX
             for drain in unread:
                 drain.empty_samples += is_empty
-                is_read = drain.empty_samples >= _EMPTY_SAMPLES or connection.request_bytes >= drain.until_bytes
+                is_newer = drain.started_ms < self.timestamp_ms <= self._switches.wall_ms()
+                until_bytes = drain.arrived_bytes + (_USUAL_UNSENT_BYTES_MAX if is_newer else _UNSENT_BYTES_MAX)
+                is_read = drain.empty_samples >= _EMPTY_SAMPLES or connection.request_bytes >= until_bytes
                 if now_s - drain.started_s >= SETTLE_S if connection.is_closed else is_read:
                     drain.last_request = self._sender.last_request
         while self._backlogs and self._backlogs[0].last_request is not None:
@@ -288,6 +303,9 @@ class Switches:
     def is_enabled(self) -> bool:
         return self._placement.routes.table.metadata_version >= PARTNERS_SINCE
 
+    def wall_ms(self) -> int:
+        return self._clock.wall_ms()
+
     def needs_holds(self, now_s: float) -> bool:
         if not self.is_enabled or self._is_controller_unavailable or not self._placement.has_had_other_brokers:
             return False
@@ -315,9 +333,9 @@ class Switches:
         while True:
             if not (self._active or self._is_listed or self._is_controller_unavailable):
                 await self._has_news.wait()
-            elif not any(order.holds or order.drains or order.trial for order in self._active):
+            elif (pause_s := self._pause_s(self._clock.monotonic())) > 0:
                 with suppress(TimeoutError):
-                    async with asyncio.timeout(_IDLE_GAP_S):
+                    async with asyncio.timeout(pause_s):
                         await self._has_news.wait()
             self._has_news.clear()
             try:
@@ -329,6 +347,11 @@ class Switches:
             self._expire(self._clock.monotonic())
             spread_s = len(self._placement.routes.table.brokers) / _GATEWAY_CALLS_PER_S
             await self._clock.sleep(min(_IDLE_GAP_S, max(_ACTIVE_GAP_S, spread_s)))
+
+    def _pause_s(self, now_s: float) -> float:
+        """Return the time to add to the gap. Long waits mean overload, which frequent calls would make worse."""
+        since_s = max([order.waiting_since_s for order in self._active], default=-inf)
+        return min(_IDLE_GAP_S, (now_s - since_s) / 2 - _ACTIVE_GAP_S)
 
     async def _sync(self) -> None:
         now_s = self._clock.monotonic()

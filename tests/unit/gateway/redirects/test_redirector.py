@@ -41,7 +41,7 @@ class Gateway:
 
     def write(self, now_s, sequence=1):
         self.now_s = self.sender.last_request_s = now_s
-        header = SimpleNamespace(producer_id=1, base_sequence=sequence)
+        header = SimpleNamespace(producer_id=1, base_sequence=sequence, max_timestamp_ms=0)
         return self.redirector.check_batch(self.sender, "events", BATCH, header=header)
 
     def rejections(self):

@@ -23,12 +23,14 @@ class Connection:
         self.site, self.placement = site, switches._placement
         self.is_closed = self.has_unread = False
         self.request_bytes = self.unread_bytes = self.last_active_s = 0
+        self.age_s = 3600
         self.extend_limits = Mock()
         sender = Mock(last_request=1, oldest_request=lambda _: inf)
         self.order = SwitchOrder(switches, ("host", "app"), self, sender, is_strict=True)
         self.tracker = ProducerTracker(self.placement, lambda: None, means, self.order)
 
     def write(self, *, is_first=False):
+        self.order.timestamp_ms = 1000 * (self.site.now_s - self.age_s)
         return self.tracker.note_batch("events", BATCH, self.site.now_s, is_first=is_first)
 
     def route(self, other_broker):
@@ -39,7 +41,7 @@ class Connection:
 class Site:
     def __init__(self):
         self.now_s, self.gateways, self.connections = 0.0, {}, []
-        self.clock = SimpleNamespace(monotonic=lambda: self.now_s, wall_ms=lambda: 1)
+        self.clock = SimpleNamespace(monotonic=lambda: self.now_s, wall_ms=lambda: int(1000 * self.now_s))
         self.controller = BrokerSwitches(self.clock)
 
     def connect(self, name, means=Means.HINT):
@@ -80,6 +82,16 @@ async def test_a_backlog_at_another_gateway_postpones_a_redirect(means):
     assert not await site.run(60, [quick, slow])
     slow.has_unread = False
     assert await site.run(8, [quick, slow]) == {quick, slow}
+
+
+@pytest.mark.parametrize(
+    ("unread_mib", "age_s", "is_redirected"), [(1, 3, True), (9, 3, False), (1, 12, False), (1, -60, False)]
+)
+async def test_a_short_backlog_must_show_in_both_bytes_and_timestamps(unread_mib, age_s, is_redirected):
+    site = Site()
+    writer = site.straying("old", has_unread=True)
+    writer.unread_bytes, writer.age_s = unread_mib * MIB, age_s
+    assert bool(await site.run(30, [writer])) == is_redirected
 
 
 async def test_a_hold_lasts_until_the_whole_socket_is_read_however_old_its_last_stray_batch_is():
