@@ -21,19 +21,22 @@ class CpuCap:
     """One control group. Raises ServerError if it cannot be created."""
 
     def __init__(self, name: str, cores: float) -> None:
-        is_v2 = (_ROOT / "cgroup.controllers").exists()
+        self._is_v2 = is_v2 = (_ROOT / "cgroup.controllers").exists()
         self._group = (_ROOT if is_v2 else _ROOT / "cpu") / f"raylog-bench-{os.getpid()}-{name}"
-        quota_us = round(cores * _PERIOD_US)
         try:
             self._group.mkdir()
-            if is_v2:
-                (self._group / "cpu.max").write_text(f"{quota_us} {_PERIOD_US}")
-            else:
-                (self._group / "cpu.cfs_period_us").write_text(str(_PERIOD_US))
-                (self._group / "cpu.cfs_quota_us").write_text(str(quota_us))
+            self.set(cores)
         except OSError as error:
             self.close()
             raise ServerError(f"Cannot cap a node's CPU time ({error}): run this as root on Linux.") from None
+
+    def set(self, cores: float) -> None:
+        quota_us = round(cores * _PERIOD_US)
+        if self._is_v2:
+            (self._group / "cpu.max").write_text(f"{quota_us} {_PERIOD_US}")
+        else:
+            (self._group / "cpu.cfs_period_us").write_text(str(_PERIOD_US))
+            (self._group / "cpu.cfs_quota_us").write_text(str(quota_us))
 
     def add(self, processes: Iterable[psutil.Process]) -> None:
         """Put the processes, and those that they start from now on, under the cap."""

@@ -2,8 +2,14 @@
 
 A real Ray cluster runs on this machine, with a folder as its bucket. Each node is capped to a fraction of a core, so
 that a new node adds capacity. The producers of ``bench.traffic`` send as much as the cluster accepts, one record per
-batch, and one group consumes it. Then the number of nodes doubles. A new node starts without its cap, and is *ready*
-when Metadata first lists its broker. Times count from the first node that is ready.
+batch, and one group consumes it. Then the number of nodes doubles. A new node is *ready* when Metadata first lists its
+broker. Times count from the first node that is ready. Two things make up for the small machine:
+
+- Nodes can only join one after another. So each is almost paused until the last has joined. They then start their roles
+  together, as separate machines would, and get their caps when they are ready.
+- The usual producer buffer of 32 MiB is many seconds of a capped node's work, so ``librdkafka-object`` has 4 MiB.
+  ``librdkafka-backlog`` keeps the 32 MiB. Its producers have no idempotence, and are too far behind to be redirected at
+  once (docs/design/redirects.md).
 
 Balancing and the clients' metadata refresh have their default settings. The benchmark fails unless every acknowledged
 record is in the log once, in order and at the reported offset.
@@ -12,8 +18,7 @@ record is in the log once, in order and at the reported offset.
 import tempfile
 import time
 from bisect import bisect_left
-from collections.abc import Sequence
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Mapping, Sequence
 from contextlib import ExitStack, closing
 from dataclasses import replace
 from pathlib import Path
@@ -33,9 +38,11 @@ from raylog.lab.ray_cluster import RayCluster, RayNode
 _WARM_UP_S: Final = 10
 _WINDOW_S: Final = 10
 _AFTER_S: Final = 45
+_PAUSED_CORES: Final = 0.05
+_STARTING_CORES: Final = 1.0
 _GAIN: Final = 1.25
 _OVERLOAD: Final = Case(name="", mib_per_s=1000, groups=1, topic_settings={"retention.ms": "600000"})
-"""The short retention avoids compaction tasks, whose processes take half a minute to start on a capped node."""
+"""The short retention postpones compaction tasks, whose processes take half a minute to start on a capped node."""
 
 
 class Setup(NamedTuple):
@@ -53,7 +60,14 @@ _SETUPS: Final = (
         cores=0.25,
     ),
     Setup(
-        replace(_OVERLOAD, name="librdkafka-object", producer_settings={"batch.size": "16384"}),
+        replace(
+            _OVERLOAD, name="librdkafka-object", producer_settings={"batch.size": "16384", "buffer.memory": "4194304"}
+        ),
+        zones=("a", "b", "c"),
+        cores=0.2,
+    ),
+    Setup(
+        replace(_OVERLOAD, name="librdkafka-backlog", producer_settings={"batch.size": "16384"}),
         zones=("a", "b", "c"),
         cores=0.2,
     ),
@@ -61,7 +75,7 @@ _SETUPS: Final = (
 
 
 def scale_out(
-    case: Annotated[list[str] | None, typer.Option(help="Only these cases: java-file, librdkafka-object.")] = None,
+    case: Annotated[list[str] | None, typer.Option(help="Only these cases, such as java-file.")] = None,
 ) -> frame.Table:
     """Measure the throughput of an overloaded cluster before and after it doubles."""
     setups = {setup.case.name: setup for setup in _SETUPS}
@@ -93,9 +107,7 @@ def _measure(setup: Setup) -> list[str]:
                 caps[node.name].add(node.family())
             time.sleep(_WARM_UP_S + _WINDOW_S)
             added_s = time.time()
-            with ThreadPoolExecutor(1) as pool:
-                new = (cluster.add_node(f"{zone}2", zone=zone) for zone in setup.zones)
-                ready_s = min(pool.map(lambda node: _cap_when_ready(load, admin, node, caps[node.name]), new))
+            ready_s = _cap_when_ready(load, admin, _join(cluster, setup, caps), setup.cores)
             time.sleep(_AFTER_S)
     if violations := load.ledger.violations():
         raise ServerError(" ".join(violations))
@@ -115,14 +127,33 @@ def _start(cluster: RayCluster, setup: Setup, folder: Path) -> list[RayNode]:
     return nodes
 
 
-def _cap_when_ready(load: Load, admin: AdminClient, node: RayNode, cap: CpuCap) -> float:
-    """Wait until Metadata lists the node, cap it, and return the time."""
-    if not load.wait_until(
-        lambda: any(each.port == node.port for each in admin.list_topics(timeout=30).brokers.values())
-    ):
-        raise ServerError(f"Node {node.name} has not become a broker.")
-    cap.add(node.family())
-    return time.time()
+def _join(cluster: RayCluster, setup: Setup, caps: Mapping[str, CpuCap]) -> dict[int, CpuCap]:
+    """Add the new nodes, let them start their roles, and return their caps by Kafka port."""
+    joined = {}
+    for zone in setup.zones:
+        node = cluster.add_node(f"{zone}2", zone=zone)
+        cap = joined[node.port] = caps[node.name]
+        cap.set(_PAUSED_CORES)
+        cap.add(node.family())
+    for cap in joined.values():
+        cap.set(_STARTING_CORES)
+    return joined
+
+
+def _cap_when_ready(load: Load, admin: AdminClient, starting: dict[int, CpuCap], cores: float) -> float:
+    """Cap each starting node once Metadata lists it, and return the time of the first."""
+    ready_s = []
+
+    def are_ready() -> bool:
+        for broker in admin.list_topics(timeout=30).brokers.values():
+            if broker.port in starting:
+                starting.pop(broker.port).set(cores)
+                ready_s.append(time.time())
+        return not starting
+
+    if not load.wait_until(are_ready):
+        raise ServerError("A new node has not become a broker.")
+    return ready_s[0]
 
 
 def figures(acknowledged_s: Sequence[float], added_s: float, ready_s: float) -> list[str]:

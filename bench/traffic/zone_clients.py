@@ -21,7 +21,7 @@ from confluent_kafka import Consumer, KafkaError, Message, Producer
 _HEADER: Final = struct.Struct(">iqq")
 """The start of a value: the producer's number, the record's sequence number, and the time it was sent."""
 _BUFFER_BYTES: Final = 32 * 2**20
-"""The producer waits while this much is unacknowledged, as Java's does by default."""
+"""The producer waits while this much is unacknowledged, as Java's does. Its setting ``buffer.memory`` also works."""
 _BACKLOG_S_MAX: Final = 1.0
 """A producer that falls further behind its schedule does not catch up, so that no burst follows a stall."""
 _POLL_S: Final = 0.01
@@ -51,7 +51,9 @@ def _consume(settings: Mapping[str, str], topic: str, group: str) -> None:
         _emit("".join(lines))
 
 
-def _produce(producer: Producer, topic: str, number: int, records_per_s: float, record_bytes: int) -> None:
+def _produce(
+    producer: Producer, topic: str, number: int, records_per_s: float, record_bytes: int, *, buffer_bytes: int
+) -> None:
     lines: list[str] = []
 
     def report(error: KafkaError | None, message: Message) -> None:
@@ -69,7 +71,7 @@ def _produce(producer: Producer, topic: str, number: int, records_per_s: float, 
     while stop.is_alive():
         now = time.monotonic()
         due = max(due, now - _BACKLOG_S_MAX)
-        while due < now and len(producer) * record_bytes < _BUFFER_BYTES:
+        while due < now and len(producer) * record_bytes < buffer_bytes:
             value = _HEADER.pack(number, sequence, _now_us()) + body
             producer.produce(topic, value, key=f"{number}-{sequence}", on_delivery=report)
             sequence += 1
@@ -86,8 +88,10 @@ def main() -> None:
     settings = {"bootstrap.servers": bootstrap, "client.rack": zone, "client.id": f"client-{number}"}
     for group in groups.split(","):
         threading.Thread(target=_consume, args=(settings, topic, group)).start()
-    producer = Producer(settings | dict(pair.split("=", 1) for pair in pairs))
-    _produce(producer, topic, int(number), float(records_per_s), int(record_bytes))
+    own = dict(pair.split("=", 1) for pair in pairs)
+    buffer_bytes = int(own.pop("buffer.memory", _BUFFER_BYTES))
+    producer = Producer(settings | own)
+    _produce(producer, topic, int(number), float(records_per_s), int(record_bytes), buffer_bytes=buffer_bytes)
 
 
 if __name__ == "__main__":
