@@ -3,6 +3,8 @@
 - A batch is routed when it is sent. A request's batches for one leader travel together if they are ready together.
 - If a leader returns NOT_LEADER_OR_FOLLOWER for a partition that is moving or has moved, the batch goes to the new
   leader, once. A move is shorter than a client's retry backoff, and the new leader holds the batch until it is ready.
+- If the new leader is not ready in time, a batch without idempotence waits here for the end of the move. Its producer's
+  backlog would overtake a retry.
 - If the connection to a leader is lost, a batch is sent again if it is idempotent or cannot have been received.
 - A failed batch gets REQUEST_TIMED_OUT if a leader may have written it. The distinction matters because librdkafka
   treats NOT_LEADER_OR_FOLLOWER as "not written", and resends regardless of ``retries``.
@@ -47,6 +49,8 @@ _SENDS_MAX: Final = 5
 """How often a batch is sent at most. An exiting process may still accept a connection or two."""
 _RESPONSE_S_MIN: Final = 1.0
 """The least time that a leader gets for a batch that has spent most of its timeout in the gateway."""
+_MOVE_S_MAX: Final = 10.0
+_MOVE_POLL_S: Final = 0.1
 _ERROR_FLAG: Final = ERROR_BIT >> 24
 """``ERROR_BIT`` in the first byte of a response."""
 
@@ -97,6 +101,8 @@ class ProduceSender:
         """The keys of ``_ready``, as a heap."""
         self._holds: dict[Hashable, list[int]] = {}
         """For each held partition, the first request of each of its holds, in ascending order."""
+        self._moving: set[Hashable] = set()
+        """The partitions whose batches wait for the end of a move."""
         self._awaited_budgets: set[Budget] = set()
         self._is_sending = False
         self._is_closed = False
@@ -246,6 +252,7 @@ class ProduceSender:
             is_held = bool(self._holds) and self._is_held(turn)
             if (
                 is_held
+                or (self._moving and turn.partition in self._moving)
                 or batch.awaits_codec
                 or batch.upload is not None
                 or self._order.next(turn.partition) is not turn
@@ -426,11 +433,46 @@ class ProduceSender:
             batch.moved_from = leader_id
             if self._successor(batch) is not None and self._resend(batch):
                 return
+        if result.error_code is ErrorCode.not_leader_or_follower and self._resend_after_move(batch, leader_id):
+            return
         if is_retried(result.error_code):
             self._fail(batch, result)
         else:
             self._complete(batch)
             _set_result(batch, result)
+
+    def _resend_after_move(self, batch: Batch, leader_id: LeaderId) -> bool:
+        """Keep a batch without idempotence that ``leader_id`` has rejected during a move, or return False."""
+        turn, topic = batch.turn, batch.route
+        assert turn is not None and topic is not None
+        first = self._order.next(turn.partition)
+        is_affected = (
+            leader_id != batch.leader_id
+            or (first is not None and first.number < turn.number)
+            or _is_moving(topic, batch.index)
+            or _is_moving(self._topic(batch), batch.index)
+        )
+        if _is_idempotent(batch) or not is_affected or not self._resend(batch):
+            return False
+        batch.moved_from = None
+        if turn.partition not in self._moving:
+            self._moving.add(turn.partition)
+            now_s = self._clock.monotonic()
+            until_s = now_s + min(_MOVE_S_MAX, (batch.delivery.deadline_s - now_s) / 2)
+            self._await_move(turn.partition, topic, batch.index, until_s)
+        return True
+
+    def _await_move(self, partition: Hashable, topic: TopicRoute, index: int, until_s: float) -> None:
+        asyncio.get_running_loop().call_later(_MOVE_POLL_S, self._check_move, partition, topic, index, until_s)
+
+    def _check_move(self, partition: Hashable, topic: TopicRoute, index: int, until_s: float) -> None:
+        if self._clock.monotonic() < until_s and _is_moving(self._router.topic_by_id(topic.topic_id), index):
+            self._await_move(partition, topic, index, until_s)
+            return
+        self._moving.remove(partition)
+        if (turn := self._order.next(partition)) is not None:
+            self._mark_ready(turn.batch.delivery)
+            self._send_ready()
 
     def _resend(self, batch: Batch) -> bool:
         """Queue a batch to be sent again, and return whether that is still allowed."""
@@ -466,6 +508,13 @@ class ProduceSender:
 
 def _is_idempotent(batch: Batch) -> bool:
     return batch.turn is not None and batch.turn.sequenced[0] >= 0
+
+
+def _is_moving(topic: TopicRoute | None, index: int) -> bool:
+    if topic is None or index >= len(topic.partitions):
+        return False
+    route = topic.partitions[index]
+    return route.moving_to is not None or (route.moving_from is not None and not route.adopted)
 
 
 def _set_failure(batch: Batch, result: PartitionProduceResponse) -> None:

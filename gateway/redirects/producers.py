@@ -120,6 +120,9 @@ class ProducerTracker:
         if partition.has_left:
             changed = self._placement.changed_since(self._first_version)
             partition.has_left = changed is None or batch.index in changed.get(name, ())
+            # After a close, a client may return with its old metadata. These batches precede those at the new broker,
+            # whose hold could get the earlier ticket.
+            partition.is_expected = partition.has_left or self._means is not Means.CLOSE
         return partition
 
     def _locate(self, name: str, number: int, partition: _Partition, zone: str | None, now_s: float) -> None:

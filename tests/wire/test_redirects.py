@@ -1,11 +1,13 @@
 """Real clients follow their partitions to other brokers, and leave busy gateways, without harm to their records."""
 
 from contextlib import closing
+from unittest.mock import patch
 
 import pytest
 from confluent_kafka import Consumer, TopicPartition
 
 from raylog.controller.metadata.records import PartnersAssigned, Partnership
+from raylog.leader.write.takeover_queue import TakeoverQueue
 from raylog.model.limits import BalanceLimits, GatewayLimits, Limits
 from tests.harness.load import assert_eventually, until
 from tests.harness.redirects import Program, check_moves, check_shedding, python_command, three_nodes
@@ -74,6 +76,15 @@ def test_gateways_that_swap_partitions_drain_connections_that_are_full_of_held_b
             assert (
                 site.cluster.gateway_registries[node].get_sample_value("raylog_gateway_unordered_switches_total") == 0
             )
+
+
+def test_a_move_fails_no_batch_although_the_new_leader_holds_none(tmp_path):
+    programs = {name: PROGRAMS[name] for name in ("librdkafka", "kafka-python-no-retries")}
+    with patch.object(TakeoverQueue, "hold", return_value=False), three_nodes(tmp_path, "object") as site:
+        site.start(programs, site.cluster.bootstrap, (0, 1, 2), pause_ms=10)
+        site.place((1, 2, 0))
+        site.await_nodes(programs, (1, 2, 0))
+        site.audit()
 
 
 def test_clients_follow_a_change_of_partner_although_no_epoch_rises(tmp_path):

@@ -392,13 +392,23 @@ async def test_requests_of_a_connection_reach_the_next_leader_in_their_order(wor
     assert asked == batches
 
 
-async def test_a_partition_that_moves_again_is_retried_only_once(world):
+async def test_an_idempotent_batch_whose_partition_moves_again_is_retried_only_once(world):
     """The client gets the next leader's response, even if that is NOT_LEADER_OR_FOLLOWER."""
+    first, second = await world.leader(1, not_led(0)), await world.leader(2, not_led(0))
+    await moving(world, [1], moving_to=LeaderId(2))
+    batch = encode_batch([Record()], producer_id=5, producer_epoch=0, base_sequence=0)
+    answer = await (await world.client()).ask(produce({("t", 0): batch}))
+    assert results(answer) == {("t", 0): (ErrorCode.not_leader_or_follower, -1)}
+    assert (len(first.requests), len(second.requests)) == (1, 1)
+
+
+async def test_a_batch_without_idempotence_is_sent_five_times_during_a_move(world, monkeypatch):
+    monkeypatch.setattr("raylog.gateway.producers.sender._MOVE_S_MAX", 0.0)
     first, second = await world.leader(1, not_led(0)), await world.leader(2, not_led(0))
     await moving(world, [1], moving_to=LeaderId(2))
     answer = await (await world.client()).ask(produce({("t", 0): BATCH}))
     assert results(answer) == {("t", 0): (ErrorCode.not_leader_or_follower, -1)}
-    assert (len(first.requests), len(second.requests)) == (1, 1)
+    assert (len(first.requests), len(second.requests)) == (3, 2)
 
 
 async def test_without_a_next_leader_the_client_gets_the_error_immediately(world):

@@ -116,6 +116,14 @@ async def test_a_partition_that_returns_is_held_only_after_its_backlog():
     assert first.order.holds
 
 
+def test_a_producer_that_returns_after_a_close_with_old_metadata_is_reported_and_not_held():
+    again = Site().connect("old", Means.CLOSE)
+    again.placement.changed_since = lambda _: {}
+    again.route("other")
+    again.write()
+    assert again.order.strays and not again.order.holds
+
+
 async def test_saturated_producers_are_redirected_a_few_at_a_time():
     site = Site()
     writers = [site.straying("old", has_unread=True) for _ in range(10)]
