@@ -192,6 +192,7 @@ class Leader:
         await parts.links.finish(parts.partitions)
         for hosted in list(parts.partitions):
             parts.partitions.stop_serving(hosted)
+            parts.read.fetcher.failed(hosted)
         try:
             async with asyncio.timeout(_FLUSH_ON_CLOSE_S_MAX):
                 await parts.flush.flusher.flush()
