@@ -23,6 +23,7 @@ PAGES = (
     _ROOT / "docs" / "performance.md",
     _ROOT / "docs" / "clients.md",
     _ROOT / "docs" / "elasticity.md",
+    _ROOT / "docs" / "scale.md",
 )
 RESULTS = _ROOT / "bench" / "results"
 

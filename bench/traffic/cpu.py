@@ -1,7 +1,7 @@
 """The command behind ``make bench NAME=cpu``: a cluster's CPU time per process, per batch and per GB.
 
 The steady loads differ in their rate and in their number of batches, so a least-squares fit separates the three parts.
-The light load is reported apart, because a new cluster then flushes early.
+The light load is reported apart, because its records do not go through the bucket.
 """
 
 import statistics
