@@ -65,11 +65,13 @@ def test_nodes_have_a_role_and_no_file_has_a_key(cluster: dict[str, Any]) -> Non
         assert all(volume["Ebs"]["Encrypted"] for volume in volumes)
 
 
-def test_the_clusters_differ_in_their_wal_alone() -> None:
-    def without_commands(cluster: dict[str, Any]) -> dict[str, Any]:
+def test_the_clusters_differ_only_in_their_wal_and_initial_size() -> None:
+    def shared_part(cluster: dict[str, Any]) -> dict[str, Any]:
+        types = {name: {**kind, "min_workers": 0} for name, kind in cluster["available_node_types"].items()}
+        cluster = {**cluster, "available_node_types": types}
         return {key: value for key, value in cluster.items() if not key.endswith("commands")}
 
-    first, *others = (without_commands(load(path)) for path in _CLUSTERS)
+    first, *others = (shared_part(load(path)) for path in _CLUSTERS)
     assert others == [first, first]
 
 

@@ -156,6 +156,14 @@ async def test_waiting_fetch_is_woken_by_a_released_partition_and_by_deleted_rec
         assert only(await deleted).error_code is ErrorCode.offset_out_of_range
 
 
+async def test_waiting_fetch_ends_when_the_leader_shuts_down(cluster: Any, kit: Any) -> None:
+    client = await cluster.lead(kit.assignment(0), kit.assignment(1))
+    waiting = client.send(kit.fetch_request({1: 0}, max_wait_ms=30_000))
+    await fill(client, kit, b"a")
+    await cluster.leaders[-1].close()
+    assert only(await waiting).error_code is ErrorCode.not_leader_or_follower
+
+
 @pytest.mark.parametrize(
     ("is_in_memory", "age_ms", "is_planned"), [(True, 0, True), (False, 0, False), (False, 60_000, True)]
 )
