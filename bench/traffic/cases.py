@@ -16,8 +16,6 @@ class Case:
     mib_per_s: float = 15
     """The combined rate of all producers."""
     nodes: Literal[3, 6] = 3
-    gateways: int = 1
-    """On each node."""
     client: Literal["librdkafka", "java"] = "librdkafka"
     producer_settings: Mapping[str, str] = field(default_factory=lambda: {"linger.ms": "100"})
     groups: int = 2
@@ -55,8 +53,8 @@ CASES: Final = {
             topic_settings={"cleanup.policy": "compact", "message.timestamp.type": "LogAppendTime"},
         ),
         Case(name="leader-path", topic_settings={"raylog.produce.path": "leader"}),
-        Case(name="six-nodes", nodes=6, gateways=2, mib_per_s=24, partitions=30, crossing_max=0.02),
+        Case(name="six-nodes", nodes=6, mib_per_s=13, partitions=10, topic_settings={"raylog.produce.path": "bucket"}),
         Case(name="file-wal", wal="file", mib_per_s=6, groups=3),
     )
 }
-"""Consecutive cases with the same nodes, gateways and WAL share a cluster."""
+"""Consecutive cases with the same nodes and WAL share a cluster."""
