@@ -35,6 +35,10 @@ _MIN_GAP: Final = 1 / 6
 """The minimum gap between early flushes, as a fraction of the interval."""
 _URGENT_GAP: Final = 1 / 2
 """The same for urgent flushes. It is longer because every gateway may ask for them."""
+_SLOT_FILL: Final = 1 / 2
+_UPLOAD_FILL: Final = 1 / 3
+"""The fraction of the interval within which blocked producers fill an object. A gateway may have a single producer that
+lingers, and steadily sends two requests per interval. Those are over a third of the interval apart."""
 _LOW_THROUGHPUT_FILL_S: Final = 4.0
 """Throughput is low if it takes this long to reach ``max_bytes``: by default, below 2 MiB/s."""
 _FULL_BATCH_BYTES_MIN: Final = 8 * 1024
@@ -52,11 +56,11 @@ class Trigger(Enum):
 class _Pace:
     """The budget and the early flushes, which slots and uploads have in common."""
 
-    def __init__(self, policy: FlushPolicy) -> None:
+    def __init__(self, policy: FlushPolicy, fill: float) -> None:
         self._policy = policy
         self._interval_s = policy.interval_ms / 1000
         self._low_bytes_per_s = policy.max_bytes / _LOW_THROUGHPUT_FILL_S
-        self._window = SendWindow(self._interval_s, policy.early_bytes)
+        self._window = SendWindow(self._interval_s, policy.early_bytes, fill * self._interval_s)
         self._spent_until_s = -math.inf
         """The time up to which the budget has been spent. Any time since then is savings."""
         self._last_bytes = 0
@@ -118,7 +122,7 @@ class FlushPace(_Pace):
     """Schedules the slots of one leader process. All times are monotonic."""
 
     def __init__(self, policy: FlushPolicy) -> None:
-        super().__init__(policy)
+        super().__init__(policy, _SLOT_FILL)
         self.rounds = UploadRounds(self._interval_s)
         self._is_urgent = False
         self._last_urgent_s = -math.inf
@@ -161,7 +165,7 @@ class UploadPace(_Pace):
     """Schedules the uploads of one gateway. All times but ``wall_ms`` are monotonic."""
 
     def __init__(self, policy: FlushPolicy) -> None:
-        super().__init__(policy)
+        super().__init__(policy, _UPLOAD_FILL)
         self.tick = 0
         """The multiple of the interval, on the wall clock, for which the buffered batches wait."""
         self._tick_s = -math.inf

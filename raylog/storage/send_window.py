@@ -7,9 +7,6 @@ _COMPLETE_FRACTION: Final = 3 / 4
 """Producers count as blocked only once this fraction of their estimated in-flight limit is buffered."""
 _FULL_FRACTION: Final = 0.97
 """A slot with this fraction of the send window is flushed without waiting for more."""
-_FILL_TIME_FRACTION: Final = 1 / 2
-"""A complete slot must fill within this fraction of the interval from its first entry. A steady load fills more
-slowly."""
 _QUIET_TIME_FRACTION: Final = 1 / 25
 """Producers count as blocked once nothing has arrived for this fraction of the interval."""
 _WINDOW_VALID_S: Final = 10.0
@@ -38,6 +35,7 @@ class SendWindow:
 
     __slots__ = (
         "_complete_in_row",
+        "_fill_s_max",
         "_interval_s",
         "_known_until_s",
         "_misses",
@@ -49,9 +47,11 @@ class SendWindow:
         "bytes_min",
     )
 
-    def __init__(self, interval_s: float, bytes_min: float) -> None:
+    def __init__(self, interval_s: float, bytes_min: float, fill_s_max: float) -> None:
         """``interval_s`` is the flush interval. While fewer than ``bytes_min`` bytes are buffered, producers are never
-        assumed to be blocked waiting for responses."""
+        assumed to be blocked waiting for responses. A complete slot must fill within ``fill_s_max`` of its first entry,
+        which a steady load does not."""
+        self._fill_s_max = fill_s_max
         self._interval_s = interval_s
         self.bytes_min = bytes_min
         self._window_bytes = 0
@@ -80,7 +80,7 @@ class SendWindow:
 
         The call may also raise the estimate of that limit, and record when the buffer last grew.
         """
-        is_late = now_s - first_entry_s > self._interval_s * _FILL_TIME_FRACTION
+        is_late = now_s - first_entry_s > self._fill_s_max
         if waiting_bytes < self.complete_bytes_min or is_late or now_s >= self._known_until_s:
             return None
         self._window_bytes = max(self._window_bytes, waiting_bytes + in_flight_bytes)
