@@ -8,7 +8,7 @@ depends on the number of partitions, and hardly on the number of groups.
 - Nothing is measured if the cluster stops idle leaders, because the queries would keep them running.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from itertools import groupby, islice
 from typing import Any, Final
 
@@ -36,6 +36,9 @@ _QUERIES_PER_REQUEST: Final = 100
 """The most partition entries per request, so that no request blocks an event loop."""
 _TIMES_MAX: Final = 1000
 """The most record timestamps to look up per round. Lag in any further partitions is reported in records only."""
+_RECENT_TIMES_MAX: Final = 32
+"""The most timestamps per group and topic to look up in partitions where the group has committed everything up to the
+previous round. Each can cost a GET, and a group that keeps up has a new one in every partition and round."""
 
 _KNOWN_ROUNDS: Final = 20
 """The cached timestamps are discarded after this many rounds."""
@@ -76,6 +79,7 @@ class GroupLagMeter:
         lowest: dict[Place, int] = {}
         async for at in yielding((at for _, own in groups for at in positions(own)), self._clock):
             lowest[at.place] = min(at.finished, lowest.get(at.place, at.finished))
+        before = self._readable
         await self._measure_ranges(lowest)
         lags: list[TopicLag] = []
         count = self._limits.group_lags_max
@@ -85,7 +89,7 @@ class GroupLagMeter:
             if len(lags) > 10 * count:
                 lags = largest(lags, count)
         lags = largest(lags, count)
-        await self._measure_times(lags)
+        await self._measure_times(lags, before)
         now_ms = self._clock.wall_ms()
         self._gauges.replace(
             {(lag.group, lag.topic): (lag.records, self._seconds(lag, now_ms), lag.locked, lag.dead) for lag in lags}
@@ -104,11 +108,11 @@ class GroupLagMeter:
                 readable[place] = self._readable[place]
         self._readable = readable
 
-    async def _measure_times(self, lags: list[TopicLag]) -> None:
+    async def _measure_times(self, lags: list[TopicLag], before: Mapping[Place, range]) -> None:
         self._rounds += 1
         if self._rounds % _KNOWN_ROUNDS == 0:
             self._times_ms.clear()
-        wanted = [*islice(((place, first_from(offset)) for lag in lags for place, offset in lag.behind), _TIMES_MAX)]
+        wanted = [*islice((query for lag in lags for query in time_queries(lag, before)), _TIMES_MAX)]
         new = [query for query in dict.fromkeys(wanted) if self._times_ms.get(query, NO_TIMESTAMP_MS) < 0]
         responses = await self._ask(new)
         known = self._times_ms | {query: response.timestamp for query, response in responses.items()}
@@ -154,6 +158,16 @@ class GroupLagMeter:
             responses = (part for topic in response.topics for part in topic.partitions)
             found |= {q: part for q, part in zip(some, responses, strict=True) if part.error_code is ErrorCode.none}
         return found
+
+
+def time_queries(lag: TopicLag, before: Mapping[Place, range]) -> Iterator[Query]:
+    """Yield the lookups for a lag in seconds. ``before`` has the readable offsets of the previous round."""
+    recent = 0
+    for place, offset in lag.behind:
+        is_recent = place in before and offset >= before[place].stop
+        recent += is_recent
+        if not is_recent or recent <= _RECENT_TIMES_MAX:
+            yield place, first_from(offset)
 
 
 def _request(queries: Iterable[Query]) -> ListOffsetsRequest:
