@@ -44,7 +44,7 @@ _COMPARED: Final = (
 _MIRRORED: Final = {
     f"traffic-{name}": case
     for name, case in traffic.CASES.items()
-    if case.wal == "object" and not case.outside_formula and "cleanup.policy" not in case.topic_settings
+    if case.wal == "object" and name != "java-defaults" and "cleanup.policy" not in case.topic_settings
 }
 
 
@@ -82,7 +82,7 @@ def _mirror(case: traffic.Case) -> Case:
         members=ZONES,
         produce_path=case.topic_settings.get("raylog.produce.path", "auto"),
         warm_up_s=15,
-        seconds=30,
+        seconds=50,  # enough for a compaction job in every case
         compacted_share=real["rewritten by compaction, per byte"],
         scale=1,
     )

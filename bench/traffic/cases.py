@@ -53,7 +53,14 @@ CASES: Final = {
             topic_settings={"cleanup.policy": "compact", "message.timestamp.type": "LogAppendTime"},
         ),
         Case(name="leader-path", topic_settings={"raylog.produce.path": "leader"}),
-        Case(name="six-nodes", nodes=6, mib_per_s=13, partitions=10, topic_settings={"raylog.produce.path": "bucket"}),
+        Case(
+            name="six-nodes",
+            nodes=6,
+            mib_per_s=13,
+            partitions=10,
+            topic_settings={"raylog.produce.path": "bucket"},
+            outside_formula="with two partitions per leader, the groups' assignments decide which zones read an object",
+        ),
         Case(name="file-wal", wal="file", mib_per_s=6, groups=3),
     )
 }

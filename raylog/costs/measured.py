@@ -1,7 +1,7 @@
 """The coefficients of the cost estimate, as the benchmarks have measured them. Tests compare them with bench/results.
 
 Those of gateways, leaders and nodes are from cpu.csv, and range from its lowest to its highest round. The others are
-from traffic.csv, and range over the middle half of its cases.
+from compaction-cpu.csv and traffic.csv, and range over the middle half of their cases.
 """
 
 from dataclasses import dataclass
@@ -44,22 +44,22 @@ MEDIAN: Final = Coefficients(
     leader=CpuCost(cores=0.0244, batch_ms=0.167, gb_s=1.84),
     node_cores=0.0295,
     compaction_gb_s=6.23,
-    puts_per_object=1.07,
-    gets_per_read=1.06,
+    puts_per_object=1.03,
+    gets_per_read=1.02,
 )
 LOW: Final = Coefficients(
     gateway=CpuCost(cores=0.0249, batch_ms=0.271, gb_s=1.78),
     leader=CpuCost(cores=0.0225, batch_ms=0.116, gb_s=0.0),
     node_cores=0.027,
     compaction_gb_s=5.42,
-    puts_per_object=1.03,
-    gets_per_read=1.04,
+    puts_per_object=1.01,
+    gets_per_read=1.0,
 )
 HIGH: Final = Coefficients(
     gateway=CpuCost(cores=0.0913, batch_ms=0.691, gb_s=19.1),
     leader=CpuCost(cores=0.0395, batch_ms=0.281, gb_s=2.15),
     node_cores=0.0387,
     compaction_gb_s=12.8,
-    puts_per_object=1.08,
-    gets_per_read=1.08,
+    puts_per_object=1.06,
+    gets_per_read=1.03,
 )

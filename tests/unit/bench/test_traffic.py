@@ -107,9 +107,8 @@ def test_the_estimates_request_and_compaction_coefficients_are_the_measured_ones
         expected = [getattr(level, coefficient) for level in (LOW, MEDIAN, HIGH)]
         assert quantiles(values, method="inclusive") == pytest.approx(expected, rel=0.01)
 
-    assert_quartiles(
-        [each[Name.COMPACTION_CPU] for each in seen.values() if Name.COMPACTION_CPU in each], "compaction_gb_s"
-    )
+    with (report.RESULTS / "compaction-cpu.csv").open(encoding="utf-8", newline="") as file:
+        assert_quartiles([float(value) for name, value in csv.reader(file) if name in CASES], "compaction_gb_s")
     checked = [
         (each, prediction.predict(CASES[name], each)) for name, each in seen.items() if not CASES[name].outside_formula
     ]
