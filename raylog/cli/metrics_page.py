@@ -57,6 +57,8 @@ group has active consumers. This alert therefore detects a stopped consumer at a
 
 - **Lag in seconds is based on the record's timestamp**, which the producer sets when the topic uses `CreateTime`. A
   timestamp in the future gives a lag of 0.
+- **Records appended since the previous measurement** are sampled in 32 partitions of a topic, because each lookup can
+  cost a GET. A lag below that interval may therefore be understated.
 - **In a compacted topic**, lag is the difference between offsets, which may exceed the number of remaining records.
 - **Records in open transactions** are included, although `read_committed` consumers cannot read them yet.
 - **Records deleted by retention** are excluded, unlike in Kafka's own tools.
