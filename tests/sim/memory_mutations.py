@@ -37,7 +37,9 @@ def a_closed_connection_frees_uploaded_records() -> Iterator[None]:
         yield
 
 
-@mutation(anomaly="^memory: leader")
+@mutation(
+    anomaly="^memory: leader", needs=lambda shape: shape.has_transactions and shape.limits.leader.early_bytes_max <= 400
+)
 def every_unverified_request_counts() -> Iterator[None]:
     """A leader checks its limit only for the first request of a producer that waits for its coordinator."""
     has_room = TransactionAdmission._has_room
