@@ -1,4 +1,4 @@
-"""What docs/elasticity.md says of the experiments and their keys is there."""
+"""The manual covers the built-in experiments and the keys of their files."""
 
 import re
 from pathlib import Path
@@ -9,16 +9,18 @@ from raylog.lab.experiment import Kind
 from raylog.lab.experiment_file import parse
 from raylog.lab.shipped import all_shipped
 
-PAGE = (Path(__file__).parents[3] / "docs" / "elasticity.md").read_text(encoding="utf-8")
+DOCS = Path(__file__).parents[3] / "docs"
+PAGE = (DOCS / "guides" / "lab.md").read_text(encoding="utf-8")
+RESULTS = (DOCS / "elasticity.md").read_text(encoding="utf-8")
 
 
 def test_the_page_has_every_shipped_experiment() -> None:
-    assert all(f"`{one.name}`" in PAGE for one in all_shipped())
+    assert all(f"`{one.name}`" in PAGE + RESULTS for one in all_shipped())
 
 
 def test_the_pages_example_is_one_that_can_be_run() -> None:
     [example] = re.findall(r"```yaml\n(.*?)```", PAGE, re.DOTALL)
-    assert len(parse(example, "example", "docs/elasticity.md").events) == 2
+    assert len(parse(example, "example", "lab.md").events) == 2
 
 
 def test_the_page_has_every_event_and_shape() -> None:
