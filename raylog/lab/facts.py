@@ -9,6 +9,8 @@ from raylog.lab.outcome import ANOMALY_KINDS, MOVE, Outcome, percentile
 
 _GIB = 1 << 30
 _HOUR_S = 3600
+_TIME_UNITS = (("min", "s", 1, 60, 60), ("h", "min", 60, 60, 48), ("d", "h", _HOUR_S, 24, math.inf))
+"""A large and a small unit, the small one's seconds, their ratio, and the number from which the next pair applies."""
 _RECORDS = {
     "sent": "sent",
     "acknowledged": "acknowledged",
@@ -93,3 +95,29 @@ def number(value: float) -> str:
         return f"{value:,.0f}"
     places = 2 - math.floor(math.log10(abs(value)))
     return f"{value:.{places}f}"
+
+
+def duration(seconds: float) -> str:
+    """Format a time in its two largest units, such as "3 min 4 s" or "24 h"."""
+    for large, small, small_s, ratio, large_max in _TIME_UNITS:
+        whole, rest = divmod(round(seconds / small_s), ratio)
+        if whole and whole < large_max:
+            return f"{whole} {large} {rest} {small}" if rest else f"{whole} {large}"
+    return f"{seconds:.2g} s"
+
+
+def money(dollars: float) -> str:
+    if 0 < dollars < 0.01:
+        return f"${dollars:.4f}"
+    return f"${dollars:,.2f}" if dollars < 1000 else f"${dollars:,.0f}"
+
+
+def byte_unit(size_bytes: float) -> tuple[str, int]:
+    """Return the name and size of the unit in which a number of bytes has at most four digits."""
+    units = [(name, 1024**power) for power, name in enumerate(("B", "KiB", "MiB", "GiB", "TiB"))]
+    return next((unit for unit in units if size_bytes < 10_000 * unit[1]), units[-1])
+
+
+def size(size_bytes: float) -> str:
+    name, unit_bytes = byte_unit(size_bytes)
+    return f"{number(size_bytes / unit_bytes)} {name}"

@@ -2,8 +2,10 @@
 
 import math
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
 from html import escape
+from itertools import groupby
 from typing import Final
 
 Values = Sequence[float | None]
@@ -11,12 +13,27 @@ Values = Sequence[float | None]
 
 WIDTH: Final = 560
 HEIGHT: Final = 220
-_LEFT, _RIGHT, _BOTTOM = 54, 14, 28
+_LEFT, _RIGHT, _BOTTOM = 54, 22, 28
+_COLUMNS: Final = WIDTH - _LEFT - _RIGHT
 _LABEL_ROW: Final = 13
 _LABEL_ROWS_MAX: Final = 4
+_LABELLED_EVENTS_MAX: Final = 32
+"""More events than this would hide the lines, so they become marks above the plot."""
+_LABEL_CHARACTERS_MAX: Final = 44
+_MARK_WIDTH: Final = 6
+_MARK_LABELS_MAX: Final = 5
 _CHARACTER: Final = 5.9
 """The approximate width of a character in a label."""
 _TICKS: Final = 5
+_DAY_S: Final = 86_400
+_TIME_STEPS_MAX: Final = 7
+_TIME_UNITS: Final = (
+    ("s", 1, (1, 2, 5, 10, 20, 30)),
+    ("min", 60, (1, 2, 5, 10, 15, 30)),
+    ("h", 3600, (1, 2, 4, 6, 12)),
+    ("d", _DAY_S, (1, 2, 5, 10, 30, 100)),
+)
+"""Each unit of the time axis, with its seconds and the multiples that may lie between two ticks."""
 _LOWEST_OF_LOG: Final = 0.1
 COLOURS: Final = 6
 """The number of colours on the page. Further lines use the same colours again, with dashes."""
@@ -43,21 +60,51 @@ class Chart:
     is_log: bool = False
     is_whole: bool = False
     """Whether the values, and therefore the axis ticks, are integers."""
+    areas: Mapping[str, Values] = field(default_factory=dict)
+    """Series without gaps to stack behind the lines, by legend name."""
+    styles: Mapping[str, str] = field(default_factory=dict)
+    """The CSS classes of those lines that do not take the next colour."""
+    windows_s: Mapping[str, float] = field(default_factory=dict)
+    """The windows of those lines that do not use ``window_s``."""
+    overloads: Sequence[tuple[float, float]] = ()
+    """The start and end of each period to shade, in order."""
+    start_s: float | None = None
+    """The Unix time of the chart's start, for an axis in UTC. None gives an axis of elapsed time."""
+    labelled_events_max: int = _LABELLED_EVENTS_MAX
+    caption: str = ""
+
+    @property
+    def line_classes(self) -> dict[str, str]:
+        return {name: self.styles.get(name, line_class(at)) for at, name in enumerate(self.lines, len(self.areas))}
+
+    @property
+    def marks_events(self) -> bool:
+        return len(self.events) > self.labelled_events_max
 
 
 def svg(chart: Chart) -> str:
     """Return the chart as an SVG element, without the title and legend, which the HTML page adds."""
-    rows = _label_rows(chart)
-    top = 8 + _LABEL_ROW * max((row for _, row in rows if row is not None), default=-1) + _LABEL_ROW
-    known = [value for line in chart.lines.values() for value in line if value is not None]
+    rows = [] if chart.marks_events else _label_rows(chart)
+    top = 8 + _LABEL_ROW * max((row + 1 for _, row in rows if row is not None), default=int(chart.marks_events))
+    totals = [sum(filter(None, values)) for values in zip(*chart.areas.values(), strict=True)]
+    known = [value for line in (*chart.lines.values(), totals) for value in line if value is not None]
     ticks = log_ticks(known) if chart.is_log else nice_ticks(max(known, default=0.0), is_whole=chart.is_whole)
     scale = _Scale(seconds=chart.seconds, top=top, ticks=ticks, is_log=chart.is_log)
     parts = [
-        *_axes(scale),
-        *(_event(event, row, scale) for event, row in rows),
-        *(_line(line, number, chart, scale) for number, line in enumerate(chart.lines.values())),
+        *_axes(scale, chart.start_s),
+        *_overloads(chart.overloads, scale),
+        *_areas(chart, totals, scale),
+        *(_marks(chart.events, scale) if chart.marks_events else (_event(event, row, scale) for event, row in rows)),
+        *(
+            _line(chart.lines[name], kind, chart.windows_s.get(name, chart.window_s), scale)
+            for name, kind in chart.line_classes.items()
+        ),
     ]
     return f'<svg viewBox="0 0 {WIDTH} {HEIGHT}" role="img" aria-label="{escape(chart.title)}">{"".join(parts)}</svg>'
+
+
+def area_class(number: int) -> str:
+    return f"area a{number % COLOURS}"
 
 
 def line_class(number: int) -> str:
@@ -74,7 +121,7 @@ class _Scale:
     is_log: bool
 
     def x(self, at: float) -> float:
-        return _LEFT + (WIDTH - _LEFT - _RIGHT) * min(max(at / self.seconds, 0.0), 1.0)
+        return _LEFT + _COLUMNS * min(max(at / self.seconds, 0.0), 1.0)
 
     def y(self, value: float) -> float:
         low, high = self.ticks[0], self.ticks[-1]
@@ -102,18 +149,35 @@ def log_ticks(values: Sequence[float]) -> tuple[float, ...]:
     return tuple(10.0**power for power in range(first, last + 1))
 
 
-def _axes(scale: _Scale) -> Iterator[str]:
+def time_ticks(seconds: float, start_s: float | None = None) -> list[tuple[float, str]]:
+    """Return the positions and labels of a time axis: elapsed time, or with ``start_s`` the time and date in UTC."""
+    steps = [(unit, unit_s, unit_s * count) for unit, unit_s, counts in _TIME_UNITS for count in counts]
+    unit, unit_s, step_s = next((step for step in steps if seconds <= step[2] * _TIME_STEPS_MAX), steps[-1])
+    if start_s is None or unit == "s":
+        return [(at, f"{at // unit_s} {unit}") for at in range(0, int(seconds) + 1, step_s)]
+    aligned_s, ticks = min(step_s, _DAY_S), []
+    for at in range(math.ceil(start_s / aligned_s) * aligned_s, int(start_s + seconds) + 1, step_s):
+        time = datetime.fromtimestamp(at, UTC)
+        is_date = seconds > _DAY_S and not at % _DAY_S
+        ticks.append((at - start_s, f"{time.day} {time:%b}" if is_date else f"{time:%H:%M}"))
+    return ticks
+
+
+def _axes(scale: _Scale, start_s: float | None) -> Iterator[str]:
     for tick in scale.ticks:
         y = scale.y(tick)
         yield f'<line class="grid" x1="{_LEFT}" x2="{WIDTH - _RIGHT}" y1="{y:.1f}" y2="{y:.1f}"/>'
         yield f'<text class="tick" x="{_LEFT - 6}" y="{y + 3.5:.1f}" text-anchor="end">{_tick(tick)}</text>'
-    for at in nice_ticks(scale.seconds):
-        if at <= scale.seconds:
-            x = scale.x(at)
-            yield f'<text class="tick" x="{x:.1f}" y="{HEIGHT - 12}" text-anchor="middle">{_tick(at)} s</text>'
+    bottom = HEIGHT - _BOTTOM
+    for at, label in time_ticks(scale.seconds, start_s):
+        x = scale.x(at)
+        yield f'<line class="grid" x1="{x:.1f}" x2="{x:.1f}" y1="{bottom}" y2="{bottom + 4}"/>'
+        yield f'<text class="tick" x="{x:.1f}" y="{HEIGHT - 9}" text-anchor="middle">{label}</text>'
 
 
 def _tick(value: float) -> str:
+    if value >= 1_000_000:
+        return f"{value / 1_000_000:g}M"
     if value >= 10_000:
         return f"{value / 1000:g}k"
     return f"{value:.9f}".rstrip("0").rstrip(".")
@@ -133,9 +197,13 @@ def _label_rows(chart: Chart) -> list[tuple[Event, int | None]]:
     return placed
 
 
+def _short(label: str) -> str:
+    return label if len(label) <= _LABEL_CHARACTERS_MAX else f"{label[: _LABEL_CHARACTERS_MAX - 1]}…"
+
+
 def _label_span(event: Event, scale: _Scale) -> tuple[float, float]:
     """Return the (left, right) x coordinates of an event's label, placed right of the event's line if it fits there."""
-    x, width = scale.x(event.at), _CHARACTER * len(event.label) + 6
+    x, width = scale.x(event.at), _CHARACTER * len(_short(event.label)) + 6
     return (x, x + width) if x + width <= WIDTH else (x - width, x)
 
 
@@ -154,24 +222,80 @@ def _event(event: Event, row: int | None, scale: _Scale) -> str:
         if scale.x(event.ended) - x >= 1
         else ""
     )
-    name = escape(event.label)
-    label = "" if row is None else f'<text class="label" x="{at:.1f}" y="{y}" text-anchor="{anchor}">{name}</text>'
+    name, text = escape(event.label), escape(_short(event.label))
+    label = "" if row is None else f'<text class="label" x="{at:.1f}" y="{y}" text-anchor="{anchor}">{text}</text>'
     line = f'<line class="event" x1="{x:.1f}" x2="{x:.1f}" y1="{y - 8}" y2="{bottom}"><title>{name}</title></line>'
     return f"{band}{line}{label}"
 
 
-def _line(line: Values, number: int, chart: Chart, scale: _Scale) -> str:
+def _marks(events: Sequence[Event], scale: _Scale) -> Iterator[str]:
+    """Yield marks above the plot. Neighbouring events share a mark, which is taller and names them on hovering."""
+    ordered = sorted(events, key=lambda event: event.at)
+    for _, group in groupby(ordered, key=lambda event: scale.x(event.at) // _MARK_WIDTH):
+        near = list(group)
+        labels = [event.label for event in near[:_MARK_LABELS_MAX]]
+        if len(near) > len(labels):
+            labels.append(f"and {len(near) - len(labels)} more")
+        x, height, title = scale.x(near[0].at), 3 + 2 * len(labels), escape("\n".join(labels))
+        width = max(2.0, scale.x(max(event.ended for event in near)) - x)
+        yield (
+            f'<rect class="mark" x="{x - 1:.1f}" y="{scale.top - 3 - height:.1f}" width="{width:.1f}" '
+            f'height="{height}"><title>{title}</title></rect>'
+        )
+
+
+def _overloads(periods: Sequence[tuple[float, float]], scale: _Scale) -> Iterator[str]:
+    """Yield shaded bands. The shortest period remains visible, and bands that touch are merged."""
+    bands: list[tuple[float, float]] = []
+    for begin, end in periods:
+        left, right = scale.x(begin), max(scale.x(end), scale.x(begin) + 1)
+        bands.append((bands.pop()[0] if bands and left <= bands[-1][1] else left, right))
+    for left, right in bands:
+        yield (
+            f'<rect class="overload" x="{left:.1f}" y="{scale.top:.1f}" width="{right - left:.1f}" '
+            f'height="{HEIGHT - _BOTTOM - scale.top:.1f}"/>'
+        )
+
+
+def _thinned(line: Values) -> list[int]:
+    """Return the windows to draw: in each column of the plot, those with the lowest and the highest value, and a gap.
+
+    Averaging or sampling would hide short peaks.
+    """
+    size, kept = max(1, math.ceil(len(line) / _COLUMNS)), {0, len(line) - 1} if line else set()
+    for first in range(0, len(line), size):
+        column = line[first : first + size]
+        known = [value for value in column if value is not None]
+        extremes = (min(known, default=None), max(known, default=None), None)
+        kept.update(first + column.index(value) for value in extremes if value in column)
+    return sorted(kept)
+
+
+def _point(window: int, value: float, window_s: float, scale: _Scale) -> str:
+    return f"{scale.x((window + 0.5) * window_s):.1f},{scale.y(value):.1f}"
+
+
+def _areas(chart: Chart, totals: Values, scale: _Scale) -> Iterator[str]:
+    lower = [(window, 0.0) for window in _thinned(totals)]
+    for number, values in enumerate(chart.areas.values()):
+        upper = [(window, below + (values[window] or 0.0)) for window, below in lower]
+        points = " ".join(_point(window, value, chart.window_s, scale) for window, value in upper + lower[::-1])
+        yield f'<polygon class="{area_class(number)}" points="{points}"/>'
+        lower = upper
+
+
+def _line(line: Values, kind: str, window_s: float, scale: _Scale) -> str:
     runs: list[list[str]] = [[]]
-    for window, value in enumerate(line):
-        if value is None:
+    for window in _thinned(line):
+        if (value := line[window]) is None:
             runs.append([])
         else:
-            runs[-1].append(f"{scale.x((window + 0.5) * chart.window_s):.1f},{scale.y(value):.1f}")
+            runs[-1].append(_point(window, value, window_s, scale))
     drawn = []
     for run in runs:
         if len(run) == 1:
             x, y = run[0].split(",")
-            drawn.append(f'<circle class="{line_class(number)}" cx="{x}" cy="{y}" r="1.6"/>')
+            drawn.append(f'<circle class="{kind}" cx="{x}" cy="{y}" r="1.6"/>')
         elif run:
-            drawn.append(f'<polyline class="{line_class(number)}" points="{" ".join(run)}"/>')
+            drawn.append(f'<polyline class="{kind}" points="{" ".join(run)}"/>')
     return "".join(drawn)

@@ -23,7 +23,7 @@ SHEET: Final = """
   --c0: #6cb6f5; --c1: #ff9a66; --c2: #6fdc94; --c3: #cd9bff; --c4: #e3c64a; --c5: #ff85a1; } }
 * { box-sizing: border-box; }
 body { margin: 0 auto; padding: 24px 20px 48px; max-width: 1180px; background: var(--page); color: var(--ink);
-  font: 15px/1.5 system-ui, sans-serif; }
+  font: 15px/1.5 system-ui, sans-serif; overflow-wrap: break-word; }
 h1 { font-size: 26px; margin: 0; } h2 { font-size: 18px; margin: 32px 0 10px; } h3 { font-size: 14px; margin: 0 0 2px; }
 p { margin: 6px 0; max-width: 75ch; } .soft { color: var(--soft); } .good { color: var(--good); }
 .bad { color: var(--bad); }
@@ -43,12 +43,28 @@ svg text { font: 10.5px system-ui, sans-serif; fill: var(--soft); } svg text.lab
 polyline { fill: none; stroke-width: 1.8; stroke-linejoin: round; } .dashed { stroke-dasharray: 5 3; }
 .c0 { stroke: var(--c0); } .c1 { stroke: var(--c1); } .c2 { stroke: var(--c2); }
 .c3 { stroke: var(--c3); } .c4 { stroke: var(--c4); } .c5 { stroke: var(--c5); }
+.thin { stroke-width: 1.1; } .ink { stroke: var(--ink); } .faint { stroke: var(--soft); } .limit { stroke: var(--bad); }
+.area { fill-opacity: .45; } .a0 { fill: var(--c0); } .a1 { fill: var(--c1); } .a2 { fill: var(--c2); }
+.a3 { fill: var(--c3); } .a4 { fill: var(--c4); } .a5 { fill: var(--c5); }
+.overload { fill: var(--bad); fill-opacity: .2; } .mark { fill: var(--event); fill-opacity: .8; }
 circle { fill: none; stroke-width: 1.8; }
 .legend { display: flex; flex-wrap: wrap; gap: 2px 14px; font-size: 12.5px; color: var(--soft); }
 .legend svg { display: inline-block; width: 20px; height: 8px; margin-right: 5px; vertical-align: middle; }
 figcaption { font-size: 12.5px; color: var(--soft); }
 pre { background: var(--card); border: 1px solid var(--edge); border-radius: 8px; padding: 12px 14px; overflow-x: auto;
   font-size: 12.5px; line-height: 1.4; }
+.notice { max-width: none; margin: 10px 0; padding: 6px 12px; border-left: 4px solid var(--event);
+  background: var(--band); } .notice.bad { border-color: var(--bad); background: #d0302418; font-weight: 600; }
+.answer { font-size: 30px; font-weight: 650; line-height: 1.2; margin: 0; } .answer + p { font-size: 13.5px; }
+.cards + .charts { margin-top: 14px; } .scroll { overflow-x: auto; }
+.ruled td { border-top: 1px solid var(--edge); padding-block: 4px; } .ruled td + td { white-space: nowrap; }
+.terms td { padding-bottom: 6px; } .terms td + td { text-align: left; overflow-wrap: anywhere; max-width: 90ch; }
+.terms td:first-child { width: min(13em, 30vw); color: var(--soft); }
+ul { margin: 6px 0; padding-left: 20px; max-width: 100ch; } summary { cursor: pointer; color: var(--soft); }
+@media (max-width: 520px) { body { padding-inline: 12px; } table { font-size: 13px; } .terms td { display: block; }
+  .terms td:first-child { width: auto; padding: 0; } .terms td + td { padding-left: 0; }
+  figure { padding-inline: 10px; } figure > svg { overflow: visible; } svg text.tick { font-size: 16px; }
+  .ruled td + td { white-space: normal; padding-left: 8px; } }
 @media print { :root { --ink: #000; --soft: #444; --page: #fff; --card: #fff; --edge: #bbb; --good: #0f7038;
   --bad: #b3261e;
   --event: #7a5000; --band: #c98a0022; --c0: #0b62a4; --c1: #c2410c; --c2: #15803d; --c3: #7e22ce; --c4: #8a6d00;
@@ -59,13 +75,13 @@ DATA_BEGIN: Final = '<script type="application/json" id="raylog-lab">'
 DATA_END: Final = "</script>"
 
 
-def page(title: str, body: Iterable[str], data: Mapping[str, Any] | None = None) -> str:
-    """Return a self-contained HTML document, with ``data`` embedded as JSON."""
+def page(title: str, body: Iterable[str], data: Mapping[str, Any] | None = None, *, sheet: str = "") -> str:
+    """Return a self-contained HTML document, with ``data`` embedded as JSON and the additional CSS in ``sheet``."""
     embedded = "" if data is None else f"{DATA_BEGIN}{_as_script(data)}{DATA_END}\n"
     return (
         '<!doctype html>\n<html lang="en">\n<head>\n<meta charset="utf-8">\n'
         '<meta name="viewport" content="width=device-width, initial-scale=1">\n'
-        f"<title>{escape(title)}</title>\n<style>{SHEET}</style>\n</head>\n<body>\n"
+        f"<title>{escape(title)}</title>\n<style>{SHEET}{sheet}</style>\n</head>\n<body>\n"
         + "\n".join(body)
         + f"\n{embedded}</body>\n</html>\n"
     )
@@ -77,16 +93,39 @@ def _as_script(data: Mapping[str, Any]) -> str:
 
 
 def figure(drawn: chart.Chart) -> str:
-    legend = "".join(
-        f'<span><svg viewBox="0 0 20 8"><polyline class="{chart.line_class(number)}" points="0,4 20,4"/></svg>'
-        f"{escape(name)}</span>"
-        for number, name in enumerate(drawn.lines)
-    )
-    return f'<figure><h3>{escape(drawn.title)}</h3><div class="legend">{legend}</div>{chart.svg(drawn)}</figure>'
+    box = '<rect class="{}" width="20" height="8"/>'
+    keys = [(name, box.format(chart.area_class(number))) for number, name in enumerate(drawn.areas)]
+    keys += [(name, f'<polyline class="{kind}" points="0,4 20,4"/>') for name, kind in drawn.line_classes.items()]
+    if drawn.overloads:
+        keys.append(("overloaded", box.format("overload")))
+    if drawn.marks_events:
+        keys.append(("events", '<rect class="mark" x="16" width="3" height="8"/>'))
+    legend = "".join(f'<span><svg viewBox="0 0 20 8">{key}</svg>{escape(name)}</span>' for name, key in keys)
+    below = f"<figcaption>{escape(drawn.caption)}</figcaption>" if drawn.caption else ""
+    return f'<figure><h3>{escape(drawn.title)}</h3><div class="legend">{legend}</div>{chart.svg(drawn)}{below}</figure>'
 
 
 def card(title: str, rows: Iterable[Sequence[str]], head: Sequence[str] = ()) -> str:
-    return f'<section class="card"><h3>{escape(title)}</h3>{table(rows, head)}</section>'
+    body = table(rows, head, "ruled" if head else "")
+    return f'<section class="card scroll"><h3>{escape(title)}</h3>{body}</section>'
+
+
+def answer(title: str, value: str, detail: str, kind: str = "") -> str:
+    """Return a card with one large figure."""
+    body = paragraph(value, f"answer {kind}") + paragraph(detail, "soft")
+    return f'<section class="card"><h3>{escape(title)}</h3>{body}</section>'
+
+
+def notice(text: str, *, is_bad: bool = False) -> str:
+    return paragraph(text, "notice bad" if is_bad else "notice")
+
+
+def bullets(texts: Iterable[str]) -> str:
+    return f"<ul>{''.join(f'<li>{escape(text)}</li>' for text in texts)}</ul>"
+
+
+def folded(summary: str, markup: str) -> str:
+    return f"<details><summary>{escape(summary)}</summary>{markup}</details>"
 
 
 def table(rows: Iterable[Sequence[str]], head: Sequence[str] = (), kind: str = "") -> str:
