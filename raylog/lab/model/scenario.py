@@ -1,0 +1,181 @@
+"""The input of a simulated run. The defaults are those of the cost estimate and of cluster.yaml."""
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from string import ascii_lowercase
+from typing import Final
+
+import numpy as np
+from numpy.typing import NDArray
+
+from raylog.costs import prices
+from raylog.costs.prices import Machine, Region
+from raylog.lab.experiment import Kind
+from raylog.lab.shapes import Shape
+from raylog.model.config import ClusterConfig
+from raylog.model.limits import KIB, Limits
+from raylog.storage.stores.latency_model import S3_STANDARD, LatencyModel
+from raylog.storage.wals.wal_class import WalClass, parse_wal_class
+
+Floats = NDArray[np.float64]
+Ids = NDArray[np.int64]
+
+MACHINE: Final = "c6in.xlarge"
+WAL_URLS: Final = {"object": "object:", "file": "file:///wal", "zones": "zones:s3://a,s3://b,s3://c"}
+KINDS: Final = frozenset(
+    (Kind.ADD, Kind.DRAIN, Kind.PREEMPT, Kind.KILL, Kind.PAUSE, Kind.SLOW_NODE, Kind.SLOW_BUCKET, Kind.GCS_AWAY)
+)
+"""The events that can be simulated."""
+NOT_MODELLED: Final = (
+    "latency, client timeouts and limits on requests in flight",
+    "memory, and the throughput of the bucket and of WAL volumes",
+    "consumers that fall behind on their own, and group rebalances",
+    "the CPU time of moves, transactions, log compaction and idle partitions",
+    "imbalance between the gateways of one node",
+    "WAL volumes that only some nodes can mount",
+    "a cloud that runs out of instances, other Ray jobs, and the loss of the head",
+)
+
+
+def node_name(number: int) -> str:
+    """Return the name of an initial node: a to z, and then aa, ab and so on. The first is the head."""
+    rounds, letter = divmod(number, len(ascii_lowercase))
+    return (node_name(rounds - 1) if rounds else "") + ascii_lowercase[letter]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Topic:
+    name: str
+    partitions: int
+    wal: str = "object"
+    """A key of ``WAL_URLS``."""
+    config: Mapping[str, str] = field(default_factory=dict)
+
+    @property
+    def wal_class(self) -> WalClass:
+        return parse_wal_class(self.wal, WAL_URLS[self.wal])
+
+
+@dataclass(frozen=True, slots=True)
+class Shaped:
+    """A function of time that multiplies a shape's rate by ``unit``, such as the size of a record."""
+
+    shape: Shape
+    unit: float = 1.0
+
+    def __call__(self, at_s: float) -> float:
+        return self.shape.rate(at_s) * self.unit
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Load:
+    """Producers that write to some topics, and the groups that read their records."""
+
+    topics: tuple[str, ...]
+    """``series`` and ``shares`` list the partitions of these topics, in this order."""
+    bytes_s: Callable[[float], float | Floats]
+    """Returns the rate at a given second, or the rates of several series."""
+    series: Sequence[int] | None = None
+    """The series of each partition, if there are several."""
+    shares: Sequence[float] | None = None
+    """Each partition's fraction of its series. By default, they are equal."""
+    zone_shares: Sequence[float] | None = None
+    """The fraction that is produced in each zone. By default, they are equal."""
+    batch_bytes: float = 64 * KIB
+    groups: int = 2
+    read_factor: Callable[[float], float] | None = None
+    """Returns how much faster than the producers the groups read at a given second."""
+    producers: int = 30
+    buffer_bytes: int = 100_000 * KIB
+    """What each producer can queue. This is librdkafka's default, with records of 1 KiB."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Event:
+    """Like an experiment's event. It applies to ``node``, or else to a ``share`` of the workers in ``zone``.
+
+    ``add`` adds one node without a boot time. Killing a whole zone also moves its clients, and keeps nodes from
+    starting there, for ``for_s`` or else for ever. The head always survives.
+    """
+
+    at_s: float
+    kind: Kind
+    label: str = ""
+    node: str = ""
+    zone: str = ""
+    """Empty means any zone."""
+    share: float = 0.0
+    """With a zone, 0 means the whole zone."""
+    role: str = ""
+    for_s: float = 0.0
+    factor: float = 1.0
+    extra_ms: float = 0.0
+    notice_s: float = 0.0
+
+
+def _default_region() -> Region:
+    return prices.load().region("aws")
+
+
+def _default_machine() -> Machine:
+    return next(machine for machine in _default_region().machines if machine.name == MACHINE)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Scenario:
+    """A workload and its cluster. It can be pickled if its loads' functions can."""
+
+    topics: tuple[Topic, ...]
+    loads: tuple[Load, ...]
+    seconds: float
+    nodes: int
+    """The initial number, including the head. They are spread over the zones in turn."""
+    nodes_min: int = 3
+    nodes_max: int = 400
+    """Unless this exceeds ``nodes_min``, autoscaling is off. The two override ``broker``."""
+    zones: tuple[str, ...] = ("a", "b", "c")
+    machine: Machine = field(default_factory=_default_machine)
+    region: Region = field(default_factory=_default_region)
+    gateways: int = 0
+    leaders: int = 0
+    """Like ``gateways``, per node. 0 stands for the default of ``raylog start``."""
+    cpu_factor: float = 1.0
+    """The roles' CPU time, relative to ``raylog.costs.measured``. An Arm machine's allowance is added to it."""
+    boot_s: tuple[float, float] = (60, 180)
+    process_start_s: float = 5
+    idle_s: float = 900
+    """How long Ray keeps a drained node."""
+    latency: LatencyModel = S3_STANDARD
+    events: tuple[Event, ...] = ()
+    spot_losses_per_node_hour: float = 0.0
+    spot_notice_s: float = 120
+    noise: float = 0.03
+    """The load's relative standard deviation."""
+    keeps_backlog: bool = True
+    """Whether applications later send the records that did not fit into their producers' buffers, or drop them."""
+    broker: Mapping[str, str] = field(default_factory=dict)
+    limits: Limits = field(default_factory=Limits)
+    policy: str = ""
+    policy_options: Mapping[str, object] = field(default_factory=dict)
+    start_ms: int = 1_767_571_200_000
+    """The wall clock when the load begins. The default is midnight UTC on a Monday."""
+    tick_s: float = 0
+    """0 chooses a tick that suits the run's length."""
+    seed: int = 1
+
+    @property
+    def partitions(self) -> int:
+        return sum(topic.partitions for topic in self.topics)
+
+    @property
+    def wals(self) -> tuple[str, ...]:
+        return tuple(sorted({topic.wal for topic in self.topics}))
+
+    @property
+    def gateways_per_node(self) -> int:
+        return self.gateways or ClusterConfig().gateways_on(self.machine.cpus)
+
+    @property
+    def leaders_per_node(self) -> int:
+        """For each WAL class."""
+        return self.leaders or ClusterConfig().leaders_on(self.machine.cpus)
