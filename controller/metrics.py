@@ -38,6 +38,11 @@ class ControllerMetrics:
         self.nodes_wanted = gauge(
             "nodes_wanted", "Number of nodes that the load requires, or 0 if autoscaling is disabled."
         )
+        self.scaling_policy_failing = gauge(
+            "scaling_policy_failing",
+            "1 while the default scaling policy replaces the configured one, which has failed. 'raylog doctor' gives "
+            "the reason.",
+        )
         self._tables = gauge("tables", "Number of topics that are written to Iceberg tables.")
         self._tables_failing = gauge(
             "tables_failing",

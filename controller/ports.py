@@ -13,6 +13,7 @@ from raylog.controller.metadata.state import MetadataState
 from raylog.model.ids import LeaderId, TopicId, TopicPartition
 from raylog.model.replicated import Positions
 from raylog.model.standby import OpenTransaction
+from raylog.scaling import Observation
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -120,6 +121,16 @@ class Autoscaler(Protocol):
         ...
 
 
+class PolicyRunner(Protocol):
+    """Runs the operator's scaling policy outside the controller's process (``raylog.scaling.runners``)."""
+
+    name: str
+
+    async def decide(self, cluster: Observation) -> int | None:
+        """Return the policy's number of nodes within a few seconds, or None while it loads. Raises PolicyError."""
+        ...
+
+
 class PastPartition(NamedTuple):
     """A partition's state at an earlier point in time, for a topic restore. The state is stored as a handover, so a
     leader can adopt the restored partition as in an ordinary move."""
@@ -192,6 +203,8 @@ class Ports:
     """If None, the leaders of a dead node stay down until the launcher restarts them elsewhere."""
     autoscaler: Autoscaler | None = None
     """If None, autoscaling is unavailable."""
+    scaling_policy: PolicyRunner | None = None
+    """If None, the default policy decides."""
     past: Past | None = None
     """If None, topics cannot be restored."""
     open_primary: Callable[[str, str], PrimaryBucket] | None = None

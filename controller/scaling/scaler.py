@@ -36,6 +36,7 @@ from raylog.controller.scaling.sizer import (
     Stays,
     Verdict,
 )
+from raylog.controller.scaling.supervisor import PolicySupervisor
 from raylog.model.errors import RetryError
 from raylog.model.ids import LeaderId
 from raylog.model.runtime.logs import fields
@@ -187,6 +188,9 @@ class Scaler:
         self._limits = context.limits.scaling
         self._metrics = context.metrics
         self._log = context.log
+        runner = context.ports.scaling_policy
+        self.policy = None if runner is None else PolicySupervisor(runner, self._clock, self._metrics, self._log)
+        """The operator's scaling policy, if there is one."""
         self._sizer: Sizer | None = None
         self._asked: SizeRequest | None = None
         """This controller's last request to the autoscaler."""
@@ -213,17 +217,27 @@ class Scaler:
             await self._stop()
             return
         with_jobs = await self._autoscaler.nodes_with_jobs() if self._metadata.planned.given_back else frozenset()
-        now_s = self._clock.monotonic()
-        view = self._observer.observe(self._metadata.planned, self._context.rules, now_s, with_jobs)
-        if not self._autoscaler.chooses_zones:
-            view = replace(view, closed_zones=frozenset(view.zone_sizes))
+        now_s, view = self._sample(with_jobs)
         self._sizer = self._sizer or Sizer()
-        plan = self._sizer.next_plan(now_s, view, goals)
+        proposed = None
+        if self.policy is not None:
+            cluster = self._sizer.observation(now_s, self._clock.wall_ms() / 1000, view, goals)
+            proposed = await self.policy.propose(cluster)
+            if self._clock.monotonic() > now_s:  # nodes may have left while the policy ran
+                now_s, view = self._sample(with_jobs)
+        plan = self._sizer.next_plan(now_s, view, goals, proposed)
         self.latest = ScalingRound(view, goals, plan)
         self._metrics.nodes_wanted.set(plan.wanted)
         await self._step(plan)
         if plan.request is not None:
             await self._ask(plan.request)
+
+    def _sample(self, with_jobs: frozenset[str]) -> tuple[float, ClusterView]:
+        now_s = self._clock.monotonic()
+        view = self._observer.observe(self._metadata.planned, self._context.rules, now_s, with_jobs)
+        if not self._autoscaler.chooses_zones:
+            view = replace(view, closed_zones=frozenset(view.zone_sizes))
+        return now_s, view
 
     async def _step(self, plan: SizePlan) -> None:
         if plan.verdict is Verdict.SHRINKS:
@@ -240,6 +254,8 @@ class Scaler:
         """Disable autoscaling: cancel scale-down drains, and withdraw the request for nodes."""
         self._sizer = self.latest = None
         self._metrics.nodes_wanted.set(0)
+        if self.policy is not None:
+            self.policy.pause()
         for name in sorted(self._metadata.planned.given_back):
             await self._submit(cancel_scale_down(self._metadata.planned, name))
         if self._asked is not None:

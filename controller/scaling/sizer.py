@@ -4,8 +4,10 @@ The planner keeps a history of recent demand and is otherwise pure, so the same 
 
 - The required node count scales with actual over target utilisation, as in Kubernetes' HorizontalPodAutoscaler. The
   target comes from ``raylog.model.capacity``.
-- The cluster grows quickly and shrinks slowly (``Window``), one node at a time. It never shrinks while a report from a
-  leader process or from a node's gateways is missing.
+- A policy (``raylog.scaling``) turns the required count into the desired one. The default policy sees every sample, so
+  it can take over from the operator's policy at any time.
+- The cluster shrinks one node at a time, and never while a report from a leader process or from a node's gateways is
+  missing.
 - New nodes go to the zones that need them (``controller.scaling.zones``).
 - The node to remove is the least loaded one in the largest zone that can spare one, or the newest in a tie. Ray keeps a
   minimum number of nodes per group, and groups usually correspond to zones, so Ray will also remove these nodes.
@@ -15,7 +17,7 @@ The planner is independent of the metadata log and Ray. Utilisation (``use``) is
 ``controller.balance.plan`` defines it for a leader.
 """
 
-from collections import Counter, deque
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from enum import Enum
@@ -25,6 +27,7 @@ from raylog.controller.ports import NodeRequest, SizeRequest
 from raylog.controller.scaling.zones import ClosedZones, with_reserve, zones_to_grow
 from raylog.model.capacity import GATEWAY_FIXED_CORES, Capacity
 from raylog.model.limits import ScalingLimits
+from raylog.scaling import DefaultPolicy, Observation
 
 _ROUNDING = 1e-9
 _KNOWN_S = 24 * 3600
@@ -134,6 +137,8 @@ class Need:
     """The required number of nodes for each WAL class that only some nodes support."""
     by_zone: dict[str, int] = field(default_factory=dict)
     """The required number of nodes in each zone, if there are several."""
+    exact: float = 0.0
+    """The number of nodes that the busiest resource requires, before rounding."""
 
 
 class SizeRule:
@@ -154,8 +159,11 @@ class SizeRule:
         return Capacity.across(self._zones, GATEWAY_FIXED_CORES if kind is Kind.GATEWAYS else 0.0)
 
     def nodes(self, demand: Demand, present: int) -> int:
+        return self._rounded(self.exact_nodes(demand, present), present)
+
+    def exact_nodes(self, demand: Demand, present: int) -> float:
         capacity = self.capacity(demand.kind)
-        return self._rounded(capacity.needed(capacity.load(demand.use, present)), present)
+        return capacity.needed(capacity.load(demand.use, present))
 
     def zone_nodes(self, gateway_use: float, present: int) -> int:
         """Return the nodes for one zone's gateways. A zone may be slightly busier than the reserve allows the mean."""
@@ -179,10 +187,11 @@ class SizeRule:
 
 def need_of(view: ClusterView, goals: SizeGoals) -> Need:
     serving, rule = view.serving, SizeRule(goals, len(view.zone_sizes))
-    nodes, further, by_class = 0, 0, {}
+    nodes, further, by_class, exact = 0, 0, {}, 0.0
     for demand in view.demands:
         takers = sum(not demand.wal_class or demand.wal_class in node.mounts for node in serving)
         needed = rule.nodes(demand, max(1, takers))
+        exact = max(exact, rule.exact_nodes(demand, max(1, takers)))
         if takers < len(serving):
             # Only nodes that support this WAL class can meet its demand.
             by_class[demand.wal_class] = needed
@@ -197,7 +206,7 @@ def need_of(view: ClusterView, goals: SizeGoals) -> Need:
         nodes = max(nodes, len(serving) + further)
     bounded = min(max(nodes, goals.nodes_min), goals.nodes_max)
     most = max(view.demands, key=lambda demand: demand.use, default=None)
-    return Need(nodes=bounded, unbounded=nodes, demand=most, by_class=by_class, by_zone=by_zone)
+    return Need(nodes=bounded, unbounded=nodes, demand=most, by_class=by_class, by_zone=by_zone, exact=exact)
 
 
 def _zone_needs(view: ClusterView, rule: SizeRule) -> dict[str, int]:
@@ -211,34 +220,6 @@ def _zone_needs(view: ClusterView, rule: SizeRule) -> dict[str, int]:
         needed[zone] = min(wanted, size) if zone in view.closed_zones else wanted
     survivors = max((rule.survivors(each, sizes) for each in view.demands if each.kind is not Kind.LOAD), default=0)
     return with_reserve(needed, survivors, view.closed_zones)
-
-
-class Window:
-    """Smooths the desired node count, like the stabilisation window of Kubernetes' HorizontalPodAutoscaler.
-
-    The cluster grows only if more nodes were needed throughout a short period. It shrinks only if fewer were needed
-    throughout a long period.
-    """
-
-    def __init__(self, first: int) -> None:
-        """``first`` is the initial node count, which is also the minimum until the scale-down delay has passed."""
-        self._first = first
-        self._needs: deque[tuple[float, int]] = deque()
-
-    def settle(self, now_s: float, present: int, need: int, *, up_s: float, down_s: float) -> int:
-        """Record that the load now requires ``need`` nodes, and return the new target node count.
-
-        ``present`` is the current node count. The target exceeds it only if more nodes were needed throughout the last
-        ``up_s`` seconds. The target is below it only if fewer were needed throughout the last ``down_s`` seconds.
-        """
-        if not self._needs:
-            self._needs.append((now_s, self._first))
-        self._needs.append((now_s, need))
-        while self._needs[0][0] < now_s - max(up_s, down_s):
-            self._needs.popleft()
-        least = min(each for at_s, each in self._needs if at_s >= now_s - up_s)
-        most = max(each for at_s, each in self._needs if at_s >= now_s - down_s)
-        return max(least, min(present, most))
 
 
 class GroupMinimums:
@@ -403,24 +384,26 @@ class SizePlan:
 
 class Sizer:
     def __init__(self) -> None:
-        self._window: Window | None = None
+        self._default = DefaultPolicy()
         self._wanted = 0
         self._is_demand_known = False
         self._minimums = GroupMinimums()
         self._closed_zones = ClosedZones()
 
-    def next_plan(self, now_s: float, view: ClusterView, goals: SizeGoals) -> SizePlan:
+    def observation(self, now_s: float, time_s: float, view: ClusterView, goals: SizeGoals) -> Observation:
+        """Return the input for the operator's policy. ``time_s`` is Unix time."""
+        view = self._with_closed_zones(now_s, view)
+        return replace(self._observation(now_s, view, need_of(view, goals), goals), time_s=time_s)
+
+    def next_plan(self, now_s: float, view: ClusterView, goals: SizeGoals, proposed: int | None = None) -> SizePlan:
         """Record the cluster's current load, and return the desired node count and the next scaling step. ``now_s``
-        comes from the monotonic clock."""
-        view = replace(view, closed_zones=view.closed_zones | self._closed_zones.at(now_s))
+        comes from the monotonic clock, and ``proposed`` from the operator's policy, if it has decided."""
+        view = self._with_closed_zones(now_s, view)
         serving = view.serving
         need = need_of(view, goals)
-        if self._window is None:
-            self._wanted = len(serving)
-            self._window = Window(self._wanted)
-        # While reports are missing, assume that all nodes are needed.
-        needed = need.nodes if view.is_measured else max(need.nodes, self._wanted)
-        self._wanted = self._window.settle(now_s, self._wanted, needed, up_s=goals.up_s, down_s=goals.down_s)
+        cluster = self._observation(now_s, view, need, goals)
+        default = ceil(self._default.decide(cluster))
+        self._wanted = default if proposed is None else _within_limits(proposed, default, cluster)
         self._is_demand_known |= view.is_measured or self._wanted > len(serving)
         kept = self._minimums.update(now_s, view.nodes, goals.kept_s)
         verdict, node = self._next(view, need, goals) if kept is None else (Verdict.TAKES_BACK, kept)
@@ -436,6 +419,27 @@ class Sizer:
             need=need,
             staying={name: why for name, why in reasons.items() if why is not None},
             request=request if self._is_demand_known else None,
+        )
+
+    def _with_closed_zones(self, now_s: float, view: ClusterView) -> ClusterView:
+        return replace(view, closed_zones=view.closed_zones | self._closed_zones.at(now_s))
+
+    def _observation(self, now_s: float, view: ClusterView, need: Need, goals: SizeGoals) -> Observation:
+        serving = len(view.serving)
+        use = {kind: max((each.use for each in view.demands if each.kind is kind), default=0.0) for kind in Kind}
+        return Observation(
+            monotonic_s=now_s,
+            nodes=serving,
+            nodes_by_zone=dict(sorted(view.zone_sizes.items())),
+            wanted=self._wanted or serving,
+            demand=need.exact,
+            needed=need.unbounded,
+            utilisation={"gateways": use[Kind.GATEWAYS], "leaders": use[Kind.LOAD], "cpu": use[Kind.CPU]},
+            is_measured=view.is_measured,
+            nodes_min=goals.nodes_min,
+            nodes_max=goals.nodes_max,
+            up_s=goals.up_s,
+            down_s=goals.down_s,
         )
 
     def _next(self, view: ClusterView, need: Need, goals: SizeGoals) -> tuple[Verdict, NodeView | None]:
@@ -462,6 +466,17 @@ class Sizer:
             return Verdict.EMPTIES, None
         leaving = next_to_leave(view, need, self._minimums)
         return (Verdict.ALL_STAY if leaving is None else Verdict.SHRINKS), leaving
+
+
+def _within_limits(proposed: int, default: int, cluster: Observation) -> int:
+    """Apply the node limits, and the reserve for a lost zone, to the proposal of the operator's policy.
+
+    With several zones, ``needed`` is the size that has this reserve. The cluster grows to it as soon as the ``default``
+    policy would. Until then, ``why_it_stays`` keeps the nodes that their zones need.
+    """
+    needed = cluster.needed if cluster.is_measured else max(cluster.needed, cluster.wanted)
+    reserve = min(needed, default) if len(cluster.nodes_by_zone) > 1 else 0
+    return min(max(proposed, reserve, cluster.nodes_min, 1), cluster.nodes_max)
 
 
 def _to_take_back(view: ClusterView, need: Need) -> NodeView | None:

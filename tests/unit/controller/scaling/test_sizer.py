@@ -17,10 +17,10 @@ from raylog.controller.scaling.sizer import (
     Standing,
     Stays,
     Verdict,
-    Window,
     next_to_leave,
     why_it_stays,
 )
+from raylog.scaling.policy import Window
 
 GOALS = SizeGoals(nodes_min=1, nodes_max=5, use=0.5, band=0.1, up_s=15.0, down_s=300.0)
 LOOK_S = 5.0
