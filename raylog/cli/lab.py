@@ -12,7 +12,7 @@ import typer
 
 from raylog.cli.interrupts import Interrupts
 from raylog.cli.options import Json
-from raylog.cli.output import note, print_json, print_table
+from raylog.cli.output import note, print_json, print_table, say
 from raylog.model.errors import InvalidError, RaylogError
 from raylog.model.runtime.clock import SystemClock
 from raylog.model.runtime.extras import require_extra
@@ -113,25 +113,27 @@ def run(
 @lab.command()
 def compare(
     first: Annotated[
-        Path, typer.Argument(metavar="A.html", help="The baseline: an HTML report written by 'raylog lab run'.")
-    ],
-    second: Annotated[
         Path,
         typer.Argument(
-            metavar="B.html", help="A second report written by 'raylog lab run', to compare with the first."
+            metavar="A.html", help="The baseline: a report from 'raylog lab run' or 'raylog lab simulate', or its JSON."
         ),
     ],
+    second: Annotated[Path, typer.Argument(metavar="B.html", help="A second report, to compare with the first.")],
     report: Annotated[
         Path | None, typer.Option(metavar="FILE.html", help="Also write the comparison, with charts, to this file.")
     ] = None,
     json: Json = False,
 ) -> None:
-    """Compare the results of two experiment runs side by side."""
-    from raylog.lab.report.html import outcome_of
-    from raylog.lab.report.page import comparison, differences
+    """Compare the results of two experiment runs side by side.
 
-    before, after = outcome_of(first), outcome_of(second)
+    For two simulations of the same load, also say which is better by cost and overload.
+    """
+    from raylog.lab.report.compare import comparison, conclusion, differences, label, notice, simulated_sides, warnings
+    from raylog.lab.simulation.result import read_run
+
+    before, after = read_run(first), read_run(second)
     found = differences(before, after)
+    simulated = [side.lower() for side in simulated_sides(before, after)]
     if json:
         print_json(
             [
@@ -140,19 +142,26 @@ def compare(
                     "name": one.name,
                     "a": None if one.first is None else one.first.value,
                     "b": None if one.second is None else one.second.value,
+                    **({"simulated": simulated} if simulated else {}),
                 }
                 for one in found
             ]
         )
     else:
+        if simulated:
+            say(f"A: {label(before)}", f"B: {label(after)}", notice(before, after))
         print_table(
             ("", "A", "B", "A to B"),
             [
                 (one.name, one.first.text if one.first else None, one.second.text if one.second else None, one.change)
                 for one in found
             ],
-            title=f"A: {before.title}   B: {after.title}",
+            title="" if simulated else f"A: {before.title}   B: {after.title}",
         )
+        for sentence in conclusion(before, after):
+            say(sentence)
+    for warning in warnings(before, after):
+        note(warning)
     if report is not None:
         report.write_text(comparison(before, after), encoding="utf-8")
         note(f"Comparison: {report}")

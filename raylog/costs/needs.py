@@ -108,10 +108,11 @@ def _workload(load: Load, setup: Setup, mib_s: float) -> Workload:
     )
 
 
-def _need(load: Load, setup: Setup, layout: Layout, machine: Machine, region: Region) -> Need:
+def usage(load: Load, setup: Setup, layout: Layout, machine: Machine, region: Region) -> Need:
+    """Return what a given cluster uses at the average load, without a cold storage class."""
     average = traffic(_workload(load, setup, load.average_mib_s), layout, region)
     wal_gib = layout.all_leaders * layout.wal.limits.capacity_bytes / _GIB if layout.wal.kind == "file" else 0.0
-    need = Need(
+    return Need(
         system="Raylog",
         machine=machine,
         nodes=layout.nodes,
@@ -123,6 +124,13 @@ def _need(load: Load, setup: Setup, layout: Layout, machine: Machine, region: Re
         reads_hz=average.gets_hz,
         crossing_gib=average.between_zones_bytes_s * MONTH_S / _GIB,
         settings=f"--leaders {layout.leaders} --gateways {layout.gateways}",
+    )
+
+
+def _need(load: Load, setup: Setup, layout: Layout, machine: Machine, region: Region) -> Need:
+    average = traffic(_workload(load, setup, load.average_mib_s), layout, region)
+    need = replace(
+        usage(load, setup, layout, machine, region),
         assumptions=(
             *_node_assumptions(_workload(load, setup, load.peak_mib_s), layout, machine, region),
             *_traffic_assumptions(load, setup, average, region),

@@ -34,7 +34,7 @@ _PROCESS_BYTES: Final = 150 * MIB
 """The memory of a gateway or leader without its buffers and caches."""
 _VOLUME_BYTES_S: Final = 125 * MIB
 """The write throughput included in a gp3 volume's base price."""
-_LEADERLESS_HEAD_NODES_MIN: Final = 3
+LEADERLESS_HEAD_NODES_MIN: Final = 3
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -57,7 +57,7 @@ def smallest_layout(
             nodes=nodes,
             gateways=chosen.gateways or defaults.gateways_on(machine.cpus),
             leaders=chosen.leaders or defaults.leaders_on(machine.cpus),
-            head_has_leaders=nodes < _LEADERLESS_HEAD_NODES_MIN,
+            head_has_leaders=nodes < LEADERLESS_HEAD_NODES_MIN,
             wal=wal,
             measured=measured,
         )

@@ -1,7 +1,7 @@
 """Summarises an experiment's results as named figures, called facts, for reports and comparisons. Performs no I/O."""
 
 import math
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from enum import Enum
 from typing import NamedTuple
 
@@ -34,16 +34,27 @@ class Better(Enum):
     NEITHER = "neither"
 
 
+def number(value: float) -> str:
+    """Format a number with about three significant figures. A whole number keeps all of its digits."""
+    if value == int(value):
+        return f"{int(value):,}"
+    if abs(value) >= 100:
+        return f"{value:,.0f}"
+    places = 2 - math.floor(math.log10(abs(value)))
+    return f"{value:.{places}f}"
+
+
 class Fact(NamedTuple):
     group: str
     name: str
     value: float
     unit: str = ""
     better: Better = Better.LESS
+    formatted: Callable[[float], str] = number
 
     @property
     def text(self) -> str:
-        return f"{number(self.value)}{f' {self.unit}' if self.unit else ''}"
+        return f"{self.formatted(self.value)}{f' {self.unit}' if self.unit else ''}"
 
 
 def facts(outcome: Outcome) -> Iterator[Fact]:
@@ -85,16 +96,6 @@ def _absences(outcome: Outcome) -> Iterator[Fact]:
         yield Fact("without a leader", f"{name}: partitions", len(ordered), better=Better.NEITHER)
         yield Fact("without a leader", f"{name}: p50", percentile(ordered, 0.5), "ms")
         yield Fact("without a leader", f"{name}: p99", percentile(ordered, 0.99), "ms")
-
-
-def number(value: float) -> str:
-    """Format a number with about three significant figures. A whole number keeps all of its digits."""
-    if value == int(value):
-        return f"{int(value):,}"
-    if abs(value) >= 100:
-        return f"{value:,.0f}"
-    places = 2 - math.floor(math.log10(abs(value)))
-    return f"{value:.{places}f}"
 
 
 def duration(seconds: float) -> str:

@@ -71,7 +71,6 @@ class Chart:
     start_s: float | None = None
     """The Unix time of the chart's start, for an axis in UTC. None gives an axis of elapsed time."""
     labelled_events_max: int = _LABELLED_EVENTS_MAX
-    caption: str = ""
 
     @property
     def line_classes(self) -> dict[str, str]:

@@ -1,18 +1,20 @@
 """HTML building blocks and the style sheet for experiment reports. All text is escaped here.
 
 Reports follow the browser's light or dark theme, and always use the light one when printed. Each report also embeds the
-experiment's results as JSON, which ``outcome_of`` reads back.
+experiment's results as JSON, which ``read_report`` reads back.
 """
 
 import json
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from html import escape
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from raylog.lab.outcome import Outcome
 from raylog.lab.report import chart
 from raylog.model.errors import InvalidError
+
+_Run = TypeVar("_Run")
 
 SHEET: Final = """
 :root { color-scheme: light dark; --ink: #1c2126; --soft: #5b6670; --page: #ffffff; --card: #f6f7f9; --edge: #d8dde2;
@@ -101,8 +103,7 @@ def figure(drawn: chart.Chart) -> str:
     if drawn.marks_events:
         keys.append(("events", '<rect class="mark" x="16" width="3" height="8"/>'))
     legend = "".join(f'<span><svg viewBox="0 0 20 8">{key}</svg>{escape(name)}</span>' for name, key in keys)
-    below = f"<figcaption>{escape(drawn.caption)}</figcaption>" if drawn.caption else ""
-    return f'<figure><h3>{escape(drawn.title)}</h3><div class="legend">{legend}</div>{chart.svg(drawn)}{below}</figure>'
+    return f'<figure><h3>{escape(drawn.title)}</h3><div class="legend">{legend}</div>{chart.svg(drawn)}</figure>'
 
 
 def card(title: str, rows: Iterable[Sequence[str]], head: Sequence[str] = ()) -> str:
@@ -155,21 +156,28 @@ def grid(kind: str, parts: Iterable[str]) -> str:
 
 
 def outcome_of(path: Path) -> Outcome:
-    """Read the experiment results that are embedded in an HTML report. Raises InvalidError if the file is unreadable or
-    is not a valid report."""
+    """Read the report of a real run."""
+    return read_report(path, Outcome.from_json)
+
+
+def read_report(path: Path, parse: Callable[[Mapping[str, Any]], _Run]) -> _Run:
+    """Read the results in an HTML report or a JSON file. Raises InvalidError if the file is unreadable or invalid."""
+    other = f"{path} is not a report from 'raylog lab run' or 'raylog lab simulate'"
     try:
         text = path.read_text(encoding="utf-8")
     except OSError as error:
         raise InvalidError(f"The report {path} cannot be read: {error.strerror}.") from error
     except UnicodeDecodeError as error:
-        raise InvalidError(f"{path} is not a report from 'raylog lab run': it is not a text file.") from error
+        raise InvalidError(f"{other}: it is not a text file.") from error
     _, begin, rest = text.rpartition(DATA_BEGIN)
     data, end, _ = rest.partition(DATA_END)
-    if not begin or not end:
-        raise InvalidError(f"{path} is not a report from 'raylog lab run': there is no data in it.")
+    if text.startswith("{"):
+        data = text
+    elif not begin or not end:
+        raise InvalidError(f"{other}: there is no data in it.")
     try:
-        return Outcome.from_json(json.loads(data))
+        return parse(json.loads(data))
     except InvalidError as error:
         raise InvalidError(f"{path} cannot be read: {error}") from error
-    except (ValueError, KeyError, TypeError) as error:
+    except (ValueError, KeyError, TypeError, AttributeError) as error:
         raise InvalidError(f"{path} is a damaged report: its data cannot be read.") from error

@@ -1,14 +1,11 @@
-"""Renders a run's report, or a comparison of two runs, as one HTML file. A run's report embeds its data for other
-tools."""
+"""Renders a real run's report as one HTML file, which embeds its data for other tools."""
 
-from collections import defaultdict
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
 from raylog.lab.experiment import Kind
-from raylog.lab.facts import Better, Fact, facts, number
+from raylog.lab.facts import facts
 from raylog.lab.outcome import ANOMALY_KINDS, Outcome
 from raylog.lab.report import html
 from raylog.lab.report.chart import Chart, Event, Values
@@ -22,8 +19,6 @@ GROUPS: Final = {
     "bucket": "Bucket",
 }
 """The titles of the groups of facts."""
-_SAME_SHARE = 0.02
-"""The relative difference up to which two values are reported as the same."""
 
 
 def report(outcome: Outcome) -> str:
@@ -95,7 +90,7 @@ def charts(outcome: Outcome) -> Iterator[Chart]:
 
     Those for latency by workload, replication lag, and bucket requests and their cost are omitted if they have no data.
     """
-    series, chart = outcome.series, partial(_chart, {"": outcome})
+    series, chart = outcome.series, partial(chart_of, {"": outcome})
     rates = {"scheduled": series["offered"], "acknowledged": series["acknowledged"], "read by groups": series["read"]}
     yield chart("Throughput, records/s", rates)
     latencies = {"p50": series["p50_ms"], "p99": series["p99_ms"], "p99.9": series["p999_ms"]}
@@ -114,7 +109,7 @@ def charts(outcome: Outcome) -> Iterator[Chart]:
         yield chart("Cumulative request cost, dollars", {outcome.prices: series["dollars"]})
 
 
-def _chart(
+def chart_of(
     runs: Mapping[str, Outcome],
     title: str,
     lines: Mapping[str, Values],
@@ -141,78 +136,3 @@ def _chart(
         is_log=is_log,
         is_whole=is_whole,
     )
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Difference:
-    """One figure compared across two runs. A side is None if that run lacks the figure."""
-
-    group: str
-    name: str
-    first: Fact | None
-    second: Fact | None
-
-    @property
-    def change(self) -> str:
-        """The change from the first run to the second, in words. Empty when there is nothing to compare."""
-        if self.first is None or self.second is None:
-            return ""
-        before, after = self.first.value, self.second.value
-        if before == after or abs(after - before) <= _SAME_SHARE * max(abs(before), abs(after)):
-            return "same"
-        text = f"{100 * (after - before) / before:+.0f} %" if before else f"+{number(after)}"
-        if self.first.better is Better.NEITHER:
-            return text
-        is_better = (after < before) == (self.first.better is Better.LESS)
-        return f"{text}, {'better' if is_better else 'worse'}"
-
-
-def differences(first: Outcome, second: Outcome) -> list[Difference]:
-    """Pair up the figures of two runs, by group. Figures that only the second run has come last in their group."""
-    before = {(fact.group, fact.name): fact for fact in facts(first)}
-    after = {(fact.group, fact.name): fact for fact in facts(second)}
-    keys = dict.fromkeys((*before, *after))
-    groups = list(dict.fromkeys(group for group, _ in keys))
-    return [
-        Difference(group=group, name=name, first=before.get((group, name)), second=after.get((group, name)))
-        for group, name in sorted(keys, key=lambda key: groups.index(key[0]))
-    ]
-
-
-def comparison(first: Outcome, second: Outcome) -> str:
-    """Return a comparison of two runs as an HTML document."""
-    return html.page(f"{first.title} and {second.title} · raylog lab", _comparison(first, second))
-
-
-def _comparison(first: Outcome, second: Outcome) -> Iterator[str]:
-    yield html.heading("Two runs compared", 1)
-    for letter, outcome in (("A", first), ("B", second)):
-        machine = " · ".join((outcome.name, outcome.machine.get("date", ""), outcome.machine.get("machine", "")))
-        yield html.paragraph(f"{letter}: {outcome.title} · {machine}", "soft")
-        yield html.paragraph(f"{letter}: {verdict(outcome)}", "good" if outcome.is_sound else "bad")
-    if first.source != second.source:
-        yield html.paragraph("The two runs used different experiment files.")
-    cards: defaultdict[str, list[tuple[str, ...]]] = defaultdict(list)
-    for one in differences(first, second):
-        cards[GROUPS[one.group]].append((one.name, _text(one.first), _text(one.second), one.change))
-    yield html.grid("charts", (html.card(title, rows, ("", "A", "B", "A to B")) for title, rows in cards.items()))
-    yield html.heading("Over time")
-    yield html.grid("charts", (html.figure(chart) for chart in _charts(first, second)))
-    for letter, outcome in (("A", first), ("B", second)):
-        yield html.heading(f"Experiment {letter}")
-        yield html.preformatted(outcome.source)
-
-
-def _text(fact: Fact | None) -> str:
-    return "-" if fact is None else fact.text
-
-
-def _charts(first: Outcome, second: Outcome) -> Iterator[Chart]:
-    chart = partial(_chart, {"A: ": first, "B: ": second})
-    both = {name: {"A": first.series[name], "B": second.series[name]} for name in first.series.keys() & second.series}
-    yield chart("Acknowledged, records/s", both["acknowledged"])
-    yield chart("Latency p50, ms", both["p50_ms"], is_log=True)
-    yield chart("Latency p99, ms", both["p99_ms"], is_log=True)
-    yield chart("Partitions without a leader", both["without_leader"], is_whole=True)
-    yield chart("Nodes", both["nodes"], is_whole=True)
-    yield chart("Cumulative request cost, dollars", both["dollars"])

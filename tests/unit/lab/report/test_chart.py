@@ -4,7 +4,18 @@ import xml.etree.ElementTree as ET
 
 import pytest
 
-from raylog.lab.report.chart import COLOURS, HEIGHT, WIDTH, Chart, Event, line_class, log_ticks, nice_ticks, svg
+from raylog.lab.report.chart import (
+    COLOURS,
+    HEIGHT,
+    WIDTH,
+    Chart,
+    Event,
+    line_class,
+    log_ticks,
+    nice_ticks,
+    svg,
+    time_ticks,
+)
 
 
 def _chart(**changed: object) -> Chart:
@@ -87,3 +98,46 @@ def test_events_beyond_the_rows_have_a_line_that_says_what_it_is() -> None:
 
 def test_more_lines_than_colours_are_told_apart_by_dashes() -> None:
     assert len({line_class(number) for number in range(2 * COLOURS)}) == 2 * COLOURS
+
+
+@pytest.mark.parametrize(
+    ("seconds", "start_s", "labels"),
+    [
+        (120, None, "0 s, 20 s, 40 s, 60 s, 80 s, 100 s, 120 s"),
+        (5400, None, "0 min, 15 min, 30 min, 45 min, 60 min, 75 min, 90 min"),
+        (86_400, 5000, "04:00, 08:00, 12:00, 16:00, 20:00, 00:00"),
+        (2 * 86_400, 0, "1 Jan, 12:00, 2 Jan, 12:00, 3 Jan"),
+        (31 * 86_400, 5000, "2 Jan, 7 Jan, 12 Jan, 17 Jan, 22 Jan, 27 Jan, 1 Feb"),
+    ],
+)
+def test_the_time_axis_suits_the_duration(seconds: float, start_s: float | None, labels: str) -> None:
+    assert ", ".join(label for _, label in time_ticks(seconds, start_s)) == labels
+
+
+def test_a_long_line_is_thinned_but_keeps_its_peak_dip_and_gap() -> None:
+    line: list[float | None] = [5.0] * 20_000
+    line[7001], line[7002], line[15_003] = 10, 0, None
+    before, after = _points(_tree(_chart(lines={"a": line}, seconds=20_000)))
+    [short] = _points(_tree(_chart(lines={"a": [5, 10, 0]})))
+    assert len(before + after) <= 2 * WIDTH
+    assert {y for _, y in before} == {y for _, y in short}
+
+
+def test_areas_are_stacked() -> None:
+    tree = _tree(_chart(areas={"a": [1, 1, 1], "b": [0, 1, 2]}))
+    [total], [_, upper] = tree.iter("polyline"), tree.iter("polygon")
+    assert upper.attrib["points"].startswith(total.attrib["points"])
+
+
+def test_hundreds_of_events_share_marks_above_the_plot() -> None:
+    tree = _tree(_chart(events=[Event(at=n / 300, ended=0, label="loss") for n in range(900)]))
+    marks = tree.findall("rect[@class='mark']")
+    [points] = _points(tree)
+    assert 50 < len(marks) < 100
+    assert max(float(mark.attrib["y"]) + float(mark.attrib["height"]) for mark in marks) < min(y for _, y in points)
+    assert tree.findall("line[@class='event']") == []
+
+
+def test_a_second_of_overload_in_a_month_is_visible() -> None:
+    [band] = _tree(_chart(seconds=3e6, overloads=[(9, 10), (20, 21)])).iter("rect")
+    assert float(band.attrib["width"]) >= 1

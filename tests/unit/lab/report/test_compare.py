@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from raylog.lab.outcome import Outcome
-from raylog.lab.report.page import comparison, differences
+from raylog.lab.report.compare import comparison, differences
 
 
 def _changes(first: Outcome, second: Outcome) -> dict[str, str]:

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from raylog.lab.facts import facts
+from raylog.lab.facts import duration, facts
 from raylog.lab.outcome import Mark, Outcome
 from raylog.lab.report.html import outcome_of
 from raylog.lab.report.page import charts, report, verdict
@@ -121,3 +121,8 @@ def test_what_is_not_known_is_left_out(outcome: Outcome) -> None:
     bare = replace(outcome, requests={}, request_totals={}, absences=[], latency_ms={}, waits_s={})
     assert {fact.group for fact in facts(bare)} == {"history", "load"}
     assert len(list(charts(bare))) == len(list(charts(outcome))) - 2
+
+
+def test_durations_have_at_most_two_units() -> None:
+    texts = [duration(seconds) for seconds in (0, 0.5, 59.7, 184, 3599.9, 86_400, 180_000)]
+    assert texts == ["0 s", "0.5 s", "1 min", "3 min 4 s", "1 h", "24 h", "2 d 2 h"]

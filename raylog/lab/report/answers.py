@@ -1,0 +1,136 @@
+"""Puts a simulated run's figures into words, for both the report and the terminal."""
+
+from collections.abc import Iterator
+from itertools import groupby
+from typing import Final, NamedTuple
+
+from raylog.lab.facts import Better, Fact, duration, money, number, size
+from raylog.lab.simulation.figures import SIMULATED, Figures, Summary
+
+COLUMNS: Final = ("", "this run", "sized for the peak", "ideal")
+GROUPS: Final = {"cost": "Nodes and cost", "provisioning": "Overload and provisioning"}
+_FAULTS_SHOWN_MAX: Final = 3
+
+
+class Answer(NamedTuple):
+    question: str
+    value: str
+    detail: str
+    is_bad: bool = False
+
+
+def subtitle(run: Figures) -> str:
+    return f"{run.name} · {duration(run.seconds)} simulated · policy {run.policy} · seed {run.seed}"
+
+
+def answers(run: Figures) -> Iterator[Answer]:
+    own, peak = run.summary, size(max(run.series["demand_bytes_s"]))
+    yield Answer(
+        "Nodes",
+        f"{own.nodes_min} to {own.nodes_max}" if own.nodes_min < own.nodes_max else str(own.nodes_max),
+        f"{number(own.nodes_mean)} on average. The peak of {peak}/s needs {number(max(run.series['nodes_needed']))}, "
+        "including the reserve.",
+    )
+    yield Answer(
+        f"Cost of {duration(run.seconds)}",
+        money(own.dollars),
+        f"That is {relative(own.dollars, run.peak_sized.dollars)} a cluster sized for the peak, and "
+        f"{relative(own.dollars, run.ideal.dollars)} an ideal one.",
+    )
+    details = [f"{number(100 * own.overloaded_s / run.seconds)} % of the time."] if own.overloaded_s else []
+    if own.unavailable_s:
+        details.append(f"Some partitions were unavailable for {duration(own.unavailable_s)}.")
+    if own.backlog_bytes_max:
+        details.append(f"The backlog reached {size(own.backlog_bytes_max)}.")
+    if own.dropped_bytes:
+        details.append(f"Applications dropped {size(own.dropped_bytes)}.")
+    yield Answer(
+        "Overloaded",
+        duration(own.overloaded_s) if own.overloaded_s else "never",
+        " ".join(details) or "The cluster kept up with the demand throughout.",
+        is_bad=bool(own.overloaded_s),
+    )
+
+
+def relative(value: float, other: float) -> str:
+    """Return a phrase such as "12 % less than"."""
+    if not other:
+        return "more than" if value else "the same as"
+    percent = round(100 * (value - other) / other)
+    return f"{abs(percent)} % {'more' if percent > 0 else 'less'} than" if percent else "about the same as"
+
+
+def overloads(run: Figures) -> Iterator[tuple[float, float]]:
+    """Yield the start and end of each sequence of windows with an overload."""
+    begin = 0.0
+    for is_overloaded, windows in groupby(run.series["overloaded_s"], key=bool):
+        end = begin + len(list(windows)) * run.window_s
+        if is_overloaded:
+            yield begin, end
+        begin = end
+
+
+def warnings(run: Figures) -> Iterator[str]:
+    """Yield what a reader must know before trusting the figures."""
+    if faults := run.policy_faults:
+        further = len(faults) - _FAULTS_SHOWN_MAX
+        shown = [*faults[:_FAULTS_SHOWN_MAX], *([f"The JSON lists {further} more."] if further > 0 else [])]
+        yield f"The policy failed, so these figures are partly or wholly the default policy's. {' '.join(shown)}"
+    if run.limited_s:
+        yield (
+            f"The limit of {run.nodes_limit} nodes was too low for {duration(run.limited_s)}: the demand needed up to "
+            f"{number(max(run.series['nodes_needed']))}. It also limits the ideal cluster and the one sized for the "
+            "peak. Raise raylog.scaling.nodes.max to lift it."
+        )
+    if (left := run.series["backlog_bytes"][-1]) > run.mean("demand_bytes_s") * run.window_s:
+        yield f"The run ended before the cluster had caught up, with a backlog of {size(left)}."
+
+
+def summary_facts(summary: Summary, seconds: float) -> Iterator[Fact]:
+    yield Fact("cost", "most nodes", summary.nodes_max, better=Better.NEITHER)
+    yield Fact("cost", "mean nodes", summary.nodes_mean, better=Better.NEITHER)
+    yield Fact("cost", "node-hours billed", summary.node_hours)
+    for name, dollars in (
+        ("cost of nodes", summary.node_dollars),
+        ("cost of requests", summary.request_dollars),
+        ("cost of storage", summary.storage_dollars),
+        ("cost of cross-zone traffic", summary.traffic_dollars),
+        ("total cost", summary.dollars),
+    ):
+        yield Fact("cost", name, dollars, formatted=money)
+    yield Fact("provisioning", "overloaded", summary.overloaded_s, formatted=duration)
+    for name, time_s, node_hours in (
+        ("underprovisioned", summary.underprovisioned_s, summary.underprovisioned_node_hours),
+        ("overprovisioned", summary.overprovisioned_s, summary.overprovisioned_node_hours),
+    ):
+        yield Fact("provisioning", f"{name}, time", 100 * time_s / seconds, "%")
+        yield Fact("provisioning", f"{name}, node-hours", node_hours)
+    if summary.unavailable_s is not None:
+        yield Fact("provisioning", "partly unavailable", summary.unavailable_s, formatted=duration)
+    if summary.dropped_bytes:
+        yield Fact("provisioning", "dropped", summary.dropped_bytes, formatted=size)
+    if summary.backlog_bytes_max is not None:
+        yield Fact("provisioning", "largest backlog", summary.backlog_bytes_max, formatted=size)
+    if summary.moves is not None:
+        yield Fact("provisioning", "partition moves", summary.moves)
+
+
+def rows(run: Figures, group: str) -> list[tuple[str, ...]]:
+    """Return a group of facts as rows for ``COLUMNS``."""
+    columns = [
+        {fact.name: fact.text for fact in summary_facts(summary, run.seconds) if fact.group == group}
+        for summary in (run.summary, run.peak_sized, run.ideal)
+    ]
+    return [(name, *(column.get(name, "-") for column in columns)) for name in columns[0]]
+
+
+def as_text(run: Figures) -> str:
+    table = [COLUMNS, *(row for group in GROUPS for row in rows(run, group))]
+    first, *others = (max(map(len, column)) for column in zip(*table, strict=True))
+    paragraphs = (
+        [run.title, subtitle(run), SIMULATED],
+        [f"{one.question}: {one.value}. {one.detail}" for one in answers(run)],
+        ["   ".join((name.ljust(first), *map(str.rjust, cells, others))) for name, *cells in table],
+        [f"Warning: {text}" for text in warnings(run)],
+    )
+    return "\n\n".join("\n".join(lines) for lines in paragraphs if lines)
