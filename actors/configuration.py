@@ -61,12 +61,49 @@ def build_config(
         _check_acls_are_enforced(config)
     _warn_of_unused_registry_settings(config, in_file, given, warn)
     check_registry(config)
+    config = _with_checked_policy(config, {**in_file, **given}, running)
+    _warn_of_unused_policy(config, warn, joins=joins)
     config = with_default_wals(config)  # last, because it creates a folder
     for warning in file.warnings:
         warn(f"{config_file}: {warning}")
     if file.ignored:
         warn(f"Ignoring the settings in {config_file} that have no effect in Raylog: {', '.join(file.ignored)}.")
     return config
+
+
+def _with_checked_policy(config: ClusterConfig, named: Collection[str], running: ClusterConfig | None) -> ClusterConfig:
+    """Return the configuration with the source of its scaling policy. Raises InvalidError unless the policy loads.
+
+    The file is read only if the user has ``named`` it, because a ``running`` cluster's may be on another machine.
+    """
+    if config.scaling_policy in ("", "default"):
+        options = config.scaling_policy_options if "scaling_policy_options" in named else {}
+        return replace(config, scaling_policy="", scaling_policy_options=options, scaling_policy_source="")
+    from raylog.scaling.process import check_policy
+    from raylog.scaling.spec import checked_options, configured_policy, read_policy
+
+    if "scaling_policy" in named:
+        read = read_policy(config.scaling_policy)
+        config = replace(config, scaling_policy=read.name, scaling_policy_source=read.source)
+        if running is not None and running.scaling_policy != read.name and "scaling_policy_options" not in named:
+            config = replace(config, scaling_policy_options={})  # they were those of the previous policy
+    checked_options(config.scaling_policy_options)
+    # A policy that has stopped loading must not prevent other changes, or the restart of a head node.
+    if running is None or configured_policy(config) != configured_policy(running):
+        check_policy(configured_policy(config))
+    return config
+
+
+def _warn_of_unused_policy(config: ClusterConfig, warn: Callable[[str], None], *, joins: bool) -> None:
+    if not config.scaling_policy:
+        if config.scaling_policy_options:
+            warn("scaling_policy_options has no effect without a policy: add --scaling-policy, or leave it out.")
+        return
+    settings = broker_config.effective(config.broker)
+    if not joins:
+        warn("The scaling policy has no effect on a single node: use --address, or 'raylog lab simulate --policy'.")
+    elif settings.raylog_scaling_nodes_max <= settings.raylog_scaling_nodes_min:
+        warn("The scaling policy has no effect unless raylog.scaling.nodes.max is set above raylog.scaling.nodes.min.")
 
 
 def _warn_of_unused_registry_settings(

@@ -68,6 +68,8 @@ class ControllerActor:
         from raylog.controller.ports import Ports
         from raylog.controller.rounds import collect_in_rounds
         from raylog.deletion.collector import collectable
+        from raylog.scaling.runners import LivePolicy
+        from raylog.scaling.spec import configured_policy
 
         setup, nodes = await self._first_nodes()
         launcher = RayLauncher(setup.config, nodes, self._secret)
@@ -77,6 +79,7 @@ class ControllerActor:
             # metadata determines which nodes run gateways.
             await launcher.ensure_gateways(setup.node_id)
         store = await setup.open_store()
+        policy = LivePolicy(configured_policy(setup.config)) if setup.config.scaling_policy else None
         context = Context(
             rules=ClusterRules.checked(
                 setup.limits.controller,
@@ -92,6 +95,7 @@ class ControllerActor:
                 node_launcher=None if is_alone else launcher,
                 node_probe=None if is_alone else RayNodeProbe(nodes),
                 autoscaler=None if is_alone else RayAutoscaler(setup.config, nodes),
+                scaling_policy=policy,
                 past=RayPast(setup.config, nodes),
                 open_primary=setup.open_primary,
             ),
@@ -135,6 +139,8 @@ class ControllerActor:
         finally:
             for part in parts[1:]:
                 part.cancel()
+            if policy is not None:
+                policy.close()
 
     async def _end_deployment(self, reason: RefusedDeploymentError) -> None:
         """Shut down all roles, the controller last, because this cluster must not use its bucket. ``reason`` is first

@@ -49,7 +49,6 @@ from raylog.controller.placement.rules import missing_wal_class_error
 from raylog.controller.rounds import TableRounds
 from raylog.controller.routes import RouteService
 from raylog.controller.scaling.scaler import Scaler
-from raylog.controller.scaling.scaler import describe as describe_size
 from raylog.controller.status import describe
 from raylog.model.admin import CALLS, NewTopic, TopicResult
 from raylog.model.errors import InvalidError, RefusedDeploymentError, RetryError
@@ -400,5 +399,4 @@ class Controller:
 
 def _size(parts: Parts) -> dict[str, object] | None:
     """Return the desired cluster size and the reasons for it, or None without autoscaling."""
-    latest = None if parts.scaler is None else parts.scaler.latest
-    return None if latest is None else describe_size(latest)
+    return None if parts.scaler is None else parts.scaler.describe()

@@ -36,7 +36,7 @@ class ControllerMetrics:
         self._brokers = gauge("brokers", "Number of registered brokers, one per node.")
         self.nodes = gauge("nodes", "Number of nodes that are not draining.")
         self.nodes_wanted = gauge(
-            "nodes_wanted", "Number of nodes that the load requires, or 0 if autoscaling is disabled."
+            "nodes_wanted", "Number of nodes that the scaling policy wants, or 0 if autoscaling is disabled."
         )
         self.scaling_policy_failing = gauge(
             "scaling_policy_failing",

@@ -189,7 +189,7 @@ class Scaler:
         self._metrics = context.metrics
         self._log = context.log
         runner = context.ports.scaling_policy
-        self.policy = None if runner is None else PolicySupervisor(runner, self._clock, self._metrics, self._log)
+        self._policy = None if runner is None else PolicySupervisor(runner, self._clock, self._metrics, self._log)
         """The operator's scaling policy, if there is one."""
         self._sizer: Sizer | None = None
         self._asked: SizeRequest | None = None
@@ -220,9 +220,9 @@ class Scaler:
         now_s, view = self._sample(with_jobs)
         self._sizer = self._sizer or Sizer()
         proposed = None
-        if self.policy is not None:
+        if self._policy is not None:
             cluster = self._sizer.observation(now_s, self._clock.wall_ms() / 1000, view, goals)
-            proposed = await self.policy.propose(cluster)
+            proposed = await self._policy.propose(cluster)
             if self._clock.monotonic() > now_s:  # nodes may have left while the policy ran
                 now_s, view = self._sample(with_jobs)
         plan = self._sizer.next_plan(now_s, view, goals, proposed)
@@ -231,6 +231,12 @@ class Scaler:
         await self._step(plan)
         if plan.request is not None:
             await self._ask(plan.request)
+
+    def describe(self) -> dict[str, object] | None:
+        """Return the desired cluster size and the reasons for it, or None while autoscaling is disabled."""
+        if self.latest is None:
+            return None
+        return _describe(self.latest) | ({} if self._policy is None else {"policy": self._policy.describe()})
 
     def _sample(self, with_jobs: frozenset[str]) -> tuple[float, ClusterView]:
         now_s = self._clock.monotonic()
@@ -254,8 +260,8 @@ class Scaler:
         """Disable autoscaling: cancel scale-down drains, and withdraw the request for nodes."""
         self._sizer = self.latest = None
         self._metrics.nodes_wanted.set(0)
-        if self.policy is not None:
-            self.policy.pause()
+        if self._policy is not None:
+            self._policy.pause()
         for name in sorted(self._metadata.planned.given_back):
             await self._submit(cancel_scale_down(self._metadata.planned, name))
         if self._asked is not None:
@@ -285,7 +291,7 @@ class Scaler:
         return like(SizeGoals, self._limits, nodes_min=least, nodes_max=most) if least < most else None
 
 
-def describe(result: ScalingRound) -> dict[str, object]:
+def _describe(result: ScalingRound) -> dict[str, object]:
     plan, need = result.plan, result.plan.need
     rule = SizeRule(result.goals, len(result.view.zone_sizes))
     return {

@@ -37,6 +37,8 @@ _VERDICTS: Final = {
     "unmeasured": "fewer may be enough, but a leader or gateway has not reported its load yet",
 }
 """A message template for each code by which the controller explains why it does or does not add or remove nodes."""
+_OF_THE_DEFAULT_POLICY: Final = ("enough", "grows_soon", "shrinks_later", "at_least")
+"""The verdicts whose messages do not hold while the operator's policy decides."""
 _RESOURCE_NAMES: Final = {"load": "WAL class {wal} is", "gateways": "their gateways are", "cpu": "their CPUs are"}
 """The phrase that names the cluster's most heavily used resource in the autoscaling explanation, by resource kind."""
 _STAY_REASONS: Final = {
@@ -155,12 +157,28 @@ def explain_node_count(report: dict[str, Any] | None) -> str:
         )
     staying = {**report["staying"], **report.get("staying_too", {})}
     reasons = ", ".join(f"{node} {_STAY_REASONS[reason]}" for node, reason in staying.items())
-    why = _VERDICTS[report["verdict"]].format_map(
+    policy = report.get("policy")
+    is_held = policy and policy["proposed"] is not None and report["verdict"] in _OF_THE_DEFAULT_POLICY
+    why = ("the load needs {needed}" if is_held else _VERDICTS[report["verdict"]]).format_map(
         {**report, "leaving": ", ".join(report["leaving"]), "staying": reasons}
     )
     nodes = "1 node is serving" if report["serving"] == 1 else f"{report['serving']} nodes are serving"
     given_back = f" Drained and released to Ray: {', '.join(report['given_back'])}." if report["given_back"] else ""
-    return f"{nodes}, {_describe_utilisation(report)}: {why}.{given_back}"
+    return f"{nodes}, {_describe_utilisation(report)}: {why}.{given_back}{_describe_policy(report)}"
+
+
+def _describe_policy(report: dict[str, Any]) -> str:
+    if (policy := report.get("policy")) is None:
+        return ""
+    subject, proposed, wanted = f" The scaling policy {policy['name']}", policy["proposed"], report["wanted"]
+    if proposed is None:
+        return f"{subject} {policy['error'] if policy['failing'] else 'is loading'}, so the default policy decides."
+    if proposed > wanted:
+        return f"{subject} wants {proposed}, but raylog.scaling.nodes.max is {wanted}."
+    if proposed < wanted:
+        floor = "the reserve for a lost zone needs" if wanted > max(1, report["nodes_min"]) else "the minimum is"
+        return f"{subject} wants {proposed}, but {floor} {wanted}."
+    return f"{subject} wants {proposed}."
 
 
 def _describe_utilisation(report: dict[str, Any]) -> str:

@@ -158,6 +158,14 @@ _SETTINGS: Final = {
             show_default="8081",
         ),
     ],
+    "scaling_policy": Annotated[
+        str | None,
+        typer.Option(
+            metavar="FILE.py[:CLASS]",
+            help="Let this Python class choose the number of nodes while autoscaling is on. An installed one is named "
+            "MODULE:CLASS. 'default' selects the built-in policy, which follows the load.",
+        ),
+    ],
     "metrics": Annotated[
         str | None,
         typer.Option(

@@ -28,7 +28,9 @@ _CPUS_PER_GATEWAY = 2
 """Each busy process pays for its own PUTs, and the gateways need most of the CPU time (docs/cost.md)."""
 _SPARES_MAX = 4
 """The default maximum number of spare workers. Each uses 65 MB."""
-_RELOADABLE: Final = ("wal", "default_wal", "leaders", "broker", "catalog", "schema_registry")
+_POLICY_SOURCE: Final = "scaling_policy_source"
+_POLICY: Final = ("scaling_policy", "scaling_policy_options", _POLICY_SOURCE)
+_RELOADABLE: Final = ("wal", "default_wal", "leaders", "broker", "catalog", "schema_registry", *_POLICY)
 """Settings that a running cluster can apply. Only the controller reads them and passes them on to other roles, and it
 can be restarted at any time."""
 _KINDS: Final = {
@@ -119,6 +121,12 @@ class ClusterConfig:
     registry_port: int = 8081
     registry_listener: str = ""
     """The listener whose host, TLS and authentication the registry uses. If empty, the first listener."""
+    scaling_policy: str = ""
+    """The class that chooses the number of nodes: ``FILE.py[:Class]`` or ``module:Class``. If empty, the default."""
+    scaling_policy_options: dict[str, Any] = field(default_factory=dict)
+    """The keyword arguments of that class."""
+    scaling_policy_source: str = field(default="", repr=False)
+    """Not a setting: the text of the policy's file as it was checked, so that the controller's node needs no copy."""
 
     @property
     def security(self) -> ListenerSecurity:
@@ -169,7 +177,7 @@ class ClusterConfig:
 
     def with_value(self, name: str, value: Any) -> "ClusterConfig":
         """Apply one setting, as ``with_values`` does."""
-        known = sorted(each.name for each in fields(self))
+        known = sorted(each.name for each in fields(self) if each.name != _POLICY_SOURCE)
         if name not in known:
             raise InvalidError(f"there is no setting '{name}'; the settings are {', '.join(known)}.")
         if expected := _expected_instead(name, value, type(getattr(ClusterConfig(), name))):
@@ -266,7 +274,8 @@ def change(running: ClusterConfig, wanted: ClusterConfig) -> Change:
     }:
         taken.pop("broker", None)  # gateways open their listeners only at startup
         left |= of_listeners
-    return Change(replace(running, **taken), tuple(sorted(taken)), tuple(sorted(left)))
+    names = {"scaling_policy" if name == _POLICY_SOURCE else name for name in taken}
+    return Change(replace(running, **taken), tuple(sorted(names)), tuple(sorted(left)))
 
 
 def _keeps_urls(running: Mapping[str, str], wanted: Mapping[str, str]) -> bool:

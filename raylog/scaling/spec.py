@@ -8,6 +8,7 @@ from importlib.util import decode_source
 from pathlib import Path
 from typing import Final
 
+from raylog.model.config import ClusterConfig
 from raylog.model.errors import InvalidError
 from raylog.model.text.paths import expand_home
 
@@ -49,6 +50,12 @@ def read_policy(name: str, options: Mapping[str, object] | None = None, folder: 
     place, _ = split_name(name)
     source = _source_of(Path(place)) if place.endswith(".py") else ""
     return PolicySpec(name=name, source=source, options=checked_options(options or {}))
+
+
+def configured_policy(config: ClusterConfig) -> PolicySpec:
+    return PolicySpec(
+        name=config.scaling_policy, source=config.scaling_policy_source, options=config.scaling_policy_options
+    )
 
 
 def checked_options(options: Mapping[str, object]) -> dict[str, object]:

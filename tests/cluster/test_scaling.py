@@ -4,6 +4,7 @@ clients. With version 2, each node has its own disk for the WAL."""
 import json
 import subprocess
 import sys
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
@@ -40,6 +41,13 @@ rest_s = 5.0
 look_s = 1.0
 up_s = 3.0
 down_s = 10.0
+"""
+EXAMPLE_POLICY = Path(__file__).parents[2] / "examples" / "daily_policy.py"
+HANGING_POLICY = """
+import ctypes
+class Hangs:
+    def decide(self, cluster):
+        ctypes.PyDLL(None).sleep(1000)  # holds the GIL
 """
 # As Ray Data does at the cluster's maximum size, this program keeps making a request that Ray cannot satisfy.
 OTHER_PROGRAM = """
@@ -128,3 +136,42 @@ def test_another_programs_request_holds_while_raylog_needs_fewer_nodes(
     until(lambda: size().get("asked_for") == 1, "Raylog has made its request")
     subprocess.run([sys.executable, "-c", REQUEST_TWO_NODES, cluster.address], env=cluster.environment, check=True)
     until(lambda: "kept" in size()["staying_too"].values(), "Ray has kept the node, although Raylog drained it")
+
+
+def test_the_example_policy_scales_ahead_of_the_load_and_the_default_replaces_a_hanging_one(
+    cluster: AutoscalingRay, start_raylog: StartRaylog, tmp_path: Path
+) -> None:
+    def report(command):
+        return json.loads(cluster.raylog(command, "--bootstrap-server", bootstrap, "--json", check=False).stdout)
+
+    rush = datetime.now(UTC) + timedelta(minutes=30)
+    schedule = f'{{"{rush:%H:%M}" = 2, "{rush + timedelta(hours=1):%H:%M}" = 0}}'
+    config = tmp_path / "raylog.toml"
+    # With this capacity, the clients never need a second node.
+    roomy = CONFIG.replace("leader_bytes_max = 400000", "") + "use = 1.0\n"
+    config.write_text(f"{roomy}[scaling_policy_options]\nlead_minutes = 40\nschedule = {schedule}\n")
+    cluster.start("head", NODES, version=2, idle_s=6)
+    start_raylog("--config", str(config), "--scaling-policy", str(EXAMPLE_POLICY))
+    bootstrap = f"127.0.0.1:{cluster.ports['head']}"
+    admin = AdminClient({"bootstrap.servers": bootstrap, "log_level": 0})
+    admin.create_topics([NewTopic(TOPIC, len(PARTITIONS), 1)])[TOPIC].result(60)
+    with group_reader(bootstrap, TOPIC) as seen:
+        producer = PacedProducer(bootstrap, TOPIC, PARTITIONS)
+        producer.every_s = 0.2
+        until(lambda: len(broker_ports(bootstrap)) == 2, "a node has come before the rush")
+        size = report("balance")["size"]
+        assert (size["needed"], size["policy"]["proposed"], size["policy"]["failures"]) == (1, 2, 0)
+
+        (hanging := tmp_path / "hangs.py").write_text(HANGING_POLICY)
+        cluster.raylog("start", "--address", cluster.address, "--scaling-policy", str(hanging))
+        hanging.unlink()
+        until(lambda: len(broker_ports(bootstrap)) == 1, "the default policy has drained the node")
+        until(lambda: report("balance")["size"]["policy"]["failures"] > 1, "the policy has been retried")
+        (finding,) = (each for each in report("doctor")["findings"] if each["check"] == "failing-scaling-policy")
+        assert "'hangs.py' is failing" in finding["what"]
+        assert "did not decide within 5 s" in finding["evidence"]
+        assert len(cluster.processes("raylog.scaling.child")) <= 1
+        producer.advance(5, PATIENCE_S)
+        acknowledged = producer.finish()
+        assert_eventually(lambda: len(seen) == sum(map(len, acknowledged.values())), "the group has read every record")
+    assert_exactly_what_was_acknowledged(bootstrap, TOPIC, acknowledged, PARTITIONS)

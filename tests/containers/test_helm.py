@@ -136,6 +136,17 @@ def start_config(documents: list[Document], folder: Path) -> ClusterConfig:
     return with_admin(config, dict.fromkeys(environment(head), "admin:secret"))[0]
 
 
+def test_a_scaling_policy_reaches_the_head_unchanged(tmp_path: Path) -> None:
+    example = DEPLOY.parent / "examples" / "daily_policy.py"
+    documents = render(
+        "eks", f"--set-file=scalingPolicy={example}", "--set=config.scaling_policy_options.lead_minutes=5"
+    )
+    for name, text in of_kind(documents, "ConfigMap")[0]["data"].items():
+        (tmp_path / name).write_text(text.replace("/etc/raylog/", f"{tmp_path}/"))
+    config = cluster_config(tmp_path / "raylog.toml", None, joins=True)
+    assert (config.scaling_policy_source, config.scaling_policy_options) == (example.read_text(), {"lead_minutes": 5})
+
+
 def test_raylog_accepts_the_settings_and_its_ports_are_open(documents: list[Document], tmp_path: Path) -> None:
     listeners = listeners_of(start_config(documents, tmp_path))
     (policy,) = of_kind(documents, "NetworkPolicy")

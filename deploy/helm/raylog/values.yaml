@@ -118,6 +118,9 @@ schemaRegistry:
   # The listener whose TLS and authentication the registry uses: internal or external.
   listener: internal
 
+# The Python source of a scaling policy (docs/guides/scaling-policies.md): --set-file scalingPolicy=policy.py.
+scalingPolicy: ""
+
 # Other settings of Raylog's configuration file (docs/configuration.md), as in {broker: {num.partitions: 6}}.
 config: {}
 

@@ -6,7 +6,7 @@ from typing import Final
 
 from raylog.actors.settings import SETTINGS_ADVICE, describe_missing
 from raylog.doctor.facts import INFO, ClusterFacts
-from raylog.doctor.findings import Finding, Severity, checks, command, count, percent, quoted, size
+from raylog.doctor.findings import Finding, Severity, age, checks, command, count, percent, quoted, size
 from raylog.model.text.hosts import is_loopback
 
 _FREE_SHARE: Final = 0.1
@@ -43,6 +43,8 @@ _LIMIT_ERRORS: Final[Mapping[str, tuple[str, str]]] = {
     ),
 }
 """The Kafka errors that indicate a limit, each with an explanation and the setting to raise."""
+_POLICY_FAILURE_S: Final = 3600
+"""For this long, a scaling policy's failure is reported although the policy has recovered."""
 _CLOCK_SKEW_S_MAX: Final = 1.0
 """The tolerated clock skew. NTP keeps clocks within milliseconds, and backups need them accurate to a second."""
 
@@ -212,6 +214,21 @@ def missing_nodes(cluster: ClusterFacts) -> Iterator[Finding]:
             "restarted.",
             advice="If the machine is healthy, restart Ray on it:",
             command="raylog ray start --address HEAD:6379 --block",
+        )
+
+
+@checks(ClusterFacts)
+def failing_scaling_policy(cluster: ClusterFacts) -> Iterator[Finding]:
+    policy = ((cluster.balance or {}).get("size") or {}).get("policy")
+    if policy and policy["failures"] and (policy["failing"] or policy["failed_s_ago"] < _POLICY_FAILURE_S):
+        state = "is failing, so the default policy decides" if policy["failing"] else "failed recently"
+        yield Finding(
+            severity=Severity.WARNING,
+            what=f"The scaling policy {quoted(policy['name'])} {state}.",
+            evidence=f"{age(policy['failed_s_ago'])} ago, it {policy['error']}. It has failed "
+            f"{count(policy['failures'], 'time')} since the controller started.",
+            advice="The controller retries a failed policy at least every ten minutes. Correct it, and load it with "
+            "'raylog start --scaling-policy FILE.py', which does not interrupt clients.",
         )
 
 

@@ -13,7 +13,7 @@ from raylog.model.settings.server_properties import AUTHORIZER, RACK, is_broker_
 from raylog.model.text.properties import parse_properties, read_properties_text
 from raylog.model.text.text_files import read_text
 
-_TABLES: Final = ("wal", "broker", "catalog", "limits")
+_TABLES: Final = ("wal", "broker", "catalog", "limits", "scaling_policy_options")
 _TOP_LEVEL: Final = frozenset(each.name for each in fields(ClusterConfig)).difference(_TABLES)
 _WAL_URLS: Final = ("file:", "object:", "zones:", "~")
 _DOTTED_NAME: Final = re.compile(r"[a-z][a-z0-9_-]*(\.[\w-]+)+")
@@ -45,7 +45,7 @@ def read_config_file(path: Path) -> ConfigFile:
     warnings: list[str] = []
     accepted: dict[str, Any] = {}
     for name, value in values.items():
-        if name in _TABLES and isinstance(value, Mapping):
+        if name in _TABLES and name != "scaling_policy_options" and isinstance(value, Mapping):  # any name is an option
             misplaced = list(_top_level_settings(name, value))
             complaints = warnings if name == "catalog" else rejections  # a catalog accepts any property
             complaints.extend(

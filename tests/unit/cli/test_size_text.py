@@ -50,3 +50,17 @@ def test_what_is_used_most_and_what_is_given_back_are_told():
 
 def test_a_cluster_whose_size_does_not_follow_the_load_says_when_it_does():
     assert "raylog.scaling.nodes.max" in explain_node_count(None)
+
+
+@pytest.mark.parametrize(
+    ("proposed", "text"),
+    [
+        (2, "the load needs 4. The scaling policy p.py wants 2."),
+        (0, "wants 0, but the reserve for a lost zone needs 2."),
+        (9, "wants 9, but raylog.scaling.nodes.max is 2."),
+        (None, "this matches the load. The scaling policy p.py crashed, so the default policy decides."),
+    ],
+)
+def test_the_operators_policy_is_explained(proposed, text):
+    policy = {"name": "p.py", "proposed": proposed, "failing": proposed is None, "error": "crashed"}
+    assert explain_node_count({**SEEN, "policy": policy}).endswith(text)

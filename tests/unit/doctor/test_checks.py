@@ -154,6 +154,11 @@ def caused(cause: str, *rates: tuple[str | None, float], price: float = 0.02) ->
     return ClusterFacts(zone_costs=zone_costs(found, price))
 
 
+def policy(failed_s_ago: int | None, **state: object) -> ClusterFacts:
+    seen = {"name": "p.py", "failing": False, "failures": 2, "error": "crashed", "failed_s_ago": failed_s_ago} | state
+    return ClusterFacts(balance={"leaders": [], "pools": [], "moves": [], "shortages": [], "size": {"policy": seen}})
+
+
 def versions(*names: str) -> ClusterFacts:
     info = [series("raylog_node_info", broker="", version=name) for name in names]
     return ClusterFacts(nodes=[Node(address=f"node-{one}", last={each: 1.0}) for one, each in enumerate(info)])
@@ -291,6 +296,13 @@ CASES: list[tuple[str, Any, str, Any]] = [
         "GROUP_MAX_SIZE_REACHED",
         node(("raylog_gateway_error_answers_total", 2, {"api": "Fetch", "error": "not_leader_or_follower"})),
     ),
+    (
+        "failing-scaling-policy",
+        policy(5, failing=True),
+        "the default policy decides.\n5 s ago, it crashed",
+        policy(4000),
+    ),
+    ("failing-scaling-policy", policy(3000), "'p.py' failed recently", policy(None, failures=0)),
     ("busy-processes", loop(0.2), "lag by 200 ms", loop(0.05)),
     ("clocks-that-differ", node(clock_ahead_s=-40.0), "The clock of this machine is ahead", node(clock_ahead_s=0.4)),
     (

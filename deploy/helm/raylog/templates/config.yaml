@@ -61,10 +61,16 @@ listener.name.{{ $name }}.ssl.client.auth: required
 {{- $_ = set $settings "registry_listener" "EXTERNAL" }}
 {{- end }}
 {{- end }}
+{{- if .Values.scalingPolicy }}
+{{- $_ = set $settings "scaling_policy" "/etc/raylog/scaling_policy.py" }}
+{{- end }}
 apiVersion: v1
 kind: ConfigMap
 metadata:
   {{- include "raylog.metadata" (list . "-config") | nindent 2 }}
 data:
+  {{- with .Values.scalingPolicy }}
+  scaling_policy.py: {{ toJson . }}
+  {{- end }}
   raylog.toml: |
     {{- include "raylog.toml" (list (mergeOverwrite $settings .Values.config) "") | trim | nindent 4 }}
