@@ -15,6 +15,7 @@ VALUES_MAX: Final = 10_000_000
 """The rows of a file, its rates, and the product of its series and time steps."""
 SERIES_MAX: Final = 100_000
 COLUMNS_MAX: Final = 10_000
+TIMES_MAX: Final = 1_000_000
 DAYS_MAX: Final = 31
 
 _CHOICES: Final = {
@@ -100,3 +101,9 @@ def check_size(count: int, limit: int, what: str) -> None:
             f"it has at least {count:,} {what}, and the limit is {limit:,}: use a shorter period, a longer interval, "
             "or topics instead of partitions."
         )
+
+
+def quoted(*texts: str) -> str:
+    """Quote the beginnings of the first few texts, for a message."""
+    shown = ", ".join(repr(text if len(text) <= 60 else f"{text[:60]}…") for text in texts[:4])
+    return shown if len(texts) <= 4 else f"{shown} and {len(texts) - 4:,} more"

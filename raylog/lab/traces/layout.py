@@ -1,0 +1,211 @@
+"""Decides what a file's columns mean, and which topics its series belong to."""
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Final
+
+import pyarrow as pa
+
+from raylog.lab.traces.numbers import MISSING
+from raylog.lab.traces.times import is_time_heading, looks_like_time
+from raylog.lab.traces.trace import SERIES_MAX, Series, TraceError, quoted
+from raylog.lab.traces.units import Unit, unit_in, unit_of, without_unit
+
+ONLY_TOPIC: Final = "traffic"
+"""The topic of a file that names none."""
+
+_SAMPLE_ROWS: Final = 50
+_TOPIC: Final = r"(kafka.?)?topics?(.?name)?"
+_SERIES: Final = r"series|metric|name|field"
+_PARTITION: Final = r"partition(.?(id|number|index))?"
+_NOT_A_RATE: Final = r"|#|unnamed: \d+|index|row|id|partitions|(broker|node)(.?id)?|notes?|remarks?"
+_RATE: Final = r"(?:[\W_]|value|rate|throughput|traffic|produced?|consumed?|in|out|total)*"
+_TOTAL: Final = r"(grand )?total|sum|all topics"
+_LABEL: Final = re.compile(r"""\b(topic|partition)\s*(?:=|: )\s*["']?([\w.-]+)""")
+_BRACKETS: Final = re.compile(r"(.*)[(\[]([^(\[]*)[)\]]")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Layout:
+    """The numbers of the columns that are read."""
+
+    time: list[int]
+    """One column, or a date and a time of day."""
+    topic: int | None
+    partition: int | None
+    rates: list[int]
+    is_wide: bool
+    """Whether each rate's heading names a series."""
+    ignores_columns: bool
+    lists_topics: bool
+    """Whether a row shows that its topic existed, even without a rate. Charts pad their series with empty values."""
+
+
+def layout_of(headings: list[str], columns: list[pa.Array], chosen: str | None, notes: list[str]) -> Layout:
+    """Assign the columns by their headings and first cells. ``chosen`` is ``trace.column``. Raises TraceError."""
+    cells = [
+        [str(cell) for cell in column[:_SAMPLE_ROWS].to_pylist() if str(cell).lower() not in MISSING]
+        for column in columns
+    ]
+    time = _time_columns(headings, cells)
+    left = [number for number, heading in enumerate(headings) if number not in time and (heading or cells[number])]
+
+    def named(pattern: str) -> list[int]:
+        return [number for number in left if _is(pattern, headings[number])]
+
+    texts = [number for number in left if cells[number] and not any(map(_is_numeric, cells[number]))]
+    partition = next(iter(named(_PARTITION)), None)
+    others = {*texts, partition, *named(_TOPIC), *named(_NOT_A_RATE)}
+    rates = [number for number in left if number not in others and not is_time_heading(headings[number])]
+    topic = next(iter(named(_TOPIC) or [number for number in named(_SERIES) if number in texts]), None)
+    if topic is None and len(texts) == len(rates) == 1 and len(cells[texts[0]]) == len(cells[time[0]]):
+        topic = texts[0]
+        notes.append(f"The column {quoted(headings[topic])} was read as the topic.")
+    if chosen is not None and not (rates := named(re.escape(chosen))):
+        raise TraceError(f"it has no column {quoted(chosen)}: set trace.column to one of {quoted(*headings)}.")
+    if not rates:
+        raise TraceError(f"none of the columns {quoted(*headings)} has rates: add one such as bytes_per_s.")
+    is_wide = topic is None and partition is None and not _are_measures([headings[number] for number in rates])
+    if not is_wide:
+        rates = [_rate_column(headings, rates)]
+    used = {*rates, topic, partition}
+    if ignored := [headings[number] for number in left if number not in used]:
+        notes.append(f"These columns were ignored: {quoted(*ignored)}.")
+    return Layout(
+        time=time,
+        topic=topic,
+        partition=partition,
+        rates=rates,
+        is_wide=is_wide,
+        ignores_columns=bool(ignored),
+        lists_topics=bool(named(_TOPIC)),
+    )
+
+
+def _is(pattern: str, heading: str) -> bool:
+    return re.fullmatch(pattern, heading, re.IGNORECASE) is not None
+
+
+def _is_numeric(cell: str) -> bool:
+    return re.match(r"'?[-+]?[.,]?\d[^:]*$", cell) is not None
+
+
+def _time_columns(headings: list[str], cells: list[list[str]]) -> list[int]:
+    named = [number for number, heading in enumerate(headings) if is_time_heading(heading)]
+    alike = [number for number, own in enumerate(cells) if own and looks_like_time(own[0])]
+    dates = [number for number in alike if ":" not in cells[number][0] and not cells[number][0].isdecimal()]
+    clocks = [number for number in alike if re.match(r"\d\d?:", cells[number][0])]
+    if dates and clocks:
+        return [dates[0], clocks[0]]
+    if not named and not alike:
+        raise TraceError(f"none of the columns {quoted(*headings)} has times: name that column 'time'.")
+    best = min(named or alike, key=lambda number: (number not in alike, number in dates))
+    if any(headings[number] == headings[best] and cells[number] != cells[best] for number in named):
+        raise TraceError("it has several columns of times: export the series joined by time.")
+    return [best]
+
+
+def _are_measures(headings: list[str]) -> bool:
+    """Return whether headings name measures of the same traffic, such as bytes and records, rather than topics."""
+    if not all(_is(_RATE, without_unit(heading)) for heading in headings):
+        return False
+    return len(headings) == 1 or any(_measure(heading) == "bytes" and len(heading) > 2 for heading in headings)
+
+
+def _measure(heading: str) -> str | None:
+    return (unit_in(heading) or Unit()).measure
+
+
+def _rate_column(headings: list[str], candidates: list[int]) -> int:
+    plain = [number for number in candidates if _is(_RATE, without_unit(headings[number]))]
+    in_bytes = [number for number in plain if _measure(headings[number]) == "bytes"]
+    per_time = [number for number in in_bytes if re.search(r"(?i)/|per|ps|_s", headings[number])]
+    for found in (candidates, per_time, plain):
+        if len(found) == 1:
+            return found[0]
+    raise TraceError(
+        f"the produced rate may be in any of {quoted(*(headings[number] for number in candidates))}: choose one with "
+        "--set trace.column=NAME."
+    )
+
+
+def series_unit(name: str) -> Unit | None:
+    """Return the unit that a series' name states. A topic that is merely called ``messages`` states none."""
+    if (found := _BRACKETS.fullmatch(name)) and (unit := unit_of(found[2])) and unit.measure:
+        return unit
+    metric = name.partition("{")[0]
+    unit = unit_in(metric)
+    return unit if unit and (unit.period_s is not None or "{" in name or "(" in name or is_counter(name)) else None
+
+
+def is_counter(name: str) -> bool:
+    """Return whether a name is that of a Prometheus or JMX counter."""
+    return _is(r"[\w:]+(_total|persec_count|_offset)", name.partition("{")[0])
+
+
+def series_of(rows: Mapping[tuple[str, str], int | None], is_literal: bool, notes: list[str]) -> list[Series | None]:
+    """Return the series for each name and partition in ``rows``, or None for a total of the other series.
+
+    ``is_literal`` says that the names come from a column of topics. Raises TraceError.
+    """
+    labels = {name: dict(_LABEL.findall(name)) for name, _ in rows}
+    metrics = {name.partition("{")[0] for name, own in labels.items() if "topic" in own and "{" in name}
+    if len(metrics) > 1:
+        raise TraceError(f"it mixes the metrics {quoted(*sorted(metrics))}: export only the produced traffic.")
+    totals = {
+        name
+        for name, own in labels.items()
+        if "topic" not in own
+        and (name.partition("{")[0] in metrics or (metrics and name == "Value") or _is(_TOTAL, _bare(name)))
+        and not (is_literal and name.islower())
+    }
+    if len(totals) == len(labels):
+        totals.clear()
+    if totals:
+        notes.append(f"These series were ignored as totals of the others: {quoted(*sorted(totals))}.")
+    names = {name: own.get("topic") or _bare(name) for name, own in labels.items() if name not in totals}
+    topics = _valid_topics(sorted(set(names.values())), notes)
+    found: list[Series | None] = []
+    is_whole: dict[str, bool] = {}
+    for (name, partition), row in rows.items():
+        if name in totals:
+            found.append(None)
+            continue
+        if not name:
+            raise TraceError("the topic is empty: fill it in, or remove the row if it is a total.", row)
+        series = Series(topics[names[name]], _partition(partition or labels[name].get("partition", ""), row))
+        if is_whole.setdefault(series.topic, series.partition is None) != (series.partition is None):
+            raise TraceError(f"{quoted(series.topic)} has rates with and without a partition: keep one kind.", row)
+        found.append(series)
+    if len(set(found) - {None}) < len(found) - found.count(None):
+        notes.append("Series of the same topic and partition, such as one for each broker, were added up.")
+    return found
+
+
+def _bare(name: str) -> str:
+    return found[1].strip() if (found := _BRACKETS.fullmatch(name)) and unit_of(found[2]) else name
+
+
+def _partition(text: str, row: int | None) -> int | None:
+    if text.lower() in MISSING:
+        return None
+    if (found := re.fullmatch(r"(\d{1,9})([.,]0{1,2})?", text)) is None or int(found[1]) >= SERIES_MAX:
+        raise TraceError(f"{quoted(text)} is not a partition: use a number from 0 to {SERIES_MAX - 1}.", row)
+    return int(found[1])
+
+
+def _valid_topics(names: list[str], notes: list[str]) -> dict[str, str]:
+    """Give each name a distinct topic name that Kafka accepts."""
+    topics = {name: name for name in names if re.fullmatch(r"[\w.-]{1,249}", name, re.ASCII) and name.strip(".")}
+    taken = set(topics)
+    invalid = [name for name in names if name not in topics]
+    for number, name in enumerate(invalid, 1):
+        topic = re.sub(r"[^\w-]+", "-", name, flags=re.ASCII)[:200].strip("-") or ONLY_TOPIC
+        while topic in taken:
+            topic += f"-{number}"
+        taken.add(topic)
+        topics[name] = topic
+    if invalid:
+        notes.append(f"These series were renamed, and each was read as a topic's produced traffic: {quoted(*invalid)}.")
+    return topics

@@ -1,0 +1,219 @@
+"""Reads a trace from a CSV or Parquet file. Every assumption becomes a note, and a risky one an error."""
+
+from copy import copy
+from itertools import chain
+from pathlib import Path
+from typing import Final
+
+import numpy as np
+import pyarrow as pa
+from numpy.typing import NDArray
+
+from raylog.lab.traces import grid
+from raylog.lab.traces.cells import Cells
+from raylog.lab.traces.files import Table, open_table
+from raylog.lab.traces.grid import Samples
+from raylog.lab.traces.layout import Layout, is_counter, layout_of, series_of, series_unit
+from raylog.lab.traces.times import Times, parse_times
+from raylog.lab.traces.trace import VALUES_MAX, Series, Trace, TraceError, TraceOptions, check_size, quoted
+from raylog.lab.traces.units import PER_INTERVAL, Unit, unit_in, unit_of
+from raylog.model.errors import InvalidError
+from raylog.model.text.paths import expand_home
+
+_VALUE_MAX: Final = 1e20
+"""Above any 64-bit counter."""
+_BYTES_PER_S_MAX: Final = 1e12
+
+
+def read_trace(path: Path | str, options: TraceOptions | None = None) -> Trace:
+    """Read a trace. Raises InvalidError, with the line, the cause and the remedy."""
+    table = None
+    try:
+        table = open_table(Path(expand_home(str(path))))
+        return _Reader(table, options or TraceOptions()).read()
+    except TraceError as error:
+        where = "" if table is None or error.row is None else f", {table.position(error.row)}"
+        raise InvalidError(f"The trace {path}{where}: {error}") from None
+    except (OSError, UnicodeError, pa.ArrowException) as error:
+        if isinstance(error, OSError) and error.strerror:
+            raise InvalidError(f"The trace {path} cannot be read: {error.strerror}.") from error
+        raise InvalidError(
+            f"The trace {path} is damaged or in another format ({quoted(str(error))}): save it as UTF-8 CSV or Parquet."
+        ) from error
+    finally:
+        pa.default_memory_pool().release_unused()
+
+
+class _Reader:
+    def __init__(self, table: Table, options: TraceOptions) -> None:
+        self._table = table
+        self._options = options
+        self._notes: list[str] = []
+        self._unit = None if options.unit is None else unit_of(options.unit.replace("_", " "))
+        if options.unit is not None and not (self._unit and self._unit.measure):
+            raise TraceError(
+                f"the unit {quoted(options.unit)} is unknown or ambiguous: set trace.unit to one such as B/s, MiB/s, "
+                "Mbit/s or records/min."
+            )
+
+    def read(self) -> Trace:
+        options, notes, headings = self._options, self._notes, self._table.headings
+        layout, cells = self._load()
+        samples, times = self._samples(cells, headings[layout.time[-1]])
+        series = series_of(cells.series(), layout.lists_topics, notes)
+        names = [name for name, _ in cells.series()]
+        heading = "" if layout.is_wide else headings[layout.rates[0]]
+        stated = self._unit or unit_in(heading)
+        units = self._convert(
+            samples, cells, [stated or (None if layout.lists_topics else series_unit(name)) for name in names]
+        )
+
+        samples.keep(np.lexsort((samples.ms, samples.series)))
+        step_ms = grid.step_ms_of(samples, len(names))
+        blanks = copy(samples)
+        blanks.keep(np.isnan(samples.values))
+        samples.keep(~np.isnan(samples.values))
+        if not samples.values.any():
+            raise TraceError("all its rates are zero or empty: use a period with traffic.")
+        grid.merge_duplicates(samples, options.duplicates, times.lacks_seconds and not layout.ignores_columns, notes)
+        self._to_rates(samples, units, step_ms, is_counter(heading) or all(map(is_counter, names)))
+        rates = grid.on_grid(samples, blanks if layout.lists_topics else None, names, step_ms, options.gaps, notes)
+        distinct, rates = _by_series(series, rates)
+        return Trace(
+            start_ms=int(samples.ms.min()),
+            step_s=step_ms / 1000,
+            series=distinct,
+            rates=rates,
+            record_bytes=options.record_bytes,
+            notes=tuple(dict.fromkeys(notes)),
+        )
+
+    def _load(self) -> tuple[Layout, Cells]:
+        table = self._table
+        if not table.rows:
+            raise TraceError("it has no rows: export a period with traffic.")
+        batches = table.batches()
+        first = next(batches)
+        layout = layout_of(table.headings, first, self._options.column, self._notes)
+        check_size(table.rows * len(layout.rates), VALUES_MAX, "values")
+        cells = Cells(table.headings, layout, self._options.decimal)
+        for columns in chain([first], batches):
+            cells.add(columns)
+        return layout, cells
+
+    def _samples(self, cells: Cells, time_heading: str) -> tuple[Samples, Times]:
+        time_ids, series_ids, rows = cells.take_ids()
+        times = parse_times(cells.times(), time_heading, self._options, self._notes)
+        values = cells.numbers.take_values(self._table.has_decimal_points, self._notes)
+        pa.default_memory_pool().release_unused()
+        if (is_invalid := (values < 0) | (values > _VALUE_MAX)).any():
+            at = is_invalid.argmax()
+            raise TraceError(
+                f"a rate cannot be {values[at]:g}: correct it, or leave it empty for a gap.", int(rows[at])
+            )
+        samples = Samples(series=series_ids, ms=times.ms[time_ids], values=values, rows=rows)
+        grid.check_duration(samples)
+        if (times.ms != times.later_ms).any():
+            _resolve_repeated_hour(samples, times.later_ms[time_ids])
+            self._notes.append("The clocks went back, so the order of the rows decided the times of the repeated hour.")
+        return samples, times
+
+    def _convert(self, samples: Samples, cells: Cells, defaults: list[Unit | None]) -> set[Unit]:
+        """Convert the values to bytes, per second if their unit has a period, and return the units.
+
+        ``defaults`` has each series' unit, for cells without one.
+        """
+        own_units, own_ids = cells.numbers.units()
+        has_units = any(unit.measure for unit in own_units)
+        used = set()
+        for default in dict.fromkeys(defaults):
+            in_series = np.array([each == default for each in defaults])[samples.series] & (samples.values > 0)
+            for number, unit in enumerate(own_units):
+                if not (selected := in_series & (own_ids == number)).any():
+                    continue
+                row, multiple = int(samples.rows[selected.argmax()]), 1.0
+                if unit.measure is None:
+                    if default is None and has_units:
+                        raise TraceError("a value has no unit, although others do: add it, or set trace.unit.", row)
+                    multiple, unit = unit.factor, self._assume(default)
+                elif unit.period_s is None and default is not None:
+                    unit = unit._replace(period_s=default.period_s)
+                elif self._unit is not None:
+                    self._notes.append("trace.unit was not applied to values that have their own unit.")
+                samples.values[selected] *= multiple * self._bytes_of(unit, row) / (unit.period_s or 1)
+                used.add(unit)
+        return used
+
+    def _assume(self, unit: Unit | None) -> Unit:
+        if unit is None:
+            self._notes.append("Values without a unit were read as bytes: for another unit, set trace.unit.")
+        elif self._unit is None and unit.factor != 1:
+            self._notes.append(f"The header's unit was read as {unit}: for another unit, set trace.unit.")
+        return unit or Unit(1, "bytes")
+
+    def _bytes_of(self, unit: Unit, row: int) -> float:
+        if unit.measure == "bytes":
+            return unit.factor
+        if (size := self._options.record_bytes) is None:
+            raise TraceError("the values count records: give their mean size with --set trace.record_bytes=BYTES.", row)
+        self._notes.append(f"Each record was counted as {size:,} bytes.")
+        return unit.factor * size
+
+    def _to_rates(self, samples: Samples, units: set[Unit], step_ms: int, has_counter_names: bool) -> None:
+        periods = {unit.period_s for unit in units}
+        kind = self._options.values
+        if kind is None and grid.looks_cumulative(samples):
+            if has_counter_names:
+                kind = "counters"
+            elif None in periods:
+                raise TraceError(
+                    "its values keep rising, as those of a counter do: add --set trace.values=counters or "
+                    "trace.values=rates."
+                )
+            else:
+                self._notes.append("The rates keep rising: if they are running totals, set trace.values=counters.")
+        elif kind is None and has_counter_names:
+            raise TraceError(
+                "its values are named as counters, but do not keep rising: add --set trace.values=counters or "
+                "trace.values=rates."
+            )
+        if kind == "counters":
+            if periods - {None, 1}:
+                raise TraceError("counters have no period: set trace.unit to one such as B or records.")
+            grid.differentiate(samples, self._notes)
+        elif PER_INTERVAL in periods:
+            if len(periods) > 1:
+                raise TraceError("it mixes rates with totals per interval: keep one kind.")
+            samples.values *= 1000 / step_ms
+        elif None in periods:
+            self._notes.append("The values were read as rates per second: for totals, use a unit such as B/interval.")
+        if (peak := samples.values.max()) > _BYTES_PER_S_MAX:
+            raise TraceError(
+                f"a rate of {peak / 1e12:,.1f} TB/s is implausible: check trace.unit and trace.values.",
+                int(samples.rows[samples.values.argmax()]),
+            )
+
+
+def _resolve_repeated_hour(samples: Samples, later_ms: NDArray[np.int64]) -> None:
+    """Give an ambiguous local time its later meaning if the series has already reached that time."""
+    ambiguous = np.flatnonzero(later_ms != samples.ms)
+    first_series = samples.ms[samples.series == samples.series[ambiguous[0]]]
+    is_newest_first = np.sign(np.diff(first_series)).sum() < 0
+    reached: dict[int, int] = {}
+    for at in ambiguous[::-1] if is_newest_first else ambiguous:
+        if samples.ms[at] <= reached.get(samples.series[at], -1):
+            samples.ms[at] = later_ms[at]
+        else:
+            reached[samples.series[at]] = samples.ms[at]
+
+
+def _by_series(
+    series: list[Series | None], rates: NDArray[np.float64]
+) -> tuple[tuple[Series, ...], NDArray[np.float64]]:
+    """Sort the columns of ``rates``, and add up those of the same series."""
+    columns = {each: number for number, each in enumerate(sorted(set(filter(None, series))))}
+    summed = np.zeros((len(rates), len(columns)))
+    for each, own in zip(series, rates.T, strict=True):
+        if each is not None:
+            summed[:, columns[each]] += own
+    return tuple(columns), summed
