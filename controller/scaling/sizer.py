@@ -21,6 +21,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from enum import Enum
+from functools import cached_property
 from math import ceil
 
 from raylog.controller.ports import NodeRequest, SizeRequest
@@ -94,8 +95,10 @@ class Demand:
     """The mean utilisation of the serving nodes that can do this kind of work."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(frozen=True, kw_only=True)
 class ClusterView:
+    """One sample of the cluster. Its totals are cached, because the planner consults them for each node."""
+
     nodes: tuple[NodeView, ...]
     demands: tuple[Demand, ...]
     is_measured: bool = True
@@ -107,14 +110,29 @@ class ClusterView:
         """Return the nodes in any of these states."""
         return [node for node in self.nodes if node.standing in standings]
 
-    @property
+    @cached_property
     def serving(self) -> list[NodeView]:
         return self.standing(Standing.SERVES)
 
-    @property
+    @cached_property
     def zone_sizes(self) -> Counter[str]:
         """The number of serving nodes in each zone. A head without leaders counts, because it serves clients."""
         return Counter(node.zone for node in self.serving if node.zone is not None)
+
+    @cached_property
+    def zone_workers(self) -> Counter[str | None]:
+        """The number of serving nodes in each zone, without those that only coordinate."""
+        return Counter(node.zone for node in self.serving if not node.only_coordinates)
+
+    @cached_property
+    def class_sizes(self) -> Counter[str]:
+        """The number of serving nodes that support each WAL class."""
+        return Counter(wal_class for node in self.serving for wal_class in node.mounts)
+
+    @cached_property
+    def group_sizes(self) -> Counter[str]:
+        """The number of nodes in each of Ray's groups, without those that are being scaled down."""
+        return Counter(node.group for node in self.standing(Standing.SERVES, Standing.DRAINED))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -189,7 +207,7 @@ def need_of(view: ClusterView, goals: SizeGoals) -> Need:
     serving, rule = view.serving, SizeRule(goals, len(view.zone_sizes))
     nodes, further, by_class, exact = 0, 0, {}, 0.0
     for demand in view.demands:
-        takers = sum(not demand.wal_class or demand.wal_class in node.mounts for node in serving)
+        takers = view.class_sizes[demand.wal_class] if demand.wal_class else len(serving)
         needed = rule.nodes(demand, max(1, takers))
         exact = max(exact, rule.exact_nodes(demand, max(1, takers)))
         if takers < len(serving):
@@ -246,11 +264,10 @@ class GroupMinimums:
             self._minimums[kept.group] = sum(node.group == kept.group for node in nodes)
         return kept
 
-    def is_reached(self, nodes: Sequence[NodeView], group: str) -> bool:
+    def is_reached(self, view: ClusterView, group: str) -> bool:
         """Return whether a node group of Ray's autoscaler is at its inferred minimum size, so that draining another of
-        its nodes would be pointless. Nodes that are already being scaled down do not count."""
-        staying = sum(node.group == group and node.standing in (Standing.SERVES, Standing.DRAINED) for node in nodes)
-        return staying <= self._minimums.get(group, 0)
+        its nodes would be pointless."""
+        return view.group_sizes[group] <= self._minimums.get(group, 0)
 
 
 class Stays(Enum):
@@ -281,23 +298,23 @@ def next_to_leave(view: ClusterView, need: Need, minimums: GroupMinimums) -> Nod
 
 def why_it_stays(view: ClusterView, need: Need, minimums: GroupMinimums, node: NodeView) -> Stays | None:
     """Return why a serving node must stay, or None if it can be removed."""
-    others = [other for other in view.serving if other.name != node.name]
     if node.is_head:
         return Stays.HEAD
     if node.has_controller:
         return Stays.CONTROLLER
     # The volume itself is not needed, because an emptied leader leaves nothing in its WAL.
-    if any(all(wal_class not in other.mounts for other in others) for wal_class in node.mounts):
+    if any(view.class_sizes[wal_class] == 1 for wal_class in node.mounts):
         return Stays.ONLY_TAKER
     for wal_class, needed in need.by_class.items():
-        if wal_class in node.mounts and sum(wal_class in other.mounts for other in others) < needed:
+        if wal_class in node.mounts and view.class_sizes[wal_class] <= needed:
             return Stays.CLASS_NEEDED
-    if node.zone is not None and all(other.zone != node.zone or other.only_coordinates for other in others):
+    other_workers = view.zone_workers[node.zone] - (not node.only_coordinates)
+    if node.zone is not None and not other_workers:
         return Stays.ONLY_IN_ZONE
     is_capped = need.nodes < need.unbounded
     if node.zone in need.by_zone and view.zone_sizes[node.zone] <= need.by_zone[node.zone] and not is_capped:
         return Stays.ONLY_IN_ZONE
-    return Stays.KEPT if minimums.is_reached(view.nodes, node.group) else None
+    return Stays.KEPT if minimums.is_reached(view, node.group) else None
 
 
 def request_for(view: ClusterView, need: Need, wanted: int) -> SizeRequest:
