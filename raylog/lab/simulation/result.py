@@ -12,6 +12,7 @@ from raylog.lab.report.answers import as_text
 from raylog.lab.report.chart import Event
 from raylog.lab.report.simulated import report
 from raylog.lab.simulation.figures import SERIES, SIMULATED, Figures, Summary
+from raylog.lab.simulation.savable import Savable
 from raylog.model.errors import InvalidError
 
 if TYPE_CHECKING:
@@ -24,7 +25,7 @@ FORMAT: Final = "simulated-1"
 _HEADER: Final = {"format": FORMAT, "simulated": True, "notice": SIMULATED}
 
 
-class Result(Figures):
+class Result(Figures, Savable):
     """What a simulation found. ``summary`` has the totals, and ``to_arrow`` the values over time."""
 
     def __str__(self) -> str:
@@ -54,26 +55,6 @@ class Result(Figures):
         others = {key: value for key, value in self.to_json().items() if key != "series"}
         schema = pa.schema(fields, metadata={"simulated": SIMULATED, "raylog": json.dumps(others)})
         return pa.table({"time": times, "at_s": starts, **self.series}, schema=schema)
-
-    def save(self, path: str | Path) -> None:
-        """Write the data to a ``.json`` file, the table to a ``.parquet`` or ``.csv`` file, or else the HTML report."""
-        from pyarrow import csv, parquet, repeat
-
-        path = Path(path)
-        try:
-            with path.open("wb") as file:
-                match path.suffix.lower():
-                    case ".json":
-                        file.write(f"{json.dumps(self.to_json())}\n".encode())
-                    case ".parquet":
-                        parquet.write_table(self.to_arrow(), file)
-                    case ".csv":
-                        table = self.to_arrow()
-                        csv.write_csv(table.append_column("simulated", repeat(True, len(table))), file)
-                    case _:
-                        file.write(self.to_html().encode(errors="replace"))
-        except OSError as error:
-            raise InvalidError(f"{path} cannot be written: {error.strerror}.") from error
 
     @classmethod
     def load(cls, path: str | Path) -> Self:
