@@ -19,13 +19,13 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext
 from random import Random
 from typing import Any
 
+from raylog.lab.model.loop import Handle, VirtualLoop
 from raylog.model.runtime.unexpected import is_expected
 from tests.harness.python_gc import gc_paused
 from tests.sim.request_faults import Fault, RequestFaults
 from tests.sim.trace import Trace
 
 _OWNER: contextvars.ContextVar["Process | None"] = contextvars.ContextVar("owner", default=None)
-_STARTS_AT_S = 1_000.0
 _EXECUTOR_S_MAX = 0.01
 
 
@@ -54,28 +54,6 @@ def _serial(future: Any) -> int:
     return serial
 
 
-class SimHandle:
-    """A scheduled callback. It is cheaper than asyncio's handles, of which a run would create tens of thousands."""
-
-    __slots__ = ("args", "callback", "context", "is_cancelled", "when")
-    _source_traceback = None
-
-    def __init__(self, callback: Any, args: tuple[Any, ...], context: contextvars.Context | None, when: float) -> None:
-        self.callback = callback
-        self.args = args
-        self.context = contextvars.copy_context() if context is None else context
-        self.is_cancelled = False
-        self.when = when
-
-    def cancel(self) -> None:
-        """Release the callback's references. The loop skips it when it is due."""
-        self.is_cancelled = True
-        self.callback = self.args = None
-
-    def cancelled(self) -> bool:
-        return self.is_cancelled
-
-
 class Process:
     """A simulated process, which owns a role's tasks, callbacks and connections. A restarted role is a new process."""
 
@@ -96,7 +74,7 @@ class Process:
         self.is_paused = False
         self.resumptions = 0
         self.is_draining = False
-        self.parked: list[SimHandle] = []
+        self.parked: list[Handle] = []
         self.main: asyncio.Task[Any] | None = None
         self.role: Any = None
         self.on_death: list[Callable[[], None]] = []
@@ -161,16 +139,13 @@ def forgotten() -> Iterator[None]:
         sys.unraisablehook = hook
 
 
-class SimLoop(asyncio.BaseEventLoop):
+class SimLoop(VirtualLoop):
     def __init__(self, rng: Random, trace: Trace, *, executor_s_max: float = _EXECUTOR_S_MAX) -> None:
         super().__init__()
         self._executor_s_max = executor_s_max
         self._rng = rng
         self._trace = trace
-        self._now = _STARTS_AT_S
         self._serial = 0
-        self._timers: list[tuple[float, int, SimHandle]] = []
-        self._timers_set = 0
         self._is_over = False
         self.network: Any = None
         self.system_calls: Callable[[], AbstractContextManager[object]] = nullcontext
@@ -181,9 +156,6 @@ class SimLoop(asyncio.BaseEventLoop):
         self.set_exception_handler(self._unhandled)
         trace.clock = self.time
 
-    def time(self) -> float:
-        return self._now
-
     def next_serial(self) -> int:
         self._serial += 1
         return self._serial
@@ -191,8 +163,8 @@ class SimLoop(asyncio.BaseEventLoop):
     def create_future(self) -> "asyncio.Future[Any]":
         return SimFuture(loop=self)
 
-    def make_ready(self, handles: list[SimHandle]) -> None:
-        self._ready.extend(handles)  # type: ignore[attr-defined]
+    def make_ready(self, handles: list[Handle]) -> None:
+        self._ready.extend(handles)
 
     def world(self) -> contextvars.Context:
         """Return a context that no process owns."""
@@ -204,7 +176,7 @@ class SimLoop(asyncio.BaseEventLoop):
         with self.system_calls():
             return super().run_until_complete(future)
 
-    def later(self, delay_s: float, callback: Callable[..., object], *args: Any) -> SimHandle:
+    def later(self, delay_s: float, callback: Callable[..., object], *args: Any) -> Handle:
         """Schedule a callback outside any process."""
         return self.call_later(delay_s, callback, *args, context=self.world())
 
@@ -243,30 +215,16 @@ class SimLoop(asyncio.BaseEventLoop):
     def end(self) -> None:
         """Stop running callbacks permanently."""
         self._is_over = True
-        self._ready.clear()  # type: ignore[attr-defined]
+        self._ready.clear()
         self._timers.clear()
         self.network = None
         self._trace.clock = lambda: 0.0
         self.close()
 
-    def call_soon(self, callback: Any, *args: Any, context: Any = None) -> SimHandle:  # type: ignore[override]
-        handle = SimHandle(callback, args, context, self._now)
-        self._ready.append(handle)  # type: ignore[attr-defined]
-        return handle
-
-    def call_later(self, delay: float, callback: Any, *args: Any, context: Any = None) -> SimHandle:  # type: ignore[override]
-        return self.call_at(self._now + delay, callback, *args, context=context)
-
-    def call_at(self, when: float, callback: Any, *args: Any, context: Any = None) -> SimHandle:  # type: ignore[override]
-        timer = SimHandle(callback, args, context, when)
-        self._timers_set += 1
-        heapq.heappush(self._timers, (when, self._timers_set, timer))
-        return timer
-
     def _run_once(self) -> None:
         """Run iterations until the loop is stopped or has no work left."""
-        timers, ready, step = self._timers, self._ready, self._trace.steps.append  # type: ignore[attr-defined]
-        while not self._stopping:  # type: ignore[attr-defined]
+        timers, ready, step = self._timers, self._ready, self._trace.steps.append
+        while not self._stopping:
             while timers and timers[0][2].is_cancelled:
                 heapq.heappop(timers)
             if not ready:
@@ -327,9 +285,3 @@ class SimLoop(asyncio.BaseEventLoop):
 
     def _asyncgen_finalizer_hook(self, agen: Any) -> None:
         self._asyncgens.discard(agen)  # type: ignore[attr-defined]
-
-    def _process_events(self, event_list: Any) -> None:
-        """Do nothing, because there are no I/O events."""
-
-    def _write_to_self(self) -> None:
-        """Do nothing, because the loop never blocks."""

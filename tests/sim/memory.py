@@ -20,11 +20,12 @@ from typing import Any
 from prometheus_client import CollectorRegistry
 from prometheus_client.metrics import MetricWrapperBase
 
+from raylog.lab.model.loop import Handle
 from raylog.leader.requests.call import Call
 from raylog.leader.write.acks import Acks
 from raylog.model.limits import Limits
 from raylog.protocol.topic_produce import PRODUCE
-from tests.sim.loop import Process, SimHandle
+from tests.sim.loop import Process
 from tests.sim.network import SimNetwork, is_produce
 
 _WITHOUT_REQUESTS = (
@@ -104,5 +105,5 @@ def _may_hold_requests(kind: type) -> bool:
     """The simulation's own objects lead to other processes. The requests in ``Acks`` have been appended, so the limits
     of the write buffer and the WAL apply to them."""
     if str(kind.__module__).startswith("tests."):  # a compiled class may have a descriptor there
-        return issubclass(kind, asyncio.Future | SimHandle)
+        return issubclass(kind, asyncio.Future | Handle)
     return not issubclass(kind, (*_WITHOUT_REQUESTS, Acks))

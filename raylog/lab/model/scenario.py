@@ -14,6 +14,7 @@ from raylog.lab.experiment import Kind
 from raylog.lab.shapes import Shape
 from raylog.model.config import ClusterConfig
 from raylog.model.limits import KIB, Limits
+from raylog.scaling.spec import PolicySpec
 from raylog.storage.stores.latency_model import S3_STANDARD, LatencyModel
 from raylog.storage.wals.wal_class import WalClass, parse_wal_class
 
@@ -29,7 +30,7 @@ KINDS: Final = frozenset(
 NOT_MODELLED: Final = (
     "latency, client timeouts and limits on requests in flight",
     "memory, and the throughput of the bucket and of WAL volumes",
-    "consumers that fall behind on their own, and group rebalances",
+    "slow consumers, and group rebalances",
     "the CPU time of moves, transactions, log compaction and idle partitions",
     "imbalance between the gateways of one node",
     "WAL volumes that only some nodes can mount",
@@ -155,12 +156,10 @@ class Scenario:
     """Whether applications later send the records that did not fit into their producers' buffers, or drop them."""
     broker: Mapping[str, str] = field(default_factory=dict)
     limits: Limits = field(default_factory=Limits)
-    policy: str = ""
-    policy_options: Mapping[str, object] = field(default_factory=dict)
+    policy: PolicySpec | None = None
     start_ms: int = 1_767_571_200_000
     """The wall clock when the load begins. The default is midnight UTC on a Monday."""
-    tick_s: float = 0
-    """0 chooses a tick that suits the run's length."""
+    tick_s: float = 2
     seed: int = 1
 
     @property

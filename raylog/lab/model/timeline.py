@@ -2,9 +2,13 @@
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from raylog.lab.model.scenario import Floats
+
+ROWS_MAX: Final = 10_000
+MARKS_MAX: Final = 1_000
+"""Further spot losses are not listed."""
 
 
 class Mark(NamedTuple):
@@ -21,7 +25,7 @@ class WalRates(NamedTuple):
     batches_hz: Floats
 
 
-@dataclass(frozen=True, slots=True, kw_only=True, eq=False)
+@dataclass(frozen=True, slots=True, kw_only=True, eq=False, repr=False)
 class Timeline:
     """Columns with one row for each tick. In a long run, a row holds the means of several ticks, unless noted."""
 
@@ -37,6 +41,8 @@ class Timeline:
     """What the serving nodes could handle of the present mix of loads, if it were spread evenly."""
     backlog_bytes: Floats
     """What has been offered and is neither served nor dropped, at the row's end."""
+    lag_bytes: Floats
+    """What has been served and the groups have yet to read, at the row's end."""
     overloaded_s: Floats
     """For how long the offered load, without the backlog, was too much for some process or node."""
     unavailable_s: Floats

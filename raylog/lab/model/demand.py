@@ -1,0 +1,141 @@
+"""Turns a scenario's loads into rates, and into the work that each byte causes according to the cost estimate.
+
+A *stream* is the traffic of one load in one partition. Arrays have a column for each stream, and those with two
+dimensions a row for each zone of clients. Partitions are numbered through all topics.
+"""
+
+import math
+from collections.abc import Collection, Sequence
+from itertools import accumulate
+from typing import Final, NamedTuple
+
+import numpy as np
+
+from raylog.costs.measured import FANOUT, MEDIAN
+from raylog.costs.sizing import ARM_ALLOWANCE, FETCHES_HZ_MAX
+from raylog.lab.model.scenario import Floats, Ids, Load, Scenario, Topic
+
+TINY: Final = 1e-30
+"""Stands in for a divisor of 0."""
+_MEMBER_PARTITIONS: Final = 25
+
+
+def total_by(ids: Ids, values: Floats, size: int) -> Floats:
+    """Return the sum of the values for each id below ``size``."""
+    return np.asarray(np.bincount(ids.ravel(), values.ravel(), size), float)
+
+
+class Offer(NamedTuple):
+    """What the clients ask for at one time."""
+
+    series: Floats
+    """The bytes per second of all loads' series."""
+    read_factors: tuple[float, ...]
+
+
+class Demand:
+    def __init__(self, scenario: Scenario) -> None:
+        self._scenario = scenario
+        self._loads = loads = scenario.loads or (Load(topics=(scenario.topics[0].name,), bytes_s=lambda _: 0.0),)
+        counts = [topic.partitions for topic in scenario.topics]
+        self.partitions_of = {
+            topic.name: range(end - topic.partitions, end)
+            for topic, end in zip(scenario.topics, accumulate(counts), strict=True)
+        }
+        own = [[place for name in load.topics for place in self.partitions_of[name]] for load in loads]
+        self._sizes = [len(places) for places in own]
+        self.partition: Ids = np.concatenate(own)
+        self.load: Ids = np.repeat(np.arange(len(loads)), self._sizes)
+        self.topic: Ids = np.repeat(np.arange(len(counts)), counts)[self.partition]
+        wals = scenario.wals
+        self.wal: Ids = np.array([wals.index(topic.wal) for topic in scenario.topics])[self.topic]
+        self.batch_bytes = self._by_load([load.batch_bytes for load in loads])
+        self.groups = self._by_load([load.groups for load in loads])
+        self.buffer_bytes: Floats = np.array([load.producers * load.buffer_bytes for load in loads], float)
+        """For each load."""
+        self._number_series()
+        self._price_bytes()
+        self._client_zones: Collection[str] = ()
+        self.place_clients(scenario.zones)
+
+    def _by_load(self, values: Sequence[float]) -> Floats:
+        return np.array(values, float)[self.load]
+
+    def _number_series(self) -> None:
+        self._spans: list[slice] = []
+        series, shares, first = [], [], 0
+        for load, size in zip(self._loads, self._sizes, strict=True):
+            own = np.zeros(size, int) if load.series is None else np.array(load.series)
+            series.append(first + own)
+            shares.append(1 / np.bincount(own)[own] if load.shares is None else np.array(load.shares, float))
+            self._spans.append(slice(first, first := first + np.size(load.bytes_s(0))))
+        self._series: Ids = np.concatenate(series)
+        self.shares: Floats = np.concatenate(shares)
+
+    def _price_bytes(self) -> None:
+        scenario = self._scenario
+        factor = scenario.cpu_factor * (ARM_ALLOWANCE if scenario.machine.is_arm else 1)
+        self.gateway_fixed, self.leader_fixed = factor * MEDIAN.gateway.cores, factor * MEDIAN.leader.cores
+        self.node_fixed = factor * MEDIAN.node_cores + scenario.gateways_per_node * self.gateway_fixed
+        """The cores that a node uses without load and leaders."""
+        batches = [load.batch_bytes for load in self._loads]
+        self.gateway_s = factor * self._by_load([MEDIAN.gateway.variable_cores(1, one) for one in batches])
+        self.gateway_s /= 1 + FANOUT
+        """CPU seconds for each byte that is produced or read."""
+        self.leader_s = factor * self._by_load([MEDIAN.leader.variable_cores(1, one) for one in batches])
+        rewritten = np.array([self._is_rewritten(topic) for topic in scenario.topics], float)[self.topic]
+        self.home_s: Floats = self.leader_s + rewritten * factor * MEDIAN.compaction_gb_s / 1e9
+        """CPU seconds on the leader's node for each produced byte, including object compaction."""
+        classes = [Topic(name="", partitions=0, wal=wal).wal_class for wal in scenario.wals]
+        self.is_uploaded = np.array([one.kind == "object" for one in classes])[self.wal]
+        """Whether records cross zones through the bucket, without passing through the leader."""
+        crossing = (1 + self.groups) * (1 - 1 / len(scenario.zones)) * ~self.is_uploaded
+        self.home_bytes: Floats = rewritten + crossing + np.array([len(one.buckets) for one in classes])[self.wal]
+        """What the leader's node sends for each produced byte. A gateway's node sends each byte that it serves."""
+
+    def _is_rewritten(self, topic: Topic) -> bool:
+        return not 0 <= float(topic.config.get("retention.ms", -1)) <= self._scenario.limits.compaction.expiring_s * 1e3
+
+    def place_clients(self, zones: Collection[str]) -> None:
+        """Spread the clients over these zones. A group's members read ranges of partitions, and alternate zones."""
+        if zones == self._client_zones:
+            return
+        self._client_zones = zones
+        self.is_open = np.array([zone in zones for zone in self._scenario.zones])
+        rows, count = np.flatnonzero(self.is_open), len(self.is_open)
+        shares = [[1 / count] * count if load.zone_shares is None else load.zone_shares for load in self._loads]
+        self.writers = self.evacuated(np.array(shares, float).T.take(self.load, axis=1))
+        """Each zone's fraction of the produced bytes."""
+        members = np.concatenate(
+            [
+                number + np.arange(size) * len(rows) * math.ceil(size / _MEMBER_PARTITIONS / len(rows)) // size
+                for number, size in enumerate(self._sizes)
+            ]
+        )
+        self._readers = np.zeros_like(self.writers)
+        for turn, row in enumerate(rows):
+            self._readers[row] = np.ceil((self.groups - (turn - members) % len(rows)) / len(rows))
+
+    def evacuated(self, values: Floats) -> Floats:
+        """Return the values with those of lost zones spread over the other zones."""
+        moved: Floats = (values + values[~self.is_open].sum(0) / self.is_open.sum()) * self.is_open[:, None]
+        return moved
+
+    def offer(self, at_s: float) -> Offer:
+        series = np.empty(self._spans[-1].stop)
+        for load, span in zip(self._loads, self._spans, strict=True):
+            series[span] = load.bytes_s(at_s)
+        return Offer(series, tuple([load.read_factor(at_s) if load.read_factor else 1.0 for load in self._loads]))
+
+    def rates(self, series: Floats) -> Floats:
+        return series[self._series] * self.shares
+
+    def readers(self, offer: Offer) -> Floats:
+        """Return how often each produced byte is read in each zone."""
+        is_usual = all(factor == 1 for factor in offer.read_factors)
+        return self._readers if is_usual else self._readers * self._by_load(offer.read_factors)
+
+    def requests_hz(self, rates: Floats) -> Floats:
+        """Return the appends and fetches that leaders count at these rates."""
+        batches_hz = rates / self.batch_bytes
+        return batches_hz + self.groups * np.minimum(batches_hz, FETCHES_HZ_MAX)
