@@ -80,6 +80,9 @@ nav:
       - guides/failures.md
       - guides/migration.md
       - data.md
+      - guides/lab.md
+      - guides/traces.md
+      - guides/scaling-policies.md
       - elasticity.md
       - guides/troubleshooting.md
   - Reference:

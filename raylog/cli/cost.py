@@ -20,7 +20,7 @@ from raylog.client.node_metrics import METRICS
 from raylog.client.offsets import LATEST, Partition, Position, begin_and_end, led_partitions, list_offsets, stored_sizes
 from raylog.client.topics import settings_of
 from raylog.costs.bill import MONTH_H, Bill, Line, Load
-from raylog.costs.prices import SHIPPED, Machine, PriceFile, Region, load
+from raylog.costs.prices import SHIPPED, PriceFile, Region, load
 from raylog.costs.running import CounterSample, Running, Topic, running_costs
 from raylog.model.errors import InvalidError
 from raylog.model.runtime.clock import SystemClock
@@ -178,7 +178,7 @@ def estimate(
     price_file = load(prices or SHIPPED)
     place = price_file.region(provider, region)
     if machine is not None:
-        place = replace(place, machines=(_machine(machine, place),))
+        place = replace(place, machines=(place.machine(machine),))
     setup = Setup(
         partitions=partitions,
         batch_bytes=_batch_bytes(batch),
@@ -374,7 +374,7 @@ def show(
 
     price_file = load(prices or SHIPPED)
     place = price_file.region(provider, region)
-    nodes_are = None if machine is None else _machine(machine, place)
+    nodes_are = None if machine is None else place.machine(machine)
     urls = metrics or [METRICS]
     first = _sample_cluster(cluster, urls)
     time.sleep(seconds)
@@ -440,16 +440,6 @@ def _cluster_json(found: Running) -> dict[str, Any]:
 def _hour_and_month(dollars: float | None) -> tuple[str, str]:
 
     return ("not counted", "not counted") if dollars is None else (f"{dollars / MONTH_H:,.4f}", f"{dollars:,.2f}")
-
-
-def _machine(name: str, region: Region) -> Machine:
-    for machine in region.machines:
-        if machine.name == name:
-            return machine
-    known = ", ".join(machine.name for machine in region.machines)
-    raise InvalidError(
-        f"There is no price for '{name}' in {region.name}, only for {known}: add it to a copy of the price file."
-    )
 
 
 def _sample_cluster(cluster: Cluster, urls: Sequence[str]) -> CounterSample:

@@ -1,6 +1,7 @@
 """``raylog lab``: runs scaling, failure and migration experiments, and writes reports. The implementation is in
 ``raylog/lab/``."""
 
+import shlex
 import shutil
 import tempfile
 from collections.abc import Callable
@@ -11,6 +12,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from raylog.cli.interrupts import Interrupts
+from raylog.cli.lab_simulate import simulate, writable_report
 from raylog.cli.options import Json
 from raylog.cli.output import note, print_json, print_table, say
 from raylog.model.errors import InvalidError, RaylogError
@@ -23,7 +25,9 @@ if TYPE_CHECKING:
 
 EXIT_UNSOUND = 1
 
-lab = typer.Typer(name="lab", help="Run and compare scaling, failure and migration experiments.", no_args_is_help=True)
+lab = typer.Typer(
+    name="lab", help="Run, simulate and compare scaling, failure and migration experiments.", no_args_is_help=True
+)
 
 
 class InterruptedRunError(RaylogError):
@@ -32,15 +36,34 @@ class InterruptedRunError(RaylogError):
 
 @lab.command("list")
 def list_experiments(json: Json = False) -> None:
-    """List the built-in experiments."""
+    """List the built-in experiments, and the commands that accept each."""
     from raylog.lab.shipped import all_shipped
 
     shipped = all_shipped()
     if json:
         return print_json(
-            [{"name": one.name, "title": one.title, "about": one.about, "seconds": one.seconds} for one in shipped]
+            [
+                {
+                    "name": one.name,
+                    "title": one.title,
+                    "about": one.about,
+                    "seconds": one.seconds,
+                    "commands": _commands(one),
+                }
+                for one in shipped
+            ]
         )
-    print_table(("experiment", "seconds", "title"), [(one.name, round(one.seconds), one.title) for one in shipped])
+    print_table(
+        ("experiment", "seconds", "commands", "title"),
+        [(one.name, round(one.seconds), ", ".join(_commands(one)), one.title) for one in shipped],
+    )
+
+
+def _commands(experiment: "Experiment") -> list[str]:
+    from raylog.lab.simulation.scenarios import not_modelled
+
+    obstacles = {"run": experiment.only_simulated, "simulate": not_modelled(experiment)}
+    return [command for command, obstacle in obstacles.items() if not obstacle]
 
 
 @lab.command()
@@ -96,18 +119,22 @@ def run(
     from raylog.lab.shipped import find
 
     chosen = find(experiment)
+    if chosen.only_simulated:
+        raise InvalidError(
+            f"The experiment '{chosen.name}' cannot run on real nodes, because {chosen.only_simulated}: use 'raylog "
+            f"lab simulate {shlex.quote(experiment)}'."
+        )
     if any(event.kind is Kind.DATA_JOB for event in chosen.events):
         require_extra("data", f"The event '{Kind.DATA_JOB.value}'")
-    target = report or Path(f"{chosen.name}.html")
-    if not target.parent.is_dir():
-        raise InvalidError(
-            f"There is no folder {target.parent} for the report: create it, or choose another with --report."
-        )
+    target = writable_report(report or Path(f"{chosen.name}.html"))
     outcome = _run(chosen, keep, store)
     target.write_text(page_of(outcome), encoding="utf-8")
     print_table(("", outcome.name), [(fact.name, fact.text) for fact in facts(outcome)], title=outcome.title)
     note(f"{verdict(outcome)}\nReport: {target}")
     return 0 if outcome.is_sound else EXIT_UNSOUND
+
+
+lab.command()(simulate)
 
 
 @lab.command()

@@ -97,6 +97,16 @@ class Region:
     cold: ColdClass | None = None
     """None if the price file omits the cold storage class."""
 
+    def machine(self, name: str) -> Machine:
+        """Return a machine type. Raises InvalidError if the region has no price for it."""
+        for machine in self.machines:
+            if machine.name == name:
+                return machine
+        known = ", ".join(machine.name for machine in self.machines)
+        raise InvalidError(
+            f"There is no price for '{name}' in {self.name}, only for {known}: add it to a copy of the price file."
+        )
+
     def monthly_storage_cost(self, size_bytes: int) -> float:
         """Return the monthly cost of storing ``size_bytes`` in a bucket."""
         return size_bytes / 2**30 * self.storage_gib_month

@@ -3,17 +3,21 @@
 Each error is one sentence that names the file, the key and the expected value.
 """
 
+import math
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Sequence
+from dataclasses import replace
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
-import yaml
-
+from raylog.lab import simulated_keys
 from raylog.lab.experiment import (
     HEAD,
+    NODES_MAX,
+    PARTITIONS_MAX,
     SOURCE,
     WAL_CLASSES,
+    Clients,
     Event,
     Experiment,
     Kind,
@@ -22,17 +26,24 @@ from raylog.lab.experiment import (
     RunningCluster,
     Topics,
     Writes,
+    node_name,
 )
 from raylog.lab.shapes import Diurnal, Shape, Spike, Steady
+from raylog.lab.yaml_table import Table, read_yaml, reject_clock_times
 from raylog.model.config import HostPort
 from raylog.model.errors import InvalidError
-from raylog.model.limits import Limits
+from raylog.model.limits import MIB, Limits
 from raylog.model.text.text_files import text_of
+from raylog.scaling.spec import absolute_name
 from raylog.storage.stores.latency_model import LATENCY_MODELS
+
+DEFAULT_POLICY: Final = "default"
 
 _SHAPES: Final = ("steady", "spike", "diurnal", "skewed")
 _ROLES: Final = ("leader", "gateway", "controller")
-_NODES_MAX: Final = 20
+_FILE_BYTES_MAX: Final = 1 << 20
+_ZONES_MAX: Final = 10
+_DAY_S: Final = 86_400
 _MOVE_IN: Final = (Kind.LINK, Kind.RESTART_CLIENTS, Kind.PROMOTE)
 _MOVE_OUT: Final = (Kind.EXPORT, Kind.RESTART_CLIENTS)
 _NODE_EVENTS: Final = frozenset((Kind.ADD, Kind.DRAIN, Kind.PREEMPT, Kind.KILL, Kind.PAUSE, Kind.SLOW_NODE))
@@ -40,127 +51,41 @@ _LASTING: Final = frozenset((Kind.PAUSE, Kind.SLOW_NODE, Kind.SLOW_BUCKET, Kind.
 _NODE_ENDS: Final = frozenset((Kind.KILL, Kind.PREEMPT))
 
 
-class Table:
-    """A YAML mapping with validating accessors. Call ``finish`` after reading all keys to reject unknown ones."""
-
-    def __init__(self, value: object, file: str, place: str = "") -> None:
-        self.file = file
-        self._place = place
-        if not isinstance(value, Mapping):
-            what = f"'{place}'" if place else "The experiment"
-            raise InvalidError(f"{file}: {what} must be a table of keys and values, not {_shown(value)}.")
-        self._values = value
-        self._asked: dict[str, None] = {}
-
-    def __iter__(self) -> Iterator[str]:
-        return map(str, self._values)
-
-    def text(self, key: str, default: str | None = None) -> str:
-        value = self._get(key, default)
-        if not isinstance(value, str) or (not value and default is None):
-            raise self.wrong(key, "a string")
-        return value.strip()
-
-    def choice(self, key: str, choices: Iterable[str], default: str | None = None) -> str:
-        value = self._get(key, default)
-        if value not in choices:
-            raise self.wrong(key, f"one of {', '.join(choices)}")
-        return str(value)
-
-    def number(self, key: str, default: float | None = None, *, least: float = 0.0, above: bool = False) -> float:
-        value = self._get(key, default)
-        if isinstance(value, bool) or not isinstance(value, int | float) or not least <= value < float("inf"):
-            raise self.wrong(key, f"a number, {least:g} or more")
-        if above and value <= least:
-            raise self.wrong(key, f"a number above {least:g}")
-        return float(value)
-
-    def whole(self, key: str, default: int | None = None, *, least: int = 0) -> int:
-        value = self._get(key, default)
-        if isinstance(value, bool) or not isinstance(value, int) or value < least:
-            raise self.wrong(key, f"a whole number, {least} or more")
-        return value
-
-    def texts(self, key: str) -> tuple[str, ...]:
-        value = self._get(key, ())
-        if isinstance(value, str) or not isinstance(value, Sequence) or not all(isinstance(one, str) for one in value):
-            raise self.wrong(key, "a list of strings")
-        return tuple(value)
-
-    def settings(self, key: str) -> dict[str, str]:
-        """Return Kafka settings by name, converting numbers and booleans to strings."""
-        value = self._get(key, {})
-        if not isinstance(value, Mapping) or not all(isinstance(one, str | int | float) for one in value.values()):
-            raise self.wrong(key, "a table of setting names and values")
-        return {str(name): str(one).lower() if isinstance(one, bool) else str(one) for name, one in value.items()}
-
-    def table(self, key: str) -> "Table":
-        """Return the table under the key. Empty if the key is missing."""
-        return Table(self._get(key, {}), self.file, self._at(key))
-
-    def tables(self, key: str, *, least: int) -> list["Table"]:
-        value = self._get(key, [] if least == 0 else None)
-        if isinstance(value, str) or not isinstance(value, Sequence) or len(value) < least:
-            raise self.wrong(key, f"a list of {f'at least {least}' if least else 'any number of'} tables")
-        return [Table(one, self.file, f"{self._at(key)}[{number}]") for number, one in enumerate(value)]
-
-    def finish(self) -> None:
-        """Raise InvalidError if the mapping has a key that was never read."""
-        for key in self._values:
-            if key not in self._asked:
-                where = f" in '{self._place}'" if self._place else ""
-                raise InvalidError(f"{self.file}: unknown key '{key}'{where}; valid keys are {', '.join(self._asked)}.")
-
-    def wrong(self, key: str, wanted: str) -> InvalidError:
-        """Return the error for a missing or invalid value."""
-        if key not in self._values:
-            return InvalidError(f"{self.file}: '{self._at(key)}' is missing: it must be {wanted}.")
-        return InvalidError(f"{self.file}: '{self._at(key)}' must be {wanted}, not {_shown(self._values[key])}.")
-
-    def _get(self, key: str, default: Any) -> Any:
-        self._asked[key] = None
-        value = self._values.get(key)
-        if value is not None:
-            return value
-        if default is None:
-            raise self.wrong(key, "given")
-        return default
-
-    def _at(self, key: str) -> str:
-        return f"{self._place}.{key}" if self._place else key
-
-
-def _shown(value: object) -> str:
-    if value is None:
-        return "nothing"
-    if isinstance(value, Mapping):
-        return "a table"
-    return repr(value) if isinstance(value, str | int | float) else "a list"
-
-
 def load(path: Path) -> Experiment:
     """Read an experiment from its YAML file. Raises InvalidError if the file is unreadable or invalid."""
+    return parse(read_source(path), path.stem, str(path))
+
+
+def read_source(path: Path) -> str:
     try:
-        data = path.read_bytes()
+        with path.open("rb") as file:
+            data = file.read(_FILE_BYTES_MAX + 1)
     except OSError as error:
         raise InvalidError(
             f"The experiment {path} cannot be read ({error.strerror}): name a file, or one that 'raylog lab list' "
             "shows."
         ) from error
-    return parse(text_of(data, f"The experiment {path}"), path.stem, str(path))
+    if len(data) > _FILE_BYTES_MAX:
+        raise InvalidError(f"The experiment {path} is larger than 1 MiB: put long series of rates into a trace.")
+    return text_of(data, f"The experiment {path}")
 
 
 def parse(text: str, name: str, file: str) -> Experiment:
-    """Parse an experiment from YAML text. Raises InvalidError if the text is invalid. ``file`` is the file name to show
-    in error messages."""
-    try:
-        top = Table(yaml.safe_load(text), file)
-    except yaml.YAMLError as error:
-        raise InvalidError(f"{file} is not valid YAML: {_yaml_problem(error)}.") from error
-    cluster = _cluster(top.table("cluster"))
+    """Parse an experiment from YAML text. Raises InvalidError if the text is invalid. ``file`` appears in error
+    messages, and the text's paths are relative to its folder."""
+    top = Table(read_yaml(text, file), file)
+    full_size = simulated_keys.why_full_size(top)
+    if is_full_size := bool(full_size):
+        reject_clock_times(text, file)
+    trace = simulated_keys.trace(top)
+    least = 0 if trace else 1
+    cluster = _cluster(top, is_full_size=is_full_size)
     moves_from = _source(top, cluster)
-    topics = tuple(_topics(table, cluster, moves_from) for table in top.tables("topics", least=1))
-    seconds = top.number("seconds", above=True)
+    wals = simulated_keys.WALS if is_full_size else WAL_CLASSES
+    topics = tuple(_topics(table, cluster, moves_from, wals) for table in top.tables("topics", least=least))
+    _check_topics(topics, file)
+    seconds = top.duration_s("seconds", above=True) if top.has("seconds") or not trace else 0.0
+    loads = top.tables("load", least=least)
     experiment = Experiment(
         name=name,
         title=top.text("title", name),
@@ -169,47 +94,67 @@ def parse(text: str, name: str, file: str) -> Experiment:
         seed=top.whole("seed", 1),
         cluster=cluster,
         topics=topics,
-        loads=tuple(_load(table, topics, seconds) for table in top.tables("load", least=1)),
-        events=_events(top, cluster, seconds, moves_from),
+        loads=tuple(_load(table, topics, seconds or _DAY_S, is_full_size=is_full_size) for table in loads),
+        events=_events(top, cluster, math.inf if is_full_size else seconds, moves_from),
         source=text,
         moves_from=moves_from,
+        is_full_size=is_full_size,
+        only_simulated=full_size or simulated_keys.why_not_real(top, cluster),
+        trace=trace,
+        start_ms=top.unix_ms("start") if top.has("start") else None,
+        cloud=simulated_keys.cloud(top.table("cloud"), is_full_size=is_full_size),
+        assumptions=simulated_keys.assumptions(top.table("model"), is_full_size=is_full_size),
     )
     top.finish()
-    for topic, times in Counter(name for one in topics for name in one.names).items():
-        if times > 1:
-            raise InvalidError(f"{file}: there are two topics named '{topic}': rename one of them.")
     return experiment
 
 
-def _yaml_problem(error: yaml.YAMLError) -> str:
-    if isinstance(error, yaml.MarkedYAMLError) and error.problem_mark is not None:
-        return f"{error.problem or error.context} in line {error.problem_mark.line + 1}"
-    return " ".join(str(error).split())
+def _check_topics(topics: Sequence[Topics], file: str) -> None:
+    if (partitions := sum(one.count * one.partitions for one in topics)) > PARTITIONS_MAX:
+        raise InvalidError(f"{file}: the topics have {partitions:,} partitions: use at most {PARTITIONS_MAX:,}.")
+    for topic, times in Counter(name for one in topics for name in one.names).items():
+        if times > 1:
+            raise InvalidError(f"{file}: there are two topics named '{topic}': rename one of them.")
 
 
-def _cluster(table: Table) -> LocalCluster | RunningCluster:
-    kind = table.choice("kind", ("local", "running"), "local")
-    made = _local(table) if kind == "local" else _running(table)
+def _cluster(top: Table, *, is_full_size: bool) -> LocalCluster | RunningCluster:
+    table = top.table("cluster")
+    made: LocalCluster | RunningCluster
+    if table.choice("kind", ("local", "running"), "local") == "local":
+        made = replace(
+            _local(table, is_full_size=is_full_size),
+            policy=policy_in(Path(top.file).parent, top.text("policy", "")),
+            policy_options=top.options("policy_options"),
+        )
+    elif top.has("policy"):
+        raise top.wrong("policy", "left out, as a running cluster has its own")
+    else:
+        made = _running(table)
     table.finish()
     return made
 
 
-def _local(table: Table) -> LocalCluster:
-    further = table.whole("autoscaled", 0)
-    count = table.whole("nodes", 1 if further else 2, least=1)
-    if count + further > _NODES_MAX:
-        raise table.wrong("nodes", f"at most {_NODES_MAX}, as all nodes run on this machine")
-    if further and count > 1:
-        raise table.wrong("nodes", "1, as Ray's autoscaler starts all others ('cluster.autoscaled')")
-    limits = _limits(table.table("limits"))
-    names = tuple(chr(ord(HEAD) + number) for number in range(count + further))
+def policy_in(folder: Path, name: str) -> str:
+    """Return a policy's name with an absolute path, or an empty string for the default policy."""
+    return "" if name in ("", DEFAULT_POLICY) else absolute_name(name, folder)
+
+
+def _local(table: Table, *, is_full_size: bool) -> LocalCluster:
+    further = table.whole("autoscaled", 0, most=NODES_MAX - 1)
+    count = table.whole("nodes", 1 if further else 2, least=1, most=NODES_MAX - further)
+    if is_full_size and not further and not table.has("nodes"):
+        count = 0
+    names = tuple(map(node_name, range(count + further)))
+    zones = table.whole("zones", 3 if is_full_size else 1, least=1, most=_ZONES_MAX)
+    latency = table.choice("latency", ("none", *LATENCY_MODELS), "s3-standard" if is_full_size else "none")
     return LocalCluster(
         nodes=names[:count],
         autoscaled=names[count:],
-        latency=table.choice("latency", ("none", *LATENCY_MODELS), "none").removeprefix("none"),
-        options={key: table.whole(key) for key in ("leaders", "gateways", "spares") if key in table},
+        zones=tuple(map(node_name, range(zones))),
+        latency=latency.removeprefix("none"),
+        options={key: table.whole(key, most=100) for key in ("leaders", "gateways", "spares") if table.has(key)},
         broker=table.settings("broker"),
-        limits=limits,
+        limits=_limits(table),
         earlier=_sources(table),
     )
 
@@ -221,18 +166,17 @@ def _sources(table: Table) -> str:
     return folder
 
 
-def _limits(table: Table) -> dict[str, dict[str, float]]:
+def _limits(cluster: Table) -> dict[str, dict[str, float]]:
+    table = cluster.table("limits")
     limits = {group: _numbers(table.table(group)) for group in table}
-    try:
+    with cluster.checking("limits"):
         Limits.from_mapping(limits)
-    except InvalidError as error:
-        raise InvalidError(f"{table.file}: 'cluster.limits' is invalid. {error}") from error
     return limits
 
 
 def _numbers(table: Table) -> dict[str, float]:
-    """Return a YAML mapping's values by key. All must be numbers, and whole numbers are returned as ints."""
-    numbers = {key: table.number(key) for key in table}
+    """Return a table's values by key. All must be numbers or durations, and whole numbers are returned as ints."""
+    numbers = {key: table.duration_s(key) if "s" in key.split("_") else table.number(key) for key in table}
     return {key: int(value) if value.is_integer() else value for key, value in numbers.items()}
 
 
@@ -256,7 +200,7 @@ def _source(top: Table, cluster: LocalCluster | RunningCluster) -> str:
     return kind
 
 
-def _topics(table: Table, cluster: LocalCluster | RunningCluster, moves_from: str) -> Topics:
+def _topics(table: Table, cluster: LocalCluster | RunningCluster, moves_from: str, wals: Sequence[str]) -> Topics:
     is_local = isinstance(cluster, LocalCluster) and not moves_from
     if moves_from and "wal" in table:
         raise table.wrong("wal", "left out, as linked topics get the cluster's default")
@@ -264,7 +208,7 @@ def _topics(table: Table, cluster: LocalCluster | RunningCluster, moves_from: st
         name=table.text("name"),
         count=table.whole("count", 1, least=1),
         partitions=table.whole("partitions", 1, least=1),
-        wal=table.choice("wal", WAL_CLASSES, WAL_CLASSES[0]) if is_local else table.text("wal", ""),
+        wal=table.choice("wal", wals, wals[0]) if is_local else table.text("wal", ""),
         config=table.settings("config"),
         begins_at=table.whole("begins_at", 0),
     )
@@ -272,30 +216,53 @@ def _topics(table: Table, cluster: LocalCluster | RunningCluster, moves_from: st
     return made
 
 
-def _load(table: Table, topics: Iterable[Topics], seconds: float) -> Load:
+def _load(table: Table, topics: Iterable[Topics], seconds: float, *, is_full_size: bool) -> Load:
     shape = table.choice("shape", _SHAPES, "steady")
+    partitions = {one.name: one.count * one.partitions for one in topics}
+    record_bytes = table.size_bytes("record_bytes", 512)
     made = Load(
-        topics=table.choice("topic", [one.name for one in topics]),
-        shape=_shape(table, shape, seconds),
-        skew=table.number("skew", 1.0) if shape == "skewed" else 0.0,
-        record_bytes=table.whole("record_bytes", 512, least=1),
+        topics=table.choice("topic", list(partitions)),
+        shape=_shape(table, shape, seconds, record_bytes),
+        skew=table.number("skew", 1.0 if shape == "skewed" else 0.0),
+        record_bytes=record_bytes,
         producers=table.whole("producers", 1, least=1),
         linger_ms=table.number("linger_ms", 5),
         members=table.whole("members", 1),
         writes=Writes(table.choice("writes", [one.value for one in Writes], Writes.IDEMPOTENT.value)),
     )
+    usual = Clients() if is_full_size else _real_clients(made, partitions[made.topics])
+    usual = replace(usual, batch_bytes=max(usual.batch_bytes, record_bytes), groups=made.members and usual.groups)
+    made = replace(made, clients=simulated_keys.clients(table, usual))
     table.finish()
     return made
 
 
-def _shape(table: Table, shape: str, seconds: float) -> Shape:
-    rate = table.number("rate", above=True)
+def _real_clients(load: Load, partitions: int) -> Clients:
+    """Describe the clients of ``raylog lab run``. A batch holds its first record and those that follow in time."""
+    records = 1 + load.shape.most / load.producers / partitions * load.linger_ms / 1000
+    return Clients(batch_bytes=min(round(records * load.record_bytes), MIB), groups=1, producers=load.producers)
+
+
+def _shape(table: Table, shape: str, seconds: float, record_bytes: int) -> Shape:
+    rate = table.records_hz("rate", record_bytes)
     if shape not in ("spike", "diurnal"):
         return Steady(per_second=rate)
-    peak = table.number("peak", above=True)
-    if shape == "spike":
-        return Spike(per_second=rate, peak=peak, from_s=table.number("from"), for_s=table.number("for", above=True))
-    return Diurnal(per_second=rate, peak=peak, period_s=table.number("period", seconds, above=True))
+    peak = table.records_hz("peak", record_bytes)
+    if shape == "diurnal":
+        return Diurnal(per_second=rate, peak=peak, period_s=table.duration_s("period", seconds, above=True))
+    spike = Spike(
+        per_second=rate,
+        peak=peak,
+        from_s=table.duration_s("from"),
+        for_s=table.duration_s("for", above=True),
+        ramp_s=table.duration_s("ramp", 0),
+        period_s=table.duration_s("period", 0),
+    )
+    if spike.ramp_s > spike.for_s:
+        raise table.wrong("ramp", "at most as long as 'for'")
+    if 0 < spike.period_s < spike.for_s + spike.ramp_s:
+        raise table.wrong("period", "at least as long as 'for' and 'ramp' together")
+    return spike
 
 
 def _events(top: Table, cluster: LocalCluster | RunningCluster, seconds: float, moves_from: str) -> tuple[Event, ...]:
@@ -303,13 +270,16 @@ def _events(top: Table, cluster: LocalCluster | RunningCluster, seconds: float, 
     scheduled, for example because its node is down at that time or the migration steps are out of order."""
     present = set(cluster.nodes) if isinstance(cluster, LocalCluster) else None
     roles = (*_ROLES, SOURCE) if moves_from else _ROLES
-    events = {table: _event(table, roles) for table in top.tables("events", least=0)}
+    zones = cluster.zones if isinstance(cluster, LocalCluster) else ()
+    events = {table: _event(table, roles, zones) for table in top.tables("events", least=0)}
     events = dict(sorted(events.items(), key=lambda item: item[1].at_s))
     for table, event in events.items():
         if event.at_s >= seconds:
             raise table.wrong("at", f"before the end of the load, below {seconds:g}")
         _check_event_supported(table, event, cluster)
         if present is not None and event.node:
+            if not present:
+                raise table.wrong("node", "replaced by 'share' or 'zone', unless 'cluster.nodes' is given")
             _update_live_nodes(table, event, present)
     _check_migration_steps(top, [event.kind for event in events.values()], moves_from)
     return tuple(events.values())
@@ -330,28 +300,47 @@ def _check_migration_steps(top: Table, kinds: Sequence[Kind], moves_from: str) -
     )
 
 
-def _event(table: Table, roles: Sequence[str]) -> Event:
+def _event(table: Table, roles: Sequence[str], zones: Sequence[str]) -> Event:
     """Parse one entry of an experiment's ``events`` list.
 
     A kill or pause that names one of ``roles``, such as leader, may omit the node to target such a process on any node.
     """
     kind = Kind(table.choice("do", [kind.value for kind in Kind]))
-    at_s = table.number("at")
+    at_s = table.duration_s("at")
     role = ""
     if kind in (Kind.KILL, Kind.PAUSE) and "role" in table:
         role = table.choice("role", roles if kind is Kind.KILL else _ROLES)
+    node, zone, share = _target(table, kind, role, zones) if kind in _NODE_EVENTS else ("", "", 0.0)
+    is_outage = kind is Kind.KILL and zone and not share
     made = Event(
         at_s=at_s,
         kind=kind,
         role=role,
-        node=table.text("node", "" if role else None) if kind in _NODE_EVENTS else "",
-        notice_s=table.number("notice", 10) if kind is Kind.PREEMPT else 0.0,
+        node=node,
+        zone=zone,
+        share=share,
+        notice_s=table.duration_s("notice", 10) if kind is Kind.PREEMPT else 0.0,
         factor=table.number("factor", 4, least=1, above=True) if kind is Kind.SLOW_NODE else 0.0,
         extra_ms=table.number("ms", above=True) if kind is Kind.SLOW_BUCKET else 0.0,
-        for_s=table.number("for", above=True) if kind in _LASTING else 0.0,
+        for_s=table.duration_s("for", above=True) if kind in _LASTING or (is_outage and table.has("for")) else 0.0,
     )
     table.finish()
     return made
+
+
+def _target(table: Table, kind: Kind, role: str, zones: Sequence[str]) -> tuple[str, str, float]:
+    """Return an event's node, zone and share."""
+    if role or not zones or (table.has("node") and kind is not Kind.ADD):
+        return table.text("node", "" if role else None), "", 0.0
+    zone = table.choice("zone", zones) if table.has("zone") else ""
+    if kind is Kind.ADD or not (table.has("share") or zone):
+        return table.text("node"), zone, 0.0
+    share = table.fraction("share", 0)
+    if table.has("share") and not share:
+        raise table.wrong("share", "above 0")
+    if not share and len(zones) == 1:
+        raise table.wrong("zone", "one of several zones ('cluster.zones')")
+    return "", zone, share
 
 
 def _check_event_supported(table: Table, event: Event, cluster: LocalCluster | RunningCluster) -> None:

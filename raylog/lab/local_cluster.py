@@ -22,6 +22,8 @@ from raylog.lab.experiment import HEAD, Event, Kind, LocalCluster, RunningCluste
 from raylog.lab.ray_cluster import AutoscalingRay, RayCluster, RayNode
 from raylog.lab.watch import Counts, from_folder, from_pages
 from raylog.model.errors import RetryError
+from raylog.scaling.process import check_policy
+from raylog.scaling.spec import read_policy
 
 _ROLES: Final = {"leader": "LeaderActor", "gateway": "GatewayActor", "controller": "ControllerActor"}
 _DRAIN_S_MAX: Final = 120
@@ -60,6 +62,8 @@ class LocalLab:
 
     def __enter__(self) -> Self:
         try:
+            if self._spec.policy:
+                check_policy(read_policy(self._spec.policy, self._spec.policy_options))
             self._start_nodes()
             config = self._folder / "raylog.toml"
             config.write_text(config_text(self._spec, self._folder, self._brake), encoding="utf-8")
@@ -228,11 +232,16 @@ def config_text(spec: LocalCluster, folder: Path, brake: Path) -> str:
         "broker": spec.broker,
         **{f"limits.{group}": values for group, values in spec.limits.items()},
     }
-    toml = partial(json.dumps, ensure_ascii=False)  # JSON strings and numbers are valid TOML
-    lines = [f"{key} = {toml(value)}" for key, value in top.items()]
+    if spec.policy:
+        top |= {"scaling_policy": spec.policy, "scaling_policy_options": spec.policy_options}
+    lines = [f"{key} = {_toml(value)}" for key, value in top.items()]
     for name, values in tables.items():
-        lines += [f"[{name}]", *(f'"{key}" = {toml(value)}' for key, value in values.items())]
+        lines += [f"[{name}]", *(f'"{key}" = {_toml(value)}' for key, value in values.items())]
     return "\n".join((*lines, ""))
+
+
+def _toml(value: object) -> str:
+    return json.dumps(value, ensure_ascii=False, separators=(", ", " = "))  # with "=", JSON objects are inline tables
 
 
 class RunningLab:

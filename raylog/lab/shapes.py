@@ -38,19 +38,29 @@ class Steady:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Spike:
-    """A constant rate, with one period of a higher rate."""
+    """A constant rate, with a period of a higher rate."""
 
     per_second: float
     peak: float
     from_s: float
     for_s: float
+    ramp_s: float = 0.0
+    """How long the rate takes to rise from ``from_s``, and to fall once ``for_s`` has passed."""
+    period_s: float = 0.0
+    """How often the spike repeats, or 0 if it does not."""
 
     @property
     def most(self) -> float:
         return max(self.per_second, self.peak)
 
     def rate(self, at_s: float) -> float:
-        return self.peak if self.from_s <= at_s < self.from_s + self.for_s else self.per_second
+        since_s = (at_s - self.from_s) % self.period_s if self.period_s else at_s - self.from_s
+        if not 0 <= since_s < self.for_s + self.ramp_s:
+            return self.per_second
+        edge_s = min(since_s, self.for_s + self.ramp_s - since_s)
+        if edge_s >= self.ramp_s:
+            return self.peak
+        return self.per_second + (self.peak - self.per_second) * edge_s / self.ramp_s
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -81,7 +91,7 @@ def zipf(count: int, exponent: float) -> tuple[float, ...]:
 
     An exponent of 0 gives equal fractions.
     """
-    weights = [1 / rank**exponent for rank in range(1, count + 1)]
+    weights = [rank**-exponent for rank in range(1, count + 1)]
     total = sum(weights)
     return tuple(weight / total for weight in weights)
 

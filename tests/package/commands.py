@@ -161,4 +161,5 @@ def _lab(raylog):
     raylog("lab list", "kill-a-node")
     raylog("lab show kill-a-node", "events:")
     raylog("lab run short.yaml", "Report: short.html")
+    raylog("lab simulate short.yaml", "Report: short-simulated.html")
     raylog("lab compare short.html short.html", "A to B")

@@ -18,7 +18,7 @@ from raylog.model.runtime.extras import MODULES
 from raylog.version import RELEASE
 from tests.package.commands import SMALL, use_every_command
 from tests.package.terminal import Terminal
-from tests.package.wheels import UV, environment, install, run
+from tests.package.wheels import ROOT, UV, environment, install, run
 from tests.unit.cli.test_help import subcommands
 from tests.wire.test_testing import example_of
 
@@ -116,6 +116,14 @@ def test_other_modules_need_no_extra(plain, tmp_path):
 
 def test_the_lab_names_a_missing_extra_before_it_starts(plain):
     assert "ray[data]" in advice(plain, "data", f"{_RAYLOG} lab run share-with-a-job")
+
+
+def test_a_trace_and_a_policy_are_simulated_without_ray(plain, tmp_path):
+    (tmp_path / "ray.py").write_text("raise SystemExit('Ray was imported.')")
+    raylog = Terminal(plain, tmp_path, PYTHONPATH=str(tmp_path))
+    own = f"--trace {ROOT}/examples/traffic.csv --policy {ROOT}/examples/daily_policy.py"
+    raylog(f"lab simulate flash-sale {own} --set seconds=5min --json", r'"policy_faults": \[\]')
+    raylog("lab compare flash-sale-simulated.html flash-sale-simulated.html", "A to B")
 
 
 def test_the_names_of_0_1_resolve(plain, tmp_path):

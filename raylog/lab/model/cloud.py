@@ -9,7 +9,7 @@ from typing import Final
 
 from raylog.controller.placement.node import Node
 from raylog.controller.ports import SizeRequest
-from raylog.lab.model.scenario import node_name
+from raylog.lab.experiment import node_name
 from raylog.lab.model.world import RETRY_S, World
 from raylog.model.errors import RetryError
 

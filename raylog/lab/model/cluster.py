@@ -19,7 +19,7 @@ from raylog.controller.controller import Controller
 from raylog.controller.metrics import ControllerMetrics
 from raylog.controller.placement.rules import ClusterRules
 from raylog.controller.ports import Ports
-from raylog.lab.experiment import Kind
+from raylog.lab.experiment import Kind, node_name
 from raylog.lab.model.clients import Clients
 from raylog.lab.model.cloud import Cloud
 from raylog.lab.model.demand import TINY, Demand, Offer
@@ -31,7 +31,7 @@ from raylog.lab.model.leaders import Leaders
 from raylog.lab.model.loop import VirtualLoop
 from raylog.lab.model.meters import Meters
 from raylog.lab.model.recorder import Recorder, Totals
-from raylog.lab.model.scenario import Scenario, node_name
+from raylog.lab.model.scenario import Scenario
 from raylog.lab.model.timeline import ROWS_MAX, Mark, Timeline
 from raylog.lab.model.world import World
 from raylog.model.admin import NewTopic

@@ -2,7 +2,6 @@
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from string import ascii_lowercase
 from typing import Final
 
 import numpy as np
@@ -36,12 +35,6 @@ NOT_MODELLED: Final = (
     "WAL volumes that only some nodes can mount",
     "a cloud that runs out of instances, other Ray jobs, and the loss of the head",
 )
-
-
-def node_name(number: int) -> str:
-    """Return the name of an initial node: a to z, and then aa, ab and so on. The first is the head."""
-    rounds, letter = divmod(number, len(ascii_lowercase))
-    return (node_name(rounds - 1) if rounds else "") + ascii_lowercase[letter]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -17,6 +17,10 @@ def all_shipped() -> list[Experiment]:
 def find(name_or_file: str) -> Experiment:
     """Load a built-in experiment by name, or an experiment file by path. Raises InvalidError if the experiment does not
     exist or is invalid."""
+    return load(path_of(name_or_file))
+
+
+def path_of(name_or_file: str) -> Path:
     if "/" not in name_or_file and not name_or_file.endswith((".yaml", ".yml")):
         shipped = _FOLDER / f"{name_or_file}.yaml"
         if not shipped.is_file():
@@ -24,5 +28,5 @@ def find(name_or_file: str) -> Experiment:
             raise InvalidError(
                 f"There is no experiment '{name_or_file}': Raylog comes with {names}; for your own, give a .yaml file."
             )
-        return load(shipped)
-    return load(Path(name_or_file))
+        return shipped
+    return Path(name_or_file)

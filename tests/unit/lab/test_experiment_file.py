@@ -119,21 +119,16 @@ def test_events_come_in_the_order_of_time_with_their_labels() -> None:
         ("- a\n", "The experiment must be a table of keys and values, not a list"),
         ("a: [b\n", "is not valid YAML: .* in line 2"),
         (TOPICS + LOAD, "'seconds' is missing"),
-        (f"seconds: fast\n{TOPICS}{LOAD}", "'seconds' must be a number, 0 or more, not 'fast'"),
+        (f"seconds: fast\n{TOPICS}{LOAD}", "'seconds' must be a number of seconds, or a duration .*, not 'fast'"),
         (f"seconds: 0\n{TOPICS}{LOAD}", "'seconds' must be a number above 0, not 0"),
-        (START + "colour: red\n", "unknown key 'colour'; valid keys are cluster, source, topics, seconds"),
+        (START + "colour: red\n", "unknown key 'colour'; valid keys are about, cloud, cluster, events, load"),
         (f"seconds: 3\n{TOPICS}load: [{{topic: u, rate: 1}}]\n", r"'load\[0\].topic' must be one of t, not 'u'"),
         (f"seconds: 3\n{TOPICS}load: [{{topic: t, rate: -1}}]\n", r"'load\[0\].rate' must be a number, 0 or more"),
         (f"seconds: 3\n{TOPICS}load: [{{topic: t, rate: 1, peek: 2}}]\n", r"unknown key 'peek' in 'load\[0\]'"),
         (f"seconds: 3\n{TOPICS}load: []\n", "'load' must be a list of at least 1 tables"),
         (f"seconds: 3\n{TOPICS}load: [{{topic: t, shape: sine, rate: 1}}]\n", "steady, spike, diurnal, skewed"),
         (START + "cluster: {nodes: 0}\n", "'cluster.nodes' must be a whole number, 1 or more, not 0"),
-        (START + "cluster: {nodes: 99}\n", "at most 20"),
-        (START + "cluster: {autoscaled: 20}\n", "at most 20"),
-        (
-            START + "cluster: {nodes: 2, autoscaled: 1}\n",
-            "'cluster.nodes' must be 1, as Ray's autoscaler starts all others",
-        ),
+        (START + "cluster: {nodes: 1000000000}\n", "'cluster.nodes' must be at most 1,000"),
         (START + "cluster: {autoscaled: 1}\nevents: [{at: 1, do: add, node: b}]\n", "Ray's autoscaler adds the nodes"),
         (START + "cluster: {latency: floppy}\n", "'cluster.latency' must be one of none, s3-standard"),
         (START + "cluster: {earlier: /nowhere}\n", "'cluster.earlier' must be a folder with the sources of an earlier"),
@@ -188,7 +183,7 @@ def test_a_file_that_is_not_there_is_named(tmp_path: Path) -> None:
 def test_every_shipped_experiment_can_be_read_and_says_what_it_is() -> None:
     shipped = all_shipped()
     assert len(shipped) >= 5
-    assert all(one.about and one.title != one.name and one.seconds <= 600 for one in shipped)
+    assert all(one.about and one.title != one.name and (one.seconds <= 600 or one.only_simulated) for one in shipped)
     assert find(shipped[0].name) == shipped[0]
 
 

@@ -19,8 +19,9 @@ def test_the_page_has_every_shipped_experiment() -> None:
 
 
 def test_the_pages_example_is_one_that_can_be_run() -> None:
-    [example] = re.findall(r"```yaml\n(.*?)```", PAGE, re.DOTALL)
-    assert len(parse(example, "example", "lab.md").events) == 2
+    small, full_size = (parse(text, "example", "lab.md") for text in re.findall(r"```yaml\n(.*?)```", PAGE, re.DOTALL))
+    assert (len(small.events), small.only_simulated) == (2, "")
+    assert len(full_size.events) == 2 and full_size.is_full_size
 
 
 def test_the_page_has_every_event_and_shape() -> None:

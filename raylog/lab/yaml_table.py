@@ -1,0 +1,238 @@
+"""Reads validated values from YAML, including durations, sizes and rates with units."""
+
+import re
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from datetime import UTC, date, datetime
+from pathlib import Path
+from typing import Any, Final
+
+import yaml
+
+from raylog.model.errors import InvalidError
+from raylog.model.text.paths import expand_home
+
+_NUMBER: Final = r"\d{1,15}(?:\.\d+)?"
+_NUMBER_MAX: Final = 2**63
+_SECONDS: Final = {"s": 1, "m": 60, "min": 60, "h": 3600, "d": 86_400, "w": 604_800}
+_DURATION_PART: Final = rf"({_NUMBER})\s*(min|[smhdw])\s*"
+_BYTES: Final = {
+    "B": 1,
+    "kB": 1000,
+    **{f"{prefix}B": 1000**power for power, prefix in enumerate("KMGT", 1)},
+    **{f"{prefix}iB": 1024**power for power, prefix in enumerate("KMGT", 1)},
+}
+_OPTION_VALUES_MAX: Final = 20_000
+_SHOWN_MAX: Final = 80
+_YEARS: Final = range(1971, 2200)
+
+
+def read_yaml(text: str, what: str) -> Any:
+    """Parse YAML, which error messages refer to as ``what``. Raises InvalidError."""
+    try:
+        return yaml.safe_load(text)
+    except RecursionError:
+        raise InvalidError(f"{what} is not valid YAML: it is nested too deeply.") from None
+    except (yaml.YAMLError, ValueError) as error:  # ValueError: an impossible date
+        raise InvalidError(f"{what} is not valid YAML: {_yaml_problem(error)}.") from error
+
+
+def reject_clock_times(text: str, file: str) -> None:
+    """Raise InvalidError for a value such as 14:30, which looks like a time of day but is the number 870 in YAML."""
+    for token in yaml.scan(text):
+        if isinstance(token, yaml.ScalarToken) and token.plain and re.fullmatch(r"[1-9]\d?:[0-5]\d", token.value):
+            raise InvalidError(
+                f"{file}: {token.value} in line {token.start_mark.line + 1} is ambiguous: write a duration such as "
+                f"{token.value.replace(':', 'h')}min, or put text in quotes."
+            )
+
+
+def _yaml_problem(error: Exception) -> str:
+    if isinstance(error, yaml.MarkedYAMLError) and error.problem_mark is not None:
+        return f"{error.problem or error.context} in line {error.problem_mark.line + 1}"
+    return " ".join(str(error).split())
+
+
+class Table:
+    """A YAML mapping with validating accessors. Call ``finish`` after reading all keys to reject unknown ones."""
+
+    def __init__(self, value: object, file: str, place: str = "") -> None:
+        self.file = file
+        self._place = place
+        if not isinstance(value, Mapping):
+            what = f"'{place}'" if place else "The experiment"
+            raise InvalidError(f"{file}: {what} must be a table of keys and values, not {_shown(value)}.")
+        self._values = value
+        self._asked: dict[str, None] = {}
+
+    def __iter__(self) -> Iterator[str]:
+        return map(str, self._values)
+
+    def has(self, key: str) -> bool:
+        """Return whether an optional key has a value."""
+        self._asked[key] = None
+        return self._values.get(key) is not None
+
+    def holds(self, key: str, kind: type) -> bool:
+        return isinstance(self._values.get(key), kind)
+
+    def text(self, key: str, default: str | None = None) -> str:
+        value = self._get(key, default)
+        if not isinstance(value, str) or (not value and default is None):
+            raise self.wrong(key, "a string")
+        return value.strip()
+
+    def choice(self, key: str, choices: Iterable[str], default: str | None = None) -> str:
+        value = self._get(key, default)
+        if value not in choices:
+            raise self.wrong(key, f"one of {', '.join(choices)}")
+        return str(value)
+
+    def number(self, key: str, default: float | None = None, *, least: float = 0.0, above: bool = False) -> float:
+        value = self._get(key, default)
+        if isinstance(value, bool) or not isinstance(value, int | float) or not least <= value < float("inf"):
+            raise self.wrong(key, f"a number, {least:g} or more")
+        if value > _NUMBER_MAX:
+            raise self.wrong(key, f"at most {_NUMBER_MAX:.0e}")
+        if above and value <= least:
+            raise self.wrong(key, f"a number above {least:g}")
+        return float(value)
+
+    def whole(self, key: str, default: int | None = None, *, least: int = 0, most: int = _NUMBER_MAX) -> int:
+        value = self._get(key, default)
+        if isinstance(value, bool) or not isinstance(value, int) or value < least:
+            raise self.wrong(key, f"a whole number, {least} or more")
+        if value > most:
+            raise self.wrong(key, f"at most {most:,}")
+        return value
+
+    def path(self, key: str) -> Path:
+        """Return a path, which the file gives relative to its own folder."""
+        return Path(self.file).parent / expand_home(self.text(key))
+
+    def duration_s(self, key: str, default: float | None = None, *, above: bool = False) -> float:
+        """Return a number of seconds, or a duration such as ``1h30min``."""
+        if not isinstance(value := self._get(key, default), str):
+            return self.number(key, default, above=above)
+        if not re.fullmatch(f"(?:{_DURATION_PART})+", value):
+            raise self.wrong(key, "a number of seconds, or a duration such as 90s, 15min, 1h30min or 2d")
+        seconds = sum(float(number) * _SECONDS[unit] for number, unit in re.findall(_DURATION_PART, value))
+        if above and not seconds:
+            raise self.wrong(key, "a duration above 0")
+        return seconds
+
+    def size_bytes(self, key: str, default: int | None = None) -> int:
+        if not isinstance(value := self._get(key, default), str):
+            return self.whole(key, default, least=1)
+        if not (size := round(_quantity(value, _BYTES) or 0)):
+            raise self.wrong(key, "a number of bytes, or a size above 0 such as 64KiB or 1MB")
+        return size
+
+    def records_hz(self, key: str, record_bytes: int) -> float:
+        """Return a number of records per second, which the file may give as a throughput."""
+        if not isinstance(value := self._get(key, None), str):
+            return self.number(key, above=True)
+        if not (bytes_s := _quantity(value, _BYTES, "/s")):
+            raise self.wrong(key, "a number of records per second, or a throughput above 0 such as 300MiB/s or 1.5GB/s")
+        return bytes_s / record_bytes
+
+    def fraction(self, key: str, default: float | None = None) -> float:
+        value = self._get(key, default)
+        if (percent := _quantity(value, {"%": 1})) is not None:
+            value = percent / 100
+        if isinstance(value, bool) or not isinstance(value, int | float) or not 0 <= value <= 1:
+            raise self.wrong(key, "a fraction from 0 to 1, or a percentage such as 20%")
+        return float(value)
+
+    def unix_ms(self, key: str) -> int:
+        """Return a date or time, which is in UTC unless it has an offset."""
+        if isinstance(value := self._get(key, None), str | date):
+            with suppress(ValueError):
+                if (time := datetime.fromisoformat(str(value))).year in _YEARS:
+                    return round(time.replace(tzinfo=time.tzinfo or UTC).timestamp() * 1000)
+        raise self.wrong(key, "a date and time such as 2026-03-02T06:00+01:00")
+
+    def texts(self, key: str) -> tuple[str, ...]:
+        value = self._get(key, ())
+        if isinstance(value, str) or not isinstance(value, Sequence) or not all(isinstance(one, str) for one in value):
+            raise self.wrong(key, "a list of strings")
+        return tuple(value)
+
+    def settings(self, key: str) -> dict[str, str]:
+        """Return Kafka settings by name, converting numbers and booleans to strings."""
+        value = self._get(key, {})
+        if not isinstance(value, Mapping) or not all(isinstance(one, str | int | float) for one in value.values()):
+            raise self.wrong(key, "a table of setting names and values")
+        return {str(name): str(one).lower() if isinstance(one, bool) else str(one) for name, one in value.items()}
+
+    def options(self, key: str) -> dict[str, object]:
+        """Return a table of arbitrary values. Its size is checked, because YAML's aliases can multiply it."""
+        options = {str(name): value for name, value in self.table(key)._values.items() if value is not None}
+        pending = list(options.values())
+        for value in pending:
+            if isinstance(value, list | tuple | dict):
+                pending.extend(value.values() if isinstance(value, dict) else value)
+            if len(pending) > _OPTION_VALUES_MAX:
+                raise InvalidError(f"{self.file}: '{self._at(key)}' must have at most {_OPTION_VALUES_MAX:,} values.")
+        return options
+
+    def table(self, key: str) -> "Table":
+        """Return the table under the key. Empty if the key is missing."""
+        return Table(self._get(key, {}), self.file, self._at(key))
+
+    def tables(self, key: str, *, least: int) -> list["Table"]:
+        value = self._get(key, [] if least == 0 else None)
+        if isinstance(value, str) or not isinstance(value, Sequence) or len(value) < least:
+            raise self.wrong(key, f"a list of {f'at least {least}' if least else 'any number of'} tables")
+        return [Table(one, self.file, f"{self._at(key)}[{number}]") for number, one in enumerate(value)]
+
+    def finish(self) -> None:
+        """Raise InvalidError if the mapping has a key that was never read."""
+        for key in self._values:
+            if key not in self._asked:
+                valid = ", ".join(sorted(self._asked))
+                where = f" in '{self._place}'" if self._place else ""
+                raise InvalidError(f"{self.file}: unknown key '{key}'{where}; valid keys are {valid}.")
+
+    def wrong(self, key: str, wanted: str) -> InvalidError:
+        """Return the error for a missing or invalid value."""
+        if key not in self._values:
+            return InvalidError(f"{self.file}: '{self._at(key)}' is missing: it must be {wanted}.")
+        return InvalidError(f"{self.file}: '{self._at(key)}' must be {wanted}, not {_shown(self._values[key])}.")
+
+    @contextmanager
+    def checking(self, key: str) -> Iterator[None]:
+        """Add the file and the key to an InvalidError from other code."""
+        try:
+            yield
+        except InvalidError as error:
+            raise InvalidError(f"{self.file}: '{self._at(key)}' is invalid. {error}") from error
+
+    def _get(self, key: str, default: Any) -> Any:
+        self._asked[key] = None
+        value = self._values.get(key)
+        if value is not None:
+            return value
+        if default is None:
+            raise self.wrong(key, "given")
+        return default
+
+    def _at(self, key: str) -> str:
+        return f"{self._place}.{key}" if self._place else key
+
+
+def _shown(value: object) -> str:
+    if value is None:
+        return "nothing"
+    if isinstance(value, Mapping):
+        return "a table"
+    if not isinstance(value, str | int | float | date):
+        return "a list"
+    text = repr(value) if isinstance(value, str) else str(value)
+    return text if len(text) <= _SHOWN_MAX else f"{text[:_SHOWN_MAX]}…"
+
+
+def _quantity(value: object, units: Mapping[str, float], suffix: str = "") -> float | None:
+    """Convert a number with one of the units and the suffix. Return None for any other value."""
+    found = isinstance(value, str) and re.fullmatch(rf"({_NUMBER})\s*(\S+){suffix}", value.strip())
+    return float(found[1]) * units[found[2]] if found and found[2] in units else None

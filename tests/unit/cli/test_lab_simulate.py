@@ -1,0 +1,94 @@
+"""``raylog lab simulate``, and the experiments that each command refuses."""
+
+import json
+import signal
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from raylog.cli.main import EXIT_FAILED, EXIT_INTERRUPTED, run
+from raylog.lab import simulate
+from raylog.lab.shipped import all_shipped, find
+
+NOT_MODELLED = {"move-in": "a migration", "move-out": "a migration", "share-with-a-job": "the event 'data-job'"}
+
+
+@pytest.fixture(autouse=True)
+def in_empty_folder(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+@pytest.mark.long
+def test_the_same_seed_prints_the_same_json_with_progress_apart(capsys):
+    outputs = []
+    for seed in "112":
+        assert run(["lab", "simulate", "flash-sale", "--set", "seconds=1min", "--seed", seed, "--json"]) == 0
+        out, err = capsys.readouterr()
+        assert "% simulated" in err
+        outputs.append(json.loads(out))
+    assert outputs[0] == outputs[1]
+    assert outputs[0]["series"] != outputs[2]["series"]
+    assert Path("flash-sale-simulated.html").is_file()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("name", [one.name for one in all_shipped() if not one.is_full_size])
+def test_a_small_experiment_is_simulated_or_names_what_is_missing(name, capsys):
+    if name in NOT_MODELLED:
+        assert run(["lab", "simulate", name]) == EXIT_FAILED
+        assert f"needs {NOT_MODELLED[name]}, which is not modelled" in capsys.readouterr().err
+        return
+    summary, cluster = simulate(name).summary, find(name).cluster
+    assert summary.nodes_max >= len(cluster.nodes) + len(cluster.autoscaled)
+    assert summary.overloaded_s == 0
+
+
+@pytest.mark.long
+def test_ctrl_c_ends_a_simulation_without_a_report():
+    command = [sys.executable, "-m", "raylog.cli.main", "lab", "simulate", "flash-sale"]
+    with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as process:
+        next(line for line in process.stderr if "% simulated" in line)
+        process.send_signal(signal.SIGINT)
+        rest = [line for line in process.stderr if "% simulated" not in line]
+    assert rest == ["The simulation was interrupted, so no report was written.\n"]
+    assert process.returncode == EXIT_INTERRUPTED
+    assert not list(Path().iterdir())
+
+
+@pytest.mark.parametrize(
+    ("keys", "reason"),
+    [
+        ("cluster: {nodes: 99}", "at most 20"),
+        ("cluster: {autoscaled: 20}", "at most 20"),
+        ("cluster: {nodes: 2, autoscaled: 1}", "'cluster.nodes' must be 1"),
+        ("cluster: {zones: 2}", "several zones"),
+        ("cloud: {boot: 5}", "'cloud' applies only to a simulation"),
+        ("events: [{at: 0, do: kill, share: 50%}]", "'share' applies only to a simulation"),
+        ("trace: t.csv", "its load is a trace"),
+        ("- {topic: t, rate: 300MiB/s}", "full-size load"),
+        ("- {topic: t, rate: 500000}", "exceeds 100,000 records"),
+    ],
+)
+def test_a_real_run_refuses_what_only_a_simulation_can_do(keys, reason, capsys, monkeypatch):
+    monkeypatch.delattr("raylog.cli.lab._run")  # a broken check must not start the nodes
+    Path("e.yaml").write_text(f"seconds: 1\ntopics: [{{name: t}}]\nload:\n- {{topic: t, rate: 1}}\n{keys}\n")
+    assert run(["lab", "run", "e.yaml"]) == EXIT_FAILED
+    [line] = capsys.readouterr().err.splitlines()
+    assert reason in line and "'raylog lab simulate e.yaml'" in line
+
+
+@pytest.mark.parametrize(
+    ("arguments", "sentence"),
+    [
+        ("", "There is nothing to simulate"),
+        ("flash-sale --report .", "cannot be written"),
+        ("t.csv --unit MB/s --time-zone Europe/Berlin --report t.csv", "would overwrite the trace"),
+    ],
+)
+def test_a_mistake_is_refused_before_the_simulation_begins(arguments, sentence, capsys):
+    Path("t.csv").write_text("time,orders\n2026-01-01 00:00,1\n2026-01-01 00:01,2\n")
+    assert run(["lab", "simulate", *arguments.split()]) == EXIT_FAILED
+    [line] = capsys.readouterr().err.splitlines()
+    assert sentence in line
