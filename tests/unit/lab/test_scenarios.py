@@ -87,14 +87,14 @@ def test_paths_are_relative_to_where_they_were_given(tmp_path, monkeypatch):
     for folder in (Path(), Path("inner")):
         folder.mkdir(exist_ok=True)
         (folder / "p.py").write_text(f"# {folder}")
-        (folder / "t.csv").write_text(f"time,t{folder.name}\n2026-01-01T00:00Z,1 MB/s\n2026-01-01T00:01Z,2 MB/s\n")
+        (folder / "t.csv").write_text(f"time,logs{folder.name}\n2026-01-01T00:00Z,1 MB/s\n2026-01-01T00:01Z,2 MB/s\n")
     Path("inner/e.yaml").write_text("trace: t.csv\npolicy: p.py\npolicy_options: {lead: 5}\n")
     own, other = (
         scenario_with("seed=2", "inner/e.yaml"),
         scenario_with("", "inner/e.yaml", trace="t.csv", policy="p.py"),
     )
-    assert (own.topics[0].name, own.policy.source, own.policy.options) == ("tinner", "# inner", {"lead": 5})
-    assert (other.topics[0].name, other.policy.source, other.policy.options) == ("t", "# .", {})
+    assert (own.topics[0].name, own.policy.source, own.policy.options) == ("logsinner", "# inner", {"lead": 5})
+    assert (other.topics[0].name, other.policy.source, other.policy.options) == ("logs", "# .", {})
     assert scenario_with("", "inner/e.yaml", policy="default").policy is None
 
 
