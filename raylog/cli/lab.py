@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from raylog.cli.interrupts import Interrupts
+from raylog.cli.lab_record import record
 from raylog.cli.lab_simulate import simulate, writable_report
 from raylog.cli.options import Json
 from raylog.cli.output import note, print_json, print_table, say
@@ -135,6 +136,7 @@ def run(
 
 
 lab.command()(simulate)
+lab.command()(record)
 
 
 @lab.command()

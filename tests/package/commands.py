@@ -60,6 +60,7 @@ def _topics(raylog):
     raylog("produce orders --partition 0", "2 records", stdin="first\nsecond\n")
     raylog("consume orders --group billing --from-beginning --max 2", "first\nsecond")
     raylog("topics describe orders", "retention.ms")
+    raylog("lab record recorded.csv --duration 4s --interval 2s", "Nothing was produced")
     raylog("topics delete old --yes", "old")
     raylog("topics restore old --as restored", "restored")
     raylog("topics list", "restored")

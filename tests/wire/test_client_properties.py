@@ -52,6 +52,7 @@ COMMANDS = {
     "doctor": ("--metrics= --seconds 0.1", 0, r"(?s)\A(?!.*Not checked).*(needs attention|warning)"),
     "console": ("--listen 127.0.0.1:0 --metrics {metrics}", 0, "readers"),
     "cost show": ("--metrics {metrics} --seconds 0.1", 0, "orders"),
+    "lab record": ("missing/trace.csv", 1, "cannot be written"),  # which it finds after the first poll
     "balance": ("", 0, "node-0"),
     "move": ("orders:0 --to 999", 1, "There is no leader 999"),
     "export": ("--to export --dry-run", 0, "orders"),

@@ -10,7 +10,7 @@ import pyarrow.compute as pc
 from numpy.typing import NDArray
 
 from raylog.lab.traces.layout import ONLY_TOPIC, Layout
-from raylog.lab.traces.numbers import NumberParser
+from raylog.lab.traces.numbers import NumberParser, missing_as_null
 from raylog.lab.traces.trace import SERIES_MAX, TIMES_MAX, TraceError, check_size
 
 _JOINER: Final = "\x1f"
@@ -54,7 +54,7 @@ class Cells:
 
     def add(self, columns: list[pa.Array]) -> None:
         layout = self._layout
-        rows = np.arange(self._next_row, self._next_row + len(columns[0]), dtype=np.int32)
+        rows: NDArray[np.int32] = np.arange(self._next_row, self._next_row + len(columns[0]), dtype=np.int32)
         self._next_row += len(rows)
         if (is_data := self._data_rows(columns)) is not None:
             columns, rows = [column.filter(is_data) for column in columns], rows[np.asarray(is_data)]
@@ -64,7 +64,7 @@ class Cells:
         for _, group in groupby(layout.rates, key=lambda number: columns[number].type):
             numbers = list(group)
             own_rows = np.tile(rows, len(numbers))
-            self.numbers.add(pa.concat_arrays([columns[number] for number in numbers]), own_rows)
+            self.numbers.add(pa.concat_arrays([self._with_unit(columns, number) for number in numbers]), own_rows)
             self._parts.append((np.tile(times, len(numbers)), self._series_ids(columns, numbers, rows), own_rows))
 
     def take_ids(self) -> list[NDArray[np.int32]]:
@@ -82,6 +82,11 @@ class Cells:
         """Return the first row of each name and partition, or None for a heading."""
         rows = self._series.first_rows()
         return {key.rpartition(_JOINER)[::2]: None if self._layout.is_wide else row for key, row in rows.items()}
+
+    def _with_unit(self, columns: list[pa.Array], number: int) -> pa.Array:
+        if self._layout.unit is None:
+            return columns[number]
+        return pc.binary_join_element_wise(missing_as_null(_text(columns[number])), columns[self._layout.unit], " ")
 
     def _series_ids(self, columns: list[pa.Array], numbers: list[int], rows: NDArray[np.int32]) -> NDArray[np.int32]:
         layout = self._layout

@@ -127,7 +127,8 @@ def on_grid(
     rates = np.zeros((count, len(names)))
     filled = longest = 0
     partial = []
-    for number, (begin, end) in enumerate(pairwise(np.searchsorted(samples.series, np.arange(len(names) + 1)))):
+    bounds = [0, *np.bincount(samples.series, minlength=len(names)).cumsum()]
+    for number, (begin, end) in enumerate(pairwise(bounds)):
         if begin == end:
             partial.append(names[number])
             continue

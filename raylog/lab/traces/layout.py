@@ -34,6 +34,7 @@ class Layout:
     """One column, or a date and a time of day."""
     topic: int | None
     partition: int | None
+    unit: int | None
     rates: list[int]
     is_wide: bool
     """Whether each rate's heading names a series."""
@@ -54,6 +55,8 @@ def layout_of(headings: list[str], columns: list[pa.Array], chosen: str | None, 
     def named(pattern: str) -> list[int]:
         return [number for number in left if _is(pattern, headings[number])]
 
+    if (unit := next((number for number in named("units?") if any(map(unit_of, cells[number]))), None)) is not None:
+        left.remove(unit)
     texts = [number for number in left if cells[number] and not any(map(_is_numeric, cells[number]))]
     partition = next(iter(named(_PARTITION)), None)
     others = {*texts, partition, *named(_TOPIC), *named(_NOT_A_RATE)}
@@ -76,6 +79,7 @@ def layout_of(headings: list[str], columns: list[pa.Array], chosen: str | None, 
         time=time,
         topic=topic,
         partition=partition,
+        unit=unit,
         rates=rates,
         is_wide=is_wide,
         ignores_columns=bool(ignored),

@@ -31,7 +31,7 @@ class NumberParser:
     def add(self, cells: pa.Array, rows: NDArray[np.int32]) -> None:
         """Parse cells, which are in the given rows. Raises TraceError."""
         if pa.types.is_string(cells.type):
-            cells = pc.if_else(pc.is_in(pc.ascii_lower(cells), pa.array(MISSING)), None, cells)
+            cells = missing_as_null(cells)
         if (plain := self._plain(cells)) is not None:
             self._unit_ids.append(np.zeros(len(cells), np.uint16))
             for reading in self._readings.values():
@@ -96,6 +96,10 @@ class NumberParser:
                 )
             ids.append(self._units.setdefault(unit, len(self._units)))
         self._unit_ids.append(np.array(ids, np.uint16)[encoded.indices.to_numpy()])
+
+
+def missing_as_null(cells: pa.Array) -> pa.Array:
+    return pc.if_else(pc.is_in(pc.ascii_lower(cells), pa.array(MISSING)), None, cells)
 
 
 def _first_misfit(cells: pa.Array, numbers: pa.Array, mark: str) -> int:

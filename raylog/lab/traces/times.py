@@ -92,6 +92,8 @@ def _number(text: str, row: int) -> float:
         return float(re.sub(r"\D", "", text))
     if not _NUMBER.fullmatch(text):
         raise _not_a_time(text, row)
+    if re.fullmatch(r"[1-9]\d{0,2},\d{3}", text):
+        raise TraceError(f"the comma in the time {text} is ambiguous: remove it, or use a decimal point.", row)
     if re.fullmatch(r"\d[.,]\d{1,5}E\+(09|1\d)", text):
         raise TraceError(
             f"a spreadsheet has rounded the time to {text}: format the original column as whole numbers.", row

@@ -19,7 +19,7 @@ _MULTIPLES: Final = {"": 1, "k": 1e3, "K": 1e3, "M": 1e6, "Mil": 1e6, "G": 1e9, 
 _FRACTIONS: Final = {"m": 1e-3, "µ": 1e-6, "μ": 1e-6, "n": 1e-9, "p": 1e-12, "f": 1e-15}
 """Grafana shows a decaying average as 500 mB/s."""
 _SIZE: Final = r"(?P<prefix>kilo|mega|giga|[kmgt]i?)?(?P<base>bytes?|bits?|b)"
-_RECORDS: Final = r"records?|recs?|messages?|msgs?|events?"
+_RECORDS: Final = r"records?|recs?|messages?|msgs?|events?|offset"
 _PER: Final = rf"(?:(?: ?/ ?| ?per ?|p| )(?P<period>{_PERIOD}))?"
 _SIZE_UNIT: Final = re.compile(_SIZE + _PER, re.IGNORECASE | re.ASCII)
 _COUNT_UNIT: Final = re.compile(

@@ -94,6 +94,7 @@ def test_parquet(read, kind):
         ("a", "1,5E+06", 1.5e6),
         ("a (MB/s)", "2", 2e6),
         ("mb_per_s", "2", 2e6),
+        ("rate;unit", "2;kB/s", 2000),
         ("mbps", "8", 1e6),
         ("Bytes in [GB/h]", "3.6", 1e6),
         ("MessagesInPerSec", "2 K", 200_000),
@@ -166,6 +167,7 @@ def test_counters(read):
     counts = [*range(6000, 6900, 120), *range(0, 900, 120)]
     assert rates(read(minutes('bytesin_total{topic="a"}', *counts))) == [[2] * 15]
     assert rates(read(minutes("a", *counts), values="counters")) == [[2] * 15]
+    assert rates(read(minutes('current_offset{topic="a"}', *counts), record_bytes=5)) == [[10] * 15]
     assert rates(read(minutes("bytes_per_s", *counts))) == [counts]
 
 
@@ -187,6 +189,7 @@ def test_names_become_distinct_topics(read):
         ("", {}, "no header"),
         (f"{T0},1\n{T1},2", {}, "no header"),
         ("PK\x03\x04", {}, "save the sheet as CSV"),
+        ("seconds;a\n600;2\n1,200;1", {}, "line 3.*ambiguous"),
         ("PAR1 cut off", {}, "damaged"),
         (minutes("a", 1), {}, "two different times"),
         (minutes("a", 0, ""), {}, "zero or empty"),
