@@ -84,11 +84,11 @@ class Recorder:
         self._poll = poll
         self._plan = plan
         self._clock = clock
-        self._start_s, self._start_unix_s = clock.monotonic(), clock.wall_ms() // 1000
         self.meter = Meter()
         self.intervals = 0
         """The number of intervals that were written with at least one rate."""
         self._partitions = list(self.meter.rates(poll()))
+        self._start_s, self._start_unix_s = clock.monotonic(), clock.wall_ms() // 1000
         if not self._partitions:
             raise InvalidError("There are no topics to record: 'raylog topics list' shows those that you may see.")
         steps = (plan.seconds or _DAY_S) // plan.interval_s
