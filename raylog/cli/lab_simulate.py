@@ -103,6 +103,8 @@ def simulate(
         target = writable_report(report or Path(f"{name}-simulated.html"))
         if (traced := simulation.experiment.trace) and traced.file and target.resolve() == traced.file.resolve():
             raise InvalidError(f"The report would overwrite the trace {target}: choose another file with --report.")
+        for assumption in simulation.notes:
+            note(assumption)
         note(f"Simulating {duration(seconds)} of {name}.")
         try:
             with _progress(seconds) as progress:

@@ -10,6 +10,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
+from raylog.cli.main import run
 from raylog.lab.traces import files
 from raylog.lab.traces.read import read_trace
 from raylog.lab.traces.trace import BYTES_MAX, VALUES_MAX, TraceOptions
@@ -249,3 +250,12 @@ def test_a_long_parquet_value_is_refused_before_it_is_repeated(read):
 def test_the_example_needs_no_assumptions():
     trace = read_trace(Path(__file__).parents[4] / "examples/traffic.csv")
     assert (trace.seconds, len(trace.series), trace.notes) == (4 * 3600, 3, ())
+
+
+@pytest.mark.long
+def test_the_command_and_the_report_state_assumptions(tmp_path, capfd):
+    trace, report = tmp_path / "bare.csv", tmp_path / "report.html"
+    trace.write_text("seconds,a\n0,2000\n10,1000")
+    assert run(["lab", "simulate", f"--trace={trace}", f"--report={report}"]) == 0
+    assert "were read as bytes" in capfd.readouterr().err
+    assert "were read as bytes" in report.read_text()
