@@ -31,6 +31,16 @@ def run_nicely(work: Work, name: str) -> Outcome:
     return begin_in_thread(lambda: _run(work), name).result()
 
 
+def call_nicely(work: Callable[[], T], name: str) -> T:
+    """Call a blocking function at low priority."""
+
+    def call() -> T:
+        system.lower_thread_priority(_NICENESS)
+        return work()
+
+    return begin_in_thread(call, name).result()
+
+
 def iterate_nicely(work: Callable[[], AsyncGenerator[T, None]], name: str) -> Iterator[T]:
     """Run an async generator at low priority, yielding its items and propagating its errors.
 

@@ -14,6 +14,7 @@ import typer
 from raylog.cli.interrupts import Interrupts
 from raylog.cli.lab_record import record
 from raylog.cli.lab_simulate import simulate, writable_report
+from raylog.cli.lab_sweep import sweep
 from raylog.cli.options import Json
 from raylog.cli.output import note, print_json, print_table, say
 from raylog.model.errors import InvalidError, RaylogError
@@ -137,6 +138,7 @@ def run(
 
 lab.command()(simulate)
 lab.command()(record)
+lab.command()(sweep)
 
 
 @lab.command()

@@ -65,6 +65,7 @@ _SECONDS = {
     "test-cluster/nodes": 240,
     "test-cluster/scaling": 300,
     "test-cluster/schema_registry": 120,
+    "test-cluster/sweep": 90,
     "test-cluster/independence": 180,
     "test-cluster/upgrade": 150,
     "test-cluster/rollback": 180,

@@ -163,4 +163,5 @@ def _lab(raylog):
     raylog("lab show kill-a-node", "events:")
     raylog("lab run short.yaml", "Report: short.html")
     raylog("lab simulate short.yaml", "Report: short-simulated.html")
+    raylog("lab sweep short.yaml --seeds 1", "Report: short-sweep.html")
     raylog("lab compare short.html short.html", "A to B")

@@ -18,7 +18,7 @@ from raylog.lab.simulation.evaluate import evaluate
 from raylog.lab.simulation.result import Result
 from raylog.lab.simulation.scenarios import scenario_of
 from raylog.lab.traces.read import read_trace
-from raylog.lab.traces.trace import Trace
+from raylog.lab.traces.trace import Trace, TraceOptions
 from raylog.lab.yaml_table import Table, read_yaml, reject_clock_times
 from raylog.model.errors import InvalidError
 from raylog.model.text.paths import expand_home
@@ -79,8 +79,9 @@ def prepare(
     policy: str | Path | None = None,
     trace: Trace | str | Path | None = None,
     settings: Mapping[str, object] | None = None,
+    read: Callable[[Path, TraceOptions], Trace] = read_trace,
 ) -> Simulation:
-    """Read and validate the inputs of ``simulate``."""
+    """Read and validate the inputs of ``simulate``. A cached ``read`` lets several runs share a trace."""
     if trace is None and str(experiment).lower().endswith(_TRACE_SUFFIXES):
         experiment, trace = None, experiment
     if not isinstance(policy, str | Path | None):
@@ -91,7 +92,7 @@ def prepare(
     if chosen.trace and rates is None:
         if chosen.trace.file is None:
             raise InvalidError("There are options for a trace, but no trace: name it with --trace or 'trace.file'.")
-        rates = read_trace(chosen.trace.file, chosen.trace.options)
+        rates = read(chosen.trace.file, chosen.trace.options)
     scenario, notes = scenario_of(chosen, rates)
     return Simulation(experiment=chosen, scenario=scenario, notes=notes, settings=dict(settings or {}))
 
