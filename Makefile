@@ -195,7 +195,7 @@ test-kubernetes: $(DEPLOY) ## Install, upgrade, scale and remove the chart on a 
 test-examples: $(MODELS) ## Run the programs in examples/, one of which downloads a model from Hugging Face
 	$(BIN)/python -m pytest tests/examples $(ARGS)
 
-test-console: $(READY) ## Test the console in Chromium; ARGS='--screenshots FOLDER' keeps screenshots
+test-console: $(READY) ## Test the console and lab reports in Chromium; ARGS='--screenshots FOLDER' keeps screenshots
 	$(BIN)/python -m pytest tests/browser $(ARGS)
 
 test-company: $(READY) ## Serve 100,000 partitions to real clients, through a leader's crash (needs Java, Maven)
@@ -268,7 +268,8 @@ bench-%: FORCE
 
 ##@ Tools
 
-picture: $(READY) ## Retake the README's screenshot of the console (needs Chromium)
+picture: $(READY) ## Retake the README's screenshots of the lab and the console (needs Chromium)
+	$(BIN)/python -m tests.browser.lab_picture
 	$(BIN)/python -m tests.browser.picture $(ARGS)
 
 schemas: $(DEPLOY) ## Download the schemas against which tests/deploy validates manifests (needs Go)

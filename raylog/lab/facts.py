@@ -38,7 +38,7 @@ def number(value: float) -> str:
     """Format a number with about three significant figures. A whole number keeps all of its digits."""
     if value == int(value):
         return f"{int(value):,}"
-    if abs(value) >= 100:
+    if abs(value) >= 99.95:
         return f"{value:,.0f}"
     places = 2 - math.floor(math.log10(abs(value)))
     return f"{value:.{places}f}"

@@ -171,12 +171,15 @@ def picture(
         time.sleep(SETTLED_S)
         metrics = list(node_metrics(cluster, store))
         console = stack.enter_context(running_console(cluster.bootstrap, metrics))
-        taken = Image.open(BytesIO(asyncio.run(take(console, folder / "browser", seconds))))
-    PICTURE.parent.mkdir(exist_ok=True)
-    taken.convert("RGB").quantize(method=Image.Quantize.MAXCOVERAGE, dither=Image.Dither.NONE).save(
-        PICTURE, optimize=True
-    )
-    typer.echo(f"{PICTURE}: {PICTURE.stat().st_size / 1000:.0f} kB")
+        taken = asyncio.run(take(console, folder / "browser", seconds))
+    save(taken, PICTURE)
+
+
+def save(png: bytes, path: Path) -> None:
+    """Write a screenshot with a palette, which makes it much smaller."""
+    image = Image.open(BytesIO(png)).convert("RGB")
+    image.quantize(method=Image.Quantize.MAXCOVERAGE, dither=Image.Dither.NONE).save(path, optimize=True)
+    typer.echo(f"{path}: {path.stat().st_size / 1000:.0f} kB")
 
 
 if __name__ == "__main__":

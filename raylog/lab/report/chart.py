@@ -164,21 +164,20 @@ def time_ticks(seconds: float, start_s: float | None = None) -> list[tuple[float
 
 def _axes(scale: _Scale, start_s: float | None) -> Iterator[str]:
     for tick in scale.ticks:
-        y = scale.y(tick)
+        y, label = scale.y(tick), _tick(tick, tick if scale.is_log else scale.ticks[-1])
         yield f'<line class="grid" x1="{_LEFT}" x2="{WIDTH - _RIGHT}" y1="{y:.1f}" y2="{y:.1f}"/>'
-        yield f'<text class="tick" x="{_LEFT - 6}" y="{y + 3.5:.1f}" text-anchor="end">{_tick(tick)}</text>'
+        yield f'<text class="tick" x="{_LEFT - 6}" y="{y + 3.5:.1f}" text-anchor="end">{label}</text>'
     bottom = HEIGHT - _BOTTOM
     for at, label in time_ticks(scale.seconds, start_s):
         x = scale.x(at)
         yield f'<line class="grid" x1="{x:.1f}" x2="{x:.1f}" y1="{bottom}" y2="{bottom + 4}"/>'
-        yield f'<text class="tick" x="{x:.1f}" y="{HEIGHT - 9}" text-anchor="middle">{label}</text>'
+        yield f'<text class="tick" x="{x:.1f}" y="{HEIGHT - 4}" text-anchor="middle">{label}</text>'
 
 
-def _tick(value: float) -> str:
-    if value >= 1_000_000:
-        return f"{value / 1_000_000:g}M"
-    if value >= 10_000:
-        return f"{value / 1000:g}k"
+def _tick(value: float, highest: float) -> str:
+    """Format a tick, with the prefix that suits the ``highest`` one."""
+    if value and highest >= 10_000:
+        return f"{value / 1e6:g}M" if highest >= 1e6 else f"{value / 1000:g}k"
     return f"{value:.9f}".rstrip("0").rstrip(".")
 
 
@@ -235,10 +234,9 @@ def _marks(events: Sequence[Event], scale: _Scale) -> Iterator[str]:
         labels = [event.label for event in near[:_MARK_LABELS_MAX]]
         if len(near) > len(labels):
             labels.append(f"and {len(near) - len(labels)} more")
-        x, height, title = scale.x(near[0].at), 3 + 2 * len(labels), escape("\n".join(labels))
-        width = max(2.0, scale.x(max(event.ended for event in near)) - x)
+        x, height, title = scale.x(near[0].at), 4 + len(labels), escape("\n".join(labels))
         yield (
-            f'<rect class="mark" x="{x - 1:.1f}" y="{scale.top - 3 - height:.1f}" width="{width:.1f}" '
+            f'<rect class="mark" x="{x - 1:.1f}" y="{scale.top - 3 - height:.1f}" width="2" '
             f'height="{height}"><title>{title}</title></rect>'
         )
 

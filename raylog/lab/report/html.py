@@ -58,12 +58,13 @@ pre { background: var(--card); border: 1px solid var(--edge); border-radius: 8px
 .notice { max-width: none; margin: 10px 0; padding: 6px 12px; border-left: 4px solid var(--event);
   background: var(--band); } .notice.bad { border-color: var(--bad); background: #d0302418; font-weight: 600; }
 .answer { font-size: 30px; font-weight: 650; line-height: 1.2; margin: 0; } .answer + p { font-size: 13.5px; }
-.cards + .charts { margin-top: 14px; } .scroll { overflow-x: auto; }
+.cards + .charts { margin-top: 14px; } .verdict + p { margin-bottom: 16px; } .ruled { font-size: 14px; }
+.scroll { overflow-x: auto; }
 .ruled td { border-top: 1px solid var(--edge); padding-block: 4px; } .ruled td + td { white-space: nowrap; }
 .terms td { padding-bottom: 6px; } .terms td + td { text-align: left; overflow-wrap: anywhere; max-width: 90ch; }
 .terms td:first-child { width: min(13em, 30vw); color: var(--soft); }
 ul { margin: 6px 0; padding-left: 20px; max-width: 100ch; } summary { cursor: pointer; color: var(--soft); }
-@media (max-width: 520px) { body { padding-inline: 12px; } table { font-size: 13px; } .terms td { display: block; }
+@media (max-width: 520px) { body { padding-inline: 12px; } .ruled { font-size: 12.5px; } .terms td { display: block; }
   .terms td:first-child { width: auto; padding: 0; } .terms td + td { padding-left: 0; }
   figure { padding-inline: 10px; } figure > svg { overflow: visible; } svg text.tick { font-size: 16px; }
   .ruled td + td { white-space: normal; padding-left: 8px; } }

@@ -147,7 +147,7 @@ def _assumptions(scenario: Scenario, timeline: Timeline) -> dict[str, str]:
         "Nodes": f"{scenario.nodes} at the start, including the head. Zones: {', '.join(scenario.zones)}.",
         "Machine": f"{machine.name}, with {machine.cpus} CPUs. Gateways per node: {scenario.gateways_per_node}. Leader "
         f"processes per node and WAL class: {scenario.leaders_per_node}.",
-        "CPU time": f"{scenario.cpu_factor * (ARM_ALLOWANCE if machine.is_arm else 1):.3g} times that measured without "
+        "CPU time": f"{scenario.cpu_factor * (ARM_ALLOWANCE if machine.is_arm else 1):.2f} times that measured without "
         f"TLS on {CPU}.",
         "Autoscaling": autoscaling if scenario.nodes_min < scenario.nodes_max else "Off.",
         "Boot and idle time": f"A node boots in {_distinct(map(duration, scenario.boot_s), ' to ')}, and is billed "
