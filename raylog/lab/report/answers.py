@@ -20,22 +20,23 @@ class Answer(NamedTuple):
 
 
 def subtitle(run: Figures) -> str:
-    return f"{run.name} · {duration(run.seconds)} simulated · policy {run.policy} · seed {run.seed}"
+    parts = (run.name, f"{duration(run.seconds)} simulated", f"policy {run.policy}", f"seed {run.seed}")
+    return " · ".join((*parts, *(f"{key}={value}" for key, value in run.settings.items())))
 
 
 def answers(run: Figures) -> Iterator[Answer]:
-    own, peak = run.summary, size(max(run.series["demand_bytes_s"]))
+    own = run.summary
     yield Answer(
         "Nodes",
         f"{own.nodes_min} to {own.nodes_max}" if own.nodes_min < own.nodes_max else str(own.nodes_max),
-        f"{number(own.nodes_mean)} on average. The peak of {peak}/s needs {number(max(run.series['nodes_needed']))}, "
+        f"{number(own.nodes_mean)} on average. The peak demand needs {number(max(run.series['nodes_needed']))}, "
         "including the reserve.",
     )
     yield Answer(
         f"Cost of {duration(run.seconds)}",
         money(own.dollars),
-        f"That is {relative(own.dollars, run.peak_sized.dollars)} a cluster sized for the peak, and "
-        f"{relative(own.dollars, run.ideal.dollars)} an ideal one.",
+        f"That is {_relative(own.dollars, run.peak_sized.dollars)} a cluster sized for the peak, and "
+        f"{_relative(own.dollars, run.ideal.dollars)} an ideal one.",
     )
     details = [f"{number(100 * own.overloaded_s / run.seconds)} % of the time."] if own.overloaded_s else []
     if own.unavailable_s:
@@ -52,7 +53,7 @@ def answers(run: Figures) -> Iterator[Answer]:
     )
 
 
-def relative(value: float, other: float) -> str:
+def _relative(value: float, other: float) -> str:
     """Return a phrase such as "12 % less than"."""
     if not other:
         return "more than" if value else "the same as"

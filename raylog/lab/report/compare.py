@@ -38,7 +38,7 @@ class Difference:
         if self.first is None or self.second is None:
             return ""
         before, after = self.first.value, self.second.value
-        if _is_same(before, after):
+        if _is_same(before, after) or self.first.text == self.second.text:
             return "same"
         text = f"{100 * (after - before) / before:+.0f} %" if before else f"+{self.second.formatted(after)}"
         if self.first.better is Better.NEITHER:
@@ -131,14 +131,15 @@ def conclusion(first: Run, second: Run) -> list[str]:
         return ["The runs had different loads, so neither can be called better."]
     a, b = first.summary, second.summary
     # Storage costs the same under every policy, and may be large enough to hide the difference.
-    pairs = ((a.dollars - a.storage_dollars, b.dollars - b.storage_dollars), (a.overloaded_s, b.overloaded_s))
+    storage = min(a.storage_dollars, b.storage_dollars)
+    pairs = ((a.dollars - storage, b.dollars - storage), (a.overloaded_s, b.overloaded_s))
     winners = {"B" if after < before else "A" for before, after in pairs if not _is_same(before, after)}
     verdict = ("The runs are about equal", f"{''.join(winners)} is better", "It is a trade-off")[len(winners)]
     if first.policy_faults or second.policy_faults:
         verdict = "A policy failed, so there is no verdict"
     found = [
-        f"{verdict}: B costs {answers.relative(b.dollars, a.dollars)} A ({money(b.dollars)} against "
-        f"{money(a.dollars)}), and is overloaded for {duration(b.overloaded_s)} against {duration(a.overloaded_s)}."
+        f"{verdict}: B costs {money(b.dollars)} against A's {money(a.dollars)}, and is overloaded for "
+        f"{duration(b.overloaded_s)} against {duration(a.overloaded_s)}."
     ]
     before, after = a.underprovisioned_node_hours, b.underprovisioned_node_hours
     if not _is_same(before, after) and winners == {"B" if after > before else "A"}:

@@ -58,7 +58,8 @@ pre { background: var(--card); border: 1px solid var(--edge); border-radius: 8px
 .notice { max-width: none; margin: 10px 0; padding: 6px 12px; border-left: 4px solid var(--event);
   background: var(--band); } .notice.bad { border-color: var(--bad); background: #d0302418; font-weight: 600; }
 .answer { font-size: 30px; font-weight: 650; line-height: 1.2; margin: 0; } .answer + p { font-size: 13.5px; }
-.cards + .charts { margin-top: 14px; } .verdict + p { margin-bottom: 16px; } .ruled { font-size: 14px; }
+.cards + .charts { margin-top: 14px; } .verdict + p { margin-bottom: 16px; max-width: none; }
+.legend .thin { stroke-width: 1.8; } .ruled { font-size: 14px; }
 .scroll { overflow-x: auto; }
 .ruled td { border-top: 1px solid var(--edge); padding-block: 4px; } .ruled td + td { white-space: nowrap; }
 .terms td { padding-bottom: 6px; } .terms td + td { text-align: left; overflow-wrap: anywhere; max-width: 90ch; }

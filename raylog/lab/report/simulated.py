@@ -37,7 +37,7 @@ _CLOCK_AXIS_S_MIN: Final = 6 * 3600
 _LABELLED_EVENTS_MAX: Final = 4
 _UNFOLDED_EVENTS_MAX: Final = 12
 _MOVE_PERIODS_S: Final = (10, 60, 600, 3600, 6 * 3600)
-_MOVE_PERIODS_MAX: Final = 300
+_MOVE_PERIODS_MAX: Final = 450
 
 
 def report(run: Figures, data: Mapping[str, Any]) -> str:
@@ -119,7 +119,8 @@ def charts(run: Figures) -> Iterator[Chart]:
     styles = {"billed": "ink thin", "needed": "c1 thin", "serving": "c0", "limit": "limit thin dashed"}
     counts = replace(empty, styles=styles, is_whole=True)
     yield replace(counts, title="Nodes by zone", areas=zones, lines={"billed": series["nodes_billed"]})
-    yield byte_chart(shaded, "Backlog, {}", {"offered but not yet accepted": series["backlog_bytes"]})
+    lag = {"accepted but not yet read": series["lag_bytes"]} if any(series["lag_bytes"]) else {}
+    yield byte_chart(shaded, "Backlog, {}", {"offered but not yet accepted": series["backlog_bytes"], **lag})
     nodes = {"needed": series["nodes_needed"], "serving": series["nodes"]}
     if run.limited_s and run.nodes_limit:
         nodes["limit"] = [run.nodes_limit] * len(series["nodes"])

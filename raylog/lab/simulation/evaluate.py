@@ -19,6 +19,7 @@ from raylog.lab.simulation.figures import ZONE_PREFIX, Summary
 from raylog.lab.simulation.pricing import Costs, price, retention_s
 from raylog.lab.simulation.result import Result
 from raylog.model.capacity import Capacity
+from raylog.model.limits import ScalingLimits
 
 _HOUR_S: Final = 3600
 _PLACES: Final = 6
@@ -52,6 +53,7 @@ def evaluate(
         about=about,
         policy=scenario.policy.label if scenario.policy else "default",
         seed=scenario.seed,
+        settings={key: str(value) for key, value in (settings or {}).items()},
         start_s=scenario.start_ms / 1000,
         seconds=_total(timeline.seconds),
         summary=replace(
@@ -67,7 +69,7 @@ def evaluate(
         limited_s=_total(timeline.seconds[needed > ideal]),
         policy_faults=[f"At {duration(max(0, one.at_s))}: {one.label.rstrip('.')}." for one in timeline.policy_faults],
         notes=list(notes),
-        assumptions=_assumptions(scenario, timeline) | _listed("Overridden settings", settings or {}),
+        assumptions=_assumptions(scenario, timeline),
         not_modelled=list(NOT_MODELLED),
         source=source,
         events=[Event(at=one.at_s, ended=one.at_s, label=one.label) for one in timeline.events],
@@ -77,11 +79,14 @@ def evaluate(
 
 
 def _whole_nodes(needed: Floats, zones: int) -> Floats:
-    """Round up until every zone has a node, and the reserve also holds after the loss of the largest zone."""
+    """Round up as the autoscaler does by default: each zone serves its own clients, within the tolerance, and the
+    reserve also holds after the loss of the largest zone."""
+    per_zone = np.maximum(1, np.ceil(needed / zones / (1 + ScalingLimits().band)))
     if zones > 1:
         survivors = np.ceil((needed * (zones - 1) / zones).round(_PLACES))
         needed = survivors * zones / (zones - 1)
-    return np.maximum(zones, np.ceil(needed.round(_PLACES)))
+    whole: Floats = np.maximum(zones * per_zone, np.ceil(needed.round(_PLACES)))
+    return whole
 
 
 def _total(column: Floats) -> float:
@@ -95,6 +100,7 @@ def _series(timeline: Timeline) -> dict[str, Floats]:
         "dropped_bytes_s": timeline.dropped_bytes_s,
         "capacity_bytes_s": timeline.capacity_bytes_s,
         "backlog_bytes": timeline.backlog_bytes,
+        "lag_bytes": timeline.lag_bytes,
         "overloaded_s": timeline.overloaded_s,
         "unavailable_s": timeline.unavailable_s,
         "busiest_gateway_cores": timeline.busiest_gateway,
@@ -136,6 +142,7 @@ def _summary(timeline: Timeline, needed: Floats, costs: Costs) -> Summary:
 
 def _assumptions(scenario: Scenario, timeline: Timeline) -> dict[str, str]:
     machine, region, loads, scaling = scenario.machine, scenario.region, scenario.loads, scenario.limits.scaling
+    options = scenario.policy.options if scenario.policy else {}
     autoscaling = (
         f"{scenario.nodes_min} to {scenario.nodes_max} nodes, with a target utilisation of "
         f"{100 * (scaling.use or Capacity.across(len(scenario.zones)).use):.0f} % and a tolerance of "
@@ -159,14 +166,12 @@ def _assumptions(scenario: Scenario, timeline: Timeline) -> dict[str, str]:
         f"do not fit into a producer's buffer are {'sent later' if scenario.keeps_backlog else 'dropped'}.",
         "Retention": f"{duration(retention_s(scenario, timeline, scenario.topics))} for the average byte. Unlimited "
         "retention counts as a month, and retention.bytes is ignored.",
-        "Prices": f"{region.name}, {region.as_of}. A node costs ${machine.hour:g} an hour.",
-        **_listed("Policy options", scenario.policy.options if scenario.policy else {}),
+        "Resolution": f"Rates and nodes are means over {duration(float(timeline.seconds[0]))}.",
+        "Prices": f"{region.name}, {region.as_of}. A node costs ${machine.hour:g} an hour. Traffic is priced as if "
+        "clients and nodes were always spread evenly over all zones.",
+        **({"Policy options": ", ".join(f"{key}={value}" for key, value in options.items())} if options else {}),
     }
 
 
 def _distinct(texts: Iterable[str], separator: str = ", ") -> str:
     return separator.join(dict.fromkeys(texts))
-
-
-def _listed(name: str, values: Mapping[str, object]) -> dict[str, str]:
-    return {name: ", ".join(f"{key}={value}" for key, value in values.items())} if values else {}

@@ -17,6 +17,7 @@ SERIES: Final = {
     "dropped_bytes_s": "what applications drop because their producers' buffers are full",
     "capacity_bytes_s": "what the serving nodes could accept if the load were spread evenly",
     "backlog_bytes": "what was offered but not yet accepted at the row's end",
+    "lag_bytes": "what was accepted but not yet read by the consumer groups at the row's end",
     "overloaded_s": "the time for which the cluster was overloaded",
     "unavailable_s": "the time for which some of the load had no running leader or gateway",
     "busiest_gateway_cores": "the cores that the demand needs of the busiest gateway",
@@ -67,6 +68,8 @@ class Figures:
     about: str = field(repr=False)
     policy: str
     seed: int
+    settings: Mapping[str, str]
+    """The settings that override the experiment's file."""
     start_s: float
     """The Unix time at which the simulated run starts."""
     seconds: float

@@ -4,6 +4,7 @@ The estimate describes a steady month. Each row of a run costs its share of a mo
 byte pays for its whole retention when it is offered.
 """
 
+from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final, NamedTuple
@@ -13,7 +14,7 @@ import numpy as np
 from raylog.costs.bill import MONTH_S, ROOT_VOLUME_GIB, Load, Need, bill
 from raylog.costs.needs import Setup, usage
 from raylog.costs.sizing import LEADERLESS_HEAD_NODES_MIN
-from raylog.costs.traffic import Layout
+from raylog.costs.traffic import Layout, ProducePath
 from raylog.lab.model.scenario import Floats, Scenario, Topic
 from raylog.lab.model.timeline import Timeline
 from raylog.model.limits import MIB
@@ -44,7 +45,8 @@ def price(scenario: Scenario, timeline: Timeline, *, serving: Floats, billed: Fl
     monthly = np.zeros((len(_CAUSES), len(serving)))
     monthly[0] = billed * bill(node, scenario.region).dollars
     for wal in timeline.wals:
-        monthly += _monthly(scenario, timeline, wal, serving)
+        for path, share in _path_shares(scenario, timeline, wal).items():
+            monthly += share * _monthly(scenario, timeline, wal, path, serving)
     return Costs(*(monthly * timeline.seconds / MONTH_S))
 
 
@@ -56,8 +58,17 @@ def retention_s(scenario: Scenario, timeline: Timeline, topics: Sequence[Topic])
     return float(np.average(times_s, weights=weights if any(weights) else None))
 
 
-def _monthly(scenario: Scenario, timeline: Timeline, wal: str, serving: Floats) -> Floats:
-    """Return the monthly dollars of one WAL class, by cause and row."""
+def _path_shares(scenario: Scenario, timeline: Timeline, wal: str) -> dict[ProducePath, float]:
+    """Return the fraction of a WAL class's bytes for each value of ``raylog.produce.path``."""
+    sizes: defaultdict[ProducePath, float] = defaultdict(float)
+    for topic in scenario.topics:
+        if topic.wal == wal and (size_bytes := timeline.topic_bytes.get(topic.name)):
+            sizes[effective(topic.config, scenario.broker).produce_path] += size_bytes
+    return {path: size_bytes / sum(sizes.values()) for path, size_bytes in sizes.items()} or {"auto": 1.0}
+
+
+def _monthly(scenario: Scenario, timeline: Timeline, wal: str, path: ProducePath, serving: Floats) -> Floats:
+    """Return the monthly dollars of one WAL class, by cause and row, if all its records took ``path``."""
     topics = [topic for topic in scenario.topics if topic.wal == wal]
     rates, kept_s = timeline.wals[wal], retention_s(scenario, timeline, topics)
     idle = Setup(partitions=sum(topic.partitions for topic in topics))
@@ -66,6 +77,7 @@ def _monthly(scenario: Scenario, timeline: Timeline, wal: str, serving: Floats) 
         gateways=scenario.gateways_per_node,
         leaders=scenario.leaders_per_node,
         wal=topics[0].wal_class,
+        path=path,
         limits=scenario.limits,
     )
 

@@ -1,7 +1,9 @@
 """A simulated run's figures, prices and files."""
 
 import json
+import os
 import pickle
+import subprocess
 from dataclasses import replace
 
 import numpy as np
@@ -10,6 +12,7 @@ from pyarrow import csv, parquet
 
 from raylog.cli.main import run
 from raylog.costs.bill import MONTH_H, MONTH_S
+from raylog.lab.command import RAYLOG
 from raylog.lab.model.scenario import MACHINE
 from raylog.lab.model.timeline import Mark
 from raylog.lab.report.page import report
@@ -43,6 +46,13 @@ def test_idle_nodes_are_billed_but_make_no_requests():
     assert idle.request_dollars == lean.request_dollars
 
 
+def test_records_that_bypass_the_bucket_pay_for_crossing_zones():
+    scenario = scenario_of()
+    direct = replace(scenario, topics=(replace(scenario.topics[0], config={"raylog.produce.path": "leader"}),))
+    dollars = 300 * HOUR_S / 1024 * 2 / 3 * scenario.region.between_zones_gib
+    assert result_of([300], [6], scenario=direct).summary.traffic_dollars == pytest.approx(dollars, rel=0.02)
+
+
 def test_unlimited_retention_is_priced_as_a_month():
     unlimited, month = (result_of(scenario=scenario_of(retention_ms=ms)) for ms in (-1, MONTH_S * 1000))
     assert unlimited.summary == month.summary
@@ -62,8 +72,8 @@ def test_provisioning_is_measured_against_the_needed_nodes():
     assert "Warning" not in str(result)
 
 
-def test_the_needed_nodes_survive_the_loss_of_the_largest_zone():
-    assert result_of([0, 150, 190, 230, 300], [6] * 5).series["nodes_needed"] == [3, 3, 5, 6, 6]
+def test_the_needed_nodes_serve_each_zone_and_survive_the_loss_of_the_largest_zone():
+    assert result_of([0, 150, 160, 190, 300], [6] * 5).series["nodes_needed"] == [3, 3, 5, 6, 6]
 
 
 def test_the_limits_bind_the_other_clusters_too_and_are_named():
@@ -93,6 +103,18 @@ def test_a_saved_result_is_read_back(name, tmp_path):
     result = replace(result_of(events=(Mark(5, "kill b"),)), title="</script><b>é")
     result.save(tmp_path / name)
     assert Result.load(tmp_path / name) == result == pickle.loads(pickle.dumps(result))
+
+
+@pytest.mark.long
+def test_another_process_writes_the_same_bytes(tmp_path):
+    def output(**environment):
+        settings = ("--set", "seconds=4min", "--set", "load.0.from=10")
+        command = [*RAYLOG, "lab", "simulate", "flash-sale", *settings, "--json", "--report", "run.html"]
+        printed = subprocess.check_output(command, cwd=tmp_path, env=os.environ | environment)
+        assert json.loads(printed)["summary"]["moves"]
+        return printed, (tmp_path / "run.html").read_bytes()
+
+    assert output(PYTHONHASHSEED="1", TZ="UTC") == output(PYTHONHASHSEED="2", TZ="Asia/Tokyo")
 
 
 def test_the_table_has_a_row_for_each_window():
