@@ -7,6 +7,7 @@ from raylog.costs.sizing import TLS_ALLOWANCE
 from raylog.lab.experiment import Assumptions, Clients, Cloud, LocalCluster, RunningCluster, TracedLoad
 from raylog.lab.traces.trace import TraceOptions
 from raylog.lab.yaml_table import Table
+from raylog.model.limits import MIB
 
 WALS: Final = ("object", "file", "zones")
 """The WAL classes of a full-size experiment. The first is the default."""
@@ -14,6 +15,7 @@ WALS: Final = ("object", "file", "zones")
 _REAL_NODES_MAX: Final = 20
 _LOCAL_NODES: Final = Cloud(boot_s=(5, 15), idle_s=6)
 """The nodes of ``raylog lab run`` start and stop within seconds."""
+_BATCH_MIB_MAX: Final = 100
 _CPU_FACTORS: Final = (0.1, 5)
 _REAL_RECORDS_HZ_MAX: Final = 100_000
 
@@ -52,6 +54,8 @@ def why_not_real(top: Table, cluster: LocalCluster | RunningCluster) -> str:
 
 
 def clients(table: Table, usual: Clients) -> Clients:
+    if table.size_bytes("batch", 1) > _BATCH_MIB_MAX * MIB:
+        raise table.wrong("batch", f"at most {_BATCH_MIB_MAX}MiB")
     return Clients(
         batch_bytes=table.size_bytes("batch", usual.batch_bytes),
         groups=table.whole("groups", usual.groups, most=1000),

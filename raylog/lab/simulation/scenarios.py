@@ -123,6 +123,8 @@ def _check_topics(scenario: Scenario) -> None:
     for topic in scenario.topics:
         if fault := topic_config.topic_name_fault(topic.name):
             raise InvalidError(fault)
+        if topic.config.get("raylog.wal", topic.wal) != topic.wal:
+            raise InvalidError(f"The topic '{topic.name}' has raylog.wal in its 'config': use the key 'wal' instead.")
         if topic.partitions > most:
             raise InvalidError(
                 f"The topic '{topic.name}' has {topic.partitions:,} partitions: use at most {most:,}, or raise the "
@@ -202,8 +204,8 @@ def _estimated_nodes(scenario: Scenario, at_s: float) -> int:
     if layout is None or layout.nodes > NODES_MAX:
         raise InvalidError(
             f"A load of {total / MIB:,.0f} MiB/s in batches of {workload.batch_bytes / KIB:.3g} KiB needs more than "
-            f"{NODES_MAX:,} {machine.name} nodes, which is the simulation's limit: check the units, or set a larger "
-            "cloud.machine."
+            f"{NODES_MAX:,} {machine.name} nodes, which is the simulation's limit: check the units and the processes "
+            "per node, or set a larger cloud.machine."
         )
     return layout.nodes
 

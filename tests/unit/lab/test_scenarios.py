@@ -118,6 +118,8 @@ def test_real_nodes_get_the_policy_too(tmp_path):
         ("topics.count=10 load.producers=10000", "pairs of a client and a partition"),
         ("load.peak=9TiB/s", "more than 1,000 c6in.xlarge nodes"),
         ("load.peak=300Mb/s", "a throughput above 0 such as"),
+        ("load.batch=1TB", "at most 100MiB"),
+        ("topics.config.raylog.wal=file", "use the key 'wal'"),
         ("load.ramp=1h", "at most as long as 'for'"),
         ("load.1.rate=5", "has a length of 1"),
         ("seconds.x=5", "is a single value"),
