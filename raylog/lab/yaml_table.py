@@ -34,7 +34,8 @@ def read_yaml(text: str, what: str) -> Any:
     except RecursionError:
         raise InvalidError(f"{what} is not valid YAML: it is nested too deeply.") from None
     except (yaml.YAMLError, ValueError) as error:  # ValueError: an impossible date
-        raise InvalidError(f"{what} is not valid YAML: {_yaml_problem(error)}.") from error
+        hint = "; replace its non-breaking spaces with ordinary ones" if "\xa0" in text else ""
+        raise InvalidError(f"{what} is not valid YAML: {_yaml_problem(error)}{hint}.") from error
 
 
 def reject_clock_times(text: str, file: str) -> None:

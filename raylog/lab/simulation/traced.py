@@ -34,7 +34,8 @@ def traced_load(trace: Trace, spec: TracedLoad, topics: dict[str, Topic], notes:
     series: list[int] = []
     shares: list[float] = []
     guessed = 0
-    for name, group in groupby(enumerate(trace.series), key=lambda entry: entry[1].topic):
+    for topic, group in groupby(enumerate(trace.series), key=lambda entry: entry[1].topic):
+        name = f"traced{topic}" if topic.startswith("__") else topic  # the cluster has its own internal topics
         columns = {one.partition: column for column, one in group}
         recorded = max((number + 1 for number in columns if number is not None), default=0)
         if name not in topics:

@@ -59,6 +59,11 @@ def test_a_trace_alone_decides_topics_duration_and_nodes():
     assert traced.bytes_s(60)[traced.series] * traced.shares / MIB == pytest.approx([3, 0, 4, *[2] * 300])
 
 
+def test_a_trace_may_include_kafkas_internal_topics():
+    trace = Trace(start_ms=0, step_s=2, series=(Series("__consumer_offsets", None),), rates=np.full((2, 1), 1e6))
+    assert prepare(trace=trace).run().summary.storage_dollars > 0
+
+
 def test_a_trace_replaces_the_load_but_keeps_the_cluster():
     made = prepare("flash-sale", trace=TRACE, settings={"seconds": "5min", "trace.scale": 2})
     assert {topic.name: topic.partitions for topic in made.scenario.topics} == {"orders": 240, "clicks": 3}
@@ -153,6 +158,7 @@ def test_a_bad_value_gets_one_sentence(settings, sentence):
     [
         ("seconds: 14:30", "14:30 in line 2 is ambiguous"),
         ("start: 2026-02-30", "not valid YAML"),
+        ("seed:\xa01\nabout: a", "non-breaking spaces"),
         ("policy_options: &a {again: *a}", "at most 20,000 values"),
     ],
 )
