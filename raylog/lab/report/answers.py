@@ -9,7 +9,6 @@ from raylog.lab.simulation.figures import SIMULATED, Figures, Summary
 
 COLUMNS: Final = ("", "this run", "sized for the peak", "ideal")
 GROUPS: Final = {"cost": "Nodes and cost", "provisioning": "Overload and provisioning"}
-_FAULTS_SHOWN_MAX: Final = 3
 
 
 class Answer(NamedTuple):
@@ -74,9 +73,8 @@ def overloads(run: Figures) -> Iterator[tuple[float, float]]:
 def warnings(run: Figures) -> Iterator[str]:
     """Yield what a reader must know before trusting the figures."""
     if faults := run.policy_faults:
-        further = len(faults) - _FAULTS_SHOWN_MAX
-        shown = [*faults[:_FAULTS_SHOWN_MAX], *([f"The JSON lists {further} more."] if further > 0 else [])]
-        yield f"The policy failed, so these figures are partly or wholly the default policy's. {' '.join(shown)}"
+        more = f" The report lists {len(faults) - 1} more under 'Policy faults'." if len(faults) > 1 else ""
+        yield f"The policy failed, so these figures are partly or wholly the default policy's. {faults[0]}{more}"
     if run.limited_s:
         yield (
             f"The limit of {run.nodes_limit} nodes was too low for {duration(run.limited_s)}: the demand needed up to "

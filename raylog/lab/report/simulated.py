@@ -36,7 +36,7 @@ _CLOCK_AXIS_S_MIN: Final = 6 * 3600
 """From this duration, the time of day says more than the elapsed time."""
 _LABELLED_EVENTS_MAX: Final = 4
 _UNFOLDED_EVENTS_MAX: Final = 12
-_MOVE_PERIODS_S: Final = (10, 60, 600, 3600, 6 * 3600)
+_MOVE_PERIODS_S: Final = (1, 10, 60, 600, 3600, 6 * 3600)
 _MOVE_PERIODS_MAX: Final = 450
 
 
@@ -56,6 +56,9 @@ def _body(run: Figures) -> Iterator[str]:
         yield html.paragraph("Times are in UTC.", "soft")
     yield html.heading("Beside a cluster sized for the peak, and an ideal one")
     yield html.grid("charts", (html.card(title, rows(run, group), COLUMNS) for group, title in GROUPS.items()))
+    if len(run.policy_faults) > 1:
+        yield html.heading("Policy faults")
+        yield html.folded(f"{len(run.policy_faults):,} faults", html.bullets(run.policy_faults))
     if run.notes:
         yield html.heading("Notes on the input")
         yield html.bullets(run.notes)

@@ -89,7 +89,8 @@ def test_a_fixed_cluster_is_compared_with_an_elastic_one():
 
 
 def test_a_failed_policy_is_reported_before_the_answers():
-    result = result_of(policy_faults=(Mark(90, "It raised KeyError"),))
+    result = result_of(policy_faults=(Mark(90, "It raised KeyError"), Mark(120, "It hung")))
+    assert "<li>At 2 min: It hung.</li>" in result.to_html()
     assert "At 1 min 30 s: It raised KeyError." in str(result)
     assert result.to_html().index("It raised KeyError") < result.to_html().index('class="answer')
 
