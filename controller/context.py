@@ -10,7 +10,7 @@ from raylog.controller.ports import Ports
 from raylog.model.limits import Limits
 from raylog.model.runtime.clock import Clock, Random
 from raylog.model.runtime.logs import RoleLogger, role_logger
-from raylog.model.settings.broker_config import BrokerConfig
+from raylog.model.settings.broker_config import BrokerConfig, effective
 from raylog.storage.stores.object_store import ObjectStore
 
 
@@ -37,6 +37,8 @@ class Context:
     """Whether Raylog 0.1 started this deployment, so that some roles may still run that version."""
     follow: str = ""
     """The primary's bucket, if this cluster is configured as a standby (``links.standby``)."""
+    _parsed: tuple[dict[str, str], BrokerConfig] | None = field(default=None, init=False, repr=False)
+    """The latest broker settings, which several loops read every second."""
 
     @property
     def nodes(self) -> tuple[Node, ...]:
@@ -45,4 +47,7 @@ class Context:
 
     def broker_config(self) -> BrokerConfig:
         """Return the cluster-wide broker settings: those given at startup, overridden by clients' dynamic changes."""
-        return self.rules.broker_config(self.metadata.durable)
+        configs = self.rules.merged_broker_configs(self.metadata.durable)
+        if self._parsed is None or self._parsed[0] != configs:
+            self._parsed = configs, effective(configs)
+        return self._parsed[1]

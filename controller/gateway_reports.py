@@ -26,28 +26,33 @@ class _Latest(Generic[T]):
         self._kept_s = _KEPT_REPORTS * report_s
         self._reports: dict[tuple[str, int], tuple[float, T]] = {}
         """Reports with their expiry times, oldest first."""
+        self._by_node: dict[str, list[T]] | None = None
 
     def put(self, node: str, index: int, report: T) -> None:
-        ends_s = self._clock.monotonic() + self._kept_s * stretch(len(self._reports))
-        self._reports.pop((node, index), None)
-        self._reports[node, index] = ends_s, report
-        self._forget_old()
+        now_s, reports = self._clock.monotonic(), self._reports
+        ends_s = now_s + self._kept_s * stretch(len(reports))
+        reports.pop((node, index), None)
+        reports[node, index] = ends_s, report
+        self._by_node = None
+        self._forget_old(now_s)
 
     def all(self) -> list[tuple[str, T]]:
         """Return the unexpired reports, each with its node."""
-        self._forget_old()
+        self._forget_old(self._clock.monotonic())
         return [(node, report) for (node, _), (_, report) in self._reports.items()]
 
-    def by_node(self) -> dict[str, list[T]]:
-        found: dict[str, list[T]] = {}
-        for node, report in self.all():
-            found.setdefault(node, []).append(report)
-        return found
+    def by_node(self) -> Mapping[str, list[T]]:
+        self._forget_old(self._clock.monotonic())
+        if self._by_node is None:
+            self._by_node = {}
+            for (node, _), (_, report) in self._reports.items():
+                self._by_node.setdefault(node, []).append(report)
+        return self._by_node
 
-    def _forget_old(self) -> None:
-        now_s = self._clock.monotonic()
+    def _forget_old(self, now_s: float) -> None:
         while self._reports and next(iter(self._reports.values()))[0] <= now_s:
             del self._reports[next(iter(self._reports))]
+            self._by_node = None
 
 
 class GatewayReports:
@@ -61,22 +66,20 @@ class GatewayReports:
         self._brokers = brokers
         self._means: dict[str, tuple[float, float]] = {}
         self._means_at_s = -inf
-        self._cpus = _Latest[float](clock, report_s)
-        self._loads = _Latest[GatewayLoad](clock, report_s)
+        self._loads = _Latest[tuple[float, GatewayLoad]](clock, report_s)
         self._producers = _Latest[Sequence[Mapping[str, object]]](clock, report_s)
         self._crossings = _Latest[Sequence[Mapping[str, object]]](clock, report_s)
 
     async def report_gateway(
         self, node_id: str, index: int, cpu: float, load: GatewayLoad | None = None
     ) -> tuple[float, float] | None:
-        self._cpus.put(node_id, index, cpu)
-        self._loads.put(node_id, index, load or GatewayLoad(demand=cpu))
+        self._loads.put(node_id, index, (cpu, load or GatewayLoad(demand=cpu)))
         if (now_s := self._clock.monotonic()) - self._means_at_s >= _MEANS_S:
             self._means, self._means_at_s = self._mean_busy(), now_s
         return self._means.get(node_id)
 
     def _mean_busy(self) -> dict[str, tuple[float, float]]:
-        busy = {node: [load.busy for load in loads] for node, loads in self._loads.by_node().items()}
+        busy = {node: [load.busy for _, load in loads] for node, loads in self._loads.by_node().items()}
         zones = {broker.node_id: broker.rack for broker in self._brokers() if broker.node_id in busy}
         by_zone: dict[str | None, list[float]] = {}
         for node, zone in zones.items():
@@ -98,8 +101,8 @@ class GatewayReports:
 
     def cpus(self) -> Mapping[str, list[float]]:
         """Return each gateway's CPU usage in cores, by node."""
-        return self._cpus.by_node()
+        return {node: [cpu for cpu, _ in own] for node, own in self._loads.by_node().items()}
 
     def loads(self) -> Mapping[str, list[GatewayLoad]]:
         """Return each gateway's load, by node. If a gateway reports only its CPU usage, that counts as its demand."""
-        return self._loads.by_node()
+        return {node: [load for _, load in own] for node, own in self._loads.by_node().items()}

@@ -171,12 +171,13 @@ class Balancer:
     def _take_has_new_target(self) -> bool:
         """Return whether a leader has been added, has started or has returned to service since the last call."""
         state, known = self._metadata.durable, self._targets
+        is_live, draining = self._leaders.watch.is_live, state.draining
         self._targets = {
             (leader_id, leader.node)
             for leader_id, leader in state.leaders.items()
             if not leader.dedicated
-            and leader.node not in state.draining
-            and (self._leaders.watch.is_live(leader_id) or not state.is_needed(leader_id))
+            and leader.node not in draining
+            and (is_live(leader_id) or not state.is_needed(leader_id))
         }
         return not self._targets <= known
 

@@ -91,7 +91,8 @@ def _unsettled_or_constrained(state: MetadataState, leaders: Sequence[LeaderView
 
 def view_of(seen: Observed, goals: Goals) -> ClusterView:
     loads = seen.loads
-    listed = set(chain(seen.notable, loads.carried, loads.cooldown_until_s, *loads.loads.values()))
+    reported = (own.partitions for own in loads.loads.values())
+    listed = set(chain(seen.notable, loads.carried, loads.cooldown_until_s, *reported))
     for own in seen.led.values():
         listed.update(islice((place for place in own if place not in listed), goals.moves_max))
     wal_classes = {leader.leader_id: leader.wal_class for leader in seen.leaders}

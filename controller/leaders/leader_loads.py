@@ -4,14 +4,16 @@ This state is kept only in memory, so a new controller must wait for reports. A 
 load until the new leader has measured it, so a leader that has just received partitions does not appear idle.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from functools import cached_property
 from math import log2
 from statistics import median
 from typing import NamedTuple
 
 from raylog.model.ids import LeaderId, LogEpoch, TopicPartition
 from raylog.model.limits import BalanceLimits
-from raylog.model.load import LoadReport
+from raylog.model.load import LoadReport, weight
 from raylog.model.routing import LeaderEndpoint
 from raylog.model.runtime.clock import Clock
 
@@ -67,6 +69,21 @@ class LeaderLoad(NamedTuple):
     idle_s: float
 
 
+@dataclass(frozen=True)
+class _Weights:
+    """The partitions' loads in one report. Most reports are replaced before any is looked up."""
+
+    partitions: Sequence[TopicPartition]
+    weights: Sequence[float]
+
+    @cached_property
+    def by_partition(self) -> dict[TopicPartition, float]:
+        return dict(zip(self.partitions, self.weights, strict=True))
+
+
+_UNREPORTED = _Weights((), ())
+
+
 class _Carried(NamedTuple):
     load: float
     until_s: float
@@ -75,14 +92,14 @@ class _Carried(NamedTuple):
 class LoadSnapshot(NamedTuple):
     """A copy of each partition's load, and of the time until which each recently moved partition may not move again."""
 
-    loads: dict[LeaderId, dict[TopicPartition, float]]
+    loads: dict[LeaderId, _Weights]
     carried: dict[TopicPartition, _Carried]
     cooldown_until_s: dict[TopicPartition, float]
     now_s: float
 
     def load(self, partition: TopicPartition, leader_id: LeaderId) -> float:
         """Return the load of a partition that is on this leader or moving to it."""
-        measured = self.loads.get(leader_id, {}).get(partition)
+        measured = self.loads.get(leader_id, _UNREPORTED).by_partition.get(partition)
         if measured is not None:
             return measured
         carried = self.carried.get(partition) if self.carried else None
@@ -102,7 +119,7 @@ class LeaderLoads:
         self._clock = clock
         self._limits = limits
         self._leaders: dict[LeaderId, LeaderLoad] = {}
-        self._loads: dict[LeaderId, dict[TopicPartition, float]] = {}
+        self._loads: dict[LeaderId, _Weights] = {}
         self._carried: dict[TopicPartition, _Carried] = {}
         self._moved_s: dict[TopicPartition, float] = {}
         self._slowness: dict[LeaderId, int] = {}
@@ -110,22 +127,25 @@ class LeaderLoads:
         self._load_changed = True
 
     def report(self, leader_id: LeaderId, log_epoch: LogEpoch, report: LoadReport) -> None:
-        loads = report.partitions
-        weight = sum(load.weight for load in loads)
+        partitions, bytes_in, bytes_out, requests = (
+            zip(*report.partitions, strict=True) if report.partitions else [()] * 4
+        )
+        weights = list(map(weight, bytes_in, bytes_out, requests))
+        total = sum(weights)
         self._leaders[leader_id] = LeaderLoad(
             log_epoch=log_epoch,
-            bytes_in=sum(load.bytes_in for load in loads) + report.uploaded_bytes,
-            bytes_out=sum(load.bytes_out for load in loads),
-            requests=sum(load.requests for load in loads),
-            weight=weight,
+            bytes_in=sum(bytes_in) + report.uploaded_bytes,
+            bytes_out=sum(bytes_out),
+            requests=sum(requests),
+            weight=total,
             cpu=report.cpu,
             demand=max(report.cpu, report.demand),
             memory_bytes=report.memory_bytes,
             idle_s=report.idle_s,
         )
-        self._loads[leader_id] = {load.partition: load.weight for load in loads}
+        self._loads[leader_id] = _Weights(partitions, weights)
         known = self._known_weights.get(leader_id)
-        if known is None or abs(weight - known) > self._limits.move_bytes_min / 2 + _SIGNIFICANT_CHANGE * known:
+        if known is None or abs(total - known) > self._limits.move_bytes_min / 2 + _SIGNIFICANT_CHANGE * known:
             self._load_changed = True
 
     def take_load_changed(self) -> bool:
@@ -141,7 +161,7 @@ class LeaderLoads:
         now_s = self._clock.monotonic()
         for partition, source in moves:
             self._moved_s[partition] = now_s
-            load = self._loads.get(source, {}).get(partition)
+            load = self._loads.get(source, _UNREPORTED).by_partition.get(partition)
             if load is None and partition in self._carried:  # it moves again before it was measured
                 load = self._carried[partition].load
             elif load is None and source in self._loads:
@@ -173,7 +193,7 @@ class LeaderLoads:
         """Return a copy of the partitions' loads and move cooldowns, which the balancer's planning thread can read
         safely."""
         return LoadSnapshot(
-            loads=dict(self._loads),  # a shallow copy suffices: reports replace the inner dicts
+            loads=dict(self._loads),  # a shallow copy suffices: reports are immutable
             carried=dict(self._carried),
             cooldown_until_s={partition: at_s + self._limits.rest_s for partition, at_s in self._moved_s.items()},
             now_s=self._clock.monotonic(),

@@ -8,7 +8,7 @@ Only changes are written, and only partners that gateways cannot infer. So a clu
 none, and a cluster without zones only those that relieve a broker.
 """
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from math import inf
 from statistics import fmean
 from typing import Final, NamedTuple
@@ -53,6 +53,9 @@ class PartnerKeeper:
         self._layout = _Layout({}, {}, {})
         self._teams: list[Team] = []
         self._loads: dict[str, ZoneLoads] = {}
+        self._leader_views: dict[str, dict[LeaderId, LeaderView]] = {}
+        self._viewed: tuple[object, ...] = ()
+        """The layout, teams and partners for which ``_leader_views`` is valid."""
         self._newcomers = Newcomers()
         self._samples_missing = 0
         """While this is positive, the load that made the previous controller split leaders is still unknown."""
@@ -110,24 +113,33 @@ class PartnerKeeper:
             loads.peaks.clear()
 
     def _view(self, zone: str, loads: ShardLoads, *, use_max: float | None = None) -> ZoneView:
-        (nodes, zones, homes), stored = self._layout, self._metadata.planned.partners
+        nodes, zones, _ = self._layout
         gateways = {each: self._loads[zone].gateways(node) for each, node in nodes.items() if zones[each] == zone}
-        teammates = {member: team.get(zone) for team in self._teams for member in team.values()}
-        # Among zones, the brokers without one get only the clients of their own nodes' leaders.
-        serves_all = bool(zone) or len(gateways) == len(nodes)
-        leaders = {
-            leader_id: LeaderView(
-                partners=stored.get((leader_id, zone), ()),
-                preferred=None if home is None else teammates[home],
-                is_local=home in gateways,
-            )
-            for leader_id, home in homes.items()
-            if serves_all or home in gateways
-        }
-        loads = self._newcomers.expected(self._metadata.planned, loads)
         return ZoneView(
-            gateways=gateways, leaders=leaders, loads=loads, use_max=use_max or self._limits.gateway_use_max
+            gateways=gateways,
+            leaders=self._leaders_in(zone, gateways),
+            loads=self._newcomers.expected(self._metadata.planned, loads),
+            use_max=use_max or self._limits.gateway_use_max,
         )
+
+    def _leaders_in(self, zone: str, brokers: Collection[BrokerId]) -> dict[LeaderId, LeaderView]:
+        layout, stored = self._layout, self._metadata.planned.partners
+        if self._viewed != (layout, self._teams, stored):
+            self._viewed, self._leader_views = (layout, self._teams, dict(stored)), {}
+        if zone not in self._leader_views:
+            teammates = {member: team.get(zone) for team in self._teams for member in team.values()}
+            # Among zones, the brokers without one get only the clients of their own nodes' leaders.
+            serves_all = bool(zone) or len(brokers) == len(layout.nodes)
+            self._leader_views[zone] = {
+                leader_id: LeaderView(
+                    partners=stored.get((leader_id, zone), ()),
+                    preferred=None if home is None else teammates[home],
+                    is_local=home in brokers,
+                )
+                for leader_id, home in layout.homes.items()
+                if serves_all or home in brokers
+            }
+        return self._leader_views[zone]
 
     def _assign(self, views: dict[str, ZoneView], *, consolidates: bool = False, relieves: bool = False) -> None:
         """Plan these zones, and submit the changes. The partners in zones without brokers are removed."""

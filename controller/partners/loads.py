@@ -46,7 +46,7 @@ class ZoneLoads:
         if latest and self.recent:
             for leader_id in self.recent.keys() | latest.keys():
                 pairs = zip(self.recent.get(leader_id, NO_LOAD), latest.get(leader_id, NO_LOAD), strict=True)
-                latest[leader_id] = [(old + new) / 2 for old, new in pairs]
+                latest[leader_id] = [(old + new) * 0.5 for old, new in pairs]
         self.recent = latest
         self._raise_peaks(latest)
 
@@ -56,20 +56,22 @@ class ZoneLoads:
 
     def _raise_peaks(self, latest: ShardLoads) -> None:
         for leader_id, loads in latest.items():
-            self.peaks[leader_id] = max(self.peaks.get(leader_id, NO_LOAD), loads, key=sum)
+            if sum(loads) > sum(self.peaks.setdefault(leader_id, NO_LOAD)):
+                self.peaks[leader_id] = loads
 
     def _calibrate(self, nodes: Collection[Sequence[GatewayLoad]]) -> float:
         """Return the cores per unit of work, or 0 if the zone is idle. Remember them if a broker is saturated."""
         self._samples_since_saturation += 1
         if self._samples_since_saturation > _SATURATION_SAMPLES:
             self._saturated_cores_per_work = 0.0
-        reports = list(chain.from_iterable(nodes))
-        if sum(map(_work, reports)) <= self._work_min:
+        by_node = [[(sum(report.work.values()), report.busy) for report in own] for own in nodes]
+        points = list(chain.from_iterable(by_node))
+        if sum(work for work, _ in points) <= self._work_min:
             return 0.0
         # Under a CPU quota, use jumps at saturation. The other nodes must not hide that the busiest has reached it.
-        busiest = max(nodes, key=lambda own: fmean(map(_work, own)))
-        cores_per_work = max(_cores_per_work(reports), _cores_per_work(busiest))
-        if fmean(report.busy for report in busiest) >= SATURATED:
+        busiest = max(by_node, key=lambda own: fmean([work for work, _ in own]))
+        cores_per_work = max(_cores_per_work(points), _cores_per_work(busiest))
+        if fmean([busy for _, busy in busiest]) >= SATURATED:
             self._saturated_cores_per_work, self._samples_since_saturation = cores_per_work, 0
         return cores_per_work
 
@@ -82,11 +84,6 @@ def _cores(nodes: Collection[Sequence[GatewayLoad]], cores_per_work: float) -> d
     return dict(cores) if cores_per_work else {}
 
 
-def _work(report: GatewayLoad) -> float:
-    return sum(report.work.values())
-
-
-def _cores_per_work(reports: Sequence[GatewayLoad]) -> float:
-    """Return a least-squares fit, in which the overhead of idle gateways has no weight."""
-    points = [(_work(report), report.busy) for report in reports]
+def _cores_per_work(points: Sequence[tuple[float, float]]) -> float:
+    """Return a least-squares fit of the gateways' (work, busy), in which the overhead of idle ones has no weight."""
     return sum(work * busy for work, busy in points) / sum(work * work for work, _ in points)

@@ -25,6 +25,7 @@ _CALM: Final = 0.9
 """The share of ``ZoneView.use_max`` down to which a broker is relieved, and up to which one is given more."""
 _SPREAD: Final = 0.25
 """The share by which one broker's use must exceed another's to justify a change."""
+_ROUNDING: Final = 1e-9
 _GAIN_MIN: Final = 0.01
 """The smallest load that is worth redirecting clients for, as a share of a gateway's mean load per leader."""
 
@@ -51,6 +52,8 @@ class ZoneView:
 
 def plan(view: ZoneView, *, consolidates: bool, relieves: bool) -> dict[LeaderId, Partners]:
     """Return every leader's partners. Goal 2 needs ``relieves``, and goals 3 and 4 need ``consolidates``."""
+    if not consolidates and (settled := _settled(view)) is not None:
+        return settled
     planner = _Planner(view)
     planner.fill_gaps()
     if consolidates:
@@ -59,6 +62,24 @@ def plan(view: ZoneView, *, consolidates: bool, relieves: bool) -> dict[LeaderId
     if relieves:
         planner.relieve()
     return {leader_id: tuple(own[:1] if len(set(own)) == 1 else own) for leader_id, own in planner.partners.items()}
+
+
+def _settled(view: ZoneView) -> dict[LeaderId, Partners] | None:
+    """Return the present or preferred partners if they meet goals 1 and 2, as in most rounds. This is much cheaper than
+    planning."""
+    found, cores = {}, dict.fromkeys(view.gateways, 0.0)
+    for leader_id, leader in view.leaders.items():
+        own = found[leader_id] = leader.partners or (BROKER_ID_NONE if leader.preferred is None else leader.preferred,)
+        loads = view.loads.get(leader_id, NO_LOAD)
+        if len(own) == 1 and own[0] in cores:
+            cores[own[0]] += sum(loads)
+        elif len(set(own)) > 1 and cores.keys() >= set(own):
+            for broker_id, load in zip(cycle(own), loads):
+                cores[broker_id] += load
+        else:
+            return None
+    uses = [load / view.gateways[broker_id] for broker_id, load in cores.items()]
+    return found if max(uses) * (1 + _ROUNDING) < max(view.use_max, (1 + _SPREAD) * min(uses)) else None
 
 
 class _Part(NamedTuple):
@@ -236,6 +257,8 @@ class _Planner:
 
     def _part(self, leader_id: LeaderId, broker_id: BrokerId) -> _Part:
         loads = self._view.loads.get(leader_id, NO_LOAD)
+        if self.partners[leader_id].count(broker_id) == SHARDS:
+            return _Part(leader_id, broker_id, list(range(SHARDS)), sum(loads))
         shards = [shard for shard, partner in enumerate(self.partners[leader_id]) if partner == broker_id]
         return _Part(leader_id, broker_id, shards, sum(map(loads.__getitem__, shards)))
 

@@ -45,11 +45,13 @@ def can_be_placed(wal_class: str, nodes: Sequence[Node]) -> bool:
     return not nodes or any(nodes_taking(nodes, wal_class))
 
 
-def waits_for_a_node(leader: LeaderState, nodes: Iterable[Node]) -> bool:
+def waits_for_a_node(leader: LeaderState, nodes: Sequence[Node]) -> bool:
     """Return whether a leader cannot start because no live node can access its WAL. False if ``nodes`` is empty, which
     means that leaders may run anywhere."""
-    known = list(nodes)
-    return bool(known) and not any(node.can_run(leader) for node in known)
+    for node in nodes:
+        if node.can_run(leader):
+            return False
+    return bool(nodes)
 
 
 def nodes_taking(nodes: Iterable[Node], wal_class: str) -> Iterator[Node]:

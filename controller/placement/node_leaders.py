@@ -146,8 +146,9 @@ def _surplus_of(state: MetadataState, nodes: Sequence[Node], shared: Sequence[Le
             by_node.setdefault(leader.node, []).append(leader.leader_id)
     found: set[LeaderId] = set()
     for name, leaders in by_node.items():
-        leaders.sort(key=lambda leader_id: (-state.partition_count(leader_id), leader_id))
-        found.update(leaders[kept[name] :])
+        if len(leaders) > kept[name]:
+            leaders.sort(key=lambda leader_id: (-state.partition_count(leader_id), leader_id))
+            found.update(leaders[kept[name] :])
     return found
 
 

@@ -207,6 +207,7 @@ class RouteIndex:
 
     def _find_partners(self, leader_id: LeaderId, zone: str | None) -> tuple[BrokerEndpoint, ...]:
         beside = self.broker_beside(leader_id)
+        default: BrokerEndpoint | None = None
         if len(self.zone_sizes) == 1:
             (zone,) = self.zone_sizes
         if beside is not None and zone in (None, beside.rack):
@@ -216,9 +217,12 @@ class RouteIndex:
             brokers = self.reachable_brokers if zone is None else self.brokers_by_zone[zone]
             if not brokers or self.table.metadata_version < PARTNERS_SINCE:
                 return tuple(brokers)
-            default = max(brokers, key=lambda broker: blake2b(b"%d/%d" % (leader_id, broker.broker_id)).digest())
         by_id = {broker.broker_id: broker for broker in brokers}
         assigned = self.table.partners.get((leader_id, zone or ""), ())
+        if assigned and by_id.keys() >= set(assigned):
+            return tuple([by_id[broker_id] for broker_id in assigned])
+        if default is None:
+            default = max(brokers, key=lambda broker: blake2b(b"%d/%d" % (leader_id, broker.broker_id)).digest())
         return tuple(by_id.get(broker_id, default) for broker_id in assigned) or (default,)
 
     @cached_property

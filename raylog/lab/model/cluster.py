@@ -5,11 +5,12 @@ is linear in the load, so the ticks between two reports are computed as one step
 """
 
 import asyncio
+import gc
 import logging
 import math
 from collections.abc import Callable
 from dataclasses import replace
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 import numpy as np
 from prometheus_client import CollectorRegistry
@@ -43,6 +44,9 @@ from raylog.scaling.runners import SimulatedPolicy
 Progress = Callable[[float], None]
 """Receives the simulated seconds that are done."""
 
+_GC_ALLOCATIONS: Final = 100_000
+"""More than a round of reports creates, so that they do not trigger Python's garbage collector."""
+
 
 def simulate(scenario: Scenario, progress: Progress | None = None) -> Timeline:
     """Run the scenario in virtual time. The same scenario always gives the same timeline.
@@ -58,6 +62,8 @@ def simulate(scenario: Scenario, progress: Progress | None = None) -> Timeline:
                 task.cancel()
         return timeline
 
+    thresholds = gc.get_threshold()
+    gc.set_threshold(_GC_ALLOCATIONS)
     # A notebook calls this from its own loop, which is blocked meanwhile.
     outer = asyncio._get_running_loop()
     asyncio._set_running_loop(None)
@@ -68,6 +74,7 @@ def simulate(scenario: Scenario, progress: Progress | None = None) -> Timeline:
         raise errors.exceptions[0] from None
     finally:
         asyncio._set_running_loop(outer)
+        gc.set_threshold(*thresholds)
         if policy:
             policy.close()
 
