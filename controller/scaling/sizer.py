@@ -303,7 +303,7 @@ def why_it_stays(view: ClusterView, need: Need, minimums: GroupMinimums, node: N
     if node.has_controller:
         return Stays.CONTROLLER
     # The volume itself is not needed, because an emptied leader leaves nothing in its WAL.
-    if any(view.class_sizes[wal_class] == 1 for wal_class in node.mounts):
+    if 1 in map(view.class_sizes.get, node.mounts):
         return Stays.ONLY_TAKER
     for wal_class, needed in need.by_class.items():
         if wal_class in node.mounts and view.class_sizes[wal_class] <= needed:

@@ -42,7 +42,7 @@ class Clients:
 
     def refresh(self, at_s: float) -> bool:
         """Follow the routes, and return whether any leader or broker may have changed."""
-        if self._table is not self._seen:
+        if self._table.version != self._seen.version:
             self._seen = self._table
             self._read_routes()
             is_listed = np.isin(self.brokers, [broker.broker_id for broker in self._table.brokers])

@@ -20,7 +20,7 @@ from raylog.controller.controller import Controller
 from raylog.controller.metrics import ControllerMetrics
 from raylog.controller.placement.rules import ClusterRules
 from raylog.controller.ports import Ports
-from raylog.lab.experiment import Kind, node_name
+from raylog.lab.experiment import node_name
 from raylog.lab.model.clients import Clients
 from raylog.lab.model.cloud import Cloud
 from raylog.lab.model.demand import TINY, Demand, Offer
@@ -148,7 +148,7 @@ class _Cluster:
                 scaling_policy=self._policy,
             ),
             store=world.bucket,
-            clock=world.clock,
+            clock=world.pace,
             rng=self._controller_rng,
             limits=limits,
             metrics=ControllerMetrics(CollectorRegistry()),
@@ -207,11 +207,18 @@ class _Cluster:
                 self._recorder.end_row(row, totals)
             if reports:
                 await world.until(began_s + seconds)
-                await self._gateways.report(self._step, self._layout)
+                await self._report()
                 progress(began_s + seconds)
         progress(scenario.seconds)
 
+    async def _report(self) -> None:
+        step, utilisation = self._step, 1.0 if self._calm is None else self._step.utilisation
+        if self._world.pace.begin_round(float(step.offered.sum()), utilisation):
+            self._gateways.measure_work(step, self._layout)
+        await self._gateways.report()
+
     def _lay_out(self) -> None:
+        self._world.pace.wake()
         self._world.has_changed, self._calm = False, None
         self._demand.place_clients(self._cloud.open_zones or self._scenario.zones)
         brokers, leaders = self._gateways.running(), self._leaders.running()
@@ -251,6 +258,6 @@ def _with_fewer_heartbeats(scenario: Scenario) -> ControllerLimits:
     If a leader can hang, the mean time to detect that stays the same."""
     limits, report_s = scenario.limits.controller, scenario.limits.balance.report_s
     silence_s = max(limits.leader_silence_s_max + (report_s - limits.leader_poll_s_max) / 2, 1.3 * report_s)
-    if not any(event.kind is Kind.PAUSE for event in scenario.events):
-        silence_s *= 10
+    if not scenario.can_hang:
+        silence_s += (scenario.quiet_rounds + 10) * report_s
     return replace(limits, leader_poll_s_max=report_s, leader_silence_s_max=silence_s)

@@ -18,6 +18,7 @@ from raylog.lab.model.world import RETRY_S, World
 from raylog.model.errors import RetryError
 from raylog.model.ids import BrokerId, LeaderId
 from raylog.model.load import REQUEST_BYTES, GatewayLoad
+from raylog.model.partners import Shard
 
 
 class _Broker(NamedTuple):
@@ -40,6 +41,7 @@ class Gateways:
         self._brokers: dict[Host, _Broker] = {}
         self._behind: dict[int, tuple[ProducerQueue, ProducerLag]] = {}
         """By node, for those whose producers have recently queued records."""
+        self._work: list[dict[Shard, float]] = []
         self.drains = 0
 
     def running(self) -> dict[BrokerId, Host]:
@@ -63,15 +65,17 @@ class Gateways:
             if load <= 1 and created_s == now_s and lag.factor(now_s) == 1:
                 del self._behind[index]
 
-    async def report(self, step: Step, layout: Layout) -> None:
-        work = layout.by_shard((step.served + step.read) * self._byte_weights)
+    def measure_work(self, step: Step, layout: Layout) -> None:
+        self._work = layout.by_shard((step.served + step.read) * self._byte_weights)
+
+    async def report(self) -> None:
         report = self._world.controller.report_gateway
         with suppress(RetryError):
             for host, (_, meter) in list(self._brokers.items()):
                 if host.speed and meter.unsampled_s >= self._limits.balance.report_s / 2:
                     behind = self._behind.get(host.index)
                     cpu, demand = meter.sample(behind[1].factor(self._meters.gateways.at_s) if behind else 1.0)
-                    load = GatewayLoad(demand=demand, busy=meter.cpu.busy, work=work[host.index])
+                    load = GatewayLoad(demand=demand, busy=meter.cpu.busy, work=self._work[host.index])
                     for index in range(self._per_node - host.stopped_gateways):
                         await report(host.node.name, index, cpu, load)
 

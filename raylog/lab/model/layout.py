@@ -47,7 +47,7 @@ class Layout:
         for host in cloud.hosts.values():
             speed[host.index], zone[host.index] = host.speed, scenario.zones.index(host.node.zone)
         for host in brokers.values():
-            gateways[host.index] = max(0, scenario.gateways_per_node - host.stopped_gateways)
+            gateways[host.index] = max(0, self._gateways_per_node - host.stopped_gateways)
         self.leader_node = _nodes_by_id(leaders, clients.led_by)
         self._slowness = (speed > 0) / (speed + TINY)
         leader_counts = np.bincount(self.leader_node, minlength=size)

@@ -47,6 +47,7 @@ class Leaders:
     def __init__(self, world: World, cloud: Cloud, demand: Demand, meters: Meters) -> None:
         self._world = world
         self._cloud = cloud
+        self._needs_heartbeats = world.scenario.can_hang
         self._partitions_of = demand.partitions_of
         self._meters = meters
         self._epochs: Counter[LeaderId] = Counter()
@@ -132,6 +133,8 @@ class Leaders:
                 version, led = news.version, self._led_after(led, news)
                 places = np.fromiter(led.values(), int)
                 await self._follow(leader_id, epoch, news)
+            elif not self._needs_heartbeats:
+                await self._world.pace.next_full_round()
             report = self._report(led, places, meter) if meter.unsampled_s >= limits.report_s / 2 else None
             news = await watch(leader_id, epoch, version, report)
 

@@ -9,7 +9,7 @@ from numpy.typing import NDArray
 
 from raylog.costs import prices
 from raylog.costs.prices import Machine, Region
-from raylog.lab.experiment import Kind
+from raylog.lab.experiment import HEAD, Kind
 from raylog.lab.shapes import Shape
 from raylog.model.config import ClusterConfig
 from raylog.model.limits import KIB, Limits
@@ -153,11 +153,18 @@ class Scenario:
     start_ms: int = 1_767_571_200_000
     """The wall clock when the load begins. The default is midnight UTC on a Monday."""
     tick_s: float = 2
+    quiet_rounds: int = 6
+    """See ``raylog.lab.model.pace``. With 1, every report is simulated."""
     seed: int = 1
 
     @property
     def partitions(self) -> int:
         return sum(topic.partitions for topic in self.topics)
+
+    @property
+    def can_hang(self) -> bool:
+        """Whether a leader process may hang, which only its missing heartbeats reveal."""
+        return any(event.kind is Kind.PAUSE and (event.role == "leader" or event.node == HEAD) for event in self.events)
 
     @property
     def wals(self) -> tuple[str, ...]:

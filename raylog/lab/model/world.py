@@ -6,6 +6,7 @@ from typing import Final, TypeVar
 
 from raylog.controller.controller import Controller
 from raylog.lab.model.loop import VirtualClock
+from raylog.lab.model.pace import Pace
 from raylog.lab.model.scenario import Scenario
 from raylog.model.errors import RetryError
 from raylog.model.runtime.clock import Random
@@ -25,6 +26,7 @@ class World:
     def __init__(self, scenario: Scenario, tasks: asyncio.TaskGroup) -> None:
         self.scenario = scenario
         self.clock = VirtualClock(scenario.start_ms - _SETUP_S * 1000)
+        self.pace = Pace(scenario, self.clock.wall_ms())
         self._load_begins_s = self.clock.monotonic() + _SETUP_S
         self.spawn = tasks.create_task
         self.bucket = Bucket(self)
@@ -83,6 +85,8 @@ class Bucket(StoreWrapper):
         kind = request.kind.removesuffix("_if_absent")
         latency = getattr(self._world.scenario.latency, kind)
         await self._world.spend(latency.draw_s(self._rng, request.size_bytes) + self.extra_s)
+        if kind == "put":
+            self._world.pace.wake()
         if kind == "put" and request.key.startswith(checkpoint_prefix(METADATA_PREFIX)):
             for prefix in (log_prefix(METADATA_PREFIX), checkpoint_prefix(METADATA_PREFIX)):
                 old = [one.key async for one in self._inner.list(prefix) if number_of(one.key) < self._checkpoint]
