@@ -14,6 +14,7 @@ import numpy as np
 from raylog.costs.measured import FANOUT, MEDIAN
 from raylog.costs.sizing import ARM_ALLOWANCE, FETCHES_HZ_MAX
 from raylog.lab.model.scenario import Floats, Ids, Load, Scenario, Topic
+from raylog.model.settings.topic_config import effective
 
 TINY: Final = 1e-30
 """Stands in for a divisor of 0."""
@@ -83,18 +84,22 @@ class Demand:
         self.gateway_s /= 1 + FANOUT
         """CPU seconds for each byte that is produced or read."""
         self.leader_s = factor * self._by_load([MEDIAN.leader.variable_cores(1, one) for one in batches])
-        rewritten = np.array([self._is_rewritten(topic) for topic in scenario.topics], float)[self.topic]
+        configs = [effective(topic.config, scenario.broker) for topic in scenario.topics]
+        expiring_ms = scenario.limits.compaction.expiring_s * 1000
+        rewritten = ~np.array([one.deletable and 0 <= one.retention_ms <= expiring_ms for one in configs])[self.topic]
         self.home_s: Floats = self.leader_s + rewritten * factor * MEDIAN.compaction_gb_s / 1e9
         """CPU seconds on the leader's node for each produced byte, including object compaction."""
         classes = [Topic(name="", partitions=0, wal=wal).wal_class for wal in scenario.wals]
-        self.is_uploaded = np.array([one.kind == "object" for one in classes])[self.wal]
+        is_object, zones = np.array([one.kind == "object" for one in classes])[self.wal], len(scenario.zones)
+        may_upload = np.array([zones > 1 and one.produce_path != "leader" for one in configs])
+        self.is_uploaded = is_object & may_upload[self.topic]
         """Whether records cross zones through the bucket, without passing through the leader."""
-        crossing = (1 + self.groups) * (1 - 1 / len(scenario.zones)) * ~self.is_uploaded
+        far_reads = ~is_object * np.minimum(self.groups, zones) * (1 - 1 / zones)
+        self.tail_reads: Floats = ~self.is_uploaded * self.groups / zones + far_reads
+        """How often the leader sends each byte from its tail cache. Uploads bypass that cache."""
+        crossing = ~self.is_uploaded * (1 - 1 / zones) + far_reads
         self.home_bytes: Floats = rewritten + crossing + np.array([len(one.buckets) for one in classes])[self.wal]
         """What the leader's node sends for each produced byte. A gateway's node sends each byte that it serves."""
-
-    def _is_rewritten(self, topic: Topic) -> bool:
-        return not 0 <= float(topic.config.get("retention.ms", -1)) <= self._scenario.limits.compaction.expiring_s * 1e3
 
     def place_clients(self, zones: Collection[str]) -> None:
         """Spread the clients over these zones. A group's members read ranges of partitions, and alternate zones."""

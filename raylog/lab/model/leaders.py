@@ -162,9 +162,9 @@ class Leaders:
 
     def _report(self, led: Iterable[TopicPartition], places: Ids, meter: ProcessMeter) -> LoadReport:
         cpu, demand = meter.sample()
-        bytes_in, requests, produced = self._meters.partitions.take(places, axis=1).tolist()
+        bytes_in, bytes_out, requests, produced = self._meters.partitions.take(places, axis=1).tolist()
         # This creates millions of values, and is several times as fast as PartitionLoad's constructor.
-        loads = map(tuple.__new__, repeat(PartitionLoad), zip(led, bytes_in, repeat(0.0), requests))
+        loads = map(tuple.__new__, repeat(PartitionLoad), zip(led, bytes_in, bytes_out, requests, strict=True))
         return LoadReport(
             partitions=tuple(compress(loads, requests)),
             cpu=cpu,

@@ -59,15 +59,16 @@ class Meters:
         self._half_life_s = scenario.limits.balance.half_life_s
         self._seen = 0.0
         self.gateways, self.leaders = CpuTimes(), CpuTimes()
-        self.partitions = np.zeros((3, scenario.partitions))
-        """Moving averages by partition: the bytes that its leader receives, its requests, and all produced bytes."""
+        self.partitions = np.zeros((4, scenario.partitions))
+        """Moving averages by partition: its leader's bytes in, bytes out and requests, and all produced bytes."""
 
     def add(self, seconds: float, step: Step, layout: Layout) -> None:
         self._add_cpu(seconds, step, layout)
         demand, share = self._demand, newest_share(seconds, self._half_life_s)
         self._seen += share * (1 - self._seen)
         produced = step.served.sum(0)
-        latest = (step.served * layout.reaches_leader).sum(0), demand.requests_hz(produced), produced
+        received = (step.served * layout.reaches_leader).sum(0)
+        latest = received, produced * demand.tail_reads, demand.requests_hz(produced), produced
         for mean, rates in zip(self.partitions, latest, strict=True):
             mean += share / self._seen * (total_by(demand.partition, rates, len(mean)) - mean)
 

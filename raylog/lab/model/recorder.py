@@ -50,7 +50,7 @@ class Recorder:
         self._scenario = scenario
         self._demand = demand
         self._wals = len(scenario.wals)
-        self._received = np.where(demand.is_uploaded, 1 / len(scenario.zones), 1.0)
+        self._leader_bytes = np.where(demand.is_uploaded, 1 / len(scenario.zones), 1.0) + demand.tail_reads
         self._seconds = np.zeros((rows, 3))
         """All, overloaded and unavailable."""
         self._means = np.zeros((rows, len(_MEANS) + len(_Work._fields) + len(scenario.zones)))
@@ -121,7 +121,7 @@ class Recorder:
             max(self._by_wal(rates * demand.leader_s)),
             float((rates * demand.home_s).sum()) + gateway_cores,
             float((rates * demand.home_bytes + passing).sum()),
-            max(self._by_wal(rates * self._received + REQUEST_BYTES * demand.requests_hz(rates))),
+            max(self._by_wal(rates * self._leader_bytes + REQUEST_BYTES * demand.requests_hz(rates))),
         )
 
     def _nodes(self, work: Floats, *, has_reserve: bool) -> Floats:

@@ -29,6 +29,7 @@ from raylog.controller.placement.rules import ClusterRules
 from raylog.model.admin import NewTopic
 from raylog.model.ids import TopicPartition
 from raylog.model.limits import BalanceLimits
+from raylog.model.load import LoadReport, PartitionLoad
 from tests.harness.clocks import ManualClock
 
 NODES = tuple(Node(name=name, start_id=name, mounts={"file": ""}) for name in "ab")
@@ -116,10 +117,11 @@ def test_listing_few_quiet_partitions_gives_the_same_plan_as_listing_all(seed):
     loads = LeaderLoads(ManualClock(), BalanceLimits())
     loads.moving((partition, 1) for partition in state.led_by(1)[:15])
     asked = PartitionName("t0", 399)
-    observed = observe(state, RULES, loads, lambda _: True, lambda _: True, capacity=1e8, asked=asked)
     for leader_id in state.leaders:
         busy = [*rng.sample(state.led_by(leader_id), 4), TopicPartition(UUID(int=99), 0)]
-        observed.loads.loads[leader_id] = {partition: rng.choice((1e3, 1e6 * (seed % 3))) for partition in busy}
+        rates = tuple(PartitionLoad(partition, rng.choice((1e3, 1e6 * (seed % 3))), 0, 0) for partition in busy)
+        loads.report(leader_id, 1, LoadReport(partitions=rates))
+    observed = observe(state, RULES, loads, lambda _: True, lambda _: True, capacity=1e8, asked=asked)
 
     view, whole = view_of(observed, goals), view_of(observed, replace(goals, moves_max=1000))
     assert len(view.partitions) < 80 and len(whole.partitions) == 402
