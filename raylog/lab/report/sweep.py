@@ -17,7 +17,7 @@ _FRONT: Final = (
     "zone, which a cluster lacks while it is underprovisioned."
 )
 _SHEET: Final = """
-.variants { margin-top: 14px; font-size: 13.5px; } .variants td { white-space: nowrap; }
+.variants { margin-top: 14px; font-size: 13.5px; } .variants :is(td, th) { white-space: nowrap; }
 .variants tbody tr { border-top: 1px solid var(--edge); }
 .variants :is(td, th):nth-child(2) { text-align: left; white-space: normal; min-width: 24ch; overflow-wrap: anywhere; }
 """
