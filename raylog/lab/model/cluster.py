@@ -53,7 +53,7 @@ def simulate(scenario: Scenario, progress: Progress | None = None) -> Timeline:
 
     Raises InvalidError if the controller rejects a topic or setting, or if an event is not modelled.
     """
-    policy = scenario.policy and SimulatedPolicy(scenario.policy, scenario.seed)
+    policy = None if scenario.policy is None else SimulatedPolicy(scenario.policy, scenario.seed)
 
     async def run() -> Timeline:
         async with asyncio.TaskGroup() as tasks:

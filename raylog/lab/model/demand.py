@@ -64,7 +64,8 @@ class Demand:
 
     def _number_series(self) -> None:
         self._spans: list[slice] = []
-        series, shares, first = [], [], 0
+        series: list[Ids] = []
+        shares, first = [], 0
         for load, size in zip(self._loads, self._sizes, strict=True):
             own = np.zeros(size, int) if load.series is None else np.array(load.series)
             series.append(first + own)

@@ -43,7 +43,7 @@ class Layout:
         self._gateways_per_node = scenario.gateways_per_node
         self._shards = clients.shards[demand.partition]
         size = max(host.index for host in cloud.hosts.values()) + 1
-        speed, gateways, zone = np.zeros(size), np.zeros(size), np.zeros(size, int)
+        speed, gateways, zone = np.zeros((3, size))
         for host in cloud.hosts.values():
             speed[host.index], zone[host.index] = host.speed, scenario.zones.index(host.node.zone)
         for host in brokers.values():
@@ -95,7 +95,7 @@ class Layout:
             paths.gateway_node * span + paths.leader * SHARDS + self._shards, return_inverse=True
         )
         shards = list(zip((keys % span // SHARDS).tolist(), (keys % SHARDS).tolist(), strict=True))
-        return _ShardIndex(shards, np.searchsorted(keys, np.arange(len(self._slowness) + 1) * span).tolist(), positions)
+        return _ShardIndex(shards, keys.searchsorted(np.arange(len(self._slowness) + 1) * span).tolist(), positions)
 
 
 def _useful(cores: Floats, fixed: Floats | float) -> Floats:

@@ -162,7 +162,8 @@ class Leaders:
 
     def _report(self, led: Iterable[TopicPartition], places: Ids, meter: ProcessMeter) -> LoadReport:
         cpu, demand = meter.sample()
-        bytes_in, bytes_out, requests, produced = self._meters.partitions.take(places, axis=1).tolist()
+        rates: list[list[float]] = self._meters.partitions.take(places, axis=1).tolist()
+        bytes_in, bytes_out, requests, produced = rates
         # This creates millions of values, and is several times as fast as PartitionLoad's constructor.
         loads = map(tuple.__new__, repeat(PartitionLoad), zip(led, bytes_in, bytes_out, requests, strict=True))
         return LoadReport(

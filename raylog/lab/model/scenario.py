@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Final, TypeAlias
 
 import numpy as np
 from numpy.typing import NDArray
@@ -17,8 +17,8 @@ from raylog.scaling.spec import PolicySpec
 from raylog.storage.stores.latency_model import S3_STANDARD, LatencyModel
 from raylog.storage.wals.wal_class import WalClass, parse_wal_class
 
-Floats = NDArray[np.float64]
-Ids = NDArray[np.int64]
+Floats: TypeAlias = NDArray[np.float64]
+Ids: TypeAlias = NDArray[np.int64]
 
 MACHINE: Final = "c6in.xlarge"
 WAL_URLS: Final = {"object": "object:", "file": "file:///wal", "zones": "zones:s3://a,s3://b,s3://c"}
@@ -32,6 +32,7 @@ NOT_MODELLED: Final = (
     "slow consumers, and group rebalances",
     "the dip in throughput while partitions move, and the CPU time of transactions, log compaction and idle partitions",
     "a full producer buffer, which also delays that producer's other partitions",
+    "work per node that grows with the size of the cluster",
     "imbalance between the gateways of one node",
     "WAL volumes that only some nodes can mount",
     "a cloud that runs out of instances, other Ray jobs, and the loss of the head",
