@@ -116,7 +116,7 @@ def simulate(
     if json:
         print_json(result.to_json())
     else:
-        say(str(result))
+        say(str(result).replace(" · ", ", "))  # not every locale can encode the dot
     note(f"Report: {target}")
 
 
