@@ -24,6 +24,7 @@ PAGES = (
     _ROOT / "docs" / "clients.md",
     _ROOT / "docs" / "elasticity.md",
     _ROOT / "docs" / "scale.md",
+    _ROOT / "docs" / "guides" / "lab.md",
 )
 RESULTS = _ROOT / "bench" / "results"
 

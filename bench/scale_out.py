@@ -32,15 +32,16 @@ from bench.cpu_caps import CpuCap
 from bench.report import number
 from bench.servers import ServerError
 from bench.traffic.cases import Case
+from bench.traffic.ledger import Ledger
 from bench.traffic.load import Load, Site
 from raylog.lab.ray_cluster import RayCluster, RayNode
 
 _WARM_UP_S: Final = 10
-_WINDOW_S: Final = 10
-_AFTER_S: Final = 45
+WINDOW_S: Final = 10
+AFTER_S: Final = 45
 _PAUSED_CORES: Final = 0.05
 _STARTING_CORES: Final = 1.0
-_GAIN: Final = 1.25
+GAIN: Final = 1.25
 _OVERLOAD: Final = Case(name="", mib_per_s=1000, groups=1, topic_settings={"retention.ms": "600000"})
 """The short retention postpones compaction tasks, whose processes take half a minute to start on a capped node."""
 
@@ -51,6 +52,13 @@ class Setup(NamedTuple):
     """The zone of each first node, and of each new one."""
     cores: float
     """The cap of each node."""
+
+
+class Run(NamedTuple):
+    ledger: Ledger
+    added_s: float
+    """When the first new node began to join, on the wall clock."""
+    ready_s: float
 
 
 _SETUPS: Final = (
@@ -72,15 +80,15 @@ _SETUPS: Final = (
         cores=0.2,
     ),
 )
+SETUPS: Final = {setup.case.name: setup for setup in _SETUPS}
 
 
 def scale_out(
     case: Annotated[list[str] | None, typer.Option(help="Only these cases, such as java-file.")] = None,
 ) -> frame.Table:
     """Measure the throughput of an overloaded cluster before and after it doubles."""
-    setups = {setup.case.name: setup for setup in _SETUPS}
-    if unknown := set(case or ()) - setups.keys():
-        raise ServerError(f"There is no case '{min(unknown)}': choose from {', '.join(setups)}.")
+    if unknown := set(case or ()) - SETUPS.keys():
+        raise ServerError(f"There is no case '{min(unknown)}': choose from {', '.join(SETUPS)}.")
     header = [
         "client and WAL",
         "nodes",
@@ -89,10 +97,18 @@ def scale_out(
         "35 to 45 s after",
         "a quarter more after, s",
     ]
-    return [header, *(_measure(setups[name]) for name in case or setups)]
+    return [header, *(_measure(SETUPS[name]) for name in case or SETUPS)]
 
 
 def _measure(setup: Setup) -> list[str]:
+    ledger, added_s, ready_s = double(setup)
+    acknowledged_s = sorted(timing.done_s for timing in ledger.acknowledged.values())
+    nodes = len(setup.zones)
+    return [setup.case.name, f"{nodes} to {2 * nodes}", *figures(acknowledged_s, added_s, ready_s)]
+
+
+def double(setup: Setup) -> Run:
+    """Run the load, and double the cluster. Raises ServerError."""
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="raylog-scale-out-")))
         names = [f"{zone}{turn}" for turn in (1, 2) for zone in setup.zones]
@@ -105,14 +121,13 @@ def _measure(setup: Setup) -> list[str]:
         with load.running():
             for node in first:
                 caps[node.name].add(node.family())
-            time.sleep(_WARM_UP_S + _WINDOW_S)
+            time.sleep(_WARM_UP_S + WINDOW_S)
             added_s = time.time()
             ready_s = _cap_when_ready(load, admin, _join(cluster, setup, caps), setup.cores)
-            time.sleep(_AFTER_S)
+            time.sleep(AFTER_S)
     if violations := load.ledger.violations():
         raise ServerError(" ".join(violations))
-    acknowledged_s = sorted(timing.done_s for timing in load.ledger.acknowledged.values())
-    return [setup.case.name, f"{len(first)} to {len(names)}", *figures(acknowledged_s, added_s, ready_s)]
+    return Run(load.ledger, added_s, ready_s)
 
 
 def _start(cluster: RayCluster, setup: Setup, folder: Path) -> list[RayNode]:
@@ -160,11 +175,11 @@ def figures(acknowledged_s: Sequence[float], added_s: float, ready_s: float) -> 
     """Return the rates before and after, and the end of the first window from which all windows show the gain."""
 
     def rate(end_s: float) -> float:
-        return (bisect_left(acknowledged_s, end_s) - bisect_left(acknowledged_s, end_s - _WINDOW_S)) / _WINDOW_S
+        return (bisect_left(acknowledged_s, end_s) - bisect_left(acknowledged_s, end_s - WINDOW_S)) / WINDOW_S
 
-    before, after = rate(added_s), [rate(ready_s + second) for second in range(_AFTER_S + 1)]
+    before, after = rate(added_s), [rate(ready_s + second) for second in range(AFTER_S + 1)]
     frame.CONSOLE.print(f"records/s: {before:.0f}, then {' '.join(f'{each:.0f}' for each in after[::5])}", style="dim")
-    gained_s = next((str(second) for second in range(len(after)) if min(after[second:]) >= _GAIN * before), "never")
+    gained_s = next((str(second) for second in range(len(after)) if min(after[second:]) >= GAIN * before), "never")
     return [number(before), number(after[30]), number(after[-1]), gained_s]
 
 

@@ -9,12 +9,14 @@ import struct
 from collections import defaultdict, deque
 from collections.abc import Callable, Iterable
 from functools import lru_cache, partial
+from itertools import accumulate
 from random import Random
 from typing import Final
 
 from bench.many_nodes.cluster import Cluster, until
 from bench.many_nodes.meter import zone_of
 from bench.many_nodes.setup import TOPIC, ZONES
+from raylog.lab.shapes import zipf
 from raylog.model.limits import MIB
 from raylog.protocol.framing import FrameProtocol
 from raylog.protocol.wire import decode_response
@@ -50,6 +52,7 @@ class Load:
         """The offset after each partition's last acknowledged batch."""
         self.acknowledgements: list[tuple[float, float]] = []
         """When each acknowledged batch was first sent, and its latency."""
+        self._cumulative_shares = list(accumulate(zipf(cluster.setup.partitions, cluster.setup.skew)))
         self._producers: list[_Producer] = []
         self._consumers: list[_Consumer] = []
 
@@ -83,6 +86,12 @@ class Load:
         setup = self.cluster.setup
         self.batch, self.batches_hz = self.cluster.meter.tiny_batch, 2000 / setup.interval_ms * setup.leaders
         self._producers = [_Producer(self, 0)]
+
+    def next_partition(self) -> int:
+        setup = self.cluster.setup
+        if not setup.skew:
+            return self.rng.randrange(setup.partitions)
+        return self.rng.choices(range(setup.partitions), cum_weights=self._cumulative_shares)[0]
 
     def next_gap_s(self) -> float:
         """Return the time until a producer's next batch."""
@@ -180,7 +189,7 @@ class _Producer(_Client):
         if not self.is_stopped:
             load = self._load
             load.counts["batches sent"] += 1
-            self._send(load.rng.randrange(len(self._brokers)), self._loop.time())
+            self._send(load.next_partition(), self._loop.time())
             self._loop.call_later(load.next_gap_s(), self._produce)
 
     def _send(self, partition: int, sent_s: float) -> None:

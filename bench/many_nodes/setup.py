@@ -43,6 +43,8 @@ class Setup:
     gateways_per_node: int = 2
     mib_s: float
     partitions: int
+    skew: float = 0.0
+    """The exponent of Zipf's law, by which the partitions share the load."""
     batch_bytes: int = 64 * KIB
     producers: int
     groups: int = 2
