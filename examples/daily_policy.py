@@ -22,7 +22,7 @@ from raylog.scaling import DefaultPolicy, Observation
 DAY_MINUTES = 24 * 60
 GROWTH_MIN = 1.15
 """Slower growth within two minutes may be noise, and the default policy keeps up with it."""
-GROWTH_MAX = 3
+GROWTH_MAX = 2
 """Extrapolation multiplies the demand by at most this factor."""
 
 
@@ -51,7 +51,9 @@ class DailyPolicy(DefaultPolicy):
         ]
         if yesterday:
             return max(yesterday)
-        earlier = self.history.get(now - 2, demand)
+        # Demand dips while clients change nodes. Comparing with the recent peak avoids taking its recovery for a rush.
+        recent = [self.history[minute] for minute in range(now - 30, now - 1) if minute in self.history]
+        earlier = max(recent, default=demand)
         if demand < GROWTH_MIN * earlier:
             return 0
         return min(demand + (demand - earlier) / 2 * self.ahead[-1], GROWTH_MAX * demand)

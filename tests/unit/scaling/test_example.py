@@ -38,6 +38,7 @@ def test_nodes_start_ten_minutes_before_yesterdays_rush():
 
 def test_a_rise_is_extrapolated_on_the_first_day():
     assert decisions(DailyPolicy(), [4, 4, 4, 5])[-2:] == [4, 10]
+    assert max(decisions(DailyPolicy(), [5, 5, 4, 4, 4, 5])) == 5, "but not the end of a dip"
 
 
 def test_a_schedule_is_in_local_time_and_continues_over_midnight():
