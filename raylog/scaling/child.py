@@ -91,7 +91,7 @@ def _policy_class(module: ModuleType, name: str) -> Any:
 
 
 def _node_count(value: Any) -> int:
-    is_number = isinstance(value, Real) and type(value) is not bool
+    is_number = not isinstance(value, bool) and isinstance(value, Real)
     if is_number and 0 <= value < math.inf:
         return min(int(math.ceil(value)), _NODES_MAX)  # noqa: RUF046 (another library's number may return its own type)
     # Other objects print their addresses, which would make two simulations differ.
