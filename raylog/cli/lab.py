@@ -119,6 +119,7 @@ def run(
     from raylog.lab.report.page import report as page_of
     from raylog.lab.report.page import verdict
     from raylog.lab.shipped import find
+    from raylog.lab.simulated_keys import FULL_SIZE_RECORDS_HZ
 
     chosen = find(experiment)
     if chosen.only_simulated:
@@ -129,6 +130,8 @@ def run(
     if any(event.kind is Kind.DATA_JOB for event in chosen.events):
         require_extra("data", f"The event '{Kind.DATA_JOB.value}'")
     target = writable_report(report or Path(f"{chosen.name}.html"))
+    if any(load.shape.most > FULL_SIZE_RECORDS_HZ for load in chosen.loads):
+        note("The lab's producers share one process, and may not reach this rate. 'raylog lab simulate' can model it.")
     outcome = _run(chosen, keep, store)
     target.write_text(page_of(outcome), encoding="utf-8")
     print_table(("", outcome.name), [(fact.name, fact.text) for fact in facts(outcome)], title=outcome.title)

@@ -239,7 +239,7 @@ class Experiment:
     moves_from: str = ""
     """The kind of cluster from which the topics migrate: 'kafka' or 'raylog'. Empty if they do not migrate in."""
     is_full_size: bool = False
-    """Whether the load is a trace, a throughput or too high to send. It then has the defaults of ``raylog cost``."""
+    """Whether it has the defaults of ``raylog cost``: for a trace, a throughput, or in a simulation a high rate."""
     only_simulated: str = ""
     """Why the experiment cannot run on real nodes, as a clause. Empty if it can."""
     trace: TracedLoad | None = None

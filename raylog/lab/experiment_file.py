@@ -56,26 +56,28 @@ def load(path: Path) -> Experiment:
     return parse(read_source(path), path.stem, str(path))
 
 
-def read_source(path: Path) -> str:
+def read_source(path: Path, *, is_simulated: bool = False) -> str:
     try:
         with path.open("rb") as file:
-            data = file.read(_FILE_BYTES_MAX + 1)
+            data = file.read(_FILE_BYTES_MAX + 1 if is_simulated else -1)
     except OSError as error:
         raise InvalidError(
             f"The experiment {path} cannot be read ({error.strerror}): name a file, or one that 'raylog lab list' "
             "shows."
         ) from error
-    if len(data) > _FILE_BYTES_MAX:
+    if is_simulated and len(data) > _FILE_BYTES_MAX:
         raise InvalidError(f"The experiment {path} is larger than 1 MiB: put long series of rates into a trace.")
     return text_of(data, f"The experiment {path}")
 
 
-def parse(text: str, name: str, file: str) -> Experiment:
+def parse(text: str, name: str, file: str, *, is_simulated: bool = False) -> Experiment:
     """Parse an experiment from YAML text. Raises InvalidError if the text is invalid. ``file`` appears in error
-    messages, and the text's paths are relative to its folder."""
-    top = Table(read_yaml(text, file), file)
-    full_size = simulated_keys.why_full_size(top)
-    if is_full_size := bool(full_size):
+    messages, and the text's paths are relative to its folder.
+
+    ``is_simulated`` applies the model's size limits, and full-size defaults for a high rate. A real run has neither.
+    """
+    top = Table(read_yaml(text, file), file, is_simulated=is_simulated)
+    if is_full_size := simulated_keys.is_full_size(top):
         reject_clock_times(text, file)
     trace = simulated_keys.trace(top)
     least = 0 if trace else 1
@@ -83,7 +85,7 @@ def parse(text: str, name: str, file: str) -> Experiment:
     moves_from = _source(top, cluster)
     wals = simulated_keys.WALS if is_full_size else WAL_CLASSES
     topics = tuple(_topics(table, cluster, moves_from, wals) for table in top.tables("topics", least=least))
-    _check_topics(topics, file)
+    _check_topics(topics, file, top.model_limit(PARTITIONS_MAX))
     seconds = top.duration_s("seconds", above=True) if top.has("seconds") or not trace else 0.0
     loads = top.tables("load", least=least)
     experiment = Experiment(
@@ -99,7 +101,7 @@ def parse(text: str, name: str, file: str) -> Experiment:
         source=text,
         moves_from=moves_from,
         is_full_size=is_full_size,
-        only_simulated=full_size or simulated_keys.why_not_real(top, cluster),
+        only_simulated=simulated_keys.why_not_real(top, cluster),
         trace=trace,
         start_ms=top.unix_ms("start") if top.has("start") else None,
         cloud=simulated_keys.cloud(top.table("cloud"), is_full_size=is_full_size),
@@ -109,9 +111,9 @@ def parse(text: str, name: str, file: str) -> Experiment:
     return experiment
 
 
-def _check_topics(topics: Sequence[Topics], file: str) -> None:
-    if (partitions := sum(one.count * one.partitions for one in topics)) > PARTITIONS_MAX:
-        raise InvalidError(f"{file}: the topics have {partitions:,} partitions: use at most {PARTITIONS_MAX:,}.")
+def _check_topics(topics: Sequence[Topics], file: str, partitions_max: float) -> None:
+    if (partitions := sum(one.count * one.partitions for one in topics)) > partitions_max:
+        raise InvalidError(f"{file}: the topics have {partitions:,} partitions: use at most {partitions_max:,}.")
     for topic, times in Counter(name for one in topics for name in one.names).items():
         if times > 1:
             raise InvalidError(f"{file}: there are two topics named '{topic}': rename one of them.")
@@ -152,7 +154,11 @@ def _local(table: Table, *, is_full_size: bool) -> LocalCluster:
         autoscaled=names[count:],
         zones=tuple(map(node_name, range(zones))),
         latency=latency.removeprefix("none"),
-        options={key: table.whole(key, most=100) for key in ("leaders", "gateways", "spares") if table.has(key)},
+        options={
+            key: table.whole(key, most=table.model_limit(100))
+            for key in ("leaders", "gateways", "spares")
+            if table.has(key)
+        },
         broker=table.settings("broker"),
         limits=_limits(table),
         earlier=_sources(table),
@@ -240,7 +246,7 @@ def _load(table: Table, topics: Iterable[Topics], seconds: float, *, is_full_siz
 def _real_clients(load: Load, partitions: int) -> Clients:
     """Describe the clients of ``raylog lab run``. A batch holds its first record and those that follow in time."""
     records = 1 + load.shape.most / load.producers / partitions * load.linger_ms / 1000
-    return Clients(batch_bytes=min(round(records * load.record_bytes), MIB), groups=1, producers=load.producers)
+    return Clients(batch_bytes=round(min(records * load.record_bytes, MIB)), groups=1, producers=load.producers)
 
 
 def _shape(table: Table, shape: str, seconds: float, record_bytes: int) -> Shape:

@@ -11,40 +11,50 @@ from raylog.model.limits import MIB
 
 WALS: Final = ("object", "file", "zones")
 """The WAL classes of a full-size experiment. The first is the default."""
+FULL_SIZE_RECORDS_HZ: Final = 100_000
 
 _REAL_NODES_MAX: Final = 20
 _LOCAL_NODES: Final = Cloud(boot_s=(5, 15), idle_s=6)
 """The nodes of ``raylog lab run`` start and stop within seconds."""
 _BATCH_MIB_MAX: Final = 100
 _CPU_FACTORS: Final = (0.1, 5)
-_REAL_RECORDS_HZ_MAX: Final = 100_000
+_RATES: Final = ("rate", "peak")
 
 
-def why_full_size(top: Table) -> str:
-    """Return a clause that says what makes this a full-size experiment, or an empty string if nothing does."""
+def is_full_size(top: Table) -> bool:
+    if _why_not_sendable(top):
+        return True
+    return top.is_simulated and any(
+        load.number(key, 0) > FULL_SIZE_RECORDS_HZ for load in _loads(top) for key in _RATES
+    )
+
+
+def _why_not_sendable(top: Table) -> str:
     if top.has("trace"):
         return "its load is a trace"
-    for load in top.tables("load", least=0) if top.holds("load", list) else ():
-        for key in ("rate", "peak"):
-            if load.holds(key, str):
-                return "it has a full-size load, given as a throughput"
-            if load.number(key, 0) > _REAL_RECORDS_HZ_MAX:
-                return f"its load exceeds {_REAL_RECORDS_HZ_MAX:,} records per second"
+    if any(load.holds(key, str) for load in _loads(top) for key in _RATES):
+        return "it has a full-size load, given as a throughput"
     return ""
 
 
+def _loads(top: Table) -> list[Table]:
+    return top.tables("load", least=0) if top.holds("load", list) else []
+
+
 def why_not_real(top: Table, cluster: LocalCluster | RunningCluster) -> str:
-    """Return a clause that says what, apart from its rates, keeps an experiment from running on real nodes."""
+    """Return a clause that says what keeps an experiment from running on real nodes, or an empty string."""
+    if reason := _why_not_sendable(top):
+        return reason
     if isinstance(cluster, LocalCluster):
         if (count := len(cluster.nodes) + len(cluster.autoscaled)) > _REAL_NODES_MAX:
             return f"it has {count} nodes, and one machine can run at most {_REAL_NODES_MAX}"
         if cluster.autoscaled and len(cluster.nodes) > 1:
             return "'cluster.nodes' must be 1 if Ray's autoscaler starts others ('cluster.autoscaled')"
-        if len(cluster.zones) > 1:
+        if len(cluster.zones) > 1 and top.table("cluster").has("zones"):
             return "it has several zones"
     for tables, keys in (
         ([top], ("start", "cloud", "model")),
-        (top.tables("load", least=0), ("batch", "groups", "buffer")),
+        (_loads(top), ("batch", "groups", "buffer")),
         (top.tables("events", least=0), ("zone", "share")),
     ):
         for key in keys:
@@ -59,7 +69,7 @@ def clients(table: Table, usual: Clients) -> Clients:
     return Clients(
         batch_bytes=table.size_bytes("batch", usual.batch_bytes),
         groups=table.whole("groups", usual.groups, most=1000),
-        producers=table.whole("producers", usual.producers, least=1, most=10_000),
+        producers=table.whole("producers", usual.producers, least=1, most=table.model_limit(10_000)),
         buffer_bytes=table.size_bytes("buffer", usual.buffer_bytes),
     )
 

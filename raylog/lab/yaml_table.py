@@ -1,6 +1,7 @@
 """Reads validated values from YAML, including durations, sizes and rates with units."""
 
 import re
+import sys
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from datetime import UTC, date, datetime
@@ -57,8 +58,9 @@ def _yaml_problem(error: Exception) -> str:
 class Table:
     """A YAML mapping with validating accessors. Call ``finish`` after reading all keys to reject unknown ones."""
 
-    def __init__(self, value: object, file: str, place: str = "") -> None:
+    def __init__(self, value: object, file: str, place: str = "", *, is_simulated: bool = False) -> None:
         self.file = file
+        self.is_simulated = is_simulated
         self._place = place
         if not isinstance(value, Mapping):
             what = f"'{place}'" if place else "The experiment"
@@ -77,6 +79,10 @@ class Table:
     def holds(self, key: str, kind: type) -> bool:
         return isinstance(self._values.get(key), kind)
 
+    def model_limit(self, most: int) -> float:
+        """Return an upper bound that applies only if the file is read for a simulation."""
+        return most if self.is_simulated else sys.float_info.max
+
     def text(self, key: str, default: str | None = None) -> str:
         value = self._get(key, default)
         if not isinstance(value, str) or (not value and default is None):
@@ -93,17 +99,17 @@ class Table:
         value = self._get(key, default)
         if isinstance(value, bool) or not isinstance(value, int | float) or not least <= value < float("inf"):
             raise self.wrong(key, f"a number, {least:g} or more")
-        if value > _NUMBER_MAX:
-            raise self.wrong(key, f"at most {_NUMBER_MAX:.0e}")
+        if value > (most := self.model_limit(_NUMBER_MAX)):
+            raise self.wrong(key, f"at most {most:.0e}")
         if above and value <= least:
             raise self.wrong(key, f"a number above {least:g}")
         return float(value)
 
-    def whole(self, key: str, default: int | None = None, *, least: int = 0, most: int = _NUMBER_MAX) -> int:
+    def whole(self, key: str, default: int | None = None, *, least: int = 0, most: float = float("inf")) -> int:
         value = self._get(key, default)
         if isinstance(value, bool) or not isinstance(value, int) or value < least:
             raise self.wrong(key, f"a whole number, {least} or more")
-        if value > most:
+        if value > (most := min(most, self.model_limit(_NUMBER_MAX))):
             raise self.wrong(key, f"at most {most:,}")
         return value
 
@@ -179,13 +185,16 @@ class Table:
 
     def table(self, key: str) -> "Table":
         """Return the table under the key. Empty if the key is missing."""
-        return Table(self._get(key, {}), self.file, self._at(key))
+        return Table(self._get(key, {}), self.file, self._at(key), is_simulated=self.is_simulated)
 
     def tables(self, key: str, *, least: int) -> list["Table"]:
         value = self._get(key, [] if least == 0 else None)
         if isinstance(value, str) or not isinstance(value, Sequence) or len(value) < least:
             raise self.wrong(key, f"a list of {f'at least {least}' if least else 'any number of'} tables")
-        return [Table(one, self.file, f"{self._at(key)}[{number}]") for number, one in enumerate(value)]
+        return [
+            Table(one, self.file, f"{self._at(key)}[{number}]", is_simulated=self.is_simulated)
+            for number, one in enumerate(value)
+        ]
 
     def finish(self) -> None:
         """Raise InvalidError if the mapping has a key that was never read."""

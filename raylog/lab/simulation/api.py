@@ -13,7 +13,7 @@ from raylog.lab.model import cluster
 from raylog.lab.model.scenario import Scenario
 from raylog.lab.overrides import overridden
 from raylog.lab.shipped import path_of
-from raylog.lab.simulated_keys import why_full_size
+from raylog.lab.simulated_keys import is_full_size
 from raylog.lab.simulation.evaluate import evaluate
 from raylog.lab.simulation.result import Result
 from raylog.lab.simulation.scenarios import scenario_of
@@ -100,15 +100,15 @@ def prepare(
 def _experiment(name: str | Path | None, trace: Trace | str | Path | None, settings: dict[str, object]) -> Experiment:
     if name is not None:
         path = path_of(name) if isinstance(name, str) else name
-        text = read_source(path)
+        text = read_source(path, is_simulated=True)
     elif trace is not None:
         path, text = Path("trace" if isinstance(trace, Trace) else trace), "{}"
     else:
         raise InvalidError("There is nothing to simulate: name an experiment, such as flash-sale, or add --trace FILE.")
     if trace is None and not settings:
-        return parse(text, path.stem, str(path))
+        return parse(text, path.stem, str(path), is_simulated=True)
     document = read_yaml(text, str(path))
-    if why_full_size(Table(document, str(path))) or trace is not None:
+    if is_full_size(Table(document, str(path), is_simulated=True)) or trace is not None:
         reject_clock_times(text, str(path))
     if isinstance(document.get("trace"), str):
         document["trace"] = {"file": document["trace"]}
@@ -119,7 +119,7 @@ def _experiment(name: str | Path | None, trace: Trace | str | Path | None, setti
         text = yaml.safe_dump(document, sort_keys=False, default_flow_style=None, allow_unicode=True, width=120)
     except yaml.YAMLError as error:
         raise InvalidError(f"A setting cannot be {error.args[-1]!r}: use a number, text, a list or a dict.") from error
-    return parse(text, path.stem, str(path))
+    return parse(text, path.stem, str(path), is_simulated=True)
 
 
 def _with_trace(document: dict[str, Any], trace: Trace | str | Path) -> Any:

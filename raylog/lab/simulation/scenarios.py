@@ -15,6 +15,7 @@ from raylog.lab.experiment import NODES_MAX, PARTITIONS_MAX, Cloud, Experiment, 
 from raylog.lab.facts import duration
 from raylog.lab.model.scenario import KINDS, MACHINE, WAL_URLS, Event, Load, Scenario, Shaped, Topic
 from raylog.lab.shapes import zipf
+from raylog.lab.simulated_keys import FULL_SIZE_RECORDS_HZ
 from raylog.lab.simulation.traced import traced_load
 from raylog.lab.traces.trace import DAYS_MAX, Trace
 from raylog.model.errors import InvalidError
@@ -211,6 +212,11 @@ def _estimated_nodes(scenario: Scenario, at_s: float) -> int:
 
 
 def _notes(experiment: Experiment, spec: LocalCluster, scenario: Scenario, trace: Trace | None) -> Iterator[str]:
+    if experiment.is_full_size and not experiment.only_simulated:
+        yield (
+            f"Above {FULL_SIZE_RECORDS_HZ:,} records per second, a simulation has full-size defaults, such as three "
+            "zones and an object WAL."
+        )
     if trace and scenario.seconds > trace.seconds:
         yield f"The trace repeats every {duration(trace.seconds)}."
     if experiment.trace:

@@ -6,12 +6,15 @@ import subprocess
 import sys
 from functools import partial
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from raylog.cli.main import EXIT_FAILED, EXIT_INTERRUPTED, run
 from raylog.lab import simulate
+from raylog.lab.experiment import LocalCluster, RunningCluster
 from raylog.lab.shipped import all_shipped, find
+from raylog.model.errors import InvalidError
 
 NOT_MODELLED = {"move-in": "a migration", "move-out": "a migration", "share-with-a-job": "the event 'data-job'"}
 
@@ -70,7 +73,6 @@ def test_ctrl_c_ends_a_simulation_without_a_report():
         ("events: [{at: 0, do: kill, share: 50%}]", "'share' applies only to a simulation"),
         ("trace: t.csv", "its load is a trace"),
         ("- {topic: t, rate: 300MiB/s}", "full-size load"),
-        ("- {topic: t, rate: 500000}", "exceeds 100,000 records"),
     ],
 )
 def test_a_real_run_refuses_what_only_a_simulation_can_do(keys, reason, capsys, monkeypatch):
@@ -79,6 +81,22 @@ def test_a_real_run_refuses_what_only_a_simulation_can_do(keys, reason, capsys, 
     assert run(["lab", "run", "e.yaml"]) == EXIT_FAILED
     [line] = capsys.readouterr().err.splitlines()
     assert reason in line and "'raylog lab simulate e.yaml'" in line
+
+
+@pytest.mark.parametrize(
+    ("keys", "cluster", "wal"),
+    [
+        ("events: [{at: 1:30, do: kill, node: b}]", LocalCluster(nodes=("a", "b")), "file"),
+        ("cluster: {kind: running}", RunningCluster(bootstrap="127.0.0.1:9092", address="", metrics=()), ""),
+    ],
+)
+def test_a_real_run_keeps_its_defaults_at_any_rate(keys, cluster, wal, capsys, monkeypatch):
+    monkeypatch.setattr("raylog.cli.lab._run", started := Mock(side_effect=InvalidError("Stopped.")))
+    Path("e.yaml").write_text(f"seconds: 100\ntopics: [{{name: t}}]\nload: [{{topic: t, rate: 500000}}]\n{keys}\n")
+    run(["lab", "run", "e.yaml"])
+    chosen = started.call_args.args[0]
+    assert (chosen.cluster, chosen.topics[0].wal, chosen.loads[0].shape.most) == (cluster, wal, 500_000)
+    assert "may not reach this rate" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(

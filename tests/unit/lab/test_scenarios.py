@@ -1,5 +1,6 @@
 """What an experiment file, a trace and overrides become in a simulation."""
 
+import json
 import pickle
 import tomllib
 from pathlib import Path
@@ -101,6 +102,34 @@ def test_paths_are_relative_to_where_they_were_given(tmp_path, monkeypatch):
     assert (own.topics[0].name, own.policy.source, own.policy.options) == ("logsinner", "# inner", {"lead": 5})
     assert (other.topics[0].name, other.policy.source, other.policy.options) == ("logs", "# .", {})
     assert scenario_with("", "inner/e.yaml", policy="default").policy is None
+
+
+def test_a_high_rate_is_simulated_at_full_size_with_a_note(tmp_path):
+    (tmp_path / "e.yaml").write_text("seconds: 600\ntopics: [{name: t}]\nload: [{topic: t, rate: 500000}]\n")
+    made = prepare(tmp_path / "e.yaml")
+    assert (made.scenario.zones, made.scenario.topics[0].wal) == (("a", "b", "c"), "object")
+    assert "full-size defaults" in made.notes[0]
+
+
+@pytest.mark.parametrize(
+    "keys",
+    [
+        {"seed": 2**100},
+        {"seconds": 10**30},
+        {"cluster": {"leaders": 101}},
+        {"topics": [{"name": "t", "count": 20, "partitions": 10_000}]},
+        {"load": [{"topic": "t", "rate": 1, "producers": 10_001}]},
+        {"about": "long " * 200},
+    ],
+    ids=lambda keys: next(iter(keys)),
+)
+def test_the_models_limits_do_not_apply_to_a_real_run(keys, tmp_path, monkeypatch):
+    monkeypatch.setattr("raylog.lab.experiment_file._FILE_BYTES_MAX", 1000)
+    small = {"seconds": 1, "topics": [{"name": "t"}], "load": [{"topic": "t", "rate": 1}]}
+    (tmp_path / "e.yaml").write_text(json.dumps(small | keys))
+    assert not load(tmp_path / "e.yaml").only_simulated
+    with pytest.raises(InvalidError, match=r"at most|larger than"):
+        prepare(tmp_path / "e.yaml")
 
 
 def test_real_nodes_get_the_policy_too(tmp_path):
