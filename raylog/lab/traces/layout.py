@@ -20,7 +20,9 @@ _TOPIC: Final = r"(kafka.?)?topics?(.?name)?"
 _SERIES: Final = r"series|metric|name|field"
 _PARTITION: Final = r"partition(.?(id|number|index))?"
 _NOT_A_RATE: Final = r"|#|unnamed: \d+|index|row|id|partitions|(broker|node)(.?id)?|notes?|remarks?"
-_RATE: Final = r"(?:[\W_]|value|rate|throughput|traffic|produced?|consumed?|in|out|total)*"
+_RATE: Final = (
+    r"(?:[\W_]|value|rate|throughput|traffic|produced?|consumed?|write|read|ingress|egress|in|out|total|avg|mean)*"
+)
 _TOTAL: Final = r"(grand )?total|sum|all topics"
 _LABEL: Final = re.compile(r"""\b(topic|partition)\s*(?:=|: )\s*["']?([\w.-]+)""")
 _BRACKETS: Final = re.compile(r"(.*)[(\[]([^(\[]*)[)\]]")

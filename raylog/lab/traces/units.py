@@ -25,8 +25,10 @@ _SIZE_UNIT: Final = re.compile(_SIZE + _PER, re.IGNORECASE | re.ASCII)
 _COUNT_UNIT: Final = re.compile(
     rf"(?P<multiple>[kKMB]?) ?(?ai:(?:{_RECORDS}|ops|req|wr|rd|io|c|[mrwoe](?=p[sm])){_PER})"
 )
+_WORD_START: Final = r"(?:\b|(?-i:(?<=[a-z]{3})(?=[A-Z])))"
+"""Also within camel case, as in throughputMBps."""
 _IN_HEADING: Final = re.compile(
-    rf"\b(?:{_SIZE}|(?P<multiple>k ?)?(?:{_RECORDS}))(?: ?(?:in|out))?{_PER}\b", re.IGNORECASE | re.ASCII
+    rf"{_WORD_START}(?:{_SIZE}|(?P<multiple>k ?)?(?:{_RECORDS}))(?: ?(?:in|out))?{_PER}\b", re.IGNORECASE | re.ASCII
 )
 
 

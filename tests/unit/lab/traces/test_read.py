@@ -97,6 +97,10 @@ def test_parquet(read, kind):
         ("mb_per_s", "2", 2e6),
         ("rate;unit", "2;kB/s", 2000),
         ("mbps", "8", 1e6),
+        ("throughputMBps", "2", 2e6),
+        ("avgKiloBytesPerSec", "2", 2000),
+        ("avgMessagesPerSec", "2", 200),
+        ("chatMessages", "2", 2),
         ("Bytes in [GB/h]", "3.6", 1e6),
         ("MessagesInPerSec", "2 K", 200_000),
         ("chat-messages", "2", 2),
@@ -106,6 +110,12 @@ def test_parquet(read, kind):
 )
 def test_units_and_numbers(read, heading, cell, expected):
     assert rates(read(minutes(heading, cell, cell), record_bytes=100)) == [pytest.approx([expected] * 2)]
+
+
+@pytest.mark.parametrize("headings", ["write MB/s;read MB/s", "ingress_mbps;egress_mbps", "msgs_per_s;avg_bytes"])
+def test_other_measures_are_not_added_up_as_topics(read, headings):
+    with pytest.raises(InvalidError, match=r"trace\.column"):
+        read(minutes(headings, "1;2", "1;2"), record_bytes=100)
 
 
 @pytest.mark.parametrize(
