@@ -53,6 +53,8 @@ def run_grid(grid: Grid, address: str | None, jobs: int | None, note: Callable[[
     calls = [partial(_run, simulation) for simulation in grid.simulations]
     ended: dict[int, Run] = {}
     reason, is_interrupted = "", False
+    for assumption in figures.notes:
+        note(assumption)
     note(f"Simulating {len(calls)} {'run' if len(calls) == 1 else 'runs'} of {figures.name}.")
     try:
         with closing(run_tasks(calls, address, jobs, note)) as outcomes:

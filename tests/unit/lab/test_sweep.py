@@ -66,6 +66,13 @@ def test_the_default_policy_gets_no_options():
     assert labels(grid) == ["default", "spare.py, policy_options.nodes=1", "spare.py, policy_options.nodes=2"]
 
 
+def test_assumptions_are_shown_before_any_task_starts():
+    lines = []
+    with pytest.raises(pytest.fail.Exception, match="tasks were started"):
+        api.sweep("trace.csv", seeds=1, progress=lines.append)
+    assert any("trace.batch" in line for line in lines)
+
+
 def test_all_runs_share_one_copy_of_a_trace():
     grid = grid_of("trace.csv", settings={"scaling.up_s": [1, 2]}, seeds=2)
     assert len({id(simulation.scenario.loads[0].bytes_s.trace) for simulation in grid.simulations}) == 1
