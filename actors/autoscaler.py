@@ -94,8 +94,7 @@ def groups_for(
 def _bundle(node: NodeRequest, present: Sequence[RayNode], config: ClusterConfig) -> Bundle:
     bundle = Bundle({"CPU": node.cpus}, {RAY_ID_LABEL: f"!in({','.join(each.ray_id for each in present)})"})
     if node.zone is not None:
-        label = next((each.zone_label for each in present if each.node.zone == node.zone), RAY_ZONE_LABEL)
-        bundle.labels[label] = node.zone
+        bundle.labels[_zone_label(node.zone, present)] = node.zone
     for name, mount in node.mounts.items():
         wal_class = parse_wal_class(name, config.wal[name])
         if wal_class.resource:
@@ -103,6 +102,13 @@ def _bundle(node: NodeRequest, present: Sequence[RayNode], config: ClusterConfig
         if wal_class.label and mount:
             bundle.labels[wal_class.label] = mount
     return bundle
+
+
+def _zone_label(zone: str, present: Sequence[RayNode]) -> str:
+    """Return the key of the label that names this zone. One without nodes is assumed to be labelled like the others."""
+    labelled = (each for each in present if each.node.zone is not None)
+    closest = min(labelled, key=lambda each: (each.node.zone != zone, each.node.is_head), default=None)
+    return RAY_ZONE_LABEL if closest is None else closest.zone_label
 
 
 def _withdraw_request_of_earlier_version() -> None:

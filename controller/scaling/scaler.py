@@ -42,7 +42,7 @@ from raylog.model.ids import LeaderId
 from raylog.model.runtime.logs import fields
 
 _STARTING_S = 30.0
-"""For this long, a new node's gateways count as capacity although they have not reported."""
+"""For this long, the gateways of a new or returning node count as capacity although they have not reported."""
 _NEWER = (Stays.ONLY_IN_ZONE, Stays.KEPT)
 """Reasons reported under a separate key, because Raylog 0.1's commands fail on reasons that they do not know."""
 
@@ -52,7 +52,7 @@ class Observer:
     """Summarises the cluster's nodes and their utilisation as input for autoscaling decisions.
 
     It reads the metadata and the load reports, in time proportional to the number of leaders. Its only state is the
-    time at which it first saw each node. A restarted node counts as new.
+    time at which it first saw each node, and since when it serves. A restarted node counts as new.
     """
 
     leader_loads: LeaderLoads
@@ -63,6 +63,7 @@ class Observer:
     capacity: float
     """The capacity of a leader on a typical node."""
     _known_since_s: dict[str, float] = field(default_factory=dict)
+    _serving_since_s: dict[str, float] = field(default_factory=dict)
 
     def observe(
         self, state: MetadataState, rules: ClusterRules, now_s: float, with_jobs: frozenset[str] = frozenset()
@@ -70,6 +71,7 @@ class Observer:
         self._known_since_s = {node.start_id: self._known_since_s.get(node.start_id, now_s) for node in rules.nodes}
         standings = {node.name: self._standing(state, node) for node in rules.nodes}
         serving = [node for node in rules.nodes if standings[node.name] is Standing.SERVES]
+        self._serving_since_s = {node.start_id: self._serving_since_s.get(node.start_id, now_s) for node in serving}
         at_work = [
             leader
             for leader in state.leaders.values()
@@ -90,7 +92,7 @@ class Observer:
         demands = self._load_demands(state, serving, loads)
         # A gateway has one event loop, so it can use only one CPU however many its node has.
         if counts := [len(gateways[node.name]) for node in serving if gateways[node.name]]:
-            ages_s = [now_s - self._known_since_s[node.start_id] for node in serving if not gateways[node.name]]
+            ages_s = [now_s - self._serving_since_s[node.start_id] for node in serving if not gateways[node.name]]
             count = sum(counts) + fmean(counts) * sum(age_s < _STARTING_S for age_s in ages_s)
             demands.append(Demand(kind=Kind.GATEWAYS, use=sum(map(sum, gateways.values())) / count))
         if cpus := sum(node.cpus for node in serving):  # Ray may report no CPUs
@@ -241,9 +243,7 @@ class Scaler:
     def _sample(self, with_jobs: frozenset[str]) -> tuple[float, ClusterView]:
         now_s = self._clock.monotonic()
         view = self._observer.observe(self._metadata.planned, self._context.rules, now_s, with_jobs)
-        if not self._autoscaler.chooses_zones:
-            view = replace(view, closed_zones=frozenset(view.zone_sizes))
-        return now_s, view
+        return now_s, replace(view, chooses_zones=self._autoscaler.chooses_zones)
 
     async def _step(self, plan: SizePlan) -> None:
         if plan.verdict is Verdict.SHRINKS:

@@ -25,7 +25,7 @@ from functools import cached_property
 from math import ceil
 
 from raylog.controller.ports import NodeRequest, SizeRequest
-from raylog.controller.scaling.zones import ClosedZones, with_reserve, zones_to_grow
+from raylog.controller.scaling.zones import ClosedZones, LostZones, with_reserve, zones_to_grow
 from raylog.model.capacity import GATEWAY_FIXED_CORES, Capacity
 from raylog.model.limits import ScalingLimits
 from raylog.scaling import DefaultPolicy, Observation
@@ -105,6 +105,8 @@ class ClusterView:
     """Whether all leaders and the gateways of each node have reported. If not, there may be more work than is known."""
     closed_zones: frozenset[str] = frozenset()
     """The zones in which Raylog cannot get a node by asking for one."""
+    chooses_zones: bool = True
+    """Whether Ray's autoscaler honours the zone of a requested node."""
 
     def standing(self, *standings: Standing) -> list[NodeView]:
         """Return the nodes in any of these states."""
@@ -406,6 +408,7 @@ class Sizer:
         self._is_demand_known = False
         self._minimums = GroupMinimums()
         self._closed_zones = ClosedZones()
+        self._lost_zones = LostZones()
 
     def observation(self, now_s: float, time_s: float, view: ClusterView, goals: SizeGoals) -> Observation:
         """Return the input for the operator's policy. ``time_s`` is Unix time."""
@@ -428,6 +431,7 @@ class Sizer:
         request = request_for(view, need, self._wanted)
         asked = {each.zone for each in request.new_nodes if each.zone is not None}
         self._closed_zones.update(now_s, asked, view.zone_sizes, goals.zone_wait_s)
+        request = self._with_lost_zones(now_s, view, goals, request)
         return SizePlan(
             verdict=verdict,
             node="" if node is None else node.name,
@@ -439,7 +443,19 @@ class Sizer:
         )
 
     def _with_closed_zones(self, now_s: float, view: ClusterView) -> ClusterView:
-        return replace(view, closed_zones=view.closed_zones | self._closed_zones.at(now_s))
+        closed = self._closed_zones.at(now_s) if view.chooses_zones else frozenset(view.zone_sizes)
+        return replace(view, closed_zones=closed)
+
+    def _with_lost_zones(self, now_s: float, view: ClusterView, goals: SizeGoals, request: SizeRequest) -> SizeRequest:
+        """Add a node for each lost zone. It may never arrive, so it gets only the room that the load leaves below the
+        maximum."""
+        lost = self._lost_zones.update(now_s, view.zone_workers, {node.zone for node in view.nodes})
+        if not lost or not view.chooses_zones:
+            return request
+        planned = len(view.standing(Standing.SERVES, Standing.LEAVING, Standing.LEFT)) + len(request.new_nodes)
+        room, cpus = max(0, goals.nodes_max - planned), _usual_cpus(view.serving)
+        extra = tuple(NodeRequest(cpus=cpus, zone=zone) for zone in lost[:room])
+        return SizeRequest(new_nodes=request.new_nodes + extra, total=request.total + len(extra))
 
     def _observation(self, now_s: float, view: ClusterView, need: Need, goals: SizeGoals) -> Observation:
         serving = len(view.serving)

@@ -3,6 +3,7 @@
 - Each zone needs enough nodes for the load of its gateways.
 - After the loss of any zone, the other zones must be able to carry the whole load (``raylog.model.capacity``).
 - Further nodes go to the smallest zone.
+- A zone that has lost all its nodes is asked for one, on which the other zones do not rely.
 """
 
 from collections import Counter
@@ -11,6 +12,8 @@ from typing import Final
 
 _CLOSED_S: Final = 3600
 """How long a zone that has not delivered a node is left alone."""
+_LOST_S: Final = 24 * 3600
+"""How long a zone without nodes is expected to return. The operator may have given it up."""
 
 
 def with_reserve(needed: Mapping[str, int], load_nodes: float, closed: Collection[str]) -> dict[str, int]:
@@ -52,3 +55,16 @@ class ClosedZones:
         for zone, (since_s, _) in self._waiting.items():
             if now_s - since_s >= wait_s:
                 self._until_s[zone] = now_s + _CLOSED_S
+
+
+class LostZones:
+    """Remembers the zones in which workers have served."""
+
+    def __init__(self) -> None:
+        self._until_s: dict[str, float] = {}
+
+    def update(self, now_s: float, serving: Collection[str | None], present: Collection[str | None]) -> list[str]:
+        """Return the zones that were recently ``serving``, and in which not even a drained node is ``present``."""
+        self._until_s = {zone: until_s for zone, until_s in self._until_s.items() if now_s < until_s}
+        self._until_s |= {zone: now_s + _LOST_S for zone in serving if zone is not None}
+        return sorted(zone for zone in self._until_s if zone not in present)

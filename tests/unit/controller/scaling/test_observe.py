@@ -208,3 +208,15 @@ def test_the_demand_of_gateways_is_shared_with_a_node_that_has_just_joined():
     assert world.uses()[Kind.GATEWAYS] == 3.0
     world.rules = replace(world.rules, nodes=(A, B))
     assert world.uses()[Kind.GATEWAYS] == 1.5
+
+
+def test_the_gateways_of_a_returning_node_count_as_capacity_while_they_start():
+    world = World(A)
+    world.report_gateway("a", 0, 1.0)
+
+    def gateway_use(now_s, other):
+        view = world.observer.observe(world.state, replace(RULES, nodes=(A, other)), now_s)
+        return next(demand.use for demand in view.demands if demand.kind is Kind.GATEWAYS)
+
+    assert gateway_use(0, replace(B, is_draining=True)) == 1.0
+    assert [gateway_use(now_s, B) for now_s in (100, 125, 135)] == [0.5, 0.5, 1.0]

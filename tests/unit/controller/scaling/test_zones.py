@@ -14,7 +14,7 @@ from ray.core.generated.instance_manager_pb2 import Instance, NodeKind
 from raylog.actors.autoscaler import groups_for
 from raylog.actors.nodes import RayNode
 from raylog.controller.placement.node import Node
-from raylog.controller.scaling.sizer import ClusterView, Demand, Kind, NodeView, SizeGoals, Sizer, Verdict
+from raylog.controller.scaling.sizer import ClusterView, Demand, Kind, NodeView, SizeGoals, Sizer, Standing, Verdict
 from raylog.model.config import ClusterConfig, HostPort
 
 GOALS = SizeGoals(nodes_min=3, nodes_max=24, up_s=60.0, down_s=300.0, zone_wait_s=600.0)
@@ -46,6 +46,12 @@ class Cluster:
                     for _ in range(launch.count):
                         self.zones[max(self.zones) + 1] = launch.instance_type
         return Counter(self.zones.values())
+
+    def lose(self, lost):
+        """Remove a zone's nodes and its node type, which is returned."""
+        self.run(1)
+        self.zones = {number: zone for number, zone in self.zones.items() if zone != lost}
+        return self.types.pop(lost)
 
     def view(self, loads):
         sizes = Counter(self.zones.values())
@@ -135,3 +141,33 @@ def test_other_zones_replace_one_that_cannot_grow():
     assert cluster.run(9, **loads) == {"a": 2, "b": 2, "c": 1}
     sizes = cluster.run(30, **loads)
     assert (sizes["c"], sizes.total()) == (1, 6)
+
+
+@pytest.mark.parametrize("label", [ZONE, "raylog.io/zone"])
+def test_a_lost_zone_is_used_again_when_it_returns(label):
+    cluster = Cluster(label=label)
+    node_type = cluster.lose("c")
+    assert cluster.run(15, cpu=3.3) == {"a": 4, "b": 4}
+    cluster.types["c"] = node_type
+    assert cluster.run(1, cpu=3.3) == {"a": 4, "b": 4, "c": 1}
+    assert cluster.run(20, a=0.9, b=0.9, c=0.9) == {"a": 2, "b": 2, "c": 2}
+
+
+def test_a_lost_zone_neither_delays_growth_nor_exceeds_the_maximum():
+    cluster = Cluster()
+    cluster.goals = replace(GOALS, nodes_max=8)
+    node_type = cluster.lose("c")
+    assert cluster.run(2, cpu=3.3) == {"a": 4, "b": 4}
+    cluster.types["c"] = node_type
+    assert cluster.run(2, cpu=3.3) == {"a": 4, "b": 4}
+
+
+def test_a_lost_zone_is_not_requested_if_drained_or_after_a_day_or_if_ray_ignores_zones():
+    sizer, whole, rest = Sizer(), Cluster("aabbc").view({}), Cluster("aabb").view({})
+    drained = replace(rest, nodes=(*rest.nodes, replace(whole.nodes[-1], standing=Standing.DRAINED)))
+
+    def asked(hour, view):
+        return [node.zone for node in sizer.next_plan(hour * 3600, view, GOALS).request.new_nodes]
+
+    assert asked(0, whole) == asked(1, drained) == asked(2, replace(rest, chooses_zones=False)) == []
+    assert (asked(23, rest), asked(25, rest)) == (["c"], [])

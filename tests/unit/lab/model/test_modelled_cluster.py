@@ -215,3 +215,11 @@ def test_merging_ticks_and_thinning_reports_hardly_change_a_long_run(monkeypatch
     assert fast.topic_bytes == pytest.approx(exact.topic_bytes)
     assert fast.billed @ fast.seconds == pytest.approx(exact.billed @ exact.seconds, rel=0.03)
     assert fast.overloaded_s.sum() == pytest.approx(exact.overloaded_s.sum(), abs=15)
+
+
+@long
+def test_the_autoscaler_returns_to_a_lost_zone():
+    outage = Event(at_s=30, kind=Kind.KILL, zone="c", for_s=120)
+    run = checked(scenario(250, outage, nodes_max=20, boot_s=(20, 20), seconds=800))
+    assert run.serving[run.serving_by_zone["c"] == 0].max() >= 6
+    assert [own[-1] for own in run.serving_by_zone.values()] == [2, 2, 2]
