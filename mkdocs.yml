@@ -80,6 +80,7 @@ nav:
       - guides/failures.md
       - guides/migration.md
       - data.md
+      - guides/tables.md
       - guides/lab.md
       - guides/traces.md
       - guides/scaling-policies.md

@@ -1,5 +1,6 @@
 """Status values for the Iceberg tables of topics."""
 
+from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final
 
@@ -12,7 +13,10 @@ TABLE_RESOURCE: Final = 104
 @sent()
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TableOutcome:
-    """The result of one attempt to bring a topic's Iceberg table up to date."""
+    """The result of one attempt to bring a topic's Iceberg table up to date.
+
+    The fields have built-in types only, because a controller of an earlier release cannot unpickle a new class.
+    """
 
     is_behind: bool = False
     """Whether more records remain to be written to the table."""
@@ -23,3 +27,16 @@ class TableOutcome:
     size_bytes: int | None = None
     """The total size of the table's current files, including those for records that do not fit the schema. None if
     unknown."""
+    offsets: Mapping[int, int] | None = None
+    """The next offset of each partition, as committed to the table. A missing partition is at 0. None if unknown."""
+    rejected_records: int | None = None
+    """The number of records that are now in the table of rejected records. None if unknown."""
+    rejected_reason: str = ""
+    """Why one of the latest of those records was rejected."""
+    missed_offsets: int | None = None
+    """The total length of the table's gaps: offsets that the topic deleted before the table had them. None if
+    unknown."""
+    last_gap: str = ""
+    """A sentence that gives the partition and the offsets of the latest gap, or empty."""
+    last_gap_ms: int = 0
+    """When the latest gap was found, in Unix milliseconds."""

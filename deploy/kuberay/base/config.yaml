@@ -11,5 +11,5 @@ data:
     default_wal = "object"
     [wal]
     object = "object:"
-    # [catalog]       # for topics that are kept as tables (docs/data.md)
+    # [catalog]       # for topics that are kept as tables (docs/guides/tables.md)
     # type = "glue"
