@@ -39,6 +39,7 @@ from raylog.model.features import (
     PARTNERS_SINCE,
     REGISTRY_TABLES_SINCE,
     RETENTION_DEFAULTS_SINCE,
+    UPSERTS_SINCE,
     ZONE_PATHS_SINCE,
 )
 from raylog.model.ids import BrokerId, Changes, LeaderId, LogEpoch, TopicId
@@ -510,14 +511,22 @@ def _from_json(values: Mapping[str, Any]) -> Record:
 
 _SETTINGS_SINCE = {(PRODUCE_PATH, "auto"): ZONE_PATHS_SINCE, ("raylog.table.schema", "registry"): REGISTRY_TABLES_SINCE}
 """The values of topic settings that earlier versions reject."""
+_SETTING_NAMES_SINCE = {
+    "raylog.table.deletes": UPSERTS_SINCE,
+    "raylog.table.mode": UPSERTS_SINCE,
+    "raylog.table.transform": UPSERTS_SINCE,
+}
+"""The topic settings that earlier versions do not know."""
 
 
 def _since(record: Record) -> int:
     """Return the first metadata version that supports the record."""
     if isinstance(record, TopicCreated | TopicConfigured):
         settings = {(name, value.strip()) for name, value in record.configs.items()}
-        if newer := settings & _SETTINGS_SINCE.keys():
-            return max(_SETTINGS_SINCE[each] for each in newer)
+        newer = [_SETTINGS_SINCE[each] for each in settings & _SETTINGS_SINCE.keys()]
+        newer += [_SETTING_NAMES_SINCE[name] for name in record.configs.keys() & _SETTING_NAMES_SINCE.keys()]
+        if newer:
+            return max(newer)
     return _SINCE.get(type(record), 0)
 
 

@@ -37,6 +37,8 @@ HANDOVER_CONFIGS_SINCE: Final = 13
 """The first version in which every leader can receive the settings of the partitions that it must hand over."""
 PARTNERS_SINCE: Final = 14
 """The first version with partner brokers, and in which all roles support the paths and reports that build on them."""
+UPSERTS_SINCE: Final = 14
+"""The first version with the settings of upsert tables. Earlier table tasks would ignore them and append."""
 
 FEATURES_BY_VERSION: Final = {
     6: "manual replica assignments, replication factors, per-broker settings, client metrics subscriptions",
@@ -49,7 +51,8 @@ FEATURES_BY_VERSION: Final = {
     "zone; raylog.table.schema=registry",
     13: "index pages, with which failover and memory do not depend on retained bytes; standby clusters, branches and "
     "backups that know the retention defaults of the configuration file",
-    14: "partner brokers, which balance the gateways and keep the requests per byte constant as the cluster grows",
+    14: "partner brokers, which balance the gateways and keep the requests per byte constant as the cluster grows; "
+    "upsert tables and raylog.table.transform",
 }
 """The features that each metadata version introduces."""
 

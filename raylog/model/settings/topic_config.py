@@ -174,13 +174,21 @@ TOPIC_CONFIGS: Final = table(
          "How often new records are added to the topic's Iceberg table. A longer interval produces fewer, larger "
          "files.",
          check=at_least(1_000)),
+    _key("raylog.table.deletes", _S, "position",
+         "How an upsert table removes old rows. 'position' writes position delete files. 'copy-on-write' rewrites the "
+         "affected data files, which costs much more, for query engines that cannot read delete files.",
+         check=one_of("position", "copy-on-write")),
+    _key("raylog.table.mode", _S, "append",
+         "'append' gives the topic's Iceberg table a row for each record. 'upsert' keeps the latest row of each key, "
+         "and a tombstone deletes its key's row.",
+         check=one_of("append", "upsert")),
     _key("raylog.table.partitioning", _S, "day",
          "The granularity at which the topic's Iceberg table is partitioned by record timestamp. A change applies "
-         "only to new files.",
+         "only to new files. Upsert tables ignore this.",
          check=one_of("none", "hour", "day", "month", "year")),
     _key("raylog.table.retention.ms", _L, -1,
          "A data file is removed from the topic's Iceberg table once all its records are older than this. -1 keeps "
-         "records forever.",
+         "records forever. Upsert tables ignore this.",
          check=at_least(-1)),
     _key("raylog.table.schema", _S, "bytes",
          "How keys and values map to the columns of the topic's Iceberg table. 'bytes' and 'text' create one column "
@@ -188,6 +196,10 @@ TOPIC_CONFIGS: Final = table(
          "the same and sets the column types. An inline Avro schema decodes Avro values, and 'registry' (or "
          "'avro') looks up each value's Avro, Protobuf or JSON schema in the schema registry.",
          check=_table_schema),
+    _key("raylog.table.transform", _S, "none",
+         "'debezium' unwraps Debezium's change events, so that the topic's Iceberg table has the source table's "
+         "columns and types.",
+         check=one_of("none", "debezium")),
     _key(WAL, _S, "",
          "The topic's WAL class, such as 'file' or 'object', which determines when a record is acknowledged. Empty "
          "means the class that was the cluster's default when the topic was created or this setting was removed. "
@@ -261,11 +273,14 @@ class TopicConfig:
     produce_path: ProducePath
     table: Literal["off", "iceberg"]
     table_delay_ms: int
+    table_deletes: Literal["position", "copy-on-write"]
+    table_mode: Literal["append", "upsert"]
     table_partitioning: Literal["none", "hour", "day", "month", "year"]
     table_retention_ms: int
     """Negative means unlimited."""
     table_schema: str
     """One of ``TABLE_SCHEMAS``, a JSON Schema, or an Avro schema."""
+    table_transform: Literal["none", "debezium"]
 
     @property
     def compacted(self) -> bool:

@@ -35,9 +35,12 @@ def test_every_setting_of_kafka_is_known() -> None:
         "raylog.produce.path",
         "raylog.table",
         "raylog.table.delay.ms",
+        "raylog.table.deletes",
+        "raylog.table.mode",
         "raylog.table.partitioning",
         "raylog.table.retention.ms",
         "raylog.table.schema",
+        "raylog.table.transform",
     }
 
 
