@@ -1,12 +1,13 @@
 """The controller's metrics."""
 
-from collections.abc import Mapping, Set
+from collections.abc import Mapping, Sequence, Set
 
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
 
 from raylog.controller.metadata.state import MetadataState
 from raylog.model.ids import LeaderId, TopicPartition
 from raylog.model.limits import GarbageLimits
+from raylog.model.tables import TableOutcome
 from raylog.storage.erasure_objects import ErasureStatus
 
 _SECONDS = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30)
@@ -51,6 +52,16 @@ class ControllerMetrics:
         self._tables_behind = gauge(
             "tables_behind_seconds", "Time since the Iceberg table with the largest lag was last up to date."
         )
+        self._tables_rejected = gauge(
+            "tables_rejected_records",
+            "Number of records that are in tables of rejected records. It falls when they are retried or deleted.",
+        )
+        self._tables_missed = gauge(
+            "tables_missed_offsets", "Number of offsets that topics deleted before their Iceberg tables had them."
+        )
+        self._tables_gap_time = gauge(
+            "tables_last_gap_time_seconds", "Unix time at which an Iceberg table last skipped deleted offsets, or 0."
+        )
         self._source_failing = gauge(
             "source_failing",
             "1 while a standby cluster cannot read its primary's bucket. 'raylog standby status' shows the reason.",
@@ -93,9 +104,12 @@ class ControllerMetrics:
             registry=registry,
         )
 
-    def show_tables(self, number: int, failing: int, behind_s: float) -> None:
-        self._tables.set(number)
-        self._tables_failing.set(failing)
+    def show_tables(self, outcomes: Sequence[TableOutcome], behind_s: float) -> None:
+        self._tables.set(len(outcomes))
+        self._tables_failing.set(sum(bool(outcome.fault) for outcome in outcomes))
+        self._tables_rejected.set(sum(outcome.rejected_records or 0 for outcome in outcomes))
+        self._tables_missed.set(sum(outcome.missed_offsets or 0 for outcome in outcomes))
+        self._tables_gap_time.set(max((outcome.last_gap_ms for outcome in outcomes), default=0) / 1000)
         self._tables_behind.set(behind_s)
 
     def show_erasure(self, status: ErasureStatus, limits: GarbageLimits) -> None:

@@ -10,7 +10,7 @@ import asyncio
 import math
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping
 from contextlib import suppress
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from functools import lru_cache
 
 from raylog.controller.metadata.indexes import Trait
@@ -122,9 +122,7 @@ class TableSchedule:
         if table is None:
             return
         table.is_running = False
-        if outcome.size_bytes is None:
-            outcome = replace(outcome, size_bytes=table.outcome.size_bytes)
-        table.outcome = outcome
+        table.outcome = outcome.after(table.outcome)
         if outcome.is_lost:
             table.due_s = now_s + _RETRY_S
         elif not outcome.is_behind:
@@ -142,8 +140,8 @@ class TableSchedule:
         self._batches.discard(batch)
 
     def describe(self, names: Mapping[TopicId, str], now_s: float) -> list[dict[str, object]]:
-        """Return the JSON-serialisable status of each topic's Iceberg table: its write interval, lag, error and
-        size."""
+        """Return the JSON-serialisable status of each topic's Iceberg table: its write interval, lag, error, size,
+        rejected records and gaps."""
         return [
             {
                 "topic": names[topic],
@@ -151,6 +149,11 @@ class TableSchedule:
                 "behind_s": round(now_s - table.up_to_date_s, 3),
                 "fault": table.outcome.fault,
                 "size_bytes": table.outcome.size_bytes,
+                "rejected_records": table.outcome.rejected_records,
+                "rejected_reason": table.outcome.rejected_reason,
+                "missed_offsets": table.outcome.missed_offsets,
+                "last_gap": table.outcome.last_gap,
+                "last_gap_ms": table.outcome.last_gap_ms,
             }
             for topic, table in self._tables.items()
             if topic in names
@@ -161,9 +164,9 @@ class TableSchedule:
         seconds since it was last up to date."""
         return max((now_s - table.up_to_date_s for table in self._tables.values()), default=0.0)
 
-    def failing(self) -> int:
-        """Return the number of Iceberg tables whose last write failed."""
-        return sum(bool(table.outcome.fault) for table in self._tables.values())
+    def outcomes(self) -> list[TableOutcome]:
+        """Return the latest outcome of each Iceberg table."""
+        return [table.outcome for table in self._tables.values()]
 
 
 class TableRounds:
@@ -205,7 +208,7 @@ class TableRounds:
         delays_s = {topic.topic_id: _delay_s(topic.configs.get(_DELAY)) for topic in topics}
         now_s = self._clock.monotonic()
         batches = self._schedule.due(delays_s, now_s)
-        self._metrics.show_tables(len(delays_s), self._schedule.failing(), self._schedule.behind_s(now_s))
+        self._metrics.show_tables(self._schedule.outcomes(), self._schedule.behind_s(now_s))
         return batches
 
     async def _run_task(self, batch: TableBatch, write: Write) -> None:

@@ -1,13 +1,15 @@
 """Status values for the Iceberg tables of topics."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 from raylog.model.sent import sent
 
 TABLE_RESOURCE: Final = 104
 """A Raylog-specific resource type, for which DescribeConfigs returns the tables from ``ControllerClient.status``."""
+GAPS_PROPERTY: Final = "raylog.gaps"
+"""The table property that lists the latest gaps."""
 
 
 @sent()
@@ -40,3 +42,17 @@ class TableOutcome:
     """A sentence that gives the partition and the offsets of the latest gap, or empty."""
     last_gap_ms: int = 0
     """When the latest gap was found, in Unix milliseconds."""
+
+    def after(self, earlier: "TableOutcome") -> "TableOutcome":
+        """Return this outcome with the size, rejections and gaps of an earlier one wherever its own are unknown."""
+        rejections = earlier if self.rejected_records is None else self
+        gaps = earlier if self.missed_offsets is None else self
+        return replace(
+            self,
+            size_bytes=earlier.size_bytes if self.size_bytes is None else self.size_bytes,
+            rejected_records=rejections.rejected_records,
+            rejected_reason=rejections.rejected_reason,
+            missed_offsets=gaps.missed_offsets,
+            last_gap=gaps.last_gap,
+            last_gap_ms=gaps.last_gap_ms,
+        )

@@ -141,17 +141,19 @@ def test_tables_left_unwritten_by_a_failed_task_are_retried_soon() -> None:
     (batch,) = schedule.due({FAST: 60.0, SLOW: 60.0}, 0)
     schedule.record_outcome(batch, FAST, DONE, 1)
     schedule.ended(batch, 1, "There is no catalog.")
-    assert schedule.failing() == 1
+    assert [outcome.fault for outcome in schedule.outcomes()] == ["", "There is no catalog."]
     assert schedule.due({FAST: 60.0, SLOW: 60.0}, 5) == []
     (again,) = schedule.due({FAST: 60.0, SLOW: 60.0}, 6)
     assert (again.topics, again.is_isolated) == ((SLOW,), False)
 
 
-def test_the_schedule_reports_each_tables_lag_fault_and_size() -> None:
+def test_the_schedule_reports_each_tables_lag_and_fault_and_keeps_its_last_known_figures() -> None:
     schedule = TableSchedule()
     (batch,) = schedule.due({FAST: 3.0}, 10)
     assert schedule.behind_s(12) == 2
-    finish(schedule, batch, 12)
+    rejections = {"rejected_records": 2, "rejected_reason": "It is not JSON."}
+    gaps = {"missed_offsets": 3, "last_gap": "Partition 0 lacks the offsets 0 to 2.", "last_gap_ms": 9}
+    finish(schedule, batch, 12, TableOutcome(size_bytes=5, **rejections, **gaps))
     (batch,) = schedule.due({FAST: 3.0}, 13)
     finish(schedule, batch, 14, TableOutcome(fault="It belongs to somebody else."))
     expected = {
@@ -160,6 +162,8 @@ def test_the_schedule_reports_each_tables_lag_fault_and_size() -> None:
         "behind_s": 10,
         "fault": "It belongs to somebody else.",
         "size_bytes": 5,
+        **rejections,
+        **gaps,
     }
     assert schedule.describe({FAST: "fast"}, 20) == [expected]
     assert schedule.due({}, 21) == []
