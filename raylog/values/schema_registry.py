@@ -13,6 +13,7 @@ from functools import cache
 from typing import Any, Final
 from uuid import UUID
 
+import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
@@ -44,20 +45,22 @@ def schema_id(value: bytes) -> tuple[int | UUID, int]:
     raise MisfitError("The value does not begin with the number of a schema.")
 
 
-def with_ids(values: pa.Array, headers: pa.Array) -> pa.Array:
+def with_ids(values: pa.Array, headers: pa.Array, header: str = _HEADER) -> pa.Array:
     """Return the record values with their schema ids in front, where the decoders expect them.
 
     Some serialisers put the id in a record header instead. The last such header is prepended to the record's value.
     Values without that header are unchanged.
     """
-    names = headers.flatten().field("key")
-    if not pc.any(pc.equal(names, _HEADER)).as_py():
+    pairs = headers.flatten()
+    is_id = pc.and_(pc.equal(pairs.field("key"), header), pc.greater(pc.binary_length(pairs.field("value")), 0))
+    if not pc.any(is_id).as_py():
         return values
-    found = []
-    for value, pairs in zip(values.to_pylist(), headers.to_pylist(), strict=True):
-        ids = [pair["value"] for pair in pairs or () if pair["key"] == _HEADER and pair["value"]]
-        found.append(ids[-1] + value if ids and value is not None else value)
-    return pa.array(found, values.type)
+    records = np.repeat(np.arange(len(headers)), headers.value_lengths().fill_null(0).to_numpy())
+    found = pc.indices_nonzero(is_id).to_numpy().astype(np.int64)
+    last = np.full(len(values), -1)
+    np.maximum.at(last, records[found], found)
+    ids = pairs.field("value").take(pa.array(last, mask=last < 0)).fill_null(b"").cast(values.type)
+    return pc.binary_join_element_wise(ids, values, pa.scalar(b"", values.type))
 
 
 class SchemaRegistry:
