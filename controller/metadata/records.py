@@ -514,6 +514,7 @@ _SETTINGS_SINCE = {(PRODUCE_PATH, "auto"): ZONE_PATHS_SINCE, ("raylog.table.sche
 _SETTING_NAMES_SINCE = {
     "raylog.table.deletes": UPSERTS_SINCE,
     "raylog.table.mode": UPSERTS_SINCE,
+    "raylog.table.retry": UPSERTS_SINCE,
     "raylog.table.transform": UPSERTS_SINCE,
 }
 """The topic settings that earlier versions do not know."""

@@ -32,6 +32,7 @@ from raylog.client.topics import (
 )
 from raylog.model.errors import InvalidError, RaylogError
 from raylog.model.runtime.clock import SystemClock
+from raylog.model.settings.topic_config import TABLE, TABLE_RETRY, has_table
 
 topics = typer.Typer(help="List, create, configure, delete and restore topics.", no_args_is_help=True)
 
@@ -266,3 +267,25 @@ def partitions(
     if json:
         return print_json({"name": name, "partitions": count})
     note(f"The topic '{name}' has {count} partitions now.")
+
+
+@topics.command("retry-rejected")
+@on_cluster(10)
+def retry_rejected(cluster: Cluster, name: Topic, json: Json = False) -> None:
+    """Retry the records that a topic's Iceberg table has rejected.
+
+    Fix the cause first, such as a wrong raylog.table.schema or a schema that the registry lacks. From the table's next
+    write on, the cluster moves the records that now fit out of the table of rejected records, even if the topic no
+    longer has them. This needs the permission AlterConfigs on the topic.
+    """
+    cluster.metadata(name)
+    settings = {key: str(entry.value) for key, entry in settings_of(cluster, [name])[name].items()}
+    if not has_table(settings):
+        raise InvalidError(f"The topic '{name}' is not written to a table: set {TABLE}=iceberg first.")
+    if TABLE_RETRY not in settings:
+        raise InvalidError("This cluster cannot retry rejected records: upgrade it first.")
+    # A counter would repeat an earlier request after a tool has reset the topic's settings.
+    alter_settings(cluster, name, {TABLE_RETRY: str(SystemClock().wall_ms())}, [])
+    if json:
+        return print_json({"name": name, "requested": True})
+    note(f"The next write of the table of '{name}' starts the retry. 'raylog doctor' shows what remains rejected.")

@@ -176,7 +176,8 @@ def parent_fault_of(cluster: Cluster) -> str:
 
 
 def tables_of(cluster: Cluster) -> list[dict[str, Any]]:
-    """Return the lag, size and any fault of each topic's Iceberg table."""
+    """Return the lag, size and any fault of each topic's Iceberg table. From 0.4 on, a cluster also reports its
+    rejected records, gaps and held bytes."""
     return list(_fetch_report(cluster, TABLE_RESOURCE, ""))
 
 

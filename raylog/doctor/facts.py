@@ -283,7 +283,9 @@ class ClusterFacts:
     links: Sequence[Mapping[str, Any]] = ()
     """The status of each link, as ``raylog link status --json`` shows it."""
     tables: Sequence[Mapping[str, Any]] = ()
-    """The lag, size and any fault of each topic's Iceberg table (``raylog.client.controller.tables_of``)."""
+    """The status of each topic's Iceberg table (``raylog.client.controller.tables_of``)."""
+    now_s: float = 0.0
+    """The Unix time at which the facts were collected."""
     producers: Sequence[Producer] = ()
     """The producers that gateways have seen recently."""
     zone_costs: Sequence[ZoneCost] = ()

@@ -44,6 +44,8 @@ def use_every_command(raylog, address, source, registry):
     _transactions(raylog, address)
     _schemas(raylog, f"--registry {registry}")
     _links(raylog, source)
+    raylog(f"topics create facts --config raylog.table=iceberg --bootstrap-server {source}", "facts")
+    raylog(f"topics retry-rejected facts --bootstrap-server {source}", "starts the retry")
     _operations(raylog, ray, f"--metrics http://{metrics}/metrics")
     _console(raylog)
     _buckets(raylog)

@@ -42,6 +42,7 @@ COMMANDS = {
     "consume": ("orders --from-beginning --exit", 0, r"\Aone\n\Z"),
     "topics describe": ("orders", 0, "orders"),
     "topics configs": ("orders --all", 0, "retention.ms"),
+    "topics retry-rejected": ("orders", 1, "not written to a table"),
     "topics restore": ("missing", 1, "retains no deleted topic"),
     "groups reset-offsets": ("readers --topic orders --to earliest", 0, "orders"),
     "groups list": ("", 0, "readers"),

@@ -13,11 +13,12 @@ import hashlib
 import json
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import asdict
-from typing import Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple, TypeVar, cast
 
 from kio.schema.errors import ErrorCode
 
 from raylog.gateway.context import RequestContext
+from raylog.model.acls import Operation, Resource
 from raylog.model.admin import (
     BALANCE_RESOURCE,
     BRANCH_RESOURCE,
@@ -102,7 +103,12 @@ async def _past(context: RequestContext, _name: str) -> object:
 
 
 async def _tables(context: RequestContext, _name: str) -> object:
-    return (await context.services.controller.status()).get("tables", [])
+    tables = cast(list[dict[str, Any]], (await context.services.controller.status()).get("tables", []))
+    # The reason for a rejection may quote the record.
+    return [
+        table if context.may(Operation.READ, Resource.TOPIC, table["topic"]) else {**table, "rejected_reason": ""}
+        for table in tables
+    ]
 
 
 async def _upgrade(context: RequestContext, _name: str) -> object:

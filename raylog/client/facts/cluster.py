@@ -317,6 +317,7 @@ def _sample_cluster(cluster: Cluster, metrics: Sequence[str] | None, seconds: fl
         down_leaders=second.found.get("leader processes", {}),
         links=second.found.get("links", ()),
         tables=second.found.get("tables", ()),
+        now_s=time.time(),
         producers=second.found.get("producers", ()),
         zone_costs=second.found.get("traffic between zones", ()),
         branches=second.found.get("branches", ()),

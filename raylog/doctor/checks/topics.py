@@ -1,4 +1,4 @@
-"""Checks for conflicting or ineffective topic settings, lagging Iceberg tables, and failing links."""
+"""Checks for conflicting or ineffective topic settings, and failing links."""
 
 from collections.abc import Callable, Iterator
 from typing import Final
@@ -7,9 +7,6 @@ from raylog.doctor.facts import ClusterFacts, Topic
 from raylog.doctor.findings import Finding, Severity, age, checks, count, quoted, some
 from raylog.model.standby import PRIMARY_LINK
 
-_LATE_S: Final = 300.0
-"""How far a table may lag beyond its configured delay. A write round takes half a minute, and files are merged
-occasionally."""
 _RETENTION_CHECK_INTERVAL: Final = "log.retention.check.interval.ms"
 _REQUEST: Final = "socket.request.max.bytes"
 _RETENTION_SETTINGS: Final = ("retention.ms", "retention.bytes")
@@ -39,36 +36,6 @@ def faults_of_links(cluster: ClusterFacts) -> Iterator[Finding]:
         for what, fault in faults:
             if fault:
                 yield Finding(what=what, evidence=fault, command=cluster.command("link status", link["name"]))
-
-
-@checks(ClusterFacts)
-def tables_that_cannot_be_written(cluster: ClusterFacts) -> Iterator[Finding]:
-    for table in cluster.tables:
-        # Failed writes are retried, so ignore them while the table is within its configured delay.
-        if table["fault"] and table["behind_s"] > table["delay_s"]:
-            yield Finding(
-                what=f"The table of topic {quoted(table['topic'])} has had no new records for "
-                f"{age(table['behind_s'])}.",
-                evidence=table["fault"],
-                advice="The table catches up automatically once the cause is fixed. To stop writing the table "
-                "instead, run:",
-                command=cluster.command("topics configs --unset raylog.table", table["topic"]),
-                about=("topics", table["topic"]),
-            )
-
-
-@checks(ClusterFacts)
-def tables_that_fall_behind(cluster: ClusterFacts) -> Iterator[Finding]:
-    for table in cluster.tables:
-        if not table["fault"] and table["behind_s"] > table["delay_s"] + _LATE_S:
-            delay_ms = round(5000 * table["delay_s"])
-            yield Finding(
-                what=f"The table of topic {quoted(table['topic'])} is {age(table['behind_s'])} behind.",
-                evidence=f"It should be {age(table['delay_s'])} behind at most.",
-                advice="Add CPUs to the cluster, or write larger files less often:",
-                command=cluster.command(f"topics configs --set raylog.table.delay.ms={delay_ms}", table["topic"]),
-                about=("topics", table["topic"]),
-            )
 
 
 @checks(ClusterFacts)

@@ -43,6 +43,7 @@ _DAY_MS: Final = 86_400_000
 TAKES_DEAD_LETTERS: Final = "errors.deadletterqueue.group.enable"
 PRODUCE_PATH: Final = "raylog.produce.path"
 TABLE: Final = "raylog.table"
+TABLE_RETRY: Final = "raylog.table.retry"
 WAL: Final = "raylog.wal"
 BYTE_ORDER_MARK: Final = "\ufeff"
 """The character that Windows editors put at the start of a text file."""
@@ -190,6 +191,10 @@ TOPIC_CONFIGS: Final = table(
          "A data file is removed from the topic's Iceberg table once all its records are older than this. -1 keeps "
          "records forever. Upsert tables ignore this.",
          check=at_least(-1)),
+    _key(TABLE_RETRY, _L, 0,
+         "Whenever this changes to another positive number, the records that the topic's Iceberg table has rejected "
+         "are tried again. `raylog topics retry-rejected` sets it.",
+         check=at_least(0)),
     _key("raylog.table.schema", _S, "bytes",
          "How keys and values map to the columns of the topic's Iceberg table. 'bytes' and 'text' create one column "
          "for each. 'json' parses values as JSON objects and creates a column per field. An inline JSON Schema does "
@@ -278,6 +283,7 @@ class TopicConfig:
     table_partitioning: Literal["none", "hour", "day", "month", "year"]
     table_retention_ms: int
     """Negative means unlimited."""
+    table_retry: int
     table_schema: str
     """One of ``TABLE_SCHEMAS``, a JSON Schema, or an Avro schema."""
     table_transform: Literal["none", "debezium"]

@@ -167,7 +167,7 @@ def test_the_schedule_reports_each_tables_lag_and_fault_and_keeps_its_last_known
     }
     assert schedule.describe({FAST: "fast"}, 20) == [expected]
     assert schedule.due({}, 21) == []
-    assert (schedule.describe({FAST: "fast"}, 21), schedule.behind_s(21), schedule.failing()) == ([], 0, 0)
+    assert (schedule.describe({FAST: "fast"}, 21), schedule.behind_s(21), schedule.outcomes()) == ([], 0, [])
 
 
 @pytest.mark.parametrize("later_s", [10, 100])

@@ -176,7 +176,7 @@ def reaching(error: str) -> ClusterFacts:
 
 def tables(**changes: Any) -> ClusterFacts:
     one = {"topic": "orders", "delay_s": 60.0, "behind_s": 59.0, "fault": "", "size_bytes": 5}
-    return ClusterFacts(tables=[{**one, **changes}])
+    return ClusterFacts(tables=[{**one, **changes}], now_s=7 * 86_400)
 
 
 def producer(**changes: Any) -> ClusterFacts:
@@ -337,7 +337,23 @@ CASES: list[tuple[str, Any, str, Any]] = [
         "no catalog",
         tables(fault="Once."),
     ),
-    ("tables-that-fall-behind", tables(behind_s=361), "raylog.table.delay.ms=300000 orders", tables(behind_s=300)),
+    ("tables-that-fall-behind", tables(behind_s=361), "upgrade the cluster", tables(behind_s=300)),
+    ("tables-that-fall-behind", tables(behind_s=361, rejected_records=0), "add CPUs", tables(behind_s=361, fault="No")),
+    ("tables-that-fall-behind", tables(behind_s=361, delay_s=1, rejected_records=0), "delay.ms=60000 orders", tables()),
+    ("tables-that-hold-records", tables(behind_s=361, held_bytes=2**31), "2.0 GiB", tables(held_bytes=2**31)),
+    (
+        "tables-that-reject-records",
+        tables(rejected_records=2, rejected_reason=""),
+        "raylog topics retry-rejected orders",
+        tables(rejected_records=0),
+    ),
+    ("tables-that-reject-records", tables(rejected_records=1, rejected_reason="\x1b[2J"), r"'\x1b[2J'", tables()),
+    (
+        "tables-with-gaps",
+        tables(missed_offsets=3, last_gap="Partition 0.", last_gap_ms=1),
+        "3 offsets",
+        tables(missed_offsets=3, last_gap="Partition 0.", last_gap_ms=0),
+    ),
     ("missing-nodes", balance(missing_nodes=["b", "c"]), "Nodes are missing: b, c.", balance(missing_nodes=[])),
     ("unreachable-advertised-addresses", reaching("timed out"), "timed out", reaching("")),
     ("nobody-has-to-log-in", access(), "The cluster advertises 10.0.0.7:9092", access("127.0.0.1")),

@@ -39,6 +39,7 @@ def test_every_setting_of_kafka_is_known() -> None:
         "raylog.table.mode",
         "raylog.table.partitioning",
         "raylog.table.retention.ms",
+        "raylog.table.retry",
         "raylog.table.schema",
         "raylog.table.transform",
     }
