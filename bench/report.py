@@ -25,6 +25,7 @@ PAGES = (
     _ROOT / "docs" / "elasticity.md",
     _ROOT / "docs" / "scale.md",
     _ROOT / "docs" / "guides" / "lab.md",
+    _ROOT / "docs" / "guides" / "tables.md",
 )
 RESULTS = _ROOT / "bench" / "results"
 

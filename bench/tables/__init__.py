@@ -1,0 +1,1 @@
+"""Measures how fast topics become Iceberg tables. Each part's module describes its method."""
