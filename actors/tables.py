@@ -1,10 +1,11 @@
 """Writes topics to their Iceberg tables in Ray tasks. The logic is in raylog/tables.
 
-The tasks access only the bucket and the catalog, so Ray chooses their nodes.
+Each task is the committer of its tables, and starts further tasks for large backlogs (actors/table_tasks.py). It
+accesses only the bucket and the catalog, so Ray chooses its node.
 """
 
 import asyncio
-from collections.abc import AsyncGenerator, Collection, Iterator
+from collections.abc import AsyncGenerator, Collection, Iterator, Mapping
 from contextlib import aclosing
 from functools import partial
 
@@ -31,6 +32,8 @@ class RayTables:
     def __init__(self, config: ClusterConfig, nodes: RayNodes) -> None:
         self._config = config
         self._nodes = nodes
+        self._suspects: set[TopicId] = set()
+        """The topics whose last task died."""
 
     async def write(self, topics: Collection[TopicId]) -> AsyncGenerator[tuple[TopicId, TableOutcome], None]:
         """Write the topics' Iceberg tables in one Ray task, and yield each table's outcome as it finishes.
@@ -42,7 +45,10 @@ class RayTables:
         """
         left, begun = set(topics), set[TopicId]()
         options = {**self._nodes.for_batch_work(), "num_returns": "streaming"}
-        submit = partial(submit_task, write_in_task, self._config, topics, **options)
+        # A mapping is also the collection of topics that a node with an earlier release expects.
+        suspicions = {topic: topic in self._suspects for topic in topics}
+        self._suspects -= left
+        submit = partial(submit_task, write_in_task, self._config, suspicions, **options)
         lost = "The task that writes the table was lost"
         try:
             async with aclosing(task_results(submit, lost, _TABLE_S_MAX)) as progress:
@@ -53,6 +59,7 @@ class RayTables:
                         yield topic, outcome
         except LostTaskError as error:
             suspects = begun & left or left
+            self._suspects |= suspects
             for topic in left:
                 is_lost = topic in suspects
                 yield topic, TableOutcome(is_behind=True, is_lost=is_lost, fault=str(error) if is_lost else "")
@@ -70,6 +77,7 @@ def write_in_task(config: ClusterConfig, topics: Collection[TopicId]) -> Iterato
 
 async def _write(config: ClusterConfig, topics: Collection[TopicId]) -> AsyncGenerator[TableProgress, None]:
     setup = set_up_role(config, "tables", this_node().name)
+    from raylog.actors.table_tasks import RayTasks, read_in_task
     from raylog.bucket.source import Source
     from raylog.bucket.split_reader import SplitReader
     from raylog.tables.catalog import open_catalog
@@ -87,6 +95,9 @@ async def _write(config: ClusterConfig, topics: Collection[TopicId]) -> AsyncGen
         if registry is not None:
             registry.forget_misfits()
         tables = TableRound(catalog, namespace, source, reader, registry, clock=setup.clock, log=setup.log)
+        tables.tasks = RayTasks(setup, tables.show_progress)
+        tables.read_in_task = partial(read_in_task, config)
+        tables.suspects = {topic for topic in topics if isinstance(topics, Mapping) and topics[topic]}
         async with aclosing(tables.run(topics)) as progress:
             async for each in progress:
                 yield each

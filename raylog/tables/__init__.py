@@ -1,7 +1,9 @@
 """Maintains Apache Iceberg tables of topics.
 
 - ``rounds`` brings the tables up to date, using ``records`` to read from the bucket.
-- ``topic_tables`` manages a topic's main table and its table of rejected records.
+- ``catch_up`` writes one table's backlog: ``planner`` divides it, and ``tasks`` write the ``portions`` to a ``target``.
+- ``topic_tables`` commits to a topic's main table, in one of the ``modes``, and to its table of rejected records.
+- ``maintenance`` deletes and merges files.
 - ``topic_table`` wraps one Iceberg table and tracks the offsets that it has reached.
 - ``columns`` converts records to rows.
 - ``stored_schemas`` reads the built-in schema registry's schemas from the bucket.

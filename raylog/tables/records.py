@@ -4,8 +4,8 @@ Gateways do not fully parse batches, so a faulty producer can store an unreadabl
 table, such a batch is returned as a single record whose value is the raw batch, together with the reason.
 """
 
-from collections.abc import AsyncGenerator, Iterator
-from typing import Final
+from collections.abc import AsyncGenerator, Callable, Coroutine, Generator, Iterator
+from typing import Any, Final
 
 import pyarrow as pa
 
@@ -17,6 +17,28 @@ from raylog.protocol.batch import BatchHeader, has_valid_crc, headers
 
 _COLUMNS: Final = tuple(name for name in SCHEMA.names if name != "topic")
 NO_RECORDS: Final = pa.schema([SCHEMA.field(name) for name in _COLUMNS]).empty_table()
+
+Read = Callable[[Split], Generator[tuple[pa.Table, str], None, None]]
+"""A blocking form of ``read``."""
+
+
+def read_blocking(
+    run: Callable[[Coroutine[Any, Any, Any]], Any], reader: SplitReader, split: Split
+) -> Generator[tuple[pa.Table, str], None, None]:
+    """Iterate over ``read``. ``run`` runs a coroutine on the reader's event loop, and waits for its result."""
+    found = read(reader, split)
+
+    async def following() -> tuple[pa.Table, str] | None:
+        return await anext(found, None)
+
+    async def close() -> None:
+        await found.aclose()
+
+    try:
+        while (one := run(following())) is not None:
+            yield one
+    finally:
+        run(close())
 
 
 async def read(reader: SplitReader, split: Split) -> AsyncGenerator[tuple[pa.Table, str], None]:

@@ -1,18 +1,16 @@
 """Brings Iceberg tables up to date with their topics, reading records only from the bucket.
 
-A round is one pass over the tables. It commits records in portions, so a crash loses at most one portion of work per
-table.
+A round is one pass over the tables. Each table's committer runs in a thread (``catch_up``).
 """
 
 import asyncio
 from collections.abc import AsyncGenerator, Collection
 from contextlib import nullcontext
-from dataclasses import KW_ONLY, dataclass
+from dataclasses import KW_ONLY, dataclass, replace
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
-import pyarrow as pa
-
-from raylog.bucket.log_range import LogRange, log_range, splits
+from raylog.bucket.log_range import LogRange, log_range
 from raylog.bucket.source import Source
 from raylog.bucket.split_reader import SplitReader
 from raylog.controller.metadata.entities import TopicState
@@ -29,8 +27,11 @@ from raylog.model.text.urls import redact
 from raylog.registry.sources import StoredSchemas
 from raylog.registry.state import RegistryState
 from raylog.tables.catalog import Namespace
-from raylog.tables.records import NO_RECORDS, next_offsets, read
+from raylog.tables.catch_up import CatchUp
+from raylog.tables.records import Read, read_blocking
+from raylog.tables.reports import outcome_of
 from raylog.tables.stored_schemas import read_schemas
+from raylog.tables.tasks import IN_PROCESS, CrashedError, Tasks
 from raylog.tables.topic_table import Owner
 from raylog.tables.topic_tables import TopicTables
 from raylog.values.schema_registry import SchemaRegistry
@@ -39,11 +40,13 @@ if TYPE_CHECKING:
     from pyiceberg.catalog import Catalog
 
 _SPLIT_BYTES: Final = 32 << 20
+"""A task gets records of at least this size in memory. The committer writes a smaller backlog itself."""
 _PORTION_BYTES: Final = 128 << 20
-"""Buffered records are committed to the table once they occupy this much memory."""
+"""A task gets records of up to this size in memory."""
 _CONCURRENT_TABLES: Final = 2
 _ROUND_S: Final = 30.0
 """A table that is still behind after this time continues in the next round, so that other tables get a turn."""
+_PROGRESS_S: Final = 30.0
 _FAULT_MAX: Final = 1_000
 """The maximum length of a reported error message, in characters."""
 
@@ -60,72 +63,88 @@ class TableRound:
     _: KW_ONLY
     clock: Clock
     log: RoleLogger
+    tasks: Tasks = IN_PROCESS
+    read_in_task: Read | None = None
+    """How ``tasks`` read from the bucket, if they run in other processes."""
+    suspects: Collection[TopicId] = ()
+    """The topics whose last round died."""
 
     def __post_init__(self) -> None:
         self._end_s = self.clock.monotonic() + _ROUND_S
         self._schemas: RegistryState | None = None
+        self._events: asyncio.Queue[tuple[TopicId, TableOutcome | None]] = asyncio.Queue()
+        self._running: set[TopicId] = set()
+        self._progress_s = self.clock.monotonic()
+
+    def show_progress(self) -> None:
+        """Have ``run`` repeat that a table has started, so that a long round is not mistaken for a hung one."""
+        if self._running and self.clock.monotonic() >= self._progress_s + _PROGRESS_S:
+            self._progress_s = self.clock.monotonic()
+            self._events.put_nowait((min(self._running), None))
 
     async def run(self, topics: Collection[TopicId]) -> AsyncGenerator[tuple[TopicId, TableOutcome | None], None]:
         """Bring the topics' Iceberg tables up to date. Yield (topic id, None) when a table's update starts, and (topic
         id, outcome) when it ends. Topics that no longer exist are skipped.
 
-        A table that has caught up is also maintained: expired files are deleted and small ones merged. A table that is
+        Each table is also maintained: expired files are deleted and small ones merged. A table that is
         far behind may need further calls, as its outcome shows. A failure in one table does not block the others.
         """
         places = asyncio.Semaphore(_CONCURRENT_TABLES)
-        events: asyncio.Queue[tuple[TopicId, TableOutcome | None]] = asyncio.Queue()
 
         async def write(topic: TopicState) -> None:
             async with places:
-                events.put_nowait((topic.topic_id, None))
-                events.put_nowait((topic.topic_id, await self._write(topic)))
+                self._running.add(topic.topic_id)
+                self._events.put_nowait((topic.topic_id, None))
+                self._events.put_nowait((topic.topic_id, await self._write(topic)))
+                self._running.discard(topic.topic_id)
 
         known = self.source.metadata.topics
         tasks = [start_background(write(known[topic])) for topic in topics if topic in known]
         try:
-            for _ in range(2 * len(tasks)):
-                yield await events.get()
+            left = len(tasks)
+            while left:
+                topic, outcome = await self._events.get()
+                left -= outcome is not None
+                yield topic, outcome
         finally:
             for task in tasks:
                 task.cancel()
             await wait_and_discard(tasks)
 
     async def _write(self, topic: TopicState) -> TableOutcome:
+        tables = None
         try:
-            return await self._catch_up(topic)
+            tables = await asyncio.to_thread(self._open, topic, await self._registry_for(topic))
+            return await self._catch_up(topic, tables)
+        except CrashedError as error:
+            outcome = TableOutcome(fault=str(error))
         except RetryError as error:
             self.log.info("table update postponed to the next round", extra=fields(topic=topic.name, reason=error))
-            return TableOutcome(is_behind=True)
+            outcome = TableOutcome(is_behind=True)
         except Exception as error:
             unexpected = None if is_expected(error) else error
             self.log.error("table update failed", exc_info=unexpected, extra=fields(topic=topic.name, error=error))
             fault = str(error) if isinstance(error, RaylogError) else redact(f"{type(error).__name__}: {error}")
-            return TableOutcome(fault=fault[:_FAULT_MAX])
+            outcome = TableOutcome(fault=fault[:_FAULT_MAX])
+        return outcome if tables is None else replace(outcome, offsets=tables.offsets)
 
-    async def _catch_up(self, topic: TopicState) -> TableOutcome:
-        tables = await asyncio.to_thread(self._open, topic, await self._registry_for(topic))
-        records: list[pa.Table] = []
-        ends: dict[int, int] = {}
-        for split in splits(self._ranges(topic, tables), _SPLIT_BYTES):
-            async for table, reason in read(self.reader, split):
-                if reason:
-                    if records:
-                        await asyncio.to_thread(tables.add, pa.concat_tables(records), ends)
-                    await asyncio.to_thread(tables.reject, table, next_offsets(table), reason)
-                    records, ends = [], {}
-                    continue
-                records.append(table)
-                ends |= next_offsets(table)
-                if sum(one.nbytes for one in records) >= _PORTION_BYTES:
-                    await asyncio.to_thread(tables.add, pa.concat_tables(records), ends)
-                    records, ends = [], {}
-                    if self.clock.monotonic() > self._end_s:
-                        return TableOutcome(is_behind=True, size_bytes=tables.size_bytes)
-            ends |= {at.piece.partition.partition: at.end_offset for at in split}
-        if ends:
-            await asyncio.to_thread(tables.add, pa.concat_tables([NO_RECORDS, *records]), ends)
+    async def _catch_up(self, topic: TopicState, tables: TopicTables) -> TableOutcome:
+        loop = asyncio.get_running_loop()
+        read = partial(read_blocking, lambda step: asyncio.run_coroutine_threadsafe(step, loop).result(), self.reader)
+        catch_up = CatchUp(
+            tables=tables,
+            tasks=self.tasks,
+            read_here=read,
+            read_in_task=self.read_in_task or read,
+            task_bytes_min=_SPLIT_BYTES,
+            task_bytes_max=_PORTION_BYTES,
+            is_suspect=topic.topic_id in self.suspects,
+            clock=self.clock,
+            end_s=self._end_s,
+        )
+        is_behind = await asyncio.to_thread(catch_up.run, self._ranges(topic, tables))
         await asyncio.to_thread(tables.tidy, self.clock.wall_ms())
-        return TableOutcome(size_bytes=tables.size_bytes)
+        return await asyncio.to_thread(outcome_of, tables.main, tables.rejected, is_behind=is_behind)
 
     async def _registry_for(self, topic: TopicState) -> SchemaRegistry | None:
         if self.registry is not None or effective(topic.configs).table_schema not in FROM_REGISTRY:
@@ -134,14 +153,16 @@ class TableRound:
             return None
         schemas = self._schemas = self._schemas or await read_schemas(stored, self.source, self.reader)
         subject = f"{topic.name}-value"
-        return SchemaRegistry(StoredSchemas(lambda: nullcontext(schemas), subject, may_lag=bool(stored.link)))
+        return SchemaRegistry(StoredSchemas(partial(nullcontext, schemas), subject, may_lag=bool(stored.link)))
 
     def _open(self, topic: TopicState, registry: SchemaRegistry | None) -> TopicTables:
         metadata = self.source.metadata
         owner = Owner(
             cluster_id=metadata.cluster_id, topic_id=topic.topic_id, others=metadata.topics.keys() - {topic.topic_id}
         )
-        return TopicTables(self.catalog, self.namespace, topic.name, owner, effective(topic.configs), registry)
+        return TopicTables(
+            self.catalog, self.namespace, topic.name, owner, effective(topic.configs), registry, self.tasks
+        )
 
     def _ranges(self, topic: TopicState, tables: TopicTables) -> list[LogRange]:
         """Return each partition's range of records that are in the bucket but not yet in the topic's Iceberg table.

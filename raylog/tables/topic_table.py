@@ -12,11 +12,12 @@ response was lost. Reopening the table reveals the outcome.
 import contextlib
 import json
 import re
-from collections.abc import Iterable, Mapping, Set
+from collections.abc import Iterable, Iterator, Mapping, Set
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
 import pyarrow as pa
+import pyarrow.compute as pc
 from pyiceberg.exceptions import (
     CommitFailedException,
     ForbiddenError,
@@ -32,14 +33,23 @@ from pyiceberg.table.update.snapshot import ExpireSnapshots
 
 from raylog.model.errors import InvalidError, RetryError
 from raylog.model.ids import TopicId
+from raylog.tables.target import Target
 
 if TYPE_CHECKING:
     from pyiceberg.catalog import Catalog
+    from pyiceberg.manifest import DataFile
     from pyiceberg.table import Table, Transaction
 
 Identifier = tuple[str, ...]
 """A table identifier: the namespace levels followed by the table name."""
 
+MERGE: Final = {"raylog.merge": "true"}
+"""The snapshot properties of an overwrite that changes no rows."""
+TIDIED: Final = "raylog.tidied-ms"
+_PARTITIONING: Final = "raylog.partitioning"
+"""The time unit that was last applied to the partition spec. Any other partition field is the user's."""
+_TIME_UNITS: Final = ("hour", "day", "month", "year")
+_FORMAT_VERSION_MAX: Final = 2
 _OFFSETS: Final = "raylog.offsets"
 _TOPIC_ID: Final = "raylog.topic-id"
 _CLUSTER_ID: Final = "raylog.cluster-id"
@@ -54,6 +64,10 @@ _PROPERTIES: Final = {
 }
 """Default table properties, which keep metadata small despite a snapshot every minute. Users may change them."""
 _INVALID_NAME_CHARACTER: Final = re.compile(r"[^A-Za-z0-9_]")
+
+
+class ConflictError(RetryError):
+    """Another writer has changed the table, or the response to a successful commit was lost."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -77,10 +91,18 @@ class TopicTable:
     """An open Iceberg table. A commit fails if another writer has changed the table since it was opened."""
 
     def __init__(self, table: "Table") -> None:
+        if (version := table.metadata.format_version) > _FORMAT_VERSION_MAX:
+            raise InvalidError(
+                f"The table {'.'.join(table.name())} has Iceberg format version {version}, but Raylog writes only "
+                "versions 1 and 2: rename the table, and Raylog starts a new one from the topic's oldest record."
+            )
         self.table = table
         table.catalog = _NoRetryCatalog(table.catalog)
         self.offsets: dict[int, int] = {int(each): at for each, at in json.loads(table.properties[_OFFSETS]).items()}
         """The next offset of each partition. The table has no records at or above these offsets."""
+        self._stored_offsets = table.properties[_OFFSETS]
+        self.next_properties: dict[str, str] = {}
+        """Properties to set in the next commit of offsets."""
 
     @classmethod
     def find(cls, catalog: "Catalog", identifier: Identifier, owner: Owner) -> "tuple[TopicTable | None, Identifier]":
@@ -144,39 +166,82 @@ class TopicTable:
         summary = None if snapshot is None else snapshot.summary
         return 0 if summary is None else int(summary["total-files-size"] or 0)
 
-    def append(self, rows: pa.Table, offsets: Mapping[int, int], partitioning: str) -> None:
-        """Append rows to the Iceberg table, adding columns and widening types as needed. The same commit stores
-        ``offsets``, the next offset to write for each Kafka partition. ``partitioning`` is the time unit by which new
-        files are partitioned, such as ``day``. The commit also expires old Iceberg snapshots.
+    @property
+    def target(self) -> Target:
+        """The table as tasks need it. It is small, however many snapshots and Kafka partitions there are."""
+        properties = {name: value for name, value in self.table.properties.items() if name != _OFFSETS}
+        update = {"snapshots": [], "snapshot_log": [], "metadata_log": [], "refs": {}, "current_snapshot_id": None}
+        update |= {"properties": properties, "schemas": [self.table.schema()]}
+        return Target(self.table.metadata.model_copy(update=update), self.table.io)
 
-        Raises RetryError if another writer has changed the table since it was opened.
+    @contextlib.contextmanager
+    def committing(self, offsets: Mapping[int, int]) -> Iterator["Transaction"]:
+        """Open a transaction that stores ``offsets``, the next offset of each Kafka partition, and expires old Iceberg
+        snapshots. The caller must add a snapshot, because only that makes concurrent writers conflict.
+
+        Raises ConflictError if another writer has changed the table since it was opened.
         """
+        if self.table.properties.get(_OFFSETS) != self._stored_offsets:  # a catalog's response may be newer
+            raise ConflictError("The table has changed since it was opened: it has other offsets.")
         after = {**self.offsets, **offsets}
-        present = {field.name: field.type for field in self.schema}
+        stored = json.dumps(after, separators=(",", ":"))
         expired = self._trim()
         with self.table.transaction() as change:
-            if any(present.get(field.name) != field.type for field in rows.schema):
-                with change.update_schema() as schema:
-                    schema.union_by_name(rows.schema)
-            _partition(change, partitioning)
             if expired:
                 ExpireSnapshots(change).by_ids(expired).commit()
-            change.set_properties({_OFFSETS: json.dumps(after, separators=(",", ":"))})
-            change.append(rows)
-        self.offsets = after
+            yield change
+            change.set_properties({**self.next_properties, _OFFSETS: stored})
+        self.offsets, self._stored_offsets, self.next_properties = after, stored, {}
 
-    def check(self) -> None:
-        """Check that the Iceberg table is writable: write a row of nulls without committing it, then make an empty
-        commit.
-
-        Use this to diagnose a failed write. The check involves no Kafka records, so if it raises too, a bad record was
-        not the cause.
-        """
-        self.table.transaction().append(
-            pa.table([pa.nulls(1, field.type) for field in self.schema], schema=self.schema)
-        )
+    @contextlib.contextmanager
+    def fencing(self) -> Iterator["Transaction"]:
+        """Open a transaction that also adds an empty snapshot, so that it conflicts with any concurrent writer."""
+        self._trim()
         with self.table.transaction() as change:
-            change.append(self.schema.empty_table())
+            yield change
+            _append(change, ())
+
+    def append(self, files: Iterable["DataFile"], offsets: Mapping[int, int]) -> None:
+        """Commit data files together with the next offsets. Raises ConflictError."""
+        with self.committing(offsets) as change:
+            _append(change, files)
+
+    def rebase(self) -> bool:
+        """After a conflict, continue from the table's current state if the files written so far still belong there.
+        That is so after a commit by another engine, but not after another Raylog writer's records or maintenance."""
+
+        def basis(table: "Table") -> tuple[object, ...]:
+            metadata = table.metadata
+            own = {name: value for name, value in table.properties.items() if name.startswith("raylog.")}
+            return metadata.table_uuid, metadata.format_version, metadata.default_spec_id, own
+
+        current = self.table.catalog.load_table(self.table.name())
+        if basis(current) != basis(self.table):
+            return False
+        current.catalog = self.table.catalog
+        self.table = current
+        return True
+
+    def partition_by_time(self, unit: str) -> None:
+        """Partition new files by the ``hour``, ``day``, ``month`` or ``year`` of their records, or by ``none``. The
+        partition spec changes only when ``unit`` does, and keeps the fields that other engines have added."""
+        applied = self.table.properties.get(_PARTITIONING)
+        if applied == unit:
+            return
+        source_id = self.table.schema().find_field(_PARTITIONED_BY).field_id
+        present = {str(one.transform): one.name for one in self.table.spec().fields_by_source_id(source_id)}
+        # Earlier releases did not record the unit.
+        own = (applied,) if applied else () if unit in present else _TIME_UNITS
+        outdated = [present[one] for one in own if present.get(one) == f"{_PARTITIONED_BY}_{one}"]
+        is_missing = unit != "none" and unit not in present
+        with self.table.transaction() as change:
+            if outdated or is_missing:
+                with change.update_spec() as update:
+                    for name in outdated:
+                        update.remove_field(name)
+                    if is_missing:
+                        update.add_field(_PARTITIONED_BY, unit, f"{_PARTITIONED_BY}_{unit}")
+            change.set_properties({_PARTITIONING: unit})
 
     def _trim(self) -> list[int]:
         """Return the ids of the Iceberg snapshots that are old enough to expire.
@@ -191,20 +256,29 @@ class TopicTable:
         self.table.metadata = metadata.model_copy(update={"snapshots": wanted, "snapshot_log": []})
         return [one.snapshot_id for one in wanted if one.snapshot_id not in named]
 
-    def beyond(self, offsets: Mapping[int, int]) -> set[tuple[int, int]]:
-        """Return (Kafka partition, offset) for each row whose offset is at or above its partition's entry in
-        ``offsets``.
+    def beyond(self, offsets: Mapping[int, int]) -> dict[int, pa.Array]:
+        """Return, by Kafka partition, the offsets of the rows at or above the partition's entry in ``offsets``.
 
         This is used on a topic's table of rejected records, which is committed before the main table. After a crash
         between the two commits, it finds the rows that must not be written again.
         """
         ahead = {partition for partition, offset in self.offsets.items() if offset > offsets.get(partition, 0)}
         if not ahead:
-            return set()
+            return {}
         first = min(offsets.get(partition, 0) for partition in ahead)
         rows = self.table.scan(GreaterThanOrEqual("offset", first), ("partition", "offset")).to_arrow()
-        found = zip(rows["partition"].to_pylist(), rows["offset"].to_pylist(), strict=True)
-        return {(partition, offset) for partition, offset in found if offset >= offsets.get(partition, 0)}
+        grouped = rows.group_by("partition").aggregate([("offset", "list")])
+        return {
+            partition: found.values.filter(pc.greater_equal(found.values, offsets.get(partition, 0)))
+            for partition, found in zip(grouped["partition"].to_pylist(), grouped["offset_list"], strict=True)
+            if partition in ahead
+        }
+
+
+def _append(change: "Transaction", files: Iterable["DataFile"]) -> None:
+    with change._append_snapshot_producer({}) as snapshot:
+        for file in files:
+            snapshot.append_data_file(file)
 
 
 class _NoRetryCatalog:
@@ -224,20 +298,17 @@ class _NoRetryCatalog:
         try:
             return self._catalog.commit_table(table, requirements, tuple(map(_replacing, updates)))
         except CommitFailedException as error:
-            raise RetryError(f"The table has changed since it was opened: {error}") from error
+            raise ConflictError(f"The table has changed since it was opened: {error}") from error
 
 
 def _replacing(update: Any) -> Any:
-    """Return a table update with its Iceberg snapshot relabelled from ``overwrite`` to ``replace``, which pyiceberg
-    cannot write itself. Other updates are returned unchanged.
-
-    Raylog overwrites files only to merge them, which changes no rows. The label lets incremental readers skip such
-    snapshots.
-    """
+    """Relabel a snapshot with the properties ``MERGE`` as ``replace``, which pyiceberg cannot write itself. Other
+    updates are returned unchanged."""
     if not isinstance(update, AddSnapshotUpdate) or update.snapshot.summary is None:
         return update
     summary = dict(update.snapshot.summary.model_dump())
-    if summary.pop("operation") != Operation.OVERWRITE.value:
+    del summary["operation"]
+    if not MERGE.items() <= summary.items():
         return update
     replaced = Summary(Operation.REPLACE, **summary)
     return AddSnapshotUpdate(snapshot=update.snapshot.model_copy(update={"summary": replaced}))
@@ -265,18 +336,3 @@ def _create_namespace(catalog: "Catalog", levels: Identifier) -> None:
 def table_name(topic: str) -> str:
     """Return the name of a topic's table, which query engines accept without quoting."""
     return _INVALID_NAME_CHARACTER.sub("_", topic)
-
-
-def _partition(change: "Transaction", wanted: str) -> None:
-    """Update the Iceberg table's partition spec, so that new files are partitioned by record timestamp. ``wanted`` is
-    ``hour``, ``day``, ``month``, ``year``, or ``none`` for no partitioning."""
-    spec = change.table_metadata.spec()
-    names = [] if wanted == "none" else [f"{_PARTITIONED_BY}_{wanted}"]
-    present = [field.name for field in spec.fields]
-    if present == names:
-        return
-    with change.update_spec() as update:
-        for name in present:
-            update.remove_field(name)
-        for name in names:
-            update.add_field(_PARTITIONED_BY, wanted, name)

@@ -13,8 +13,9 @@ from pyiceberg.table import Transaction
 from raylog.model.errors import InvalidError, RetryError
 from raylog.model.settings.topic_config import effective
 from raylog.registry.http_client import HttpRegistry
-from raylog.tables import topic_tables
+from raylog.tables import portions
 from raylog.tables.columns import Columns
+from raylog.tables.target import Target
 from raylog.tables.topic_tables import TopicTables
 from raylog.values.schema_registry import SchemaRegistry
 from tests.harness.schema_registry import schema_registry
@@ -44,7 +45,7 @@ def reasons(catalog: Any) -> dict[int, str]:
     return dict(zip(rows["offset"].to_pylist(), rows["reason"].to_pylist(), strict=True))
 
 
-@pytest.mark.parametrize(("place", "name", "column"), [(Transaction, "append", "a"), (Columns, "rows", "value")])
+@pytest.mark.parametrize(("place", "name", "column"), [(Target, "write", "a"), (Columns, "rows", "value")])
 @pytest.mark.parametrize("seed", range(2))
 def test_records_that_cannot_be_added_are_found(
     catalog: Any, monkeypatch: pytest.MonkeyPatch, place: Any, name: str, column: str, seed: int
@@ -73,8 +74,8 @@ def test_records_that_cannot_be_added_are_found(
 
 
 def test_the_search_for_faulty_records_is_bounded(catalog: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(topic_tables, "_FAULTS_MAX", 5)
-    fail_for(monkeypatch, Transaction, "append", lambda rows: "a" in rows.column_names and 13 in rows["a"].to_pylist())
+    monkeypatch.setattr(portions, "_FAULTS_MAX", 5)
+    fail_for(monkeypatch, Target, "write", lambda rows: "a" in rows.column_names and 13 in rows["a"].to_pylist())
     open_tables(catalog).add(records([{"a": 13}] * 20), {0: 20})
     assert offsets_in(catalog, "orders_rejected") == [(0, offset) for offset in range(20)]
     assert "or one of 9 beside it" in reasons(catalog)[19]
@@ -83,7 +84,7 @@ def test_the_search_for_faulty_records_is_bounded(catalog: Any, monkeypatch: pyt
 def test_a_persistent_table_or_catalog_failure_rejects_no_record(catalog: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     tables = open_tables(catalog)
     with monkeypatch.context() as patch:
-        fail_for(patch, Transaction, "append", lambda rows: True)
+        fail_for(patch, Target, "write", lambda rows: True)
         with pytest.raises(Unforeseen):
             tables.add(records([{"a": 1}]), {0: 1})
     tables.add(records([{"a": 1}]), {0: 1})
@@ -95,10 +96,10 @@ def test_a_transient_catalog_failure_rejects_no_record(catalog: Any, monkeypatch
     tables, left = open_tables(catalog), [3]
 
     def is_unlucky(rows: Any) -> bool:
-        left[0] -= "a" in rows.column_names and len(rows) == 1
+        left[0] -= "a" in rows.column_names
         return left[0] >= 0 and "a" in rows.column_names
 
-    fail_for(monkeypatch, Transaction, "append", is_unlucky)
+    fail_for(monkeypatch, Target, "write", is_unlucky)
     tables.add(records([{"a": 1}]), {0: 1})
     assert (offsets_in(catalog, "orders"), offsets_in(catalog, "orders_rejected")) == ([(0, 0)], [])
 
@@ -122,7 +123,7 @@ def test_a_commit_that_succeeded_despite_an_error_is_not_repeated(
         real(self)
         raise Unforeseen("the answer was lost")
 
-    tables = open_tables(catalog)
+    tables = open_tables(catalog, schema="bytes")
     with monkeypatch.context() as patch:
         patch.setattr(Transaction, "commit_transaction", commit)
         with pytest.raises((Unforeseen, RetryError)):

@@ -1,0 +1,199 @@
+"""Runs the work of a table's committer in Ray tasks: the port ``raylog.tables.tasks``.
+
+The tasks reserve no Ray resources, so they start even if other jobs hold every CPU. They run at low priority, and each
+node has a number of *places* for them, which bounds their memory however many committers there are. Ray kills the tasks
+of a committer that dies, because it owns them.
+"""
+
+import asyncio
+import fcntl
+import pickle
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
+from concurrent.futures import Future
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+
+import ray
+from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
+
+from raylog import __version__
+from raylog.actors import ray_internals
+from raylog.actors.asking import ask_ray, in_a_thread
+from raylog.actors.calls import Outcome
+from raylog.actors.nice_task import call_nicely
+from raylog.actors.role import RoleSetup, set_up_role
+from raylog.actors.settings import TASK_OPTIONS
+from raylog.actors.this_node import this_node
+from raylog.model.config import ClusterConfig
+from raylog.model.errors import InvalidError, RaylogError
+from raylog.model.runtime.clock import Clock, Random
+from raylog.model.runtime.logs import fields
+from raylog.model.runtime.unexpected import is_expected
+from raylog.model.text.urls import redact
+from raylog.tables.tasks import CrashedError
+
+if TYPE_CHECKING:
+    import pyarrow as pa
+
+    from raylog.bucket.log_range import Split
+
+T = TypeVar("T")
+
+_TASK_S_MAX = 480.0
+"""A task normally takes seconds, but may wait for a place, and for busy brokers."""
+_TASK_MEMORY_BYTES = 1 << 30
+_PLACES_MAX = 256
+"""The number of tasks whose files one committer can keep up with."""
+_POLL_S = 0.05
+
+
+class Place(NamedTuple):
+    ray_id: str
+    node_places: int
+
+
+def places_of(nodes: Iterable[Mapping[str, Any]], rng: Random) -> list[Place]:
+    """Return a place for each CPU of these Ray nodes that has memory for a task. Nodes alternate, in random order."""
+    resources = {node["NodeID"]: node["Resources"] for node in sorted(nodes, key=lambda _: rng.random())}
+    counts = {
+        ray_id: max(1, int(min(has["CPU"], has.get("memory", 0) // _TASK_MEMORY_BYTES)))
+        for ray_id, has in resources.items()
+        if has.get("CPU")
+    } or dict.fromkeys(resources, 1)
+    turns = range(max(counts.values()))
+    return [Place(ray_id, count) for turn in turns for ray_id, count in counts.items() if turn < count][:_PLACES_MAX]
+
+
+class RayTasks:
+    """Create this on the event loop, and use it from other threads. ``on_progress`` is called when a task ends."""
+
+    def __init__(self, setup: RoleSetup, on_progress: Callable[[], None]) -> None:
+        self._setup = setup
+        self._on_progress = on_progress
+        self._loop = asyncio.get_running_loop()
+        self._width = 0
+        self._free: asyncio.Queue[Place] = asyncio.Queue()
+        self._in_process = asyncio.Lock()
+
+    @property
+    def width(self) -> int:
+        return self._width or asyncio.run_coroutine_threadsafe(self._find_places(), self._loop).result()
+
+    def start(self, work: Callable[[], T]) -> "Future[T]":
+        return asyncio.run_coroutine_threadsafe(self._run(work), self._loop)
+
+    async def _find_places(self) -> int:
+        """Ask Ray for its nodes. A round with only quiet tables never does."""
+        places = places_of(await ask_ray(_usable_nodes), self._setup.rng)
+        if not self._width:
+            self._width = len(places)
+            for place in places:
+                self._free.put_nowait(place)
+        return self._width
+
+    async def _run(self, work: Callable[[], T]) -> T:
+        if not self._width:
+            await self._find_places()
+        place = await self._free.get()
+        try:
+            if (outcome := await self._run_at(place, work)) is None:
+                async with self._in_process:
+                    return await asyncio.to_thread(work)
+            result: T = pickle.loads(outcome.unwrap())
+            return result
+        finally:
+            self._free.put_nowait(place)
+            self._on_progress()
+
+    async def _run_at(self, place: Place, work: Callable[[], object]) -> Outcome | None:
+        """Return the task's outcome, or None if the node cannot run it, as during a rolling upgrade."""
+        try:
+            pickled = pickle.dumps(work)
+        except (TypeError, AttributeError, pickle.PicklingError) as error:  # a catalog's request signer, for example
+            self._setup.log.warning("a table's work cannot be sent to a task", extra=fields(error=error))
+            return None
+        task = _REMOTE.options(scheduling_strategy=NodeAffinitySchedulingStrategy(place.ray_id, soft=True))
+        submitted = asyncio.ensure_future(
+            ask_ray(task.remote, self._setup.config, __version__, place.node_places, pickled)
+        )
+        try:
+            async with asyncio.timeout(_TASK_S_MAX):
+                outcome: Outcome | None = await asyncio.shield(await asyncio.shield(submitted))
+        except (TimeoutError, asyncio.CancelledError) as error:
+            await in_a_thread(ray.cancel, await submitted, force=True)
+            if isinstance(error, TimeoutError):
+                raise self._crashed("it hung") from error
+            raise
+        except (ray.exceptions.RayTaskError, ray.exceptions.RuntimeEnvSetupError) as error:
+            self._setup.log.warning("a node cannot run a table's task", extra=fields(error=error))
+            return None
+        except ray.exceptions.RayError as error:
+            raise self._crashed(type(error).__name__) from error
+        return outcome
+
+    def _crashed(self, reason: str) -> CrashedError:
+        self._setup.log.warning("a task that writes table files was lost", extra=fields(reason=reason))
+        return CrashedError(f"A task that writes the table's files was lost ({reason}).")
+
+
+def _usable_nodes() -> list[dict[str, Any]]:
+    alive, draining = [node for node in ray.nodes() if node["Alive"]], ray_internals.draining_node_ids()
+    return [node for node in alive if node["NodeID"] not in draining] or alive
+
+
+def write_table_files(config: ClusterConfig, release: str, places: int, work: bytes) -> Outcome | None:
+    """Run pickled work inside a Ray task. Only the same release may run it, so it needs no stable format."""
+    if release != __version__:
+        return None
+
+    def run() -> Outcome:
+        setup = set_up_role(config, "tables", this_node().name)
+        with _place(setup.run_dir, places, setup.clock):
+            call = pickle.loads(work)
+            try:
+                return Outcome(value=pickle.dumps(call()))
+            except RaylogError as error:
+                return Outcome.of_error(error)
+            except Exception as error:
+                unexpected = None if is_expected(error) else error
+                setup.log.error("writing table files failed", exc_info=unexpected, extra=fields(error=error))
+                return Outcome.of_error(InvalidError(redact(f"{type(error).__name__}: {error}")))
+
+    return call_nicely(run, "table-files")
+
+
+_REMOTE: Any = ray.remote(**TASK_OPTIONS)(write_table_files)
+
+
+@contextmanager
+def _place(folder: Path, places: int, clock: Clock) -> Iterator[None]:
+    """Wait for one of this node's places, and hold it. The kernel releases the locks of a process that dies."""
+    with (folder / "table-places.lock").open("w") as file:
+        fcntl.lockf(file, fcntl.LOCK_EX, 1, 0)  # only the first waiter polls, so newer tasks cannot overtake it
+        while not any(_try_lock(file.fileno(), 1 + number) for number in range(places)):
+            asyncio.run(clock.sleep(_POLL_S))
+        fcntl.lockf(file, fcntl.LOCK_UN, 1, 0)
+        yield
+
+
+def _try_lock(descriptor: int, position: int) -> bool:
+    with suppress(BlockingIOError, PermissionError):
+        fcntl.lockf(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB, 1, position)
+        return True
+    return False
+
+
+def read_in_task(config: ClusterConfig, split: "Split") -> Generator[tuple["pa.Table", str], None, None]:
+    """Read records from the bucket with this node's own client (``raylog.tables.records.Read``)."""
+    setup = set_up_role(config, "tables", this_node().name)
+    from raylog.bucket.split_reader import SplitReader
+    from raylog.tables.records import read_blocking
+
+    with asyncio.Runner() as runner:
+        store = runner.run(setup.open_store(is_proven=True))
+        try:
+            reader = SplitReader(store, clock=setup.clock, rng=setup.rng, limits=setup.limits.log)
+            yield from read_blocking(runner.run, reader, split)
+        finally:
+            runner.run(store.close())

@@ -1,0 +1,71 @@
+"""What a task knows of an Iceberg table: enough to read and write its files, without access to the catalog."""
+
+from collections.abc import Iterable
+from dataclasses import dataclass, replace
+from typing import Any, Final
+
+import pyarrow as pa
+from pyiceberg.io import FileIO
+from pyiceberg.io.pyarrow import _dataframe_to_data_files
+from pyiceberg.manifest import DataFile
+from pyiceberg.schema import Schema
+from pyiceberg.table import Table, Transaction
+from pyiceberg.table.metadata import TableMetadata
+
+Layout = pa.Schema
+Shape = tuple[Schema, Layout]
+"""A table's field ids and layout. A file is valid for every table that has or once had the shape it was written for."""
+
+_CATALOG_SESSION: Final = "auth.manager"
+
+
+@dataclass(frozen=True)
+class Target:
+    metadata: TableMetadata
+    io: FileIO
+
+    def __getstate__(self) -> dict[str, Any]:
+        """Leave out a REST catalog's session, which may not be picklable, unless the catalog signs the requests."""
+        io = self.io
+        if _CATALOG_SESSION in io.properties and "s3.signer" not in io.properties:
+            io = type(io)({name: value for name, value in io.properties.items() if name != _CATALOG_SESSION})
+        return {"metadata": self.metadata, "io": io}
+
+    @property
+    def layout(self) -> Layout:
+        return self.metadata.schema().as_arrow()
+
+    @property
+    def shape(self) -> Shape:
+        return self.metadata.schema(), self.layout
+
+    def evolved(self, layout: Layout) -> "Target":
+        """Return the table as it will be if the committer adopts ``layout`` next. This commits nothing."""
+        change = Table((), self.metadata, "", self.io, None).transaction()
+        evolve(change, layout)
+        return replace(self, metadata=change.table_metadata)
+
+    def write(self, rows: pa.Table) -> list[DataFile]:
+        """Write rows to new data files, without committing them."""
+        if not len(rows):
+            return []
+        present = set(rows.column_names)
+        for field in self.metadata.schema().as_arrow():
+            if field.name not in present:  # the table may be partitioned by it
+                rows = rows.append_column(field.name, pa.nulls(len(rows), field.type))
+        return list(_dataframe_to_data_files(self.metadata, rows, self.io))
+
+    def check(self) -> None:
+        """Write and delete a row of nulls. If this raises too, a failed write was not caused by a record."""
+        self.delete(self.write(pa.table({"offset": pa.nulls(1, pa.int64())})))
+
+    def delete(self, files: Iterable[DataFile]) -> None:
+        """Delete files that were never part of a commit."""
+        for file in files:
+            self.io.delete(file.file_path)
+
+
+def evolve(change: Transaction, layout: Layout) -> None:
+    """Give a table a new layout. Equal tables get equal field ids."""
+    with change.update_schema() as schema:
+        schema.union_by_name(layout)
