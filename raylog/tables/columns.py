@@ -1,29 +1,28 @@
 """Converts records to Iceberg table rows according to the topic setting ``raylog.table.schema``.
 
 Each row has the record's partition, offset, timestamp, key and headers. The value becomes either one column or one
-column per field. Existing columns keep their types, and records that do not match them are rejected.
-
-If a field's name collides with one of the standard columns or a query engine's reserved column, it gets a prefix:
-``offset`` becomes ``value_offset``. To keep names unique, ``value_offset`` in turn becomes ``value_value_offset``.
+column per field. Only a record that cannot be decoded is rejected.
 """
 
-import re
-from collections.abc import Callable, Iterable, Mapping
-from functools import partial
-from typing import Any, Final
+from collections.abc import Iterable
+from typing import Final, NamedTuple
 
+import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from raylog.model.errors import InvalidError
 from raylog.model.settings.topic_config import FROM_REGISTRY, is_avro, written_schema
-from raylog.values.avro_schema import AvroSchema
-from raylog.values.column_types import widened
-from raylog.values.json_columns import struct_of
+from raylog.tables.fit import Part, fit
+from raylog.tables.layout import Layout
+from raylog.values.avro_schema import parse
+from raylog.values.column_types import SchemaOf, widened
+from raylog.values.exact_avro import ExactAvro
+from raylog.values.json_columns import Check, struct_of
 from raylog.values.json_schema import JsonSchema
-from raylog.values.registered_columns import registered_struct_of
+from raylog.values.registered import RegisteredJson
 from raylog.values.schema_registry import SchemaRegistry, with_ids
-from raylog.values.typed_columns import typed_struct_of
+from raylog.values.writer_groups import Encoded, by_writer, decoded
 
 
 def _record(text: pa.DataType) -> pa.Schema:
@@ -37,19 +36,18 @@ def _record(text: pa.DataType) -> pa.Schema:
 _RECORD_SCHEMA: Final = _record(pa.binary())
 REJECTED: Final = _RECORD_SCHEMA.append(pa.field("reason", pa.string()))
 """The schema of rejected records: the raw record and the reason for its rejection."""
-_TRINO_COLUMNS: Final = r"\$(path|partition|file_modified_time)"
-_SPARK_COLUMNS: Final = "_(file|pos|partition|spec_id|deleted|row_id|last_updated_sequence_number)"
-_RESERVED_NAME: Final = re.compile(
-    rf"(value_)*(({'|'.join(_RECORD_SCHEMA.names)})(\..*)?|timestamp_(hour|day|month|year)|{_TRINO_COLUMNS}|{_SPARK_COLUMNS})",
-    re.IGNORECASE | re.DOTALL,
-)
-"""Matches reserved names: record columns and their nested fields, Iceberg partition fields, and the metadata columns
-that query engines add to every table. An engine rejects a table that defines one of its metadata columns."""
 _REASON_MAX: Final = 1_000
 """The maximum length of a rejection reason, in characters."""
 _YEAR_10000_MS: Final = 253_402_300_800_000
-_StructOf = Callable[[pa.Array, pa.StructType], tuple[pa.StructArray, dict[int, str]]]
-"""Decodes values, given the existing fields. Returns a struct array and the reason for each failure by row index."""
+
+
+class Rows(NamedTuple):
+    rows: pa.Table
+    """The converted records in their order, with all columns of ``layout``."""
+    rejected: pa.Table
+    """The records that could not be decoded, each with the reason."""
+    layout: Layout
+    """The layout that the table must have before it takes the rows."""
 
 
 class Columns:
@@ -63,41 +61,89 @@ class Columns:
         # With binary values, keys stay binary: they may have the same encoding, which is valid UTF-8 only by chance.
         own = _record(pa.binary() if schema == "bytes" or is_binary else pa.string())
         self._own = pa.schema([field for field in own if field.name != "value" or not self._has_fields])
-        self._declared, self._struct_of = (
-            _reader_of_binary(written, registry) if is_binary else _reader_of_json(written)
-        )
+        self._json = JsonSchema({} if is_binary else written)
+        self._declared = _declaration(self._json.fields)
+        self._schema_of: SchemaOf | None = None
+        if is_avro(written):
+            avro = ExactAvro(*parse(written))
+            self._declared, self._schema_of = _declaration(avro.fields), lambda _: (avro, 0)
+        elif self._has_ids:
+            if registry is None:
+                raise InvalidError(
+                    "The table needs a schema registry: register a schema in the built-in one (--registry), or set "
+                    "'schema_registry' in the configuration file."
+                )
+            self._schema_of = registry.table_schema_of
 
     @property
     def first(self) -> pa.Schema:
-        """The columns with which the topic's Iceberg table is created: the standard ones, such as ``offset``, and any
-        that the configured schema declares."""
-        return pa.schema([*self._own, *_columns(self._declared)])
+        """The columns with which the topic's Iceberg table is created: the standard ones, such as ``offset``, and those
+        that the configured schema declares. If names alone do not identify the latter, the first records add them."""
 
-    def rows(self, records: pa.Table, present: pa.Schema) -> tuple[pa.Table, pa.Table]:
-        """Convert Kafka records to rows for an Iceberg table whose current schema is ``present``. The keys and values
-        in ``records`` are bytes.
+        def with_declared(schema: pa.Schema) -> pa.Schema:
+            return fit(Layout.of(schema), self._own.empty_table(), [self._declared])[1].schema
 
-        Return two Arrow tables: the rows, and the records that could not be converted, each with the reason.
-        """
+        schema = with_declared(self._own)
+        return schema if with_declared(schema) == schema else self._own
+
+    def rows(self, records: pa.Table, layout: Layout) -> Rows:
+        """Convert Kafka records, whose keys and values are bytes, to rows for a table that now has ``layout``."""
         records = _with_times(records)
         misfits: dict[int, str] = {}
-        made = {}
+        parts = self._parts(records, layout, misfits) if self._has_fields else []
+        own = {}
         for name in self._own.names:
-            wanted = (present if name in present.names else self._own).field(name).type
-            made[name] = _cast(name, records[name].combine_chunks(), wanted, misfits)
-        rows = pa.table(made)
-        if self._has_fields:
-            known = widened(pa.struct(_fields_of(present)), self._declared)
-            values = records["value"].combine_chunks()
-            values = with_ids(values, records["headers"].combine_chunks()) if self._has_ids else values
-            fields, reasons = self._struct_of(values, known)
-            misfits = reasons | misfits
-            for field, column in zip(_columns(fields.type), fields.flatten(), strict=True):
-                rows = rows.append_column(field, column)
+            wanted = (layout.schema if name in layout.schema.names else self._own).field(name).type
+            own[name] = _cast(name, records[name].combine_chunks(), wanted, misfits)
+        rows, layout = fit(layout, pa.table(own), [self._declared, *parts])
         if not misfits:
-            return rows, REJECTED.empty_table()
-        fitting = pa.array([position for position in range(len(records)) if position not in misfits], pa.int64())
-        return rows.take(fitting), rejected(records.take(pa.array(misfits, pa.int64())), misfits.values())
+            return Rows(rows, REJECTED.empty_table(), layout)
+        failed = sorted(misfits)
+        kept = rows.take(np.delete(np.arange(len(rows)), failed))
+        return Rows(kept, rejected(records.take(failed), (misfits[at] for at in failed)), layout)
+
+    def _parts(self, records: pa.Table, layout: Layout, misfits: dict[int, str]) -> list[Part]:
+        """Decode the records' values, and add the reason for each failure to ``misfits``."""
+        values = records["value"].combine_chunks()
+        if self._schema_of is None:
+            check = self._json.check if self._json.is_closed else None
+            known = widened(self._json.fields, layout.fields)
+            return _json_parts(np.arange(len(values)), values, known, check, misfits)
+        values = with_ids(values, records["headers"].combine_chunks()) if self._has_ids else values
+        groups, reasons = by_writer(values, self._schema_of)
+        misfits |= reasons
+        parts = []
+        for group in groups:
+            if isinstance(group.writer, RegisteredJson):
+                known = widened(layout.fields, group.writer.fields)
+                parts += _json_parts(group.positions, group.payloads, known, None, misfits)
+            else:
+                parts += typed_parts(group, misfits)
+        return parts
+
+
+def _declaration(fields: pa.StructType) -> Part:
+    return Part([], pa.nulls(0, fields))
+
+
+def _json_parts(
+    positions: np.ndarray, values: pa.Array, known: pa.StructType, check: Check | None, misfits: dict[int, str]
+) -> list[Part]:
+    fields, reasons = struct_of(values, known, check=check)
+    misfits |= {int(positions[at]): reason for at, reason in reasons.items()}
+    return [Part(positions, fields, is_inferred=True)]
+
+
+def typed_parts(group: Encoded, misfits: dict[int, str]) -> list[Part]:
+    """Decode the values of an Avro or Protobuf schema, and add the reason for each failure to ``misfits``."""
+    usual, reasons = decoded(group)
+    found = [usual]
+    if reasons and (fallback := getattr(group.writer, "fallback", None)):
+        is_left = np.isin(group.positions, list(reasons))
+        unusual, reasons = decoded(Encoded(fallback, group.positions[is_left], group.payloads.filter(is_left)))
+        found.append(unusual)
+    misfits |= reasons
+    return [Part(one.positions, one.values, getattr(group.writer, "name", "")) for one in found if len(one.values)]
 
 
 def rejected(records: pa.Table, reasons: Iterable[str]) -> pa.Table:
@@ -110,25 +156,6 @@ def rejected(records: pa.Table, reasons: Iterable[str]) -> pa.Table:
         .append_column("reason", pa.array(texts, pa.string()))
         .cast(REJECTED)
     )
-
-
-def _reader_of_json(declared: Mapping[str, Any]) -> tuple[pa.StructType, _StructOf]:
-    """Return the Arrow fields that a JSON Schema declares, and a function that decodes JSON record values into an Arrow
-    struct array."""
-    schema = JsonSchema(declared)
-    return schema.fields, partial(struct_of, check=schema.check if schema.is_closed else None)
-
-
-def _reader_of_binary(schema: Mapping[str, Any], registry: SchemaRegistry | None) -> tuple[pa.StructType, _StructOf]:
-    if schema:
-        one = AvroSchema(schema)
-        return one.fields, partial(typed_struct_of, schema_of=one.of_all)
-    if registry is None:
-        raise InvalidError(
-            "The table needs a schema registry: register a schema in the built-in one (--registry), or set "
-            "'schema_registry' in the configuration file."
-        )
-    return pa.struct([]), partial(registered_struct_of, schema_of=registry.schema_of)
 
 
 def _with_times(records: pa.Table) -> pa.Table:
@@ -152,22 +179,3 @@ def _cast(name: str, column: pa.Array, wanted: pa.DataType, misfits: dict[int, s
                 texts.append(None)
                 misfits.setdefault(position, f"The {name} is not text in UTF-8.")
         return pa.array(texts, wanted)
-
-
-def _columns(fields: Iterable[pa.Field]) -> list[pa.Field]:
-    return [
-        field.with_name(f"value_{field.name}") if _RESERVED_NAME.fullmatch(field.name) else field for field in fields
-    ]
-
-
-def _fields_of(columns: pa.Schema) -> list[pa.Field]:
-    """Return the columns that hold fields of the record value, under the fields' original names.
-
-    Standard columns such as ``offset`` are omitted. Any ``value_`` prefix that Raylog added to avoid a name collision
-    is removed.
-    """
-    return [
-        column.with_name(column.name.removeprefix("value_")) if _RESERVED_NAME.fullmatch(column.name) else column
-        for column in columns
-        if column.name not in _RECORD_SCHEMA.names
-    ]

@@ -17,8 +17,9 @@ from pyiceberg.manifest import DataFile
 from raylog.bucket.log_range import Split
 from raylog.model.errors import RaylogError
 from raylog.tables.columns import Columns, rejected
+from raylog.tables.layout import Layout
 from raylog.tables.records import Read, next_offsets
-from raylog.tables.target import Layout, Shape, Target
+from raylog.tables.target import Shape, Target
 from raylog.values.native import python_only
 
 INFRASTRUCTURE_ERRORS: Final = (
@@ -208,8 +209,7 @@ class RowWriter:
 
         for records in chunks:
             layout = table.layout
-            rows, unfit = self._columns.rows(records, layout)
-            needed = rows.schema
+            rows, unfit, needed = self._columns.rows(records, layout)
             if buffered and buffered[0].schema != rows.schema:
                 flush()
             if needed != layout and (evolved := table.evolved(needed)).shape != table.shape:

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
+from functools import cached_property
 from typing import Any, Final
 
 import pyarrow as pa
@@ -9,10 +10,12 @@ from pyiceberg.io import FileIO
 from pyiceberg.io.pyarrow import _dataframe_to_data_files
 from pyiceberg.manifest import DataFile
 from pyiceberg.schema import Schema
-from pyiceberg.table import Table, Transaction
+from pyiceberg.table import Table
 from pyiceberg.table.metadata import TableMetadata
 
-Layout = pa.Schema
+from raylog.tables.layout import Layout
+from raylog.tables.stored_layout import evolve, layout_of
+
 Shape = tuple[Schema, Layout]
 """A table's field ids and layout. A file is valid for every table that has or once had the shape it was written for."""
 
@@ -31,9 +34,9 @@ class Target:
             io = type(io)({name: value for name, value in io.properties.items() if name != _CATALOG_SESSION})
         return {"metadata": self.metadata, "io": io}
 
-    @property
+    @cached_property
     def layout(self) -> Layout:
-        return self.metadata.schema().as_arrow()
+        return layout_of(self.metadata)
 
     @property
     def shape(self) -> Shape:
@@ -63,9 +66,3 @@ class Target:
         """Delete files that were never part of a commit."""
         for file in files:
             self.io.delete(file.file_path)
-
-
-def evolve(change: Transaction, layout: Layout) -> None:
-    """Give a table a new layout. Equal tables get equal field ids."""
-    with change.update_schema() as schema:
-        schema.union_by_name(layout)

@@ -19,7 +19,8 @@ from raylog.tables.columns import REJECTED, Columns
 from raylog.tables.maintenance import begin_if_due
 from raylog.tables.modes import Appends, Mode
 from raylog.tables.portions import INFRASTRUCTURE_ERRORS, Job, LayoutChange, Written, write_records
-from raylog.tables.target import Shape, evolve
+from raylog.tables.stored_layout import evolve
+from raylog.tables.target import Shape
 from raylog.tables.tasks import IN_PROCESS, Tasks
 from raylog.tables.topic_table import Owner, TopicTable, table_name
 from raylog.values.schema_registry import SchemaRegistry

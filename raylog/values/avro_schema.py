@@ -1,4 +1,4 @@
-"""Maps Avro schemas to Arrow columns, and decodes single Avro records.
+"""Maps Avro schemas to the Arrow columns of a dataset, and decodes single Avro records.
 
 Logical types become dates, timestamps and decimals. Unsupported logical types keep their underlying type, as the Avro
 specification requires. Recursive types and unions of incompatible types cannot become columns.
@@ -38,11 +38,13 @@ _LOGICAL: Final[Mapping[tuple[str, str], pa.DataType]] = {
 """Column types for Avro's logical types. Times of day are omitted, because Spark cannot read tables with them."""
 _NUMBERS: Final = (pa.int32(), pa.int64(), pa.float32(), pa.float64())
 """Numeric types that may share a union. Later types can hold earlier ones, except that float32 cannot hold integers."""
-_DIGITS_MAX: Final = 38
+DIGITS_MAX: Final = 38
 """Iceberg's maximum decimal precision. Kafka Connect declares 64 when the source database specifies none."""
-_DECIMAL: Final = "raylog-decimal"
+DECIMAL: Final = "raylog-decimal"
 """A private logical type that bypasses fastavro's decimal reader, which would round to the declared precision."""
-_EXACT: Final = Context(prec=_DIGITS_MAX)
+IGNORED_LOGICAL_TYPE: Final = "raylog-logical-type"
+"""The attribute that replaces an unsupported ``logicalType``."""
+_EXACT: Final = Context(prec=DIGITS_MAX)
 
 Named = Mapping[str, Any]
 """Named Avro types, by fully qualified name."""
@@ -117,7 +119,7 @@ def _fastavro() -> Any:
     """
     import fastavro
 
-    fastavro.read.LOGICAL_READERS |= {f"{kind}-{_DECIMAL}": _decimal for kind in ("bytes", "fixed")}
+    fastavro.read.LOGICAL_READERS |= {f"{kind}-{DECIMAL}": _decimal for kind in ("bytes", "fixed")}
     return fastavro
 
 
@@ -133,9 +135,11 @@ def _with_known_logical_types(schema: Any) -> Any:
     found = {name: one if name == "default" else _with_known_logical_types(one) for name, one in schema.items()}
     logical = found.pop("logicalType", None)
     if logical == "decimal" and _is_decimal(found):
-        found["logicalType"] = _DECIMAL
+        found["logicalType"] = DECIMAL
     elif (str(found.get("type")), str(logical)) in _LOGICAL:
         found["logicalType"] = logical
+    elif logical is not None:
+        found[IGNORED_LOGICAL_TYPE] = logical
     return found
 
 
@@ -144,14 +148,14 @@ def _is_decimal(schema: Mapping[str, Any]) -> bool:
     precision, scale = schema.get("precision"), schema.get("scale", 0)
     if schema.get("type") not in ("bytes", "fixed") or not isinstance(precision, int) or not isinstance(scale, int):
         return False
-    return precision > 0 and 0 <= scale <= min(precision, _DIGITS_MAX)
+    return precision > 0 and 0 <= scale <= min(precision, DIGITS_MAX)
 
 
 def _decimal(data: bytes, schema: Mapping[str, Any], _: object = None) -> Decimal:
     """Decode a decimal exactly. Raises ValueError if it exceeds Iceberg's maximum precision."""
     digits = int.from_bytes(data, "big", signed=True)
-    if abs(digits) >= 10**_DIGITS_MAX:
-        raise ValueError(f"a decimal has more than {_DIGITS_MAX} digits")
+    if abs(digits) >= 10**DIGITS_MAX:
+        raise ValueError(f"a decimal has more than {DIGITS_MAX} digits")
     return Decimal(digits).scaleb(-schema.get("scale", 0), _EXACT)
 
 
@@ -180,9 +184,14 @@ def _type(
         return pa.list_(pa.field("element", _type(schema["items"], named, budget, f"{path}[]", within)))
     if kind == "map":
         return pa.map_(pa.string(), _type(schema["values"], named, budget, f"{path}[]", within))
-    logical = schema.get("logicalType", "") if isinstance(schema, dict) else ""
-    if logical == _DECIMAL:
-        return pa.decimal128(min(schema["precision"], _DIGITS_MAX), schema.get("scale", 0))
+    return scalar_type(schema if isinstance(schema, dict) else {"type": kind})
+
+
+def scalar_type(schema: Mapping[str, Any]) -> pa.DataType:
+    """Return the column type for a parsed primitive, enum or fixed."""
+    kind, logical = schema["type"], schema.get("logicalType", "")
+    if logical == DECIMAL:
+        return pa.decimal128(min(schema["precision"], DIGITS_MAX), schema.get("scale", 0))
     if kind == "fixed":
         return pa.binary(schema["size"])
     return pa.string() if kind == "enum" else _LOGICAL.get((kind, logical), _PLAIN[kind])

@@ -12,6 +12,8 @@ import pyarrow as pa
 
 FIELDS_MAX: Final = 1_000
 """The maximum number of fields, including nested ones. Objects keyed by ids would otherwise add millions of columns."""
+NESTING_MAX: Final = 50
+"""The maximum depth of nested columns."""
 _EXPANDED_TYPES_MAX: Final = 100_000
 """The maximum number of types in an expanded schema. Far above ``FIELDS_MAX``, as a dataset may have more columns."""
 _ESCAPED_CHARACTER: Final = re.compile(r"(^|(?<=\.))\d|[^\w.]")
@@ -130,7 +132,7 @@ def merge_types(
     if not is_fixed and {known, found} == {pa.int64(), pa.float64()}:
         return pa.float64()
     if not _accepts(known, found):
-        raise MisfitError(f"The field '{path}' takes {_normalised(known)}, and not {found}.")
+        raise MisfitError(f"The field '{path}' takes {normalised(known)}, and not {found}.")
     return known
 
 
@@ -158,7 +160,7 @@ def _accepts(known: pa.DataType, found: pa.DataType) -> bool:
 
     This compares only the types. An individual value can still fail in the cast, for example by overflowing.
     """
-    known, found = _normalised(known), _normalised(found)
+    known, found = normalised(known), normalised(found)
     if known == found or {known, found} == {pa.string(), pa.binary()}:
         return True
     if pa.types.is_string(found):
@@ -171,7 +173,7 @@ def _is_number(type_: pa.DataType) -> bool:
     return bool(pa.types.is_integer(type_) or pa.types.is_floating(type_))
 
 
-def _normalised(type_: pa.DataType) -> pa.DataType:
+def normalised(type_: pa.DataType) -> pa.DataType:
     """Map Arrow's large string and binary types, which Iceberg tables report, to their ordinary equivalents."""
     if pa.types.is_large_string(type_):
         return pa.string()

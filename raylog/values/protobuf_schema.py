@@ -5,23 +5,26 @@ An unset field is null if Protobuf tracks its presence, and otherwise has its de
 becomes JSON text.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
+from functools import cached_property
 from typing import Any, Final
 
 import pyarrow as pa
 from google.protobuf import json_format
 from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.descriptor_pool import DescriptorPool
-from google.protobuf.message import DecodeError
+from google.protobuf.message import DecodeError, Message
 from google.protobuf.message_factory import GetMessageClass
 
 from raylog.model.errors import CorruptError
 from raylog.protocol.varints import read_varint
 from raylog.registry.parser import SHARED_PARSER
 from raylog.registry.schema import PROTOBUF, Resolved
-from raylog.values.column_types import FIELDS_MAX, MisfitError, WriterSchema
+from raylog.values import field_marks as marks
+from raylog.values.column_types import FIELDS_MAX, NESTING_MAX, MisfitError, WriterSchema
+from raylog.values.json_text import json_text
 
 Column = tuple[pa.DataType, Callable[[Any], Any]]
 """An Arrow type, and the function that converts a Protobuf value for it."""
@@ -36,7 +39,8 @@ _SCALARS: Final[dict[int, Column]] = {
     FieldDescriptor.CPPTYPE_BOOL: (pa.bool_(), bool),
     FieldDescriptor.CPPTYPE_STRING: (pa.string(), lambda text: text),
 }
-_NESTING_MAX: Final = 50
+_NANOSECONDS: Final = pa.timestamp("ns", tz="UTC")
+_EXTENSIONS: Final = "_extensions"
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _BAD_VALUE: Final = (DecodeError, json_format.Error, ValueError, TypeError, OverflowError, RecursionError)
 
@@ -54,12 +58,19 @@ class RegisteredProtobuf:
         files = [pool.AddSerializedFile(file) for file in SHARED_PARSER.call("descriptors", schema)]
         self._messages = list(files[-1].message_types_by_name.values())
         self._writers: dict[str, _MessageSchema] = {}
+        self._table_writers: dict[str, _ExactMessage] = {}
 
     def writer(self, value: bytes, start: int) -> tuple[WriterSchema, int]:
         message, start = self._message_of(value, start)
         if message.full_name not in self._writers:
             self._writers[message.full_name] = _MessageSchema(message)
         return self._writers[message.full_name], start
+
+    def table_writer(self, value: bytes, start: int) -> tuple[WriterSchema, int]:
+        message, start = self._message_of(value, start)
+        if message.full_name not in self._table_writers:
+            self._table_writers[message.full_name] = _ExactMessage(message)
+        return self._table_writers[message.full_name], start
 
     def fields_of(self, message: str) -> pa.StructType:
         try:
@@ -98,8 +109,7 @@ class _MessageSchema:
 
     def _struct(self, message: Any, within: tuple[str, ...]) -> Column:
         self._field_count += len(message.fields)
-        if self._field_count > FIELDS_MAX or len(within) > _NESTING_MAX:
-            raise MisfitError("The Protobuf message has too many fields or levels to become columns.")
+        self._check_size(within)
         columns = [(f.name, f.has_presence, *self._field(f, (*within, message.full_name))) for f in message.fields]
 
         def convert(value: Any) -> dict[str, Any]:
@@ -109,6 +119,10 @@ class _MessageSchema:
             }
 
         return pa.struct({name: type_ for name, _, type_, _ in columns}), convert
+
+    def _check_size(self, within: tuple[str, ...]) -> None:
+        if self._field_count > FIELDS_MAX or len(within) > NESTING_MAX:
+            raise MisfitError("The Protobuf message has too many fields or levels to become columns.")
 
     def _field(self, field: Any, within: tuple[str, ...]) -> Column:
         if field.message_type is not None and field.message_type.GetOptions().map_entry:
@@ -133,6 +147,81 @@ class _MessageSchema:
         if message.full_name in within or message.file.name == "google/protobuf/struct.proto" or not message.fields:
             return pa.string(), _json
         return self._struct(message, within)
+
+
+class _ExactMessage(_MessageSchema):
+    """Decodes any message for a table, so that different values stay different. Fields carry their numbers."""
+
+    def __init__(self, message: Any, *, is_fallback: bool = False) -> None:
+        self._is_fallback = is_fallback
+        super().__init__(message)
+
+    @cached_property
+    def fallback(self) -> "_ExactMessage":
+        """The decoder that also accepts timestamps beyond the range of 64-bit nanoseconds."""
+        return _ExactMessage(self._class.DESCRIPTOR, is_fallback=True)
+
+    def _check_size(self, within: tuple[str, ...]) -> None:
+        """No message is too large, because ``_single`` turns the excess into JSON text."""
+
+    def _struct(self, message: Any, within: tuple[str, ...]) -> Column:
+        type_, convert = super()._struct(message, within)
+        fields = [
+            marks.marked(field, {marks.MESSAGE: message.full_name, marks.NUMBER: str(declared.number)})
+            for field, declared in zip(type_, message.fields, strict=True)
+        ]
+        if not message.extension_ranges:
+            return pa.struct(fields), convert
+        fields.append(marks.marked(marks.JSON_TEXT.with_name(_EXTENSIONS), {marks.ROLE: _EXTENSIONS}))
+        return pa.struct(fields), lambda value: convert(value) | {_EXTENSIONS: _extensions(value)}
+
+    def _single(self, field: Any, within: tuple[str, ...]) -> Column:
+        message = field.message_type
+        if message is not None and message.full_name == "google.protobuf.Timestamp":
+            if self._is_fallback:
+                return marks.variants(_NANOSECONDS, pa.timestamp("us", tz="UTC"), pa.string()), _any_time
+            return _NANOSECONDS, _nanoseconds
+        if message is not None and (self._field_count > FIELDS_MAX or len(within) > NESTING_MAX):
+            return pa.string(), _any_json
+        type_, read = super()._single(field, within)
+        return type_, _any_json if read is _json else read
+
+
+def _nanoseconds(time: Any) -> int:
+    count: int = time.seconds * 10**9 + time.nanos
+    if abs(count) >= 2**63:
+        raise MisfitError("A timestamp is out of range.")
+    return count
+
+
+def _any_time(time: Any) -> dict[str, Any]:
+    count = time.seconds * 10**9 + time.nanos
+    if abs(count) < 2**63:
+        return {"0": count}
+    micros = count // 1000 if abs(count // 1000) < 2**63 else None
+    is_exact = micros is not None and not count % 1000
+    return {"1": micros, "2": None if is_exact else json_text({"seconds": time.seconds, "nanos": time.nanos})}
+
+
+def _extensions(message: Any) -> str | None:
+    found = {field.full_name: _plain(value) for field, value in message.ListFields() if field.is_extension}
+    return json_text(found) if found else None
+
+
+def _any_json(message: Any) -> Any:
+    """Return Protobuf's JSON, or the plain fields of a message that has none, such as an ``Any`` of an unknown type."""
+    try:
+        return _json(message)
+    except _BAD_VALUE:
+        return json_text(_plain(message))
+
+
+def _plain(value: Any) -> Any:
+    if isinstance(value, Message):
+        return {field.name: _plain(each) for field, each in value.ListFields()}
+    if isinstance(value, Mapping):
+        return {key: _plain(value[key]) for key in sorted(value)}
+    return value if isinstance(value, str | bytes | int | float) else [_plain(each) for each in value]
 
 
 def _decoded(message_class: Any, data: bytes, convert: Callable[[Any], Any]) -> Any:

@@ -1,21 +1,22 @@
 """Decoders for record values that were written with a registry's Avro, Protobuf or JSON schema."""
 
-import base64
 import json
-import math
 from functools import cached_property
 from typing import Any, Protocol
 
 import pyarrow as pa
 
-from raylog.model.errors import InvalidError
+from raylog.model.errors import CorruptError, InvalidError
 from raylog.model.runtime.extras import require_avro, require_extra
+from raylog.protocol.varints import read_varint
 from raylog.registry.formats.avro_text import without_comments
 from raylog.registry.parser import SHARED_PARSER
 from raylog.registry.schema import AVRO, JSON, PROTOBUF, Resolved
 from raylog.values.avro_schema import AvroSchema, parse, read_datum
 from raylog.values.column_types import MisfitError, WriterSchema
+from raylog.values.exact_avro import ExactAvro, RawBytes
 from raylog.values.json_schema import JsonSchema
+from raylog.values.json_text import json_text
 
 
 class RegisteredSchema(Protocol):
@@ -32,6 +33,10 @@ class RegisteredSchema(Protocol):
 
         For Protobuf, that is the schema of the message type that the value selects.
         """
+        ...
+
+    def table_writer(self, value: bytes, start: int) -> tuple[WriterSchema, int]:
+        """Like ``writer``, but for a table, which has columns for every schema and keeps every distinction."""
         ...
 
     def fields_of(self, message: str) -> pa.StructType:
@@ -72,8 +77,9 @@ class _RegisteredAvro:
         self._named: dict[str, Any] = {}
         for _, text in schema.imports:
             self._named |= parse(text, self._named)[1]
+        self._parsed = parse(self._text, self._named)
+        self._table_writers: dict[int, WriterSchema] = {}
         # Only a record keeps its named types in fastavro. A record with one field is encoded like that field.
-        parse(self._text, self._named)
         field = {"name": "value", "type": json.loads(self._text)}
         self._wrapped = parse({"type": "record", "name": "RaylogValue", "fields": [field]}, self._named)[0]
 
@@ -90,12 +96,28 @@ class _RegisteredAvro:
             raise MisfitError(self._record)
         return self._record, start
 
+    def table_writer(self, value: bytes, start: int) -> tuple[WriterSchema, int]:
+        schema, named = self._parsed
+        branch = 0
+        if isinstance(schema, list):  # each branch is a record type of the topic
+            try:
+                branch, start = read_varint(value, start)
+                schema = schema[branch if branch >= 0 else len(schema)]
+            except (IndexError, CorruptError) as error:
+                raise MisfitError("The value does not name a branch of its Avro union.") from error
+        if branch not in self._table_writers:
+            try:
+                self._table_writers[branch] = RawBytes() if self._text == '"bytes"' else ExactAvro(schema, named)
+            except (InvalidError, RecursionError) as error:
+                raise MisfitError(f"The Avro schema cannot be used: {error}") from error
+        return self._table_writers[branch], start
+
     def fields_of(self, message: str) -> pa.StructType:
         return self.writer(b"", 0)[0].fields
 
     def to_json(self, value: bytes, start: int) -> str:
         # Confluent's serialisers write a value of the schema "bytes" without its length.
-        return _json(value[start:] if self._text == '"bytes"' else read_datum(self._wrapped, value, start)["value"])
+        return json_text(value[start:] if self._text == '"bytes"' else read_datum(self._wrapped, value, start)["value"])
 
 
 class RegisteredJson:
@@ -114,6 +136,8 @@ class RegisteredJson:
     def writer(self, value: bytes, start: int) -> tuple[WriterSchema, int]:
         return self, start
 
+    table_writer = writer
+
     def fields_of(self, message: str) -> pa.StructType:
         if self._refusal:
             raise MisfitError(self._refusal)
@@ -126,27 +150,4 @@ class RegisteredJson:
             raise MisfitError(f"The value is not JSON: {error}") from error
 
     def to_json(self, value: bytes, start: int) -> str:
-        return _json(self.read(value, start))
-
-
-def _json(value: object) -> str:
-    try:
-        return json.dumps(_plain(value), ensure_ascii=False).encode(errors="backslashreplace").decode()
-    except RecursionError as error:
-        raise MisfitError("The value is nested too deeply.") from error
-
-
-def _plain(value: Any) -> Any:
-    """Return a decoded value with strings in place of everything that JSON cannot represent.
-
-    Bytes become base64, and dates and times ISO 8601.
-    """
-    if isinstance(value, dict):
-        return {name: _plain(each) for name, each in value.items()}
-    if isinstance(value, list):
-        return [_plain(each) for each in value]
-    if isinstance(value, bytes):
-        return base64.b64encode(value).decode()
-    if isinstance(value, str | int | None) or (isinstance(value, float) and math.isfinite(value)):
-        return value
-    return value.isoformat() if hasattr(value, "isoformat") else str(value)
+        return json_text(self.read(value, start))

@@ -109,6 +109,11 @@ class SchemaRegistry:
         schema, start = self.registered(value)
         return schema.writer(value, start)
 
+    def table_schema_of(self, value: bytes) -> tuple[WriterSchema, int]:
+        """Like ``schema_of``, but with the columns of a table."""
+        schema, start = self.registered(value)
+        return schema.table_writer(value, start)
+
     def forget_misfits(self) -> None:
         """Drop failed lookups from the cache, because a missing schema may have been registered since."""
         self._misfits = {}

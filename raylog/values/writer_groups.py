@@ -95,7 +95,9 @@ def decoded(group: Encoded) -> tuple[Decoded, dict[int, str]]:
     misfits: dict[int, str] = {}
     parts, declined = decoded_natively(group)
     parts += decoded_in_python(declined, partial(pa.array, type=fields), misfits)
-    return _joined(parts, fields), misfits
+    positions, values = _joined(parts, fields)
+    # Arrow's builders drop the metadata of a map's values.
+    return Decoded(positions, values.view(fields)), misfits
 
 
 def decoded_natively(group: Encoded) -> tuple[list[Decoded], Encoded]:

@@ -12,6 +12,7 @@ pytest.importorskip("pyiceberg")
 
 from raylog.model.errors import InvalidError
 from raylog.tables.columns import REJECTED, Columns
+from raylog.tables.layout import Layout
 from raylog.values.json_columns import struct_of
 from tests.harness.schema_registry import avro, record_type
 from tests.harness.tables import records
@@ -32,7 +33,7 @@ SCHEMA = json.dumps(
 def rows(schema: str, *values: Any, present: pa.Schema | None = None) -> tuple[list[dict[str, Any]], dict[int, str]]:
     """The rows without what all records have, and why others do not fit, by their offsets."""
     columns = Columns(schema)
-    made, rejected = columns.rows(records(values), columns.first if present is None else present)
+    made, rejected, _ = columns.rows(records(values), Layout.of(columns.first if present is None else present))
     assert rejected.schema == REJECTED
     assert len(made) + len(rejected) == len(values)
     own = {"partition", "offset", "timestamp", "key", "headers"}
@@ -78,7 +79,7 @@ def test_fields_that_are_called_like_columns_of_engines_have_another_name() -> N
 def test_a_time_that_no_engine_knows_is_null() -> None:
     given = records([b"a"] * 3)
     times = pa.array([0, 253_402_300_800_000, 2**62], given.schema.field("timestamp").type)
-    made, _ = Columns("bytes").rows(given.set_column(2, "timestamp", times), Columns("bytes").first)
+    made, _, _ = Columns("bytes").rows(given.set_column(2, "timestamp", times), Layout.of(Columns("bytes").first))
     assert made["timestamp"].to_pylist() == [datetime(1970, 1, 1, tzinfo=UTC), None, None]
 
 

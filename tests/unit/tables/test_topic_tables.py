@@ -137,12 +137,12 @@ def test_maps_of_records_grow_with_their_schema(catalog: Any) -> None:
         (EMPTY, avro(EMPTY, {"a": 1, "b": {"x": {}}})),
     ],
 )
-def test_fields_that_can_have_no_value_get_no_columns(catalog: Any, schema: dict[str, Any], value: Any) -> None:
+def test_records_without_fields_get_no_struct_columns(catalog: Any, schema: dict[str, Any], value: Any) -> None:
     """Parquet does not support structs without fields."""
     open_tables(catalog, schema=json.dumps(schema)).add(records([value]), {0: 1})
     (row,) = catalog.load_table(("shop", "orders")).scan().to_arrow().to_pylist()
     assert row["a"] == 1
-    assert "b" not in row
+    assert row.get("b") == ([("x", "{}")] if schema is EMPTY else None)  # a map's keys are data
 
 
 def test_files_are_partitioned_by_the_topics_current_setting(catalog: Any) -> None:
