@@ -16,9 +16,9 @@ from raylog.model.settings.topic_config import FROM_REGISTRY, is_avro, written_s
 from raylog.tables.fit import Part, fit
 from raylog.tables.layout import Layout
 from raylog.values.avro_schema import parse
-from raylog.values.column_types import SchemaOf, widened
+from raylog.values.column_types import SchemaOf
 from raylog.values.exact_avro import ExactAvro
-from raylog.values.json_columns import Check, struct_of
+from raylog.values.json_groups import JsonGroup, json_groups
 from raylog.values.json_schema import JsonSchema
 from raylog.values.registered import RegisteredJson
 from raylog.values.schema_registry import SchemaRegistry, with_ids
@@ -106,17 +106,17 @@ class Columns:
         """Decode the records' values, and add the reason for each failure to ``misfits``."""
         values = records["value"].combine_chunks()
         if self._schema_of is None:
-            check = self._json.check if self._json.is_closed else None
-            known = widened(self._json.fields, layout.fields)
-            return _json_parts(np.arange(len(values)), values, known, check, misfits)
+            return _json_parts(
+                np.arange(len(values)), json_groups(values, layout.fields, self._json, is_enforced=True), misfits
+            )
         values = with_ids(values, records["headers"].combine_chunks()) if self._has_ids else values
         groups, reasons = by_writer(values, self._schema_of)
         misfits |= reasons
         parts = []
         for group in groups:
             if isinstance(group.writer, RegisteredJson):
-                known = widened(layout.fields, group.writer.fields)
-                parts += _json_parts(group.positions, group.payloads, known, None, misfits)
+                found = json_groups(group.payloads, layout.fields, group.writer.schema)
+                parts += _json_parts(group.positions, found, misfits)
             else:
                 parts += typed_parts(group, misfits)
         return parts
@@ -127,11 +127,11 @@ def _declaration(fields: pa.StructType) -> Part:
 
 
 def _json_parts(
-    positions: np.ndarray, values: pa.Array, known: pa.StructType, check: Check | None, misfits: dict[int, str]
+    positions: np.ndarray, found: tuple[list[JsonGroup], dict[int, str]], misfits: dict[int, str]
 ) -> list[Part]:
-    fields, reasons = struct_of(values, known, check=check)
+    groups, reasons = found
     misfits |= {int(positions[at]): reason for at, reason in reasons.items()}
-    return [Part(positions, fields, is_inferred=True)]
+    return [Part(positions[one.positions], one.values, is_inferred=one.is_inferred) for one in groups]
 
 
 def typed_parts(group: Encoded, misfits: dict[int, str]) -> list[Part]:

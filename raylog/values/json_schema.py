@@ -4,7 +4,10 @@ Only rules that affect columns are enforced. Others, such as a maximum string le
 and nullable properties, as pydantic and most generators write them, resolve to their underlying type.
 """
 
+from collections import defaultdict
 from collections.abc import Mapping
+from functools import cached_property, partial
+from itertools import chain, repeat
 from typing import Any, Final
 from urllib.parse import unquote
 
@@ -12,6 +15,7 @@ import pyarrow as pa
 
 from raylog.model.errors import InvalidError
 from raylog.values.column_types import ExpansionBudget, MisfitError, is_empty
+from raylog.values.shapes import ANY, DEPTH_MAX, Shape, with_column
 
 _STEPS_MAX: Final = 100
 """The longest chain of references to follow. Longer chains are treated as cycles."""
@@ -29,6 +33,8 @@ _TYPES: Final[Mapping[object, pa.DataType]] = {
     "boolean": pa.bool_(),
 }
 """Arrow types by JSON Schema type, or by type and format."""
+_COMBINATIONS: Final = ("anyOf", "oneOf", "allOf")
+_NESTING: Final = frozenset({"properties", "additionalProperties", "patternProperties", "items"})
 _KINDS: Final = {str: "string", int: "integer", float: "number", bool: "boolean"}
 """JSON Schema types for the values in ``enum`` and ``const``."""
 
@@ -49,22 +55,79 @@ class JsonSchema:
         self.is_closed: Final = _is_closed(schema)
         """Whether any object in the schema forbids additional properties."""
 
-    def check(self, value: object, schema: object = None, path: str = "") -> None:
-        """Raise MisfitError if ``value`` has a field that ``schema`` forbids. ``schema`` defaults to the root
-        schema."""
-        found = self._resolve(self._root if schema is None else schema)
-        if isinstance(value, list):
-            for one in value:
-                self.check(one, found.get("items", {}), f"{path}[]")
-        elif isinstance(value, dict):
-            properties = _properties(found)
-            may_have_others = found.get("additionalProperties") is not False or "patternProperties" in found
-            for name, one in value.items():
-                place = f"{path}.{name}".removeprefix(".")
-                if name in properties:
-                    self.check(one, properties[name], place)
-                elif not may_have_others and one is not None:
-                    raise MisfitError(f"There is no field '{place}'.")
+    @cached_property
+    def shape(self) -> Shape:
+        """The types for a table. Unlike ``fields``, they cover maps and combined schemas."""
+        try:
+            return Shape(fields=self._shape([self._root], ExpansionBudget(), ()).fields)
+        except MisfitError:
+            return with_column(ANY, self.fields)
+
+    def misfits(self, values: list[Any]) -> dict[int, str]:
+        """Return the reason, by index, for each parsed value that a closed schema forbids."""
+        reasons = self._forbidden(values, self._root, "")
+        if _forbids_others(self._resolve(self._root)):
+            reasons |= {at: "The value is not a JSON object." for at, one in enumerate(values) if type(one) is not dict}
+        return reasons
+
+    def _forbidden(self, values: list[Any], schema: object, path: str) -> dict[int, str]:
+        """Check all values at one position together, so that the schema is resolved once."""
+        found = self._resolve(schema)
+        properties = _properties(found)
+        reasons: dict[int, str] = {}
+        try:
+            if "items" in found and (rows := [at for at, one in enumerate(values) if type(one) is list for _ in one]):
+                items = [item for one in values if type(one) is list for item in one]
+                reasons = {rows[at]: why for at, why in self._forbidden(items, found["items"], f"{path}[]").items()}
+            if not properties and not _forbids_others(found):
+                return reasons
+            objects = [one if type(one) is dict else {} for one in values]
+            names = set(chain.from_iterable(objects))
+            for name in filter(names.__contains__, properties):
+                column = list(map(dict.get, objects, repeat(name)))
+                reasons = self._forbidden(column, properties[name], f"{path}.{name}") | reasons
+        except RecursionError:
+            return {at: "The value is nested too deeply to check." for at, one in enumerate(values) if one is not None}
+        for at, one in enumerate(objects if _forbids_others(found) and names - properties.keys() else ()):
+            if others := [name for name, each in one.items() if name not in properties and each is not None]:
+                place = f"{path}.{others[0]}".removeprefix(".")
+                reasons[at] = f"There is no field '{place}'."
+        return reasons
+
+    def _shape(self, schemas: list[Any], budget: ExpansionBudget, within: tuple[set[int], ...]) -> Shape:
+        """Return the shape of values that match any of ``schemas``. Recursive uses get their types from the values."""
+        parts = self._parts(schemas, budget)
+        nested = {id(part) for part in parts if part.keys() & _NESTING}
+        if not parts or len(within) >= DEPTH_MAX or any(nested and nested <= outer for outer in within):
+            return ANY
+        inner = partial(self._shape, budget=budget, within=(*within, nested))
+        properties = defaultdict(list)
+        for name, one in chain.from_iterable(_properties(part).items() for part in parts):
+            if name.isprintable():
+                properties[name].append(one)
+        values = [one for part in parts for one in _map_values(part)]
+        items = [part["items"] for part in parts if "items" in part]
+        kinds = {(kind, str(part.get("format"))) for part in parts for kind in _kinds(part)}
+        scalars = {_TYPES.get(kind, _TYPES.get(kind[0])) for kind in kinds} - {None}
+        return Shape(
+            scalar=_common_type(scalars),
+            fields={name: inner(each) for name, each in properties.items()} or None,
+            values=inner(values) if values and not properties else None,
+            items=inner(items) if items else None,
+        )
+
+    def _parts(self, schemas: list[Any], budget: ExpansionBudget) -> list[Mapping[str, Any]]:
+        """Return the schemas, and all that they refer to or combine."""
+        found: dict[int, Mapping[str, Any]] = {}
+        waiting = schemas[::-1]
+        while waiting:
+            budget.count_type()
+            if isinstance(one := waiting.pop(), Mapping) and id(one) not in found:
+                found[id(one)] = one
+                waiting += reversed([part for name in _COMBINATIONS for part in _listed(one, name)])
+                if isinstance(one.get("$ref"), str):
+                    waiting.append(self._follow_reference(one["$ref"]))
+        return list(found.values())
 
     def _type(self, schema: object, budget: ExpansionBudget, within: tuple[int, ...]) -> pa.DataType | None:
         """Return the schema's Arrow type, or None if the type must be inferred from values.
@@ -96,7 +159,7 @@ class JsonSchema:
             if isinstance(schema.get("$ref"), str):
                 schema = self._follow_reference(schema["$ref"])
                 continue
-            choices = [one for name in ("anyOf", "oneOf", "allOf") for one in _listed(schema, name)]
+            choices = [one for name in _COMBINATIONS for one in _listed(schema, name)]
             choices = [one for one in choices if one != {"type": "null"}]
             if len(choices) != 1 or "type" in schema or "properties" in schema:
                 return schema
@@ -121,6 +184,26 @@ def _kinds(schema: Mapping[str, Any]) -> set[str]:
         return {_KINDS.get(type(one), "") for one in listed if one is not None}
     kinds = {str(one) for one in (declared if isinstance(declared, list) else [declared])} - {"null"}
     return {"number"} if kinds == {"integer", "number"} else kinds
+
+
+def _common_type(types: set[pa.DataType]) -> pa.DataType | None:
+    """Return the type for a union of scalars, or None if each value keeps its own."""
+    if len(types) <= 1:
+        return next(iter(types), None)
+    if all(map(pa.types.is_integer, types)):
+        return pa.int64()
+    return pa.float64() if all(pa.types.is_integer(one) or pa.types.is_floating(one) for one in types) else None
+
+
+def _map_values(schema: Mapping[str, Any]) -> list[Any]:
+    """Return the schemas of the properties whose names are data."""
+    patterns, others = schema.get("patternProperties"), schema.get("additionalProperties")
+    found = list(patterns.values()) if isinstance(patterns, Mapping) else []
+    return [*found, others] if others and isinstance(others, Mapping) else found
+
+
+def _forbids_others(schema: Mapping[str, Any]) -> bool:
+    return schema.get("additionalProperties") is False and "patternProperties" not in schema
 
 
 def _listed(schema: Mapping[str, Any], name: str) -> list[Any]:

@@ -128,10 +128,11 @@ class RegisteredJson:
         self._refusal = ""
         """Why the schema cannot become columns, or an empty string if it can."""
         try:
-            self.fields = JsonSchema(bundled).fields
+            self.schema = JsonSchema(bundled)
         except InvalidError as error:
             # JSON is self-describing, so the console can still show the values, and a table can infer their types.
-            self.fields, self._refusal = pa.struct([]), str(error)
+            self.schema, self._refusal = JsonSchema({}), str(error)
+        self.fields = self.schema.fields
 
     def writer(self, value: bytes, start: int) -> tuple[WriterSchema, int]:
         return self, start

@@ -58,11 +58,12 @@ def with_column(shape: Shape, column: pa.DataType) -> Shape:
     """Return a declared shape, adjusted so that values continue to fill an existing column of type ``column``."""
     if pa.types.is_struct(column):
         known = {field.name: with_column(shape.field(field.name), field.type) for field in column}
-        return replace(shape, fields={**(shape.fields or {}), **known}, values=None, is_declared=bool(shape.fields))
+        return replace(shape, fields={**(shape.fields or {}), **known}, values=None)
     if pa.types.is_map(column):
-        values = with_column(shape.values or ANY, column.item_type)
-        return replace(shape, fields=None, values=values, is_declared=False)
+        return replace(shape, fields=None, values=with_column(shape.values or ANY, column.item_type))
     if is_list(column):
-        return replace(shape, items=with_column(shape.items or ANY, column.value_type), is_declared=False)
-    scalar = column if shape.scalar is None else widened(column, shape.scalar)
-    return replace(shape, scalar=scalar, is_declared=False)
+        return replace(shape, items=with_column(shape.items or ANY, column.value_type))
+    if shape.scalar is None:
+        return replace(shape, scalar=column, is_declared=False)
+    is_text = pa.types.is_string(column) and pa.types.is_temporal(shape.scalar)
+    return replace(shape, scalar=column if is_text else widened(shape.scalar, column))

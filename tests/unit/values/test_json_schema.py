@@ -9,16 +9,20 @@ from typing import Any, Literal
 import pyarrow as pa
 import pytest
 
-from raylog.values.json_columns import struct_of
+pytest.importorskip("pyiceberg")
+
+from raylog.tables.columns import Columns
+from raylog.tables.layout import Layout
 from raylog.values.json_schema import JsonSchema
+from tests.harness.tables import records
 
 pydantic = pytest.importorskip("pydantic")
 
 
-def read(schema: dict[str, Any], *texts: str | bytes) -> tuple[pa.Array, dict[int, str]]:
-    declared = JsonSchema(schema)
-    values = pa.array([text.encode() if isinstance(text, str) else text for text in texts], pa.binary())
-    return struct_of(values, declared.fields, check=declared.check if declared.is_closed else None)
+def read(schema: dict[str, Any], *texts: str) -> tuple[pa.Table, dict[int, str]]:
+    columns = Columns(json.dumps(schema))
+    rows, rejected, _ = columns.rows(records([text.encode() for text in texts]), Layout.of(columns.first))
+    return rows, dict(zip(rejected["offset"].to_pylist(), rejected["reason"].to_pylist(), strict=True))
 
 
 class Color(Enum):
@@ -66,7 +70,7 @@ def test_what_a_schema_closes_stays_closed_and_nothing_else() -> None:
         2: "There is no field 'places[].x'.",
     }
     open_within = {"properties": {"a": {"type": "object", "properties": {}}}, "additionalProperties": False}
-    assert read(open_within, '{"a": {"b": 1}}')[0].to_pylist() == [{"a": {"b": 1}}]
+    assert read(open_within, '{"a": {"b": 1}}')[0]["a"].to_pylist() == [{"b": 1}]
 
 
 @pytest.mark.parametrize(
