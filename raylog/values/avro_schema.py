@@ -8,7 +8,7 @@ import io
 import json
 from collections.abc import Mapping
 from decimal import Context, Decimal
-from functools import cache
+from functools import cache, cached_property
 from typing import Any, Final
 
 import pyarrow as pa
@@ -16,7 +16,10 @@ import pyarrow as pa
 from raylog.model.errors import InvalidError
 from raylog.model.runtime.extras import require_avro
 from raylog.registry.formats.avro_text import without_comments
+from raylog.values.avro_limits import check_limits, is_unbounded
 from raylog.values.column_types import ExpansionBudget, MisfitError, is_empty
+from raylog.values.native import NativeDecoder
+from raylog.values.native.avro import avro_decoder
 
 _PLAIN: Final[Mapping[str, pa.DataType]] = {
     "null": pa.null(),
@@ -45,6 +48,9 @@ DECIMAL: Final = "raylog-decimal"
 IGNORED_LOGICAL_TYPE: Final = "raylog-logical-type"
 """The attribute that replaces an unsupported ``logicalType``."""
 _EXACT: Final = Context(prec=DIGITS_MAX)
+_NAMED: Final = "__named_schemas"
+"""The attribute in which fastavro keeps a parsed record's named types."""
+_IS_UNBOUNDED: Final = "raylog-is-unbounded"
 
 Named = Mapping[str, Any]
 """Named Avro types, by fully qualified name."""
@@ -64,6 +70,14 @@ class AvroSchema:
         if not pa.types.is_struct(fields):
             raise InvalidError("Only records in Avro have columns, and the schema is of something else.")
         self.fields: Final = fields
+
+    def __getstate__(self) -> dict[str, Any]:
+        """Leave out the native decoder, because a worker may run a version that has none."""
+        return {name: value for name, value in vars(self).items() if name != "native"}
+
+    @cached_property
+    def native(self) -> NativeDecoder:
+        return avro_decoder(self._parsed, self._parsed.get(_NAMED, {}), self.fields, has_any_year=False)
 
     def of_all(self, _: bytes) -> tuple["AvroSchema", int]:
         """Stand in for a schema registry lookup when all record values use this schema.
@@ -87,9 +101,12 @@ def read_datum(parsed: Any, value: bytes, start: int) -> dict[str, Any]:
     rest = io.BytesIO(value)
     rest.seek(start)
     try:
+        if _IS_UNBOUNDED in parsed:
+            check_limits(parsed, parsed[_NAMED], value[start:], _fastavro().schemaless_reader)
         found = _fastavro().schemaless_reader(rest, parsed)
     except (EOFError, ValueError, LookupError, TypeError, ArithmeticError, MemoryError, RecursionError) as error:
-        raise MisfitError(f"The value does not have the Avro schema: {str(error) or type(error).__name__}.") from error
+        reason = str(error).partition(" from <_io.")[0] or type(error).__name__  # without the buffer's address
+        raise MisfitError(f"The value does not have the Avro schema: {reason}.") from error
     if rest.tell() != len(value):
         raise MisfitError("The value does not have the Avro schema: it is longer.")
     assert isinstance(found, dict)
@@ -106,7 +123,10 @@ def parse(schema: str | Mapping[str, Any], named: Named | None = None) -> tuple[
     types = dict(named or {})
     try:
         plain: Any = json.loads(without_comments(schema)) if isinstance(schema, str) else schema
-        return _fastavro().parse_schema(_with_known_logical_types(plain), named_schemas=types), types
+        parsed = _fastavro().parse_schema(_with_known_logical_types(plain), named_schemas=types)
+        if isinstance(parsed, dict) and _NAMED in parsed and is_unbounded(parsed, types):
+            parsed[_IS_UNBOUNDED] = True
+        return parsed, types
     except Exception as error:  # fastavro's errors have no common base class
         raise InvalidError(f"That is no Avro schema: {type(error).__name__} {error}.") from error
 

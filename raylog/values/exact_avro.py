@@ -16,6 +16,8 @@ from raylog.values import field_marks as marks
 from raylog.values.avro_schema import DECIMAL, DIGITS_MAX, IGNORED_LOGICAL_TYPE, Named, parse, read_datum, scalar_type
 from raylog.values.column_types import FIELDS_MAX, NESTING_MAX, MisfitError
 from raylog.values.json_text import json_text
+from raylog.values.native import NativeDecoder
+from raylog.values.native.avro import avro_decoder
 
 _RECORDS: Final = ("record", "error")
 _UNITS: Final = ("time-millis", "time-micros", "timestamp-nanos", "local-timestamp-nanos")
@@ -51,6 +53,10 @@ class ExactAvro:
     def fallback(self) -> "ExactAvro":
         """The decoder that also accepts decimals with more digits than their column type."""
         return ExactAvro(self._declared, self.named, is_fallback=True)
+
+    @cached_property
+    def native(self) -> NativeDecoder | None:
+        return None if self._is_fallback else avro_decoder(self.schema, self.named, self.fields, has_any_year=True)
 
     def read(self, value: bytes, start: int) -> Any:
         found = read_datum(self._raw, value, start)

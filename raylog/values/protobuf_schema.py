@@ -8,7 +8,7 @@ becomes JSON text.
 from collections.abc import Callable, Mapping
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Any, Final
 
 import pyarrow as pa
@@ -25,6 +25,8 @@ from raylog.registry.schema import PROTOBUF, Resolved
 from raylog.values import field_marks as marks
 from raylog.values.column_types import FIELDS_MAX, NESTING_MAX, MisfitError, WriterSchema
 from raylog.values.json_text import json_text
+from raylog.values.native import NativeDecoder
+from raylog.values.native.protobuf import protobuf_decoder
 
 Column = tuple[pa.DataType, Callable[[Any], Any]]
 """An Arrow type, and the function that converts a Protobuf value for it."""
@@ -104,6 +106,10 @@ class _MessageSchema:
         self._field_count = 0
         self.fields, self._convert = self._struct(message, ())
 
+    @cached_property
+    def native(self) -> NativeDecoder | None:
+        return protobuf_decoder(self._class.DESCRIPTOR, self.fields, partial(_decoded, convert=_json))
+
     def read(self, value: bytes, start: int) -> Any:
         return _decoded(self._class, value[start:], self._convert)
 
@@ -154,7 +160,14 @@ class _ExactMessage(_MessageSchema):
 
     def __init__(self, message: Any, *, is_fallback: bool = False) -> None:
         self._is_fallback = is_fallback
+        self._is_too_large = False
         super().__init__(message)
+
+    @cached_property
+    def native(self) -> NativeDecoder | None:
+        if self._is_fallback or self._is_too_large:
+            return None
+        return protobuf_decoder(self._class.DESCRIPTOR, self.fields, partial(_decoded, convert=_any_json))
 
     @cached_property
     def fallback(self) -> "_ExactMessage":
@@ -182,6 +195,7 @@ class _ExactMessage(_MessageSchema):
                 return marks.variants(_NANOSECONDS, pa.timestamp("us", tz="UTC"), pa.string()), _any_time
             return _NANOSECONDS, _nanoseconds
         if message is not None and (self._field_count > FIELDS_MAX or len(within) > NESTING_MAX):
+            self._is_too_large = True
             return pa.string(), _any_json
         type_, read = super()._single(field, within)
         return type_, _any_json if read is _json else read

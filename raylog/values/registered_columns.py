@@ -1,52 +1,39 @@
-"""Decodes record values with schema ids into an Arrow struct array. A topic may mix Avro, Protobuf and JSON Schema.
-
-An Avro or Protobuf schema declares every field, but a JSON Schema need not. Its values are therefore decoded like plain
-JSON, with inferred types for the undeclared fields.
-"""
+"""Decodes record values with schema ids into a dataset's columns. A topic may mix Avro, Protobuf and JSON Schema."""
 
 import json
-from contextlib import suppress
-from typing import Any
+from typing import Any, Literal
 
+import numpy as np
 import pyarrow as pa
 
-from raylog.values.casts import cast
-from raylog.values.column_types import MisfitError, SchemaOf, as_found, is_list, validate_names, widened
+from raylog.values.column_types import MisfitError, SchemaOf, is_list
 from raylog.values.json_columns import struct_of
 from raylog.values.registered import RegisteredJson
-from raylog.values.typed_columns import typed_struct_of
+from raylog.values.typed_columns import typed_parts
+from raylog.values.writer_groups import Decoded, Encoded, by_writer, in_rows
 
 
 def registered_struct_of(
-    values: pa.Array, known: pa.StructType, schema_of: SchemaOf, *, may_grow: bool = True
+    values: pa.Array, known: pa.StructType, schema_of: SchemaOf, *, may_grow: Literal[False] = False
 ) -> tuple[pa.StructArray, dict[int, str]]:
-    """Decode record values that carry the id of an Avro, Protobuf or JSON schema.
+    """Like ``typed_struct_of``, but also for values that carry the id of a JSON Schema."""
+    groups, misfits = by_writer(values, schema_of)
+    parts = [_json_part(group, known, misfits) for group in groups if isinstance(group.writer, RegisteredJson)]
+    parts += typed_parts((group for group in groups if not isinstance(group.writer, RegisteredJson)), known, misfits)
+    return in_rows(parts, known, len(values)), misfits
 
-    Return a struct array with null for each failure, and the failure reasons by row index. ``known`` holds the existing
-    columns. With ``may_grow``, new fields are added and types are widened. Otherwise new fields are ignored.
-    """
+
+def _json_part(group: Encoded, known: pa.StructType, misfits: dict[int, str]) -> Decoded:
     texts: dict[int, bytes] = {}
-    schemas: dict[RegisteredJson, None] = {}
-    for position, value in enumerate(values.to_pylist()):
-        with suppress(MisfitError):  # reported below
-            schema, start = (None, 0) if value is None else schema_of(value)
-            if isinstance(schema, RegisteredJson):
-                schemas[schema] = None
-                texts[position] = value[start:] if may_grow else _with_fields(schema.read(value, start), known)
-    if not texts:
-        return typed_struct_of(values, known, schema_of, may_grow=may_grow)
-    for each in schemas if may_grow else ():
-        with suppress(MisfitError):  # the values that use the offending fields are rejected
-            known = validate_names(widened(known, each.fields))
-    of_json, json_misfits = struct_of(pa.array(texts.values(), pa.binary()), known, may_grow=may_grow)
-    positions = [*texts, *(position for position in range(len(values)) if position not in texts)]
-    others = values.take(pa.array(positions[len(texts) :], pa.int64()))
-    typed, typed_misfits = typed_struct_of(others, of_json.type, schema_of, may_grow=may_grow)
-    if of_json.type != typed.type:
-        of_json = cast(pa.array(of_json.to_pylist(), as_found(typed.type, of_json.type)), typed.type)
-    misfits = json_misfits | {len(texts) + at: reason for at, reason in typed_misfits.items()}
-    order = pa.array(sorted(range(len(positions)), key=positions.__getitem__), pa.int64())
-    return pa.concat_arrays([of_json, typed]).take(order), {positions[at]: reason for at, reason in misfits.items()}
+    for position, payload in zip(group.positions.tolist(), group.payloads.to_pylist(), strict=True):
+        try:
+            texts[position] = _with_fields(group.writer.read(payload, 0), known)
+        except MisfitError as error:
+            misfits[position] = str(error)
+    values, reasons = struct_of(pa.array(texts.values(), pa.binary()), known, may_grow=False)
+    positions = np.fromiter(texts, np.int64)
+    misfits.update({int(positions[row]): reason for row, reason in reasons.items()})
+    return Decoded(positions, values)
 
 
 def _with_fields(value: Any, fields: pa.StructType) -> bytes:

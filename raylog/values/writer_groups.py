@@ -10,11 +10,13 @@ import pyarrow as pa
 from raylog.values import native
 from raylog.values.casts import converted
 from raylog.values.column_types import MisfitError, SchemaOf, WriterSchema
+from raylog.values.native import Positions
 from raylog.values.native.arrays import bytes_of
-from raylog.values.native.decoder import Positions
 
-_PIECE_MAX: Final = 1 << 13
-"""The number of values that Python decodes at a time. As objects they take ten times as much memory."""
+_PIECE_MAX: Final = 1 << 14
+"""The number of values decoded at a time. As Python objects they take ten times as much memory."""
+_NATIVE_MIN: Final = 32
+"""Fewer values are decoded faster in Python."""
 _NO_BYTE: Final = -1
 
 
@@ -102,13 +104,15 @@ def decoded(group: Encoded) -> tuple[Decoded, dict[int, str]]:
 
 def decoded_natively(group: Encoded) -> tuple[list[Decoded], Encoded]:
     """Return the values that the writer's native decoder accepts, and the rest of the group."""
-    decoder = getattr(group.writer, "native", None) if native.is_enabled() else None
-    if decoder is None:
+    count = len(group.positions)
+    decode = getattr(group.writer, "native", None) if native.is_enabled() and count >= _NATIVE_MIN else None
+    if decode is None:
         return [], group
-    parts, is_left = [], np.ones(len(group.positions), bool)
-    for indices, values in decoder.decode(group.payloads):
-        parts.append(Decoded(group.positions[indices], values))
-        is_left[indices] = False
+    parts, is_left = [], np.ones(count, bool)
+    for first in range(0, count, _PIECE_MAX):
+        for indices, values in decode(group.payloads.slice(first, _PIECE_MAX)):
+            parts.append(Decoded(group.positions[first + indices], values))
+            is_left[first + indices] = False
     return parts, Encoded(group.writer, group.positions[is_left], group.payloads.filter(is_left))
 
 

@@ -1,18 +1,19 @@
-"""Decodes many Avro or Protobuf values at a time with native libraries.
+"""Decodes many Avro or Protobuf values at a time in native code, without a Python object for each.
 
-The Python decoders define the results. A native decoder either returns exactly the same rows, or declines: it never
-rejects a value itself. It declines a schema if its library is not installed or a shape is unsupported, and a value if
-that is damaged or unusual.
-
-- ``decoder`` runs a native decoder, and isolates the values that it declines.
-- ``avro`` and ``protobuf`` adapt the two libraries, and keep from them the input that would crash or hang them.
-- ``arrays`` converts their output to the columns' types.
+The Python decoders define the results. A native decoder returns exactly the same row for a value, or *declines* it
+because it is damaged or unusual. The Python decoder then accepts or rejects that value.
 """
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import Final
+from typing import Any, Final
+
+Positions = Any
+"""Row indices in ascending order, as a numpy array of int64."""
+NativeDecoder = Callable[[Any], Iterator[tuple[Positions, Any]]]
+"""Takes a binary Arrow array without nulls, and yields (row indices, struct array) for the values that it accepts. A
+writer schema that has one provides it as the attribute ``native``."""
 
 _IS_ENABLED: Final = ContextVar("native_decoders", default=True)
 

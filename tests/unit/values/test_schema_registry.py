@@ -3,6 +3,7 @@
 import json
 import pickle
 from collections.abc import Iterator
+from functools import partial, reduce
 from typing import Any
 from unittest.mock import ANY
 from uuid import UUID
@@ -12,8 +13,10 @@ import pytest
 
 from raylog.model.errors import InvalidError, RetryError
 from raylog.registry.http_client import HttpRegistry
+from raylog.values.column_types import widened
 from raylog.values.schema_registry import SchemaRegistry, kept_registry, with_ids
 from raylog.values.typed_columns import typed_struct_of
+from raylog.values.writer_groups import by_writer
 from tests.harness.schema_registry import Registry, avro, record_type, schema_registry
 
 OLD, NEW = record_type(id="int"), record_type(id="long", city="string")
@@ -26,7 +29,10 @@ def registry() -> Iterator[Registry]:
 
 
 def read(registry: SchemaRegistry, *values: bytes) -> tuple[list[Any], dict[int, str]]:
-    found, misfits = typed_struct_of(pa.array(values, pa.binary()), pa.struct([]), registry.schema_of)
+    array = pa.array(values, pa.binary())
+    fields = [group.writer.fields for group in by_writer(array, registry.schema_of)[0]]
+    known = reduce(partial(widened, is_new=True), fields, pa.struct([]))
+    found, misfits = typed_struct_of(array, known, registry.schema_of)
     return found.to_pylist(), misfits
 
 

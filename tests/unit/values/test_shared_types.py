@@ -2,17 +2,18 @@
 
 from typing import Any
 
-import pyarrow as pa
 import pytest
 
 from raylog.model.errors import InvalidError
 from raylog.registry.http_client import HttpRegistry
+from raylog.tables.columns import Columns
+from raylog.tables.layout import Layout
 from raylog.values.avro_schema import AvroSchema
 from raylog.values.column_types import FIELDS_MAX, MisfitError
 from raylog.values.json_schema import JsonSchema
-from raylog.values.registered_columns import registered_struct_of
 from raylog.values.schema_registry import SchemaRegistry
 from tests.harness.schema_registry import record_type, schema_registry
+from tests.harness.tables import records
 
 DEPTH = 16
 """Deep enough to exceed the limit, and shallow enough that the tests fail instead of hanging without one."""
@@ -54,8 +55,8 @@ def test_values_of_an_oversized_json_schema_are_shown_and_get_inferred_columns()
         registry = SchemaRegistry(HttpRegistry(server.url))
         schema, start = registry.registered(value)
     assert schema.to_json(value, start) == '{"id": 7}'
-    rows, misfits = registered_struct_of(pa.array([value]), pa.struct([]), registry.schema_of)
-    assert (rows.to_pylist(), misfits) == ([{"id": 7}], {})
+    columns = Columns("registry", registry)
+    assert columns.rows(records([value]), Layout.of(columns.first)).rows["id"].to_pylist() == [7]
     with pytest.raises(MisfitError, match=TOO_MANY):
         schema.fields_of("")
 

@@ -64,7 +64,7 @@ RECORD = {
 
 def read(schema: dict[str, Any], *values: bytes | None, known: pa.StructType | None = None) -> tuple[Any, Any, Any]:
     one = AvroSchema(schema)
-    found, misfits = typed_struct_of(pa.array(values, pa.binary()), known or pa.struct([]), one.of_all)
+    found, misfits = typed_struct_of(pa.array(values, pa.binary()), known or one.fields, one.of_all)
     return found.to_pylist(), misfits, found.type
 
 
@@ -86,12 +86,11 @@ def test_what_is_not_so_written_is_told_apart() -> None:
     assert misfits[2] == "The value does not have the Avro schema: it is longer."
 
 
-def test_a_table_keeps_its_types_or_gets_wider_ones() -> None:
-    known = pa.struct({"id": pa.int32(), "name": pa.large_string(), "old": pa.bool_()})
-    schema = record_type(id="long", name="string", new="int")
-    found, misfits, type_ = read(schema, avro(schema, {"id": 2**40, "name": "a", "new": 1}), known=known)
-    assert (found, misfits) == ([{"id": 2**40, "name": "a", "old": None, "new": 1}], {})
-    assert type_.field("id").type == pa.int64()
+def test_a_dataset_keeps_its_columns() -> None:
+    known = pa.struct({"id": pa.int64(), "name": pa.large_string(), "old": pa.bool_()})
+    schema = record_type(id="int", name="string", new="int")
+    value = avro(schema, {"id": 2, "name": "a", "new": 1})
+    assert read(schema, value, known=known) == ([{"id": 2, "name": "a", "old": None}], {}, known)
     other = record_type(name="int")
     reason = "The field 'name' takes string, and not int32."
     assert read(other, avro(other, {"name": 1}), known=known)[:2] == ([None], {0: reason})

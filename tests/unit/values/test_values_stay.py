@@ -73,11 +73,11 @@ def same(value: Any, found: Any) -> bool:
     return (are_numbers or type(value) is type(found)) and bool(value == found)
 
 
-def in_columns_of(known: pa.StructType, type_: Any, values: list[Any], *, may_grow: bool) -> Iterator[tuple[Any, Any]]:
+def in_columns_of(known: pa.StructType, type_: Any, values: list[Any]) -> Iterator[tuple[Any, Any]]:
     """The values that fit, with what they have become."""
     schema = record_type(a=type_)
     texts = pa.array([avro(schema, {"a": value}) for value in values], pa.binary())
-    found, misfits = typed_struct_of(texts, known, AvroSchema(schema).of_all, may_grow=may_grow)
+    found, misfits = typed_struct_of(texts, known, AvroSchema(schema).of_all)
     found.validate(full=True)
     assert all(misfits.values())
     for position, (value, row) in enumerate(zip(values, found.to_pylist(), strict=True)):
@@ -87,13 +87,15 @@ def in_columns_of(known: pa.StructType, type_: Any, values: list[Any], *, may_gr
 
 
 @pytest.mark.parametrize("place", PLACES)
-@pytest.mark.parametrize("may_grow", [True, False])
+@pytest.mark.parametrize("is_widened", [True, False])
 @pytest.mark.long
-def test_no_value_in_avro_changes_in_any_column(place: str, may_grow: bool) -> None:
+def test_no_value_in_avro_changes_in_any_column(place: str, is_widened: bool) -> None:
     around, within = PLACES[place]
     for (first, (known, _)), (name, (later, values)) in product(AVRO.items(), AVRO.items()):
         columns = AvroSchema(record_type(a=around(known))).fields
-        kept = list(in_columns_of(columns, around(later), [within(value) for value in values], may_grow=may_grow))
+        if is_widened:
+            columns = widened(columns, AvroSchema(record_type(a=around(later))).fields)
+        kept = list(in_columns_of(columns, around(later), [within(value) for value in values]))
         for value, found in kept:
             assert same(value, found), (first, name)
         if first == name:
@@ -117,7 +119,8 @@ def test_no_value_in_avro_changes_in_any_column(place: str, may_grow: bool) -> N
     ],
 )
 def test_what_a_schema_may_become_fits(first: Any, later: Any, values: list[Any]) -> None:
-    kept = list(in_columns_of(AvroSchema(record_type(a=first)).fields, later, values, may_grow=True))
+    columns = widened(*(AvroSchema(record_type(a=type_)).fields for type_ in (first, later)))
+    kept = list(in_columns_of(columns, later, values))
     assert [value for value, found in kept if same(value, found)] == values
 
 
