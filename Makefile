@@ -34,7 +34,7 @@ INSTALL = install() { \
   $(BIN)/uv pip install --quiet --python $(BIN)/python --constraint $(CONSTRAINTS) --editable "$$1" \
   || $(BIN)/python -m pip install --quiet --disable-pip-version-check --constraint $(CONSTRAINTS) --editable "$$1"; }; install
 
-.PHONY: FORCE help serve compile quick test test-compiled test-conda test-oldest-ray test-long check release-check ci-steps test-cluster test-company test-hosts test-emulators model sim differential mutations mutation-seeds lint docs format test-package test-released test-containers test-kubernetes test-examples test-console picture bench chaos interop schemas minio emulators sdist wheels image setup clean
+.PHONY: FORCE help serve compile quick test test-compiled test-conda test-oldest-ray test-long check release-check ci-steps test-cluster test-company test-mirror test-hosts test-emulators model sim differential mutations mutation-seeds lint docs format test-package test-released test-containers test-kubernetes test-examples test-console picture bench chaos interop schemas minio emulators sdist wheels image setup clean
 .DEFAULT_GOAL := help
 
 $(VENV)/pyvenv.cfg: FORCE
@@ -201,6 +201,9 @@ test-console: $(READY) ## Test the console and lab reports in Chromium; ARGS='--
 test-company: $(READY) ## Serve 100,000 partitions to real clients, through a leader's crash (needs Java, Maven)
 	@$(TRY_TO_COMPILE)
 	RAYLOG_COMPILED=$${RAYLOG_COMPILED:-1} $(BIN)/python -m pytest tests/company $(ARGS)
+
+test-mirror: $(READY) ## Mirror PostgreSQL into tables with Debezium, through kills; ARGS=--seed=17 (needs Java, Maven, micromamba)
+	$(BIN)/python -m pytest tests/mirror $(ARGS)
 
 interop: $(READY) ## Test Java, Go, Node and older librdkafka clients; ARGS='--languages java' selects some
 	$(BIN)/python -m pytest $(or $(FILES),tests/interop) $(ARGS)

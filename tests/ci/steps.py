@@ -71,6 +71,7 @@ _SECONDS = {
     "test-cluster/rollback": 180,
     "test-hosts/one-fault": 160,
     "test-emulators": 60,
+    "test-mirror": 240,
     "test-released": 120,
     "test-package": 40,
     "test-package/wheel": 260,

@@ -1,12 +1,10 @@
 """Apache Iceberg's own REST catalog keeps the tables of topics, and Apache Spark and Trino read them."""
 
 import json
-import os
 import re
 import shutil
 import subprocess
 from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 from urllib.request import Request, urlopen
@@ -18,34 +16,16 @@ from raylog.tables.catalog import open_catalog
 from raylog.tables.topic_tables import TopicTables
 from tests.harness.schema_registry import avro, record_type
 from tests.harness.tables import OWNER, check_catalog, open_tables, records
+from tests.interop.java_servers import classpath, serving, serving_rest_catalog, spark_command
 from tests.unit.values.test_typed_columns import EVERYTHING, RECORD
 
 _HERE = Path(__file__).parent
-_OPENED = ("java.lang", "java.lang.invoke", "java.nio", "java.util", "sun.nio.ch", "sun.util.calendar")
-"""What Spark uses of Java's insides."""
-
-
-def classpath(program: str) -> str:
-    libraries = _HERE / "target" / program
-    fetch = ["mvn", "-q", "-B", "dependency:copy-dependencies", f"-DoutputDirectory={libraries}"]
-    subprocess.run(fetch, cwd=_HERE / program, check=True)
-    return f"{libraries}{os.sep}*"
-
-
-@contextmanager
-def serving(folder: Path, *command: str) -> Iterator[str]:
-    """The address of a server that prints its port."""
-    with subprocess.Popen(command, cwd=folder, stdout=subprocess.PIPE, text=True) as server:
-        assert server.stdout is not None
-        yield f"http://127.0.0.1:{int(server.stdout.readline())}"
-        server.kill()
 
 
 @pytest.fixture
 def rest_catalog(tmp_path: Path) -> Iterator[str]:
     """Its address."""
-    program = str(_HERE / "iceberg" / "RestCatalog.java")
-    with serving(tmp_path, "java", "-cp", classpath("iceberg"), program, f"{tmp_path}/warehouse") as address:
+    with serving_rest_catalog(tmp_path) as address:
         yield address
 
 
@@ -107,19 +87,7 @@ def test_spark_reads_tables_with_all_types_and_as_streams(rest_catalog: str, tmp
         "SELECT topic, offset FROM lake.shop.orders_rejected",
         "SELECT count(*) AS rows, count(DISTINCT offset) AS offsets FROM streamed",
     )
-    opened = [f"--add-opens=java.base/{name}=ALL-UNNAMED" for name in _OPENED]
-    program = str(_HERE / "spark" / "SparkReads.java")
-    command = [
-        "java",
-        "-Xmx1g",
-        *opened,
-        "-cp",
-        classpath("spark"),
-        program,
-        rest_catalog,
-        "lake.shop.orders",
-        *queries,
-    ]
+    command = [*spark_command(_HERE / "spark" / "SparkReads.java"), rest_catalog, "lake.shop.orders", *queries]
     printed = subprocess.run(command, cwd=tmp_path, stdout=subprocess.PIPE, check=True, text=True).stdout
     row, misfit, streamed = map(json.loads, printed.splitlines())
     assert streamed == {"rows": 11, "offsets": 11}

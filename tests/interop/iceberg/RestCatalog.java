@@ -17,6 +17,7 @@ final class RestCatalog {
         Map.of(
             "uri", "jdbc:sqlite:file::memory:?cache=shared",
             "warehouse", arguments[0],
+            "clients", "1", // SQLite fails concurrent writes to a shared cache
             "jdbc.schema-version", "V1",
             "io-impl", TestTables.LocalFileIO.class.getName()));
     var context = new ServletContextHandler();

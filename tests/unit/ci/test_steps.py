@@ -21,6 +21,7 @@ BY_HAND = {
     "test-kubernetes": "tests/kubernetes",
     "test-examples": "tests/examples",
     "test-company": "tests/company",
+    "test-mirror": "tests/mirror",
 }
 
 

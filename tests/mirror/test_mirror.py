@@ -1,0 +1,183 @@
+"""PostgreSQL's tables reach Iceberg through Debezium and Raylog while processes die, and every engine reads them."""
+
+import json
+from contextlib import ExitStack, closing, suppress
+from datetime import UTC, datetime
+from random import Random
+
+import psutil
+import pytest
+from confluent_kafka import OFFSET_BEGINNING, Consumer, TopicPartition
+from confluent_kafka.admin import AdminClient, NewTopic
+from pyiceberg.catalog import load_catalog
+
+from tests.harness.load import assert_eventually, until
+from tests.harness.serve import ServeProcess
+from tests.interop.java_servers import serving_rest_catalog
+from tests.mirror.debezium import Debezium
+from tests.mirror.postgres import running_postgres
+from tests.mirror.readers import Readers, name_of
+from tests.mirror.workload import source_tables
+
+pytestmark = pytest.mark.timeout(1800)
+
+_PARTITIONS = 3
+_POLLS = 6000
+_PREFIXED = ("key", "offset", "value")
+
+
+class Mirror:
+    """The database, Kafka Connect, Raylog and the catalog."""
+
+    def __init__(self, stack, folder, seed):
+        self.tables = source_tables()
+        self.events = {table.topic: [] for table in self.tables}
+        self._ends = {table.topic: {} for table in self.tables}
+        self._random = Random(seed)
+        self._marker = 0
+        self.database = stack.enter_context(running_postgres(folder))
+        self.catalog = load_catalog("lake", type="rest", uri=stack.enter_context(serving_rest_catalog(folder)))
+        self.readers = stack.enter_context(closing(Readers(self.catalog, folder)))
+        (config := folder / "raylog.toml").write_text(f'[catalog]\ntype = "rest"\nuri = "{self.catalog.uri}"\n')
+        options = ("--config", str(config), "--leaders", "1", "--gateways", "1", "--spares", "0", "--console", "")
+        self._server = ServeProcess(str(folder / "bucket"), folder, options)
+        stack.callback(self._server.kill)
+        self._server.start()
+        client = {"bootstrap.servers": self._server.bootstrap, "log_level": 0}
+        admin = AdminClient(client)
+        for created in admin.create_topics([_topic(table) for table in self.tables]).values():
+            created.result(60)
+        self._consumer = Consumer({**client, "group.id": "observer", "enable.auto.commit": False})
+        stack.callback(self._consumer.close)
+        self._consumer.assign(
+            [TopicPartition(topic, number, OFFSET_BEGINNING) for topic in self.events for number in range(_PARTITIONS)]
+        )
+        self.debezium = Debezium(folder, self._server.bootstrap, self.database, self.tables)
+
+    def change(self, transactions=5):
+        for table in self.tables:
+            self.database.run(*(each for _ in range(transactions) for each in table.transaction(self._random, 8)))
+
+    def kill(self, title):
+        """Kill a process while it has ``title``. A Ray worker has a task's title only while it runs that task."""
+
+        def hit():
+            for process in self._server.processes(title):
+                with suppress(psutil.NoSuchProcess):
+                    process.suspend()
+                    if title in " ".join(process.cmdline()):
+                        process.kill()
+                        return process
+                    process.resume()
+            return None
+
+        self.change()
+        victim = until(hit, f"a kill hits {title}", _POLLS)
+        until(lambda: victim not in self._server.processes(title), f"{title} dies")
+
+    def wait_for_events(self):
+        """Insert marker rows, whose keys reach every partition, and consume the topics up to them."""
+        markers = range(self._marker - 20, self._marker)
+        self._marker = markers.start
+        self.database.run(*(table.insert(self._random, id_) for table in self.tables for id_ in markers))
+        missing = {(topic, id_) for topic in self.events for id_ in markers}
+
+        def consume():
+            self.debezium.check()
+            for record in self._consumer.consume(10_000, 0):
+                if not record.error():
+                    self._ends[record.topic()][str(record.partition())] = record.offset() + 1
+                    if event := json.loads(record.value() or "null"):
+                        self.events[record.topic()].append(event := event.get("payload", event))
+                        missing.discard((record.topic(), (event["after"] or {}).get("id")))
+            return not missing
+
+        assert_eventually(consume, "Debezium's events arrive", _POLLS)
+
+    def check(self, engines):
+        """Wait until the tables have all changes, and compare each engine's rows with PostgreSQL's."""
+        self.wait_for_events()
+        for table in self.tables:
+            assert_eventually(lambda table=table: self._is_written(table), f"{table.name} catches up", _POLLS)
+            assert not self.catalog.table_exists(f"{name_of(table)}_rejected")
+            expected = self.database.rows(table.name)
+            names = list(expected[0])
+            for read in engines:
+                columns = read(table).select([f"value_{name}" if name in _PREFIXED else name for name in names])
+                found = columns.rename_columns(names).to_pylist()
+                assert sorted(row["id"] for row in found) == sorted(row["id"] for row in expected), (table.name, read)
+                wrong = [(id_, name, text[:60]) for id_, name, text in sorted(_cells(found) ^ _cells(expected))]
+                assert not wrong, f"{read.__name__} differs from PostgreSQL in {table.name}: {wrong}"
+
+    def _is_written(self, table):
+        if not self.catalog.table_exists(name_of(table)):
+            return False
+        offsets = json.loads(self.catalog.load_table(name_of(table)).properties["raylog.offsets"])
+        return all(offsets.get(partition, 0) >= end for partition, end in self._ends[table.topic].items())
+
+
+def _topic(table):
+    settings = {"schema": "json", "mode": "upsert", "transform": "debezium", "deletes": table.deletes, "delay.ms": 1000}
+    config = {f"raylog.table.{name}": str(value) for name, value in settings.items()}
+    return NewTopic(table.topic, _PARTITIONS, config={**config, "raylog.table": "iceberg", "raylog.wal": "object"})
+
+
+def _cells(rows):
+    """Return each value's ``repr``, so that a comparison includes types and the scale of decimals."""
+    return {
+        (row["id"], name, repr(value.astimezone(UTC) if isinstance(value, datetime) and value.tzinfo else value))
+        for row in rows
+        for name, value in row.items()
+    }
+
+
+@pytest.fixture
+def mirror(request, tmp_path):
+    with ExitStack() as stack:
+        made = Mirror(stack, tmp_path, request.config.getoption("--seed"))
+        made.database.run(*(table.create() for table in made.tables))
+        made.change()
+        made.debezium.start()
+        stack.callback(made.debezium.kill)
+        yield made
+
+
+def test_every_engine_returns_the_rows_of_postgresql(mirror):
+    readers = mirror.readers
+    mirror.wait_for_events()
+    mirror.kill("LeaderActor")
+    mirror.check([readers.duckdb])
+
+    for table in mirror.tables:
+        mirror.database.run(table.truncate())
+    mirror.kill("write_in_task")
+    mirror.check([readers.duckdb])
+
+    mirror.debezium.stop()
+    mirror.debezium.start()
+    mirror.change()
+    mirror.wait_for_events()
+    mirror.debezium.kill()
+    mirror.debezium.start()
+    mirror.check([readers.duckdb])
+
+    mirror.database.run(*(table.alter() for table in mirror.tables))
+    mirror.kill("LeaderActor")
+    mirror.kill("write_in_task")
+    mirror.check([readers.duckdb])
+    mirror.change(1)
+    mirror.check(readers.engines)
+    loaded = {table: mirror.catalog.load_table(name_of(table)) for table in mirror.tables}
+    with_deletes = [table for table in loaded if any(task.delete_files for task in loaded[table].scan().plan_files())]
+    assert {table.deletes for table in with_deletes} == {"position"}
+
+    for table in mirror.tables:
+        readers.compact(table)
+    mirror.change(1)
+    mirror.check(readers.engines)
+
+    for events in mirror.events.values():
+        assert {event["op"] for event in events} == set("rcudt")
+        assert any("__debezium_unavailable_value" in (event["after"] or {}).values() for event in events)
+        updates = [event["source"]["lsn"] for event in events if event["op"] == "u"]
+        assert len(set(updates)) < len(updates), "the connector repeated no event"
