@@ -74,6 +74,15 @@ class HttpRegistry:
                 raise
         return Schema.from_json(self.request(f"{path}?deleted=true"))  # old records may need a deleted reference
 
+    def ids_of(self, subject: str) -> set[int | UUID]:
+        path = f"{subject_path(subject)}/versions"
+        try:
+            numbers = self.request(f"{path}?deleted=true")
+        except NotFoundError:
+            return set()
+        versions = [self.request(f"{path}/{number}?deleted=true") for number in numbers]
+        return {*(one["id"] for one in versions), *(UUID(one["guid"]) for one in versions if one.get("guid"))}
+
     def request(self, path: str, body: Mapping[str, Any] | None = None) -> Any:
         """Send a GET, or a POST if there is a body, and return the response's JSON. Honours Retry-After."""
         data, left_s = None if body is None else json.dumps(body).encode(), _WAITS_S_MAX

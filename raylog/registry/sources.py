@@ -30,6 +30,10 @@ class SchemaSource(Protocol):
 
     def version(self, subject: str, number: int) -> Schema: ...
 
+    def ids_of(self, subject: str) -> set[int | UUID]:
+        """Return the ids and GUIDs of a subject's versions, including soft-deleted ones. A missing subject has none."""
+        ...
+
 
 @dataclass(frozen=True, slots=True)
 class StoredSchemas:
@@ -62,3 +66,8 @@ class StoredSchemas:
                 return state.version(name, number, with_deleted=number != LATEST).schema
             except RegistryError as error:
                 raise NotFoundError(str(error)) from None
+
+    def ids_of(self, subject: str) -> set[int | UUID]:
+        with self.open_state() as state:
+            versions = state.versions(state.in_any_context(without_alias(state, qualified(subject))), with_deleted=True)
+        return {*(one.id for one in versions), *(UUID(bytes=one.digest) for one in versions)}

@@ -11,10 +11,13 @@ from itertools import chain, count
 from typing import Final
 
 STANDARD: Final = ("partition", "offset", "timestamp", "key", "value", "headers")
+OWN_PREFIX: Final = "_raylog_"
+"""Begins the names of the further columns that are no fields of the values."""
 _TRINO_COLUMNS: Final = r"\$(path|partition|file_modified_time)"
 _SPARK_COLUMNS: Final = "_(file|pos|partition|spec_id|deleted|row_id|last_updated_sequence_number)"
 RESERVED: Final = re.compile(
-    rf"(value_)*(({'|'.join(STANDARD)})(\..*)?|timestamp_(hour|day|month|year)|{_TRINO_COLUMNS}|{_SPARK_COLUMNS})",
+    rf"(value_)*(({'|'.join(STANDARD)})(\..*)?|{OWN_PREFIX}.*|timestamp_(hour|day|month|year)"
+    rf"|{_TRINO_COLUMNS}|{_SPARK_COLUMNS})",
     re.IGNORECASE | re.DOTALL,
 )
 """Matches reserved names: record columns and their nested fields, Iceberg partition fields, and the metadata columns

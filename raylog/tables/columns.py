@@ -5,6 +5,7 @@ column per field. Only a record that cannot be decoded is rejected.
 """
 
 from collections.abc import Iterable
+from dataclasses import replace
 from typing import Final, NamedTuple
 
 import numpy as np
@@ -12,8 +13,11 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from raylog.model.errors import InvalidError
-from raylog.model.settings.topic_config import FROM_REGISTRY, is_avro, written_schema
+from raylog.model.settings.topic_config import FROM_REGISTRY, TopicConfig, is_avro, written_schema
+from raylog.tables.changes import ACTION, CHANGE_COLUMNS, NEW_KEY, OLD_KEY, ROW_KEY, UNAVAILABLE, Action
+from raylog.tables.debezium import NEW_KEY_HEADER, OLD_KEY_HEADER, Events, with_source_types
 from raylog.tables.fit import Part, fit
+from raylog.tables.keys import Keys
 from raylog.tables.layout import Layout
 from raylog.values.avro_schema import parse
 from raylog.values.column_types import SchemaOf
@@ -22,6 +26,7 @@ from raylog.values.json_groups import JsonGroup, json_groups
 from raylog.values.json_schema import JsonSchema
 from raylog.values.registered import RegisteredJson
 from raylog.values.schema_registry import SchemaRegistry, with_ids
+from raylog.values.variants import as_numpy, only
 from raylog.values.writer_groups import Encoded, by_writer, decoded
 
 
@@ -36,6 +41,10 @@ def _record(text: pa.DataType) -> pa.Schema:
 _RECORD_SCHEMA: Final = _record(pa.binary())
 REJECTED: Final = _RECORD_SCHEMA.append(pa.field("reason", pa.string()))
 """The schema of rejected records: the raw record and the reason for its rejection."""
+_KEY_BYTES: Final = "_raylog_key_bytes"
+"""Holds the keys that a ``key`` column of strings cannot."""
+_KEY_JSON: Final = "_raylog_key_json"
+_OPERATION: Final = "_raylog_op"
 _REASON_MAX: Final = 1_000
 """The maximum length of a rejection reason, in characters."""
 _YEAR_10000_MS: Final = 253_402_300_800_000
@@ -43,7 +52,7 @@ _YEAR_10000_MS: Final = 253_402_300_800_000
 
 class Rows(NamedTuple):
     rows: pa.Table
-    """The converted records in their order, with all columns of ``layout``."""
+    """The converted records in their order, with all columns of ``layout``, and for upserts ``CHANGE_COLUMNS``."""
     rejected: pa.Table
     """The records that could not be decoded, each with the reason."""
     layout: Layout
@@ -51,13 +60,27 @@ class Rows(NamedTuple):
 
 
 class Columns:
-    def __init__(self, schema: str, registry: SchemaRegistry | None = None) -> None:
+    def __init__(
+        self,
+        schema: str,
+        registry: SchemaRegistry | None = None,
+        *,
+        topic: str = "",
+        is_upsert: bool = False,
+        is_debezium: bool = False,
+    ) -> None:
         """Parse ``schema``, the value of ``raylog.table.schema``. Raises InvalidError if a required registry is
         missing, or if the schema cannot become columns."""
         written = written_schema(schema)
         is_binary = schema in FROM_REGISTRY or is_avro(written)
         self._has_fields = schema not in ("bytes", "text")
         self._has_ids = schema in FROM_REGISTRY
+        self._key_registry, self._key_subject = registry if self._has_ids else None, f"{topic}-key"
+        self._is_upsert, self._is_debezium = is_upsert, is_debezium
+        if is_debezium and not self._has_fields:
+            raise InvalidError(
+                "raylog.table.transform=debezium needs decoded values: set raylog.table.schema to json or registry."
+            )
         # With binary values, keys stay binary: they may have the same encoding, which is valid UTF-8 only by chance.
         own = _record(pa.binary() if schema == "bytes" or is_binary else pa.string())
         self._own = pa.schema([field for field in own if field.name != "value" or not self._has_fields])
@@ -75,6 +98,11 @@ class Columns:
                 )
             self._schema_of = registry.table_schema_of
 
+    @classmethod
+    def of(cls, settings: TopicConfig, topic: str, registry: SchemaRegistry | None = None) -> "Columns":
+        is_upsert, is_debezium = settings.table_mode == "upsert", settings.table_transform == "debezium"
+        return cls(settings.table_schema, registry, topic=topic, is_upsert=is_upsert, is_debezium=is_debezium)
+
     @property
     def first(self) -> pa.Schema:
         """The columns with which the topic's Iceberg table is created: the standard ones, such as ``offset``, and those
@@ -83,24 +111,94 @@ class Columns:
         def with_declared(schema: pa.Schema) -> pa.Schema:
             return fit(Layout.of(schema), self._own.empty_table(), [self._declared])[1].schema
 
-        schema = with_declared(self._own)
-        return schema if with_declared(schema) == schema else self._own
+        own = self._own.append(CHANGE_COLUMNS.field(ROW_KEY)) if self._is_upsert else self._own
+        schema = own if self._is_debezium else with_declared(own)
+        return schema if with_declared(schema) == schema else own
 
     def rows(self, records: pa.Table, layout: Layout) -> Rows:
         """Convert Kafka records, whose keys and values are bytes, to rows for a table that now has ``layout``."""
         records = _with_times(records)
         misfits: dict[int, str] = {}
-        parts = self._parts(records, layout, misfits) if self._has_fields else []
-        own = {}
-        for name in self._own.names:
-            wanted = (layout.schema if name in layout.schema.names else self._own).field(name).type
-            own[name] = _cast(name, records[name].combine_chunks(), wanted, misfits)
-        rows, layout = fit(layout, pa.table(own), [self._declared, *parts])
+        # A mirror's columns do not describe the envelopes.
+        known = Layout.of(self._own) if self._is_debezium else layout
+        parts = self._parts(records, known, misfits) if self._has_fields else []
+        keys = self._keys(records, layout, misfits)
+        own = self._own_columns(records, keys, layout, misfits)
+        events = Events(parts, len(records), with_deleted_rows=not self._is_upsert) if self._is_debezium else None
+        misfits |= events.misfits if events else {}
+        if self._is_upsert:
+            rows, layout = self._changes(layout, own, keys, parts, events, misfits)
+        elif events:
+            own |= {_OPERATION: events.operations(), UNAVAILABLE: pa.nulls(len(records), pa.list_(pa.string()))}
+            rows, layout = fit(layout, pa.table(own), events.parts)
+            at = rows.column_names.index(UNAVAILABLE)
+            rows = rows.set_column(at, rows.field(at), events.unavailable(layout).cast(rows.field(at).type))
+        else:
+            rows, layout = fit(layout, pa.table(own), [self._declared, *parts])
         if not misfits:
             return Rows(rows, REJECTED.empty_table(), layout)
         failed = sorted(misfits)
         kept = rows.take(np.delete(np.arange(len(rows)), failed))
         return Rows(kept, rejected(records.take(failed), (misfits[at] for at in failed)), layout)
+
+    def _keys(self, records: pa.Table, layout: Layout, misfits: dict[int, str]) -> Keys:
+        keys = Keys(records, has_one_type=self._is_debezium)
+        if self._has_fields or self._is_upsert:
+            keys.decode_envelopes()
+        if self._key_registry and not layout.has_raw_keys:
+            reasons = keys.decode_registered(self._key_registry, self._key_subject, is_optional=not self._is_upsert)
+            misfits |= reasons if self._is_upsert else {}
+        return keys
+
+    def _own_columns(
+        self, records: pa.Table, keys: Keys, layout: Layout, misfits: dict[int, str]
+    ) -> dict[str, pa.Array]:
+        """Return the columns that are no fields of the values. The further ones for keys exist only once needed."""
+        own = {}
+        for name in self._own.names:
+            wanted = (layout.schema if name in layout.schema.names else self._own).field(name).type
+            own[name] = _cast(name, records[name].combine_chunks(), wanted, {} if name == "key" else misfits)
+        if own["key"].null_count > records["key"].null_count:
+            own[_KEY_BYTES] = only(records["key"].combine_chunks(), as_numpy(own["key"].is_null()))
+        if (readable := keys.readable()).null_count < len(records):
+            own[_KEY_JSON] = readable
+        return own
+
+    def _changes(
+        self,
+        layout: Layout,
+        own: dict[str, pa.Array],
+        keys: Keys,
+        parts: list[Part],
+        events: Events | None,
+        misfits: dict[int, str],
+    ) -> tuple[pa.Table, Layout]:
+        """Return rows with ``CHANGE_COLUMNS``, and their layout. Add the records without a key to ``misfits``."""
+        canonical = keys.canonical()
+        own = own | {ROW_KEY: canonical.fill_null(b"")}
+        if events:
+            rows, layout = fit(layout, pa.table(own | {"timestamp": events.times(own["timestamp"])}), events.parts)
+            actions = events.actions()
+            marks = {
+                UNAVAILABLE: events.unavailable(layout),
+                OLD_KEY: keys.in_header(OLD_KEY_HEADER),
+                NEW_KEY: keys.in_header(NEW_KEY_HEADER),
+            }
+        else:
+            rows, layout = fit(layout, pa.table(own), [self._declared, *parts])
+            actions = np.full(len(rows), Action.DELETE)
+            for has_value in (
+                [one.positions for one in parts] if self._has_fields else [as_numpy(own["value"].is_valid())]
+            ):
+                actions[has_value] = Action.UPSERT
+            marks = dict.fromkeys((UNAVAILABLE, OLD_KEY, NEW_KEY), pa.nulls(len(rows)))
+            if _KEY_JSON not in rows.column_names and not layout.has_raw_keys and keys.resemble_ids(except_at=misfits):
+                layout = replace(layout, has_raw_keys=True)
+        for position in np.flatnonzero(as_numpy(canonical.is_null()) & (actions != Action.TRUNCATE)).tolist():
+            misfits.setdefault(position, "The record has no key, which raylog.table.mode=upsert needs.")
+        for name, column in {ACTION: pa.array(actions), **marks}.items():
+            rows = rows.append_column(name, column.cast(CHANGE_COLUMNS.field(name).type))
+        return rows, layout
 
     def _parts(self, records: pa.Table, layout: Layout, misfits: dict[int, str]) -> list[Part]:
         """Decode the records' values, and add the reason for each failure to ``misfits``."""
@@ -118,7 +216,8 @@ class Columns:
                 found = json_groups(group.payloads, layout.fields, group.writer.schema)
                 parts += _json_parts(group.positions, found, misfits)
             else:
-                parts += typed_parts(group, misfits)
+                typed = typed_parts(group, misfits)
+                parts += with_source_types(typed, group.writer) if self._is_debezium else typed
         return parts
 
 

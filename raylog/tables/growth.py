@@ -12,7 +12,7 @@ from functools import reduce
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from raylog.tables.column_names import STANDARD, Names, column_name, field_name
+from raylog.tables.column_names import OWN_PREFIX, STANDARD, Names, column_name, field_name
 from raylog.tables.filling import OTHER, resembles, suits
 from raylog.tables.identities import Identity, matched
 from raylog.tables.layout import JSON, LIST, MAP, SCALAR, STRUCT, UNION, Column, Layout
@@ -30,7 +30,7 @@ class Growth:
         """``own`` has the columns that are no fields of the values. Those that the layout lacks are added."""
         self.root = _copy(layout.root)
         self.root.children += [Column.of(one.name, one.type) for one in own if one.name not in layout.schema.names]
-        self._own = {*STANDARD, *own.names}
+        self._own = {*STANDARD, *own.names, *(name for name in layout.schema.names if name.startswith(OWN_PREFIX))}
         self.changes = 0
         """Increases whenever a column is added or learns an identity."""
         self._partition_names = layout.partition_names

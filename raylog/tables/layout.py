@@ -11,7 +11,7 @@ from typing import Final
 
 import pyarrow as pa
 
-from raylog.tables.column_names import STANDARD, field_name
+from raylog.tables.column_names import OWN_PREFIX, STANDARD, field_name
 from raylog.tables.identities import Identity
 from raylog.values.column_types import is_list, normalised
 
@@ -86,6 +86,9 @@ class Layout:
     """The name of the first Avro record type or Protobuf message that the table received."""
     partition_names: frozenset[str] = field(default=frozenset(), compare=False)
     """The names of the table's partition fields, which Iceberg denies to new columns."""
+    has_raw_keys: bool = False
+    """Whether an upsert table's first keys only resembled schema ids. Its keys are then never looked up, so that a
+    schema that is registered later cannot change their identity."""
 
     @classmethod
     def of(cls, schema: pa.Schema) -> "Layout":
@@ -110,7 +113,7 @@ class Layout:
 def _source_names(column: Column, *, is_top: bool) -> list[str]:
     if column.identities:
         return [identity.name for identity in column.identities if not identity.role]
-    if column.sibling_of or (is_top and column.name in STANDARD):
+    if column.sibling_of or (is_top and (column.name in STANDARD or column.name.startswith(OWN_PREFIX))):
         return []
     return [field_name(column.name) if is_top else column.name]
 

@@ -36,7 +36,7 @@ def layout_of(metadata: "TableMetadata") -> Layout:
     root = Layout.of(schema.as_arrow()).root
     _restore(root, schema.as_struct(), stored.get("columns", {}))
     partition_names = frozenset(field.name for spec in metadata.partition_specs for field in spec.fields)
-    return Layout(root, stored.get("record_type", ""), partition_names)
+    return Layout(root, stored.get("record_type", ""), partition_names, stored.get("has_raw_keys", False))
 
 
 def evolve(change: "Transaction", layout: Layout) -> None:
@@ -47,7 +47,7 @@ def evolve(change: "Transaction", layout: Layout) -> None:
     if present.schema != layout.schema:
         _set_schema(change, layout)
     columns = dict(_entries(layout.root, change.table_metadata.schema().as_struct()))
-    stored = {"record_type": layout.record_type, "columns": columns}
+    stored = {"record_type": layout.record_type, "has_raw_keys": layout.has_raw_keys, "columns": columns}
     change.set_properties({_PROPERTY: json.dumps(stored, separators=(",", ":"))})
 
 

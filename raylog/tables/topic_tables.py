@@ -57,7 +57,7 @@ class TopicTables:
         self._catalog = catalog
         self._owner = owner
         self._tasks = tasks
-        self._columns = partial(Columns, settings.table_schema, registry)
+        self._columns = partial(Columns.of, settings, topic, registry)
         self._appends = Appends(settings)
         self._mode: Mode = self._appends
         self._shapes: deque[Shape] = deque(maxlen=_SHAPES_MAX)

@@ -83,7 +83,11 @@ def scalar_variants(values: pa.Array, shape: Shape) -> list[pa.Array]:
     if shape.encoding == DECIMAL and not pa.types.is_nested(found):
         return _decimals(values, shape)
     if shape.encoding == VARIABLE_DECIMAL and pa.types.is_struct(found):
-        return _each(values, _variable_decimal, pa.string()) if sorted(found.names) == ["scale", "value"] else [values]
+        return (
+            each_converted(values, _variable_decimal, pa.string())
+            if sorted(found.names) == ["scale", "value"]
+            else [values]
+        )
     if wanted is None or found == wanted:
         return [values]
     if wanted in _RANGES and is_text:
@@ -91,7 +95,7 @@ def scalar_variants(values: pa.Array, shape: Shape) -> list[pa.Array]:
     if wanted in _RANGES and pa.types.is_integer(found) and shape.encoding:
         return _counted_times(values, LOGICAL_TYPES[shape.encoding])
     if is_text and shape.encoding == "bytes":
-        return _each(values, _bytes, wanted)
+        return each_converted(values, _bytes, wanted)
     if is_text and shape.encoding in ("float", "double"):
         is_number = as_numpy(pc.is_in(values, pa.array(["NaN", "Infinity", "-Infinity"])))
         return _with_rest(only(values, is_number).cast(wanted), values)
@@ -105,7 +109,7 @@ def _with_rest(made: pa.Array, values: pa.Array) -> list[pa.Array]:
     return [made] if made.null_count == values.null_count else [made, only(values, as_numpy(made.is_null()))]
 
 
-def _each(values: pa.Array, convert: Callable[[Any], object], wanted: pa.DataType) -> list[pa.Array]:
+def each_converted(values: pa.Array, convert: Callable[[Any], object], wanted: pa.DataType) -> list[pa.Array]:
     return _with_rest(pa.array(_converted(values, convert), wanted), values)
 
 
@@ -155,7 +159,7 @@ def _decimals(values: pa.Array, shape: Shape) -> list[pa.Array]:
     is_encoded = values.type in (pa.string(), pa.binary())
     read: Any = partial(_decimal, scale=shape.scale) if is_encoded else lambda value: Decimal(str(value))
     if pa.types.is_string(wanted):
-        return _each(values, lambda value: _text(read(value)), wanted)
+        return each_converted(values, lambda value: _text(read(value)), wanted)
     if is_encoded and shape.scale == wanted.scale:
         limit = 10**wanted.precision
 
@@ -169,7 +173,10 @@ def _decimals(values: pa.Array, shape: Shape) -> list[pa.Array]:
         numbers = _converted(values, lambda value: exact.quantize(read(value), unit))
         made = pa.array(numbers, wanted, from_pandas=True)  # NaN becomes null
     _, *rest = _with_rest(made, values)
-    return [made, *(one for each in rest for one in _each(each, lambda value: _text(read(value)), pa.string()))]
+    return [
+        made,
+        *(one for each in rest for one in each_converted(each, lambda value: _text(read(value)), pa.string())),
+    ]
 
 
 def _counted_times(values: pa.Array, logical: LogicalType) -> list[pa.Array]:

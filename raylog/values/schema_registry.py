@@ -114,6 +114,9 @@ class SchemaRegistry:
         schema, start = self.registered(value)
         return schema.table_writer(value, start)
 
+    def ids_of(self, subject: str) -> set[int | UUID]:
+        return self._source.ids_of(subject)
+
     def forget_misfits(self) -> None:
         """Drop failed lookups from the cache, because a missing schema may have been registered since."""
         self._misfits = {}

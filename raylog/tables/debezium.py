@@ -1,0 +1,161 @@
+"""Unwraps Debezium's change events, so that a table has the columns of its source table."""
+
+import base64
+import hashlib
+import json
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
+from typing import Any, Final
+from uuid import UUID
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from raylog.tables.changes import Action
+from raylog.tables.fit import Part
+from raylog.tables.layout import Layout
+from raylog.values import field_marks as marks
+from raylog.values.column_types import WriterSchema, is_list
+from raylog.values.connect_protobuf import with_connect_types
+from raylog.values.connect_types import of_avro_schema
+from raylog.values.exact_avro import ExactAvro
+from raylog.values.shaped_values import with_logical_types
+from raylog.values.variants import as_numpy, only, struct_of_variants
+
+OLD_KEY_HEADER: Final = "__debezium.oldkey"
+NEW_KEY_HEADER: Final = "__debezium.newkey"
+
+_OPERATIONS: Final = ("r", "c", "u", "d", "t")
+"""Snapshot read, create, update, delete and truncate."""
+_DELETE: Final = _OPERATIONS.index("d")
+_TRUNCATE: Final = _OPERATIONS.index("t")
+_NO_EVENT: Final = -1
+_YEAR_10000_US: Final = 253_402_300_800_000_000
+_NOT_AN_EVENT: Final = (
+    "The value is not a Debezium event with 'op' and a row in 'after': remove the connector's ExtractNewRecordState "
+    "transform if it has one, or set raylog.table.transform=none."
+)
+
+_PLACEHOLDER: Final = b"__debezium_unavailable_value"
+"""Stands for a large value that an update left unchanged, and that the database therefore did not log."""
+_AS_TEXT: Final = (
+    _PLACEHOLDER,
+    base64.b64encode(_PLACEHOLDER),
+    _PLACEHOLDER.hex().encode(),
+    json.dumps({_PLACEHOLDER.decode(): _PLACEHOLDER.decode()}, separators=(",", ":")).encode(),
+    str(UUID(bytes=hashlib.md5(_PLACEHOLDER, usedforsecurity=False).digest(), version=3)).encode(),
+)
+"""The placeholder in text, in both encodings of binary values, in ``hstore``, and in an array of UUIDs."""
+
+
+def with_source_types(envelopes: list[Part], writer: WriterSchema) -> list[Part]:
+    """Apply the logical types with which Kafka Connect annotates an Avro schema."""
+    if not isinstance(writer, ExactAvro):
+        return envelopes
+    shape = of_avro_schema(writer.schema, writer.named)
+    return [replace(part, values=with_logical_types(part.values, shape)) for part in envelopes]
+
+
+class Events:
+    """The change events among ``count`` records, whose decoded values are ``envelopes``."""
+
+    def __init__(self, envelopes: Sequence[Part], count: int, *, with_deleted_rows: bool) -> None:
+        self.parts: list[Part] = []
+        """The source table's rows, with null for unavailable values."""
+        self.misfits: dict[int, str] = {}
+        self._operations = np.full(count, _NO_EVENT)
+        self._emitted_us = np.zeros(count, np.int64)
+        self._unavailable: list[tuple[str, Any]] = []
+        for part in envelopes:
+            self._unwrap(part, with_deleted_rows)
+
+    def _unwrap(self, part: Part, with_deleted_rows: bool) -> None:
+        positions = np.asarray(part.positions, np.int64)
+        names = _field(part.values, "op", pa.types.is_string).cast(pa.string())
+        operations = pc.index_in(names, pa.array(_OPERATIONS)).fill_null(_NO_EVENT).to_numpy()
+        has_row = self._add_rows(part, "after", (operations != _NO_EVENT) & (operations < _DELETE))
+        if with_deleted_rows:
+            self._add_rows(part, "before", operations == _DELETE)
+        self.misfits |= dict.fromkeys(positions[~has_row & (operations < _DELETE)].tolist(), _NOT_AN_EVENT)
+        self._operations[positions] = operations
+        for name, unit_us in (("ts_ms", 1_000), ("ts_us", 1)):
+            times = _field(part.values, name, pa.types.is_integer).cast(pa.int64()).fill_null(0).to_numpy()
+            is_known = (times > 0) & (times < _YEAR_10000_US // unit_us)
+            self._emitted_us[positions[is_known]] = times[is_known] * unit_us
+
+    def _add_rows(self, part: Part, name: str, is_wanted: Any) -> Any:
+        """Add the rows in the envelope's field ``name``, and return a mask of the wanted events that have one."""
+        rows = _field(part.values, name, pa.types.is_struct)
+        has_row = is_wanted & as_numpy(rows.is_valid())
+        if has_row.any():
+            rows, positions = rows.filter(has_row), np.asarray(part.positions)[has_row]
+            columns = struct_of_variants(self._columns(rows, positions), rows.is_null())
+            self.parts.append(Part(positions, columns, is_inferred=part.is_inferred))
+        return has_row
+
+    def _columns(self, rows: pa.StructArray, positions: Any) -> Iterator[tuple[pa.Field, list[pa.Array]]]:
+        for field, values in zip(rows.type, rows.flatten(), strict=True):
+            is_unavailable = _is_placeholder(values)
+            if is_unavailable.any():
+                self._unavailable.append((field.name, positions[is_unavailable]))
+                values = only(values, ~is_unavailable)
+            if marks.mark(field, marks.NUMBER):
+                # Connect numbers Protobuf fields by position, so a dropped column passes its number to the next one.
+                yield field.remove_metadata(), with_connect_types(values)
+            else:
+                yield field, [values]
+
+    def operations(self) -> pa.Array:
+        """Return each record's ``op``, or null for a tombstone."""
+        return pa.array(_OPERATIONS).take(pa.array(self._operations, mask=self._operations == _NO_EVENT))
+
+    def actions(self) -> Any:
+        is_delete = np.isin(self._operations, (_DELETE, _NO_EVENT))
+        return np.select([is_delete, self._operations == _TRUNCATE], [Action.DELETE, Action.TRUNCATE], Action.UPSERT)
+
+    def times(self, of_records: pa.Array) -> pa.Array:
+        """Return when the connector emitted each event, which orders the events of different partitions.
+
+        A tombstone has only its record's timestamp, which is rounded up so that it follows its delete.
+        """
+        emitted = pa.array(self._emitted_us, of_records.type, mask=self._emitted_us == 0)
+        return pc.coalesce(emitted, pc.add(of_records, pa.scalar(999, pa.duration("us"))))
+
+    def unavailable(self, layout: Layout) -> pa.Array:
+        """Return the names of the columns whose values each event lacks, or null if it has all."""
+        found = defaultdict(list)
+        for name, positions in self._unavailable:
+            columns = layout.names_of(name)
+            for position in positions.tolist():
+                found[position] += columns
+        return pa.array(map(found.get, range(len(self._operations))), pa.list_(pa.string()))
+
+
+def _field(struct: pa.StructArray, name: str, has_type: Callable[[pa.DataType], bool]) -> pa.Array:
+    variants = (pc.struct_field(struct, [at]) for at in struct.type.get_all_field_indices(name))
+    return next((one for one in variants if has_type(one.type)), pa.nulls(len(struct)))
+
+
+def _is_placeholder(values: pa.Array) -> Any:
+    type_, found = values.type, np.zeros(len(values), bool)
+    if isinstance(type_, pa.JsonType):
+        return _is_placeholder(values.storage)
+    if pa.types.is_string(type_) or pa.types.is_binary(type_):
+        return as_numpy(pc.is_in(values.cast(pa.binary()), pa.array(_AS_TEXT)))
+    if pa.types.is_struct(type_):  # a map's entry, or a map in JSON without a schema
+        name = "key" if type_.names == ["key", "value"] else _PLACEHOLDER.decode()
+        return _is_placeholder(_field(values, name, pa.types.is_string))
+    if is_list(type_) or pa.types.is_map(type_):
+        items, offsets = values.values, values.offsets.to_numpy()
+        is_numeric = items.type in (pa.int32(), pa.int64(), pa.date32())  # one item for each byte
+        size = len(_PLACEHOLDER) if is_numeric else 1
+        rows = np.flatnonzero((np.diff(offsets) == size) & as_numpy(values.is_valid()))
+        items = items.take((offsets[rows, None] + np.arange(size)).ravel())
+        if is_numeric:
+            numbers = items.view(f"int{items.type.bit_width}").fill_null(0).to_numpy()
+            found[rows] = (numbers.reshape(-1, size) == list(_PLACEHOLDER)).all(axis=1)
+        else:
+            found[rows] = _is_placeholder(items)
+    return found

@@ -1,0 +1,156 @@
+"""Decodes record keys, to make them readable and to identify the rows of an upsert table.
+
+Keys with a registry's schema id or Kafka Connect's envelope are decoded, and so are JSON objects. Any other key is
+identified by its bytes. A binary key, such as an 8-byte integer, can begin like a schema id by chance, so only the ids
+of the subject ``<topic>-key`` count, unless the id is in a header or the records are Debezium's.
+"""
+
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from typing import Any, Final
+from uuid import UUID
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from raylog.model.errors import InvalidError
+from raylog.tables.key_text import UNREADABLE, key_text, parse_key, plain_text
+from raylog.values.column_types import MisfitError
+from raylog.values.connect_types import of_avro_schema
+from raylog.values.exact_avro import ExactAvro
+from raylog.values.registered import RegisteredJson
+from raylog.values.schema_registry import SchemaRegistry, with_ids
+from raylog.values.shapes import ANY, Shape, with_column
+from raylog.values.variants import as_numpy, only
+from raylog.values.writer_groups import Encoded, by_writer, decoded
+
+_ID_HEADER: Final = "__key_schema_id"
+_LIKE_ID: Final = r"(?s)^(\x00.{4}|\x01.{16})"
+_OBJECT: Final = r'^\s*\{\s*"'
+_ENVELOPE: Final = r'^\s*\{\s*"(schema|payload)"'
+_CANONICAL: Final = r'^\{"\w+":(0|-?[1-9]\d{0,18}|"[ !#-\[\]-~]*")\}$'
+"""Matches the usual keys that are canonical JSON already."""
+_PARTS: Final = r'(?s)^(?P<name>(?:\{"\w+":)?)(?P<digits>\d*)(?P<rest>.*)'
+_PLAIN_TYPES: Final = (pa.int32(), pa.int64(), pa.string())
+
+
+class Keys:
+    """The keys of some records."""
+
+    def __init__(self, records: pa.Table, *, has_one_type: bool) -> None:
+        """``has_one_type`` means that all keys have the same fields, as those of a database table do."""
+        self._keys = records["key"].combine_chunks()
+        self._headers = records["headers"]
+        self._has_one_type = has_one_type
+        self._texts: Any = np.full(len(records), None, object)
+        self._shapes: Any = np.full(len(records), ANY, object)
+        self._type_names: Any = np.full(len(records), b"", object)
+
+    def decode_envelopes(self) -> None:
+        for position, key in _where(self._keys, _matches(self._keys, _ENVELOPE)):
+            with suppress(*UNREADABLE):
+                value, shape = parse_key(key)
+                if shape is not None:
+                    self._texts[position], self._shapes[position] = key_text(value, shape), shape
+
+    def decode_registered(self, registry: SchemaRegistry, subject: str, *, is_optional: bool) -> dict[int, str]:
+        """Decode the keys that have schema ids. Return the reason, by row index, for each that certainly has one, but
+        whose schema is unknown. With ``is_optional``, the registry may deny access to the keys' schemas."""
+        keys = with_ids(self._keys, self._headers.combine_chunks(), _ID_HEADER)
+        has_id = _matches(keys, _LIKE_ID)
+        is_certain = has_id & (self._has_one_type | as_numpy(pc.not_equal(keys, self._keys)))
+        try:
+            if (has_id & ~is_certain).any():
+                has_id = is_certain | _begin_with(keys, registry.ids_of(subject))
+            groups, misfits = by_writer(only(keys, has_id), registry.table_schema_of)
+        except InvalidError:
+            if is_optional:
+                return {}
+            raise
+        for group in groups:
+            self._decode(group)
+        return {at: f"The key cannot be decoded: {reason}" for at, reason in misfits.items() if is_certain[at]}
+
+    def _decode(self, group: Encoded) -> None:
+        writer, shape, is_record = group.writer, ANY, True
+        if isinstance(writer, RegisteredJson):
+            self._texts[group.positions] = [_json_text(key, ANY) for key in group.payloads.to_pylist()]
+            return
+        if isinstance(writer, ExactAvro):
+            shape, is_record = of_avro_schema(writer.schema, writer.named), bool(writer.schema["name"])
+        shape = with_column(shape, writer.fields)
+        self._shapes[group.positions] = shape
+        if is_record and not self._has_one_type:
+            self._type_names[group.positions] = getattr(writer, "name", "").encode()
+        if all(field.type in _PLAIN_TYPES and not shape.field(field.name).encoding for field in writer.fields):
+            positions, values = decoded(group)[0]
+            self._texts[positions] = [plain_text(one if is_record else one.get("value")) for one in values.to_pylist()]
+            return
+        for position, payload in zip(group.positions, group.payloads.to_pylist(), strict=True):
+            with suppress(MisfitError, *UNREADABLE):
+                value = writer.read(payload, 0)
+                text = key_text(value, shape) if is_record else key_text(value["value"], shape.field("value"))
+                self._texts[position] = text
+
+    def readable(self) -> pa.Array:
+        """Return the JSON of each key that has a schema, and null for the others."""
+        return pa.array(self._texts, pa.string())
+
+    def resemble_ids(self, except_at: Iterable[int]) -> bool:
+        return bool(np.delete(_matches(self._keys, _LIKE_ID), list(except_at)).any())
+
+    def canonical(self) -> pa.Array:
+        """Return a binary array in which two keys are equal exactly if their decoded forms are."""
+        texts, is_canonical = self._texts.copy(), _matches(self._keys, _CANONICAL)
+        for position, key in _where(self._keys, _matches(self._keys, _OBJECT) & ~is_canonical & ~texts.astype(bool)):
+            texts[position] = _json_text(key, ANY)
+        found = pc.coalesce(pa.array(texts, pa.binary()), only(self._keys, is_canonical))
+        return pc.coalesce(self._sortable(found), _joined(b"b", self._keys))
+
+    def in_header(self, name: str) -> pa.Array:
+        """Return the canonical form of the JSON key in a header. It has the types of the record's own key."""
+        headers = self._headers.combine_chunks()
+        pairs, records = headers.flatten(), pc.list_parent_indices(headers).to_numpy()
+        texts: list[bytes | None] = [None] * len(headers)
+        for at, key in _where(pairs.field("value"), as_numpy(pc.equal(pairs.field("key"), name))):
+            texts[records[at]] = _json_text(key or b"", self._shapes[records[at]])
+        return self._sortable(pa.array(texts, pa.binary()))
+
+    def _sortable(self, texts: pa.Array) -> pa.Array:
+        """Rearrange canonical JSON so that keys sort by their first value, and files can be pruned by their bounds."""
+        if texts.null_count == len(texts):
+            return texts
+        name, digits, rest = pc.extract_regex(texts, _PARTS).flatten()
+        width = pc.ascii_lpad(pc.binary_length(digits).cast(pa.string()), 2, "0").cast(pa.binary())
+        if self._has_one_type:  # so the first key column may be renamed
+            return _joined(b"j", width, b":", digits, rest)
+        return _joined(b"j", width, b":", digits, rest, b"\0", name, b"\0", pa.array(self._type_names, pa.binary()))
+
+
+def _json_text(key: bytes, shape: Shape) -> bytes | None:
+    try:
+        return key_text(parse_key(key).value, shape)
+    except UNREADABLE:
+        return None
+
+
+def _begin_with(keys: pa.Array, ids: set[int | UUID]) -> Any:
+    prefixes = [b"\1" + one.bytes for one in ids if isinstance(one, UUID)]
+    prefixes += [b"\0" + one.to_bytes(n) for one in ids if isinstance(one, int) for n in (4, 8) if 0 < one < 256**n]
+    found = np.zeros(len(keys), bool)
+    for size in set(map(len, prefixes)):
+        found |= as_numpy(pc.is_in(pc.binary_slice(keys, 0, size), pa.array(prefixes)))
+    return found
+
+
+def _matches(keys: pa.Array, pattern: str) -> Any:
+    return as_numpy(pc.match_substring_regex(keys, pattern))
+
+
+def _where(keys: pa.Array, mask: Any) -> Iterator[tuple[int, bytes]]:
+    return zip(np.flatnonzero(mask).tolist(), keys.filter(mask).to_pylist(), strict=True)
+
+
+def _joined(*parts: bytes | pa.Array) -> pa.Array:
+    return pc.binary_join_element_wise(*parts, b"")
