@@ -9,10 +9,11 @@ from uuid import UUID
 
 from raylog.model.errors import NotFoundError, RetryError
 from raylog.registry.errors import RegistryError
+from raylog.registry.records import Version
 from raylog.registry.schema import LATEST, Schema
 from raylog.registry.settings import without_alias
 from raylog.registry.state import RegistryState
-from raylog.registry.subjects import qualified
+from raylog.registry.subjects import qualified, split
 
 _LAG_IDS_MAX: Final = 1000
 
@@ -45,19 +46,29 @@ class StoredSchemas:
     may_lag: bool = False
     """Whether records may be replicated before their schemas. If so, an unknown id slightly above the highest known
     one, or above an id floor, raises RetryError instead of NotFoundError."""
+    key_subject: str = ""
+    """Selects the context for the ids that ``subject`` does not use, if the records' keys are decoded too."""
 
     def by_id(self, schema_id: int | UUID) -> tuple[str, Schema]:
         with self.open_state() as state:
             if isinstance(schema_id, UUID):
                 found = state.with_digest(schema_id.bytes)
             else:
-                found = state.find_id(schema_id, without_alias(state, self.subject))
+                found = self._with_id(state, schema_id)
                 known = (*(state.highest_ids.values() or [0]), *state.id_floors.values())
                 if self.may_lag and not found and any(0 < schema_id - each <= _LAG_IDS_MAX for each in known):
                     raise RetryError(f"Schema {schema_id} has not been replicated yet.")
         if not found:
             raise NotFoundError(f"Schema {schema_id} not found.")
         return found[0].subject, found[0].schema
+
+    def _with_id(self, state: RegistryState, schema_id: int) -> list[Version]:
+        subject = without_alias(state, self.subject)
+        for name in (subject, without_alias(state, self.key_subject)) if self.key_subject else ():
+            found = state.find_id(schema_id, name)
+            if any(split(one.subject)[1] == split(name)[1] for one in found):
+                return found
+        return state.find_id(schema_id, subject)
 
     def version(self, subject: str, number: int) -> Schema:
         with self.open_state() as state:

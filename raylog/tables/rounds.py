@@ -153,7 +153,11 @@ class TableRound:
             return None
         schemas = self._schemas = self._schemas or await read_schemas(stored, self.source, self.reader)
         subject = f"{topic.name}-value"
-        return SchemaRegistry(StoredSchemas(partial(nullcontext, schemas), subject, may_lag=bool(stored.link)))
+        return SchemaRegistry(
+            StoredSchemas(
+                partial(nullcontext, schemas), subject, may_lag=bool(stored.link), key_subject=f"{topic.name}-key"
+            )
+        )
 
     def _open(self, topic: TopicState, registry: SchemaRegistry | None) -> TopicTables:
         metadata = self.source.metadata
