@@ -21,5 +21,6 @@ The remaining modules are:
 - ``client_zones`` decides which zone each client is in.
 - ``gateway_directory`` lists each zone's gateways, and ``gateway_reports`` keeps their latest reports.
 - ``rounds`` schedules garbage collection and Iceberg table writes.
+- ``table_offsets`` tells the leaders how far those tables have come.
 - ``status`` builds the report for ``raylog status``, and ``metrics`` defines the metrics.
 """

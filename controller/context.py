@@ -35,6 +35,8 @@ class Context:
     """The name of the node that the controller runs on."""
     has_earlier_roles: bool = False
     """Whether Raylog 0.1 started this deployment, so that some roles may still run that version."""
+    writes_tables: bool = True
+    """False in a cluster that never writes Iceberg tables, whose retention must not wait for them."""
     follow: str = ""
     """The primary's bucket, if this cluster is configured as a standby (``links.standby``)."""
     _parsed: tuple[dict[str, str], BrokerConfig] | None = field(default=None, init=False, repr=False)

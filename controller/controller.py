@@ -50,6 +50,7 @@ from raylog.controller.rounds import TableRounds
 from raylog.controller.routes import RouteService
 from raylog.controller.scaling.scaler import Scaler
 from raylog.controller.status import describe
+from raylog.controller.table_offsets import TableOffsets
 from raylog.model.admin import CALLS, NewTopic, TopicResult
 from raylog.model.errors import InvalidError, RefusedDeploymentError, RetryError
 from raylog.model.features import METADATA_VERSION, RoleVersion
@@ -88,6 +89,7 @@ class Parts:
             if ports.autoscaler is None
             else Scaler(context, ports.autoscaler, self.nodes, self.leader_keeper, gateways)
         )
+        self.table_offsets = TableOffsets(context, self.leader_keeper.wake_up)
         self.links = Links(context)
         self.admin = Admin(context)
         past = PastTopics(context, self.leader_keeper.wait_for_releases)
@@ -103,6 +105,7 @@ class Parts:
             self.routes,
             self.nodes,
             self.links,
+            self.table_offsets,
             gateways,
             GatewayDirectory(context),
         )
@@ -149,6 +152,7 @@ class Parts:
         self.leader_keeper.committed(affected)
         self.nodes.committed(records, changes)
         self.partners.committed(changes)
+        self.table_offsets.committed(changes)
         self._context.metrics.show(self.metadata.durable)
 
 
@@ -172,7 +176,13 @@ class Controller:
         self._deployment_id = deployment_id
         self._nodes = nodes
         self._log = context.log
-        self.tables = TableRounds(lambda: self._serving().metadata.durable, context.metrics, context.clock, self._log)
+        self.tables = TableRounds(
+            lambda: self._serving().metadata.durable,
+            lambda: self._serving().table_offsets,
+            context.metrics,
+            context.clock,
+            self._log,
+        )
         """Schedules writes to the Iceberg tables of topics."""
         self._parts: Parts | None = None
         """None until the metadata log is open."""

@@ -62,6 +62,10 @@ class ControllerMetrics:
         self._tables_gap_time = gauge(
             "tables_last_gap_time_seconds", "Unix time at which an Iceberg table last skipped deleted offsets, or 0."
         )
+        self.tables_held_bytes = gauge(
+            "tables_held_bytes",
+            "Bytes that retention and log cleaning must keep, because they are not known to be in their Iceberg table.",
+        )
         self._source_failing = gauge(
             "source_failing",
             "1 while a standby cluster cannot read its primary's bucket. 'raylog standby status' shows the reason.",

@@ -16,12 +16,13 @@ from functools import lru_cache
 from raylog.controller.metadata.indexes import Trait
 from raylog.controller.metadata.state import MetadataState
 from raylog.controller.metrics import ControllerMetrics
+from raylog.controller.table_offsets import TableOffsets
 from raylog.model.errors import CorruptError, InvalidError, NotFoundError, RaylogError, RetryError
 from raylog.model.ids import TopicId, TopicPartition
 from raylog.model.runtime.clock import Clock
 from raylog.model.runtime.logs import RoleLogger, fields
 from raylog.model.settings.topic_config import effective
-from raylog.model.tables import TableOutcome
+from raylog.model.tables import Baseline, TableOutcome
 
 TASKS_MAX = 4
 """The maximum number of concurrent table-writing tasks."""
@@ -171,14 +172,20 @@ class TableSchedule:
 
 class TableRounds:
     def __init__(
-        self, metadata: Callable[[], MetadataState], metrics: ControllerMetrics, clock: Clock, log: RoleLogger
+        self,
+        metadata: Callable[[], MetadataState],
+        offsets: Callable[[], TableOffsets],
+        metrics: ControllerMetrics,
+        clock: Clock,
+        log: RoleLogger,
     ) -> None:
         """Create the scheduler that periodically writes the topics' Iceberg tables.
 
-        The callback ``metadata`` returns the current cluster metadata, which says which topics have tables. That
-        callback raises RetryError while the controller is not serving.
+        The callback ``metadata`` returns the current cluster metadata, which says which topics have tables. Both
+        callbacks raise RetryError while the controller is not serving.
         """
         self._metadata = metadata
+        self._offsets = offsets
         self._metrics = metrics
         self._clock = clock
         self._log = log
@@ -201,7 +208,13 @@ class TableRounds:
         """Return the JSON-serialisable status of each topic's Iceberg table. Raises RetryError while the cluster
         metadata is unavailable."""
         names = {topic.topic_id: topic.name for topic in self._metadata().topics_with(Trait.TABLE)}
-        return self._schedule.describe(names, self._clock.monotonic())
+        held = {name: self._offsets().held_bytes(topic_id) for topic_id, name in names.items()}
+        tables = self._schedule.describe(names, self._clock.monotonic())
+        return [{**table, "held_bytes": held[str(table["topic"])]} for table in tables]
+
+    def baselines(self, topics: Collection[TopicId]) -> dict[TopicId, dict[int, Baseline]]:
+        """Return the baselines from which a task finds the gaps of new tables. Raises RetryError like ``describe``."""
+        return {topic: found for topic in topics if (found := self._offsets().baselines(topic))}
 
     def _due(self) -> list[TableBatch]:
         topics = self._metadata().topics_with(Trait.TABLE)
@@ -209,12 +222,16 @@ class TableRounds:
         now_s = self._clock.monotonic()
         batches = self._schedule.due(delays_s, now_s)
         self._metrics.show_tables(self._schedule.outcomes(), self._schedule.behind_s(now_s))
+        self._metrics.tables_held_bytes.set(self._offsets().total_held_bytes())
         return batches
 
     async def _run_task(self, batch: TableBatch, write: Write) -> None:
         fault = ""
         try:
+            recorders = {topic: self._offsets().recorder(topic) for topic in batch.topics}
             async for topic, outcome in write(batch.topics):
+                if outcome.offsets is not None:
+                    recorders[topic](outcome.offsets)
                 self._schedule.record_outcome(batch, topic, outcome, self._clock.monotonic())
                 if outcome.is_lost:
                     self._log.warning(

@@ -151,14 +151,14 @@ class LeaderKeeper:
         idle. A leader has work if its partition assignments changed (it is in ``affected``), or if partitions are
         moving to it."""
         state = self._metadata.durable
-        self._wake_up([*affected, *(leader_id for leader_id in self._suspended if state.expected(leader_id))])
+        self.wake_up([*affected, *(leader_id for leader_id in self._suspended if state.expected(leader_id))])
         if affected:
             self._wake.set()
 
     async def wake_leader(self, leader_id: LeaderId) -> None:
-        self._wake_up([leader_id])
+        self.wake_up([leader_id])
 
-    def _wake_up(self, leaders: Iterable[LeaderId]) -> None:
+    def wake_up(self, leaders: Iterable[LeaderId]) -> None:
         """Restart any of ``leaders`` that were stopped for being idle."""
         woken = self._suspended.intersection(leaders)
         if woken:
@@ -218,7 +218,7 @@ class LeaderKeeper:
     async def _suspend_idle(self) -> None:
         idle_s_min = self._context.broker_config().raylog_leader_idle_ms / 1000
         if not idle_s_min:
-            self._wake_up(list(self._suspended))
+            self.wake_up(list(self._suspended))
             return
         leaders = self._metadata.durable.leaders
         await self.suspend(id_ for id_, leader in leaders.items() if self._is_worth_asking(leader, idle_s_min))

@@ -513,6 +513,7 @@ _SETTINGS_SINCE = {(PRODUCE_PATH, "auto"): ZONE_PATHS_SINCE, ("raylog.table.sche
 """The values of topic settings that earlier versions reject."""
 _SETTING_NAMES_SINCE = {
     "raylog.table.deletes": UPSERTS_SINCE,
+    "raylog.table.hold.bytes": UPSERTS_SINCE,
     "raylog.table.mode": UPSERTS_SINCE,
     "raylog.table.retry": UPSERTS_SINCE,
     "raylog.table.transform": UPSERTS_SINCE,

@@ -273,6 +273,7 @@ class _Survey:
         core, configs = self._cores[partition], self._topics[partition.topic_id].led_configs
         with suppress(InvalidError):
             core.config = config_of(configs, defaults)
+        core.table_offset = core.log_end_offset  # only a running leader knows how far its tables have come
         start, earlier_ms = core.log_start_offset, self._now_ms - int(1000 * self._limits.interval_s)
         return core.index.is_sealed(start) or (LINK not in configs and core.retention_start(earlier_ms) > start)
 

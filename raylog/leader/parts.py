@@ -107,6 +107,7 @@ class LeaderParts:
         self.maintenance = Maintenance(
             environment,
             partitions,
+            controller=controller,
             log_epoch=self.log.epoch,
             flusher=self.flush.flusher,
             write=self.write,
@@ -155,6 +156,7 @@ class LeaderParts:
 
     def _apply_assignments(self, assignments: LeaderAssignments, reconfigured: Sequence[HostedPartition]) -> None:
         self.links.configure(assignments, reconfigured)
+        self.maintenance.holds.configure(reconfigured)
         if assignments.seals_rows:
             self.maintenance.compaction.allow_pages()
 
@@ -184,6 +186,7 @@ class LeaderParts:
         yield self.maintenance.retention.run()
         yield self.maintenance.compaction.run()
         yield self.maintenance.compaction.cleaning.run()
+        yield self.maintenance.holds.run()
         if self.environment.limits.garbage.erases:
             yield self.maintenance.eraser.run()
 

@@ -25,6 +25,7 @@ from raylog.model.route_deltas import RouteDelta
 from raylog.model.routing import BrokerEndpoint, GatewayEndpoint, LeaderEndpoint, RoutingTable, ZoneGateways
 from raylog.model.security import CredentialAlteration
 from raylog.model.sent import sent
+from raylog.model.tables import Baseline
 
 LEADER_WAIT_MS_MAX: Final = 5_000
 """The maximum wait for a leader to adopt a new partition. This takes milliseconds if the leader is running."""
@@ -397,6 +398,23 @@ class ControllerClient(Protocol):
     async def time_and_slot(self, leader_id: LeaderId, log_epoch: LogEpoch) -> tuple[int, int]:
         """Return the controller's Unix time in milliseconds, and the last durable slot of the metadata log. Leader
         processes use them to agree on the point in time of a snapshot."""
+        ...
+
+    @_waits(TimeoutPolicy.ONCE)
+    async def sync_table_holds(
+        self,
+        leader_id: LeaderId,
+        log_epoch: LogEpoch,
+        sequence: int,
+        baselines: Mapping[TopicPartition, Baseline],
+        held_bytes: Mapping[TopicId, int],
+    ) -> dict[TopicPartition, int] | None:
+        """Report a leader's partitions that have Iceberg tables, and the bytes held for them. Returns the known table
+        offsets of those partitions, and of its others whose offsets have changed.
+
+        Call number 0 reports everything, and later ones only changes. After an error, or None for a call that is out of
+        sequence, the leader starts again at 0.
+        """
         ...
 
     @_waits(TimeoutPolicy.ONCE)

@@ -29,6 +29,7 @@ For background maintenance:
 - ``producer_limit``: the bound on a leader's producer state.
 - ``retention``: how far the log start offset advances.
 - ``cleaning``: when log compaction is due, and which records it keeps.
+- ``table_hold``: which records both must keep for an Iceberg table.
 - ``compaction``: plans for object compaction. ``compaction_runs`` finds the runs to rewrite, ``lifetime`` predicts how
   long records are kept, and ``merge_allowance`` limits write amplification.
 """

@@ -175,6 +175,12 @@ def cleaned_rows(index: IndexSnapshot) -> int:
     )
 
 
+def cleaned_below(index: IndexSnapshot) -> int:
+    """Return the offset that follows the log's clean part, or 0 if it has none."""
+    rows = cleaned_rows(index)
+    return index.columns[5][rows - 1] + 1 if rows else 0
+
+
 def last_batches(producers: Iterable[ProducerSnapshot]) -> tuple[tuple[int, int, int], ...]:
     """Return each producer's id, its epoch, and the last offset of its last batch in that epoch (-1 if it has none)."""
     return tuple(

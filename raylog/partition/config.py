@@ -46,6 +46,10 @@ class PartitionConfig:
     """``retention.ms``. A negative value means no time limit."""
     retention_bytes: int = -1
     """``retention.bytes``. A negative value means no size limit."""
+    has_table: bool = False
+    """``raylog.table`` is enabled: retention and log compaction wait for the table."""
+    table_hold_bytes: int = -1
+    """``raylog.table.hold.bytes``. A negative value means no limit."""
     producer_id_expiration_ms: int = 86_400_000
     """The broker setting ``producer.id.expiration.ms``: how long an idle producer's state is kept."""
     producers_max: int = 100_000
@@ -77,6 +81,8 @@ def partition_config(topic: TopicConfig, *, producer_id_expiration_ms: int) -> P
         deletable=topic.deletable,
         retention_ms=topic.retention_ms,
         retention_bytes=topic.retention_bytes,
+        has_table=topic.table != "off",
+        table_hold_bytes=topic.table_hold_bytes,
         producer_id_expiration_ms=producer_id_expiration_ms,
     )
 

@@ -23,6 +23,7 @@ from raylog.partition.outcomes import (
 )
 from raylog.partition.producer_state import ProducerBatch, ProducerSnapshot, ProducerStates
 from raylog.partition.retention import retained_from
+from raylog.partition.table_hold import held_from
 from raylog.partition.tail import Tail
 from raylog.partition.transaction_gate import TransactionGate
 from raylog.partition.transactions import Transactions
@@ -45,6 +46,7 @@ class PartitionView:
         "config",
         "gate",
         "partition",
+        "table_offset",
         "topic_name",
     )
 
@@ -62,6 +64,8 @@ class PartitionView:
         self.partition = partition
         self.topic_name = topic_name
         self.config = config
+        self.table_offset = 0
+        """The offset below which the topic's Iceberg table is known to have all records."""
         self._flushed = FlushedState(snapshot, producers_max=config.producers_max)
         self._epochs = LeaderEpochs(snapshot.leader_epochs)
         self._producers = ProducerStates(config.producers_max, snapshot.producers)
@@ -266,16 +270,23 @@ class PartitionView:
             )
         return max(offset, self.log_start_offset)
 
+    def held_from(self) -> int:
+        """Return the first offset that retention and log compaction must keep for the topic's Iceberg table. Without a
+        table, that is the log end offset."""
+        if not self.config.has_table:
+            return self._log_end_offset
+        return held_from(self.index, self.table_offset, self.config.table_hold_bytes)
+
     def retention_start(self, now_ms: int) -> int:
         """Return the offset to which the topic's retention settings would advance the log start offset, without
-        changing it. The result never passes the last stable offset, an unflushed record or a sealed index row."""
+        changing it. The result never passes the last stable offset, an unflushed or held record, or a sealed row."""
         config = self.config
         if not config.deletable:
             return self.log_start_offset
         return retained_from(
             self.index.open_rows(),
             log_start_offset=self.log_start_offset,
-            end_offset=min(self.last_stable_offset, self.index.open_end(self.log_start_offset)),
+            end_offset=min(self.last_stable_offset, self.held_from(), self.index.open_end(self.log_start_offset)),
             size_bytes=self.index.size_bytes,
             now_ms=now_ms,
             retention_ms=config.retention_ms,

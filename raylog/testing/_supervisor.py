@@ -81,6 +81,8 @@ class Supervisor:
 
     restarts_after: tuple[type[Exception], ...] = ()
     """The errors after which a leader restarts. ``stop`` raises any other."""
+    writes_tables = False
+    """Whether the caller writes the topics' Iceberg tables, so that retention waits for them."""
 
     def __init__(self, options: ClusterOptions) -> None:
         self._options = options
@@ -196,6 +198,7 @@ class Supervisor:
             rng=options.rng,
             limits=options.limits,
             metrics=ControllerMetrics(CollectorRegistry()),
+            writes_tables=self.writes_tables,
             follow=options.follow,
         )
         controller = Controller(context, deployment_id=self._deployment_id)

@@ -23,6 +23,7 @@ from tests.harness.unexpected import Killed, raise_unexpected
 
 
 class _FaultSupervisor(Supervisor):
+    writes_tables = True
     restarts_after = (Killed,)
 
     async def order_move(self, destinations: Mapping[tuple[str, int], int]) -> None:

@@ -46,6 +46,7 @@ from tests.sim.redirect_scenarios import REDIRECTS_SHAPE, redirects
 from tests.sim.run import RECOVERY_S_MAX, Run, amid_random_trouble, random_trouble
 from tests.sim.shape import EAGER_BALANCE, EAGER_BALANCE_CONFIGS, SPILLING_BYTES, Shape, limits
 from tests.sim.subscribers.scenarios import subscribers, subscribers_shape
+from tests.sim.table_scenarios import lagging_tables, table_shape
 from tests.sim.transaction_scenarios import TRANSACTIONS_SHAPE, UNDECIDED_SHAPE, abandoned_commits, undecided
 from tests.sim.unflushed_scenarios import RECOVERED_SECONDS_SHAPE, UNFLUSHED_SHAPE, recovered_seconds, unflushed
 from tests.sim.upload_scenarios import (
@@ -426,6 +427,7 @@ SCENARIOS = {
     "recreated": (RECREATED_SHAPE, recreated),
     "subscribers": (subscribers_shape, subscribers),
     "compacted": (COMPACTED_SHAPE, compacted),
+    "lagging_tables": (table_shape, lagging_tables),
     "cleaned_together": (cleaning_shape, cleaned_together),
     "balanced": (BALANCED_SHAPE, balanced),
     "drained": (DRAINED_SHAPE, drained),

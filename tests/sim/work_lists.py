@@ -88,7 +88,8 @@ def _log_compaction(parts: LeaderParts, hosted: HostedPartition) -> bool:
     if cleaning.round.locked() or cleaning._work.is_due(hosted) or hosted.partition in cleaning._avoid:
         return False
     until_ms = int(min(cleaning._work._deadlines.get(hosted), 2**62)) - 1
-    rules = {"limits": cleaning._limits, "stable_offset": core.last_stable_offset, "age": copy(hosted.dirty_age)}
+    end_offset = min(core.last_stable_offset, core.held_from())
+    rules = {"limits": cleaning._limits, "stable_offset": end_offset, "age": copy(hosted.dirty_age)}
     return bool(plan_cleaning(core.partition, core.index.snapshot(), core.config.cleaning, now_ms=until_ms, **rules))
 
 

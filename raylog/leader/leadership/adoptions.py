@@ -25,6 +25,7 @@ from raylog.model.errors import InvalidError
 from raylog.model.ids import LeaderEpoch, LogEpoch
 from raylog.model.runtime.clock import yielding
 from raylog.model.runtime.logs import fields
+from raylog.model.settings.topic_config import TABLE, has_table
 from raylog.partition.config import PartitionConfig, config_of
 from raylog.partition.flushed_state import PartitionSnapshot
 from raylog.partition.partition import Partition
@@ -163,4 +164,4 @@ class Adoptions:
                     "a topic has invalid settings, using the defaults",
                     extra=fields(topic=topic_name, error=error),
                 )
-            return config_of({}, {})
+            return config_of({TABLE: "iceberg"} if has_table(configs) else {}, {})

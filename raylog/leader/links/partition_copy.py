@@ -84,6 +84,8 @@ class PartitionCopy:
         self._hosted = linked.hosted
         self._core = linked.hosted.core
         self._write = write
+        self._skipped_to = 0
+        """The end of the latest offsets that the source deleted before they were copied."""
         self._clock = clock
         end_offset = self._core.log_end_offset
         self._from_offset = end_offset - 1 if end_offset else _UNKNOWN
@@ -157,6 +159,8 @@ class PartitionCopy:
             self._start_offset = self._from_offset = latest if asked < 0 else asked
             return
         self.linked.skipped += max(0, earliest - max(end_offset, self._start_offset))
+        if earliest > end_offset:
+            self._skipped_to = earliest
         self._start_offset = max(earliest, self._start_offset)
         self._from_offset = max(earliest, end_offset - 1)
 
@@ -296,7 +300,13 @@ class PartitionCopy:
             self._follow_start()
 
     def _follow_start(self) -> None:
-        target = self._start_offset
-        if self._core.log_start_offset < target <= self._core.high_watermark and not self.is_over:
-            moved = self._write.log_starts.begin(self._hosted, target)
+        hosted, core, target = self._hosted, self._core, self._start_offset
+        if self.is_over or not core.log_start_offset < target <= core.high_watermark:
+            return
+        # Records before skipped offsets are not held, because the markers of their transactions may be missing.
+        if core.config.has_table and self._skipped_to <= core.log_start_offset and target <= core.last_stable_offset:
+            hosted.source_start_offset = target
+            hosted.mark_changed()
+        else:
+            moved = self._write.log_starts.begin(hosted, target)
             moved.add_done_callback(lambda done: done.cancelled() or done.exception())  # a failure stops the leader

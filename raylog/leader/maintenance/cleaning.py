@@ -151,7 +151,7 @@ class Cleaning:
                     limits=self._limits,
                     avoid=self._avoid.get(partition, ()),
                     age=hosted.dirty_age,
-                    stable_offset=end_offset,
+                    stable_offset=min(end_offset, core.held_from()),
                 )
                 if plan is not None:
                     aborted = core.aborted_transactions(core.log_start_offset, core.last_stable_offset)
@@ -189,7 +189,11 @@ class Cleaning:
                             "log compaction needs several passes: check the free space in the temporary directory",
                             extra=fields(topic=plan.partition.topic_id, partition=plan.partition.partition),
                         )
-            return await self._rewrites.commit(events)
+            return await self._rewrites.commit(events, self._may_clean)
+
+    def _may_clean(self, event: Clean) -> bool:
+        """Return whether a job's result spares all held records. A table may have been enabled while the job ran."""
+        return event.last_offset < self._partitions[event.partition].core.held_from()
 
     async def _outcomes(
         self, job: CompactionJob, plans: Sequence[CleaningPlan]

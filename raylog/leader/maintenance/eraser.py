@@ -20,6 +20,7 @@ from raylog.leader.maintenance.retention import Retention
 from raylog.leader.maintenance.sealer import Sealer
 from raylog.leader.maintenance.segment_writer import SegmentWriter
 from raylog.leader.maintenance.stopped_work import StoppedWork, Work, culprits
+from raylog.leader.maintenance.table_holds import TableHolds
 from raylog.leader.partitions.hosted import HostedPartition, HostedPartitions
 from raylog.leader_log.page_reader import PageReader
 from raylog.leader_log.row_location import object_key
@@ -65,6 +66,7 @@ class Eraser:
         checkpoints: Checkpoints,
         pages: PageReader,
         retention: Retention,
+        holds: TableHolds,
         compaction: Compaction,
         sealer: Sealer,
         stopped: StoppedWork,
@@ -77,6 +79,7 @@ class Eraser:
         self._checkpoints = checkpoints
         self._pages = pages
         self._retention = retention
+        self._holds = holds
         self._compaction = compaction
         self._rewrites = compaction.rewrites
         self._sealer = sealer
@@ -163,6 +166,7 @@ class Eraser:
         """Catch up with retention, since an idle leader may be stopped again before its first regular check."""
         if self._retention.interval_s > self._limits.garbage.survey_s:
             return  # the operator wants rarer checks
+        await self._holds.sync()
         for _ in range(3):  # the open rows before the pages, the pages, and the open rows after them
             await self._retention.enforce()
             async with self._rewrites.turn:

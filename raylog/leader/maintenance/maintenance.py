@@ -11,10 +11,12 @@ from raylog.leader.maintenance.idle_producers import IdleProducers
 from raylog.leader.maintenance.retention import Retention
 from raylog.leader.maintenance.sealer import Sealer
 from raylog.leader.maintenance.stopped_work import StoppedWork
+from raylog.leader.maintenance.table_holds import TableHolds
 from raylog.leader.partitions.hosted import HostedPartitions
 from raylog.leader.partitions.load_meter import LoadMeter
 from raylog.leader.read.batch_reader import BatchReader
 from raylog.leader.write.write_path import WritePath
+from raylog.model.admin import ControllerClient
 from raylog.model.ids import LogEpoch
 
 _ROUND_SECONDS = 1.0
@@ -34,6 +36,7 @@ class Maintenance:
         environment: Environment,
         partitions: HostedPartitions,
         *,
+        controller: ControllerClient,
         log_epoch: LogEpoch,
         flusher: Flusher,
         write: WritePath,
@@ -52,6 +55,7 @@ class Maintenance:
         self._loads = loads
         self._stopped = stopped = StoppedWork(environment, partitions)
         self.producers = IdleProducers(environment, partitions, stopped)
+        self.holds = TableHolds(environment, controller, partitions, log_epoch, write.log_starts)
         self.retention = Retention(environment, partitions, reader, write.log_starts, stopped)
         sealer = Sealer(environment, partitions, log_epoch, flusher, checkpoints, reader.pages, stopped)
         self.compaction = Compaction(
@@ -64,6 +68,7 @@ class Maintenance:
             checkpoints=checkpoints,
             pages=reader.pages,
             retention=self.retention,
+            holds=self.holds,
             compaction=self.compaction,
             sealer=sealer,
             stopped=stopped,

@@ -118,6 +118,14 @@ class RecordAges:
         read_bytes = reads = 0
         while entries and read_bytes < _READ_BYTES_MAX and reads < _PAGES_MAX:
             entry = entries[0]
+            if _is_held(hosted.core, entry.first_offset, left_bytes):
+                break
+            if _is_held(hosted.core, entry.last_offset, left_bytes - entry.size_bytes):
+                if not isinstance(entry, PageRef):
+                    break
+                await pages.expand_first(entries, start)
+                reads += 1
+                continue
             is_old = entry.max_timestamp_ms < old_ms
             is_due = 0 <= config.retention_bytes <= left_bytes - entry.size_bytes or (
                 is_old and await self._is_proven(hosted, entry, old_ms + config.retention_ms // _EARLY_PART)
@@ -210,6 +218,12 @@ class RecordAges:
         return await asyncio.get_running_loop().run_in_executor(None, _newest_of, batches)
 
 
+def _is_held(core: Partition, offset: int, later_bytes: int) -> bool:
+    """Return whether a sealed offset, which ``later_bytes`` follow, is held for the topic's Iceberg table."""
+    config = core.config
+    return config.has_table and offset >= core.table_offset and not 0 <= config.table_hold_bytes <= later_bytes
+
+
 def _newest_of(batches: Buffer) -> int:
     newest_ms = NO_TIMESTAMP_MS
     for header in headers(batches):
@@ -231,7 +245,8 @@ def _next_expiry_ms(core: Partition) -> float:
     first = index.row_of(core.log_start_offset)
     if first == len(index) or not config.deletable or config.retention_ms < 0:
         return math.inf
-    return index[first].max_timestamp_ms + config.retention_ms
+    row = index[first]
+    return row.max_timestamp_ms + config.retention_ms if row.last_offset < core.held_from() else math.inf
 
 
 class _Move(NamedTuple):

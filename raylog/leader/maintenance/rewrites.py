@@ -14,7 +14,7 @@ length of time.
 """
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from itertools import accumulate
 from typing import Final
@@ -34,6 +34,11 @@ from raylog.storage.slot_format import WRITER_ID_BYTES
 
 _SLOT_PARTS_MAX: Final = 1024
 """The most parts of a swap in one slot, since applying a slot blocks the event loop."""
+_MayClean = Callable[[Clean], bool]
+
+
+def _always(_: Clean) -> bool:
+    return True
 
 
 class Rewrites:
@@ -82,13 +87,13 @@ class Rewrites:
         hosted = self._partitions.get(partition)
         return hosted is not None and not hosted.is_leaving
 
-    async def commit(self, events: Sequence[Swap | Clean]) -> int:
+    async def commit(self, events: Sequence[Swap | Clean], may_clean: _MayClean = _always) -> int:
         """Log the results of jobs, except for partitions that have begun to move, and wait until they are durable and
-        applied to the index. Return how many were logged.
+        applied to the index. Return how many were logged. ``may_clean`` is asked just before a ``Clean`` is logged.
 
         They share one slot, because the first event that names a segment ends its announcement.
         """
-        logged = await self._log(events)
+        logged = await self._log(events, may_clean=may_clean)
         self._environment.metrics.segments.add(len({segment for event in logged for segment in event.written}))
         return len(logged)
 
@@ -113,14 +118,16 @@ class Rewrites:
         fitting = sum(parts <= _SLOT_PARTS_MAX for parts in accumulate(len(swap.parts) for swap in swaps))
         return [self._finished.pop(swap.segment) for swap in swaps[:fitting]]
 
-    async def _log(self, events: Sequence[Swap | Clean], *after: SlotEvent) -> Sequence[Swap | Clean]:
+    async def _log(
+        self, events: Sequence[Swap | Clean], *after: SlotEvent, may_clean: _MayClean = _always
+    ) -> Sequence[Swap | Clean]:
         async with self._checkpoints.lock:
             events = [
                 replace(event, parts=tuple(part for part in event.parts if self.may_swap(part.partition)))
                 if isinstance(event, Swap)
                 else event
                 for event in events
-                if isinstance(event, Swap) or self.may_swap(event.partition)
+                if isinstance(event, Swap) or (self.may_swap(event.partition) and may_clean(event))
             ]
             await self._write(*events, *after)
         self._environment.metrics.compacted_bytes.add(sum(row.size_bytes for one in events for row in one.new_rows))

@@ -155,6 +155,8 @@ class HostedPartition:
     was_returned: bool = False
     """Whether the topic was promoted and has since failed back to its source. The two clusters may then have different
     markers, and different sequence numbers for transactional producers."""
+    source_start_offset: int = 0
+    """The log start offset in a link's source cluster, if following it waits for the topic's Iceberg table."""
     dirty_age: DirtyAge = field(default_factory=DirtyAge)
     _ahead: ReadAhead | None = None
 

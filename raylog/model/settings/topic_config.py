@@ -179,6 +179,10 @@ TOPIC_CONFIGS: Final = table(
          "How an upsert table removes old rows. 'position' writes position delete files. 'copy-on-write' rewrites the "
          "affected data files, which costs much more, for query engines that cannot read delete files.",
          check=one_of("position", "copy-on-write")),
+    _key("raylog.table.hold.bytes", _L, -1,
+         "Retention and log cleaning wait for the topic's Iceberg table, but only within this many of each partition's "
+         "newest bytes. Records that they remove earlier leave a gap in the table. -1 means no limit.",
+         check=at_least(-1)),
     _key("raylog.table.mode", _S, "append",
          "'append' gives the topic's Iceberg table a row for each record. 'upsert' keeps the latest row of each key, "
          "and a tombstone deletes its key's row.",
@@ -279,6 +283,8 @@ class TopicConfig:
     table: Literal["off", "iceberg"]
     table_delay_ms: int
     table_deletes: Literal["position", "copy-on-write"]
+    table_hold_bytes: int
+    """Negative means unlimited."""
     table_mode: Literal["append", "upsert"]
     table_partitioning: Literal["none", "hour", "day", "month", "year"]
     table_retention_ms: int

@@ -24,6 +24,7 @@ from raylog.model.ids import TopicId
 from raylog.model.runtime.logs import role_logger
 from raylog.model.tables import TableOutcome
 from tests.unit.controller.test_garbage_rounds import StopAfter
+from tests.unit.controller.test_table_offsets import table_offsets
 
 ORDERS, PAYMENTS = TopicId(UUID(int=1)), TopicId(UUID(int=2))
 TOPICS = [TopicId(UUID(int=number)) for number in range(1, 201)]
@@ -48,7 +49,10 @@ async def test_a_hanging_table_does_not_block_others_and_table_status_is_reporte
     known = MetadataState()
     known.apply(TopicCreated(topic_id=ORDERS, name="orders", configs=TABLE, leaders=(1,)))
     registry = CollectorRegistry()
-    tables = TableRounds(lambda: known, ControllerMetrics(registry), Yielding(12), role_logger("controller"))
+    offsets = table_offsets(known)
+    tables = TableRounds(
+        lambda: known, lambda: offsets, ControllerMetrics(registry), Yielding(12), role_logger("controller")
+    )
     written: list[Collection[TopicId]] = []
 
     async def write(topics: Collection[TopicId]) -> AsyncIterator[tuple[TopicId, TableOutcome]]:
@@ -74,7 +78,7 @@ async def test_rounds_wait_for_the_metadata() -> None:
 
     metrics = ControllerMetrics(CollectorRegistry())
     with pytest.raises(asyncio.CancelledError):
-        await TableRounds(away, metrics, StopAfter(3), role_logger("controller")).run(None)  # type: ignore[arg-type]
+        await TableRounds(away, away, metrics, StopAfter(3), role_logger("controller")).run(None)  # type: ignore[arg-type]
 
 
 def finish(schedule: TableSchedule, batch: TableBatch, now_s: float, outcome: TableOutcome = DONE) -> None:

@@ -75,6 +75,9 @@ class FakeController:
         """Outdated assignments, returned to registering leaders before the current ones."""
         self.loads: list[LoadReport] = []
         self.offers: list[HandoverOffer] = []
+        self.table_offsets: dict[TopicPartition, int] = {}
+        """Sent once, in the next response."""
+        self.held_bytes: dict = {}
         self._lost_watchers = 0
         self._changed = asyncio.Condition()
 
@@ -185,6 +188,11 @@ class FakeController:
             self.offers += offers
             self._changed.notify_all()
         await self.until(lambda: not self.offers)
+
+    async def sync_table_holds(self, leader_id, log_epoch, sequence, baselines, held_bytes):
+        self.held_bytes = (self.held_bytes if sequence else {}) | held_bytes
+        offsets, self.table_offsets = self.table_offsets, {}
+        return offsets
 
     async def deleted_of(self, partitions: Sequence[TopicPartition]) -> list[TopicPartition]:
         return [partition for partition in partitions if partition not in self.undeleted]

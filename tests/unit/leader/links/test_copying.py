@@ -266,3 +266,21 @@ async def test_a_leader_that_restarts_during_a_move_does_not_copy_into_a_promote
     await cluster.start()
     assert partition in cluster.controller.released
     assert not copied
+
+
+async def test_a_copy_with_a_table_follows_the_sources_log_start_as_far_as_the_table_has_come(linked, kit):
+    linked.configs = {"raylog.table": "iceberg"}
+    await linked.begin()
+    (log,), hosted, parts = linked.logs, linked.hosted(), linked.cluster.parts
+    for _ in range(5):
+        log.append(kit.batch(b"a", b"b"))
+    await linked.until_copied()
+    log.delete_to(8)
+    await linked.source.tell()
+    await linked.until(lambda _: hosted.source_start_offset == 8)
+    for table_offset, start in ((0, 0), (4, 4), (10, 8)):
+        linked.cluster.controller.table_offsets[hosted.partition] = table_offset
+        for _ in range(2):
+            await parts.maintenance.holds.sync()
+        await parts.flush.flusher.flush()
+        assert hosted.core.log_start_offset == start
