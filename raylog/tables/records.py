@@ -17,6 +17,8 @@ from raylog.protocol.batch import BatchHeader, has_valid_crc, headers
 
 _COLUMNS: Final = tuple(name for name in SCHEMA.names if name != "topic")
 NO_RECORDS: Final = pa.schema([SCHEMA.field(name) for name in _COLUMNS]).empty_table()
+UNREADABLE_BATCH: Final = "The batch with the offsets"
+"""The start of the reason that marks a rejected row as a raw batch, in every release."""
 
 Read = Callable[[Split], Generator[tuple[pa.Table, str], None, None]]
 """A blocking form of ``read``."""
@@ -80,7 +82,7 @@ def _of_batch(at: LogRange, run: bytes, header: BatchHeader) -> Iterator[tuple[p
         offsets = f"{header.base_offset} to {header.last_offset}"
         record = {"partition": at.piece.partition.partition, "offset": header.last_offset, "value": batch}
         unread = pa.Table.from_pylist([record], schema=NO_RECORDS.schema)
-        yield unread, f"The batch with the offsets {offsets} cannot be read, and is here as it is: {error}"
+        yield unread, f"{UNREADABLE_BATCH} {offsets} cannot be read, and is here as it is: {error}"
 
 
 def next_offsets(records: pa.Table) -> dict[int, int]:

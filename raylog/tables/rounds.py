@@ -143,6 +143,7 @@ class TableRound:
             end_s=self._end_s,
         )
         is_behind = await asyncio.to_thread(catch_up.run, self._ranges(topic, tables))
+        is_behind |= not await asyncio.to_thread(tables.retry.run, lambda: self.clock.monotonic() < self._end_s)
         await asyncio.to_thread(tables.tidy, self.clock.wall_ms())
         return await asyncio.to_thread(outcome_of, tables.main, tables.rejected, is_behind=is_behind)
 

@@ -19,6 +19,7 @@ from raylog.tables.columns import REJECTED, Columns
 from raylog.tables.maintenance import begin_if_due
 from raylog.tables.modes import Appends, Mode
 from raylog.tables.portions import INFRASTRUCTURE_ERRORS, Job, LayoutChange, Written, write_records
+from raylog.tables.retry import Retry
 from raylog.tables.stored_layout import evolve
 from raylog.tables.target import Shape
 from raylog.tables.tasks import IN_PROCESS, Tasks
@@ -67,11 +68,16 @@ class TopicTables:
         table, place = TopicTable.find(catalog, (*namespace, name), owner)
         self.main = table or TopicTable.create(catalog, place, owner, first)
         self._mode.prepare(self.main)
+        self.retry = Retry(self, settings.table_retry, tasks)
         self.rejected, self._rejected_identifier = TopicTable.find(catalog, (*namespace, name + REJECTED_SUFFIX), owner)
         self._already_rejected: Mapping[int, pa.Array] = {}
         if self.rejected is not None:
             self._appends.prepare(self.rejected)
             self._already_rejected = self.rejected.beyond(self.main.offsets)
+            # Since the main table was opened, another writer may have both rejected and retried the next records.
+            is_ahead = any(offset > self.offsets.get(one, 0) for one, offset in self.rejected.offsets.items())
+            if is_ahead and not self.main.rebase():
+                raise RetryError("Another writer has changed the table while it was being opened.")
 
     @property
     def offsets(self) -> Mapping[int, int]:
@@ -161,7 +167,8 @@ class TopicTables:
 
     def tidy(self, now_ms: int) -> None:
         """Maintain the tables, at most once an hour: delete unreferenced and expired files, and merge small ones."""
-        for table, mode in ((self.main, self._mode), (self.rejected, self._appends)):
+        rejected = None if self.retry.is_requested else self.rejected  # a retry would start over with merged files
+        for table, mode in ((self.main, self._mode), (rejected, self._appends)):
             if table is not None and begin_if_due(table, now_ms):
                 mode.tidy(table, now_ms, self._tasks)
 
