@@ -144,7 +144,7 @@ class TableRound:
         )
         is_behind = await asyncio.to_thread(catch_up.run, self._ranges(topic, tables))
         is_behind |= not await asyncio.to_thread(tables.retry.run, lambda: self.clock.monotonic() < self._end_s)
-        await asyncio.to_thread(tables.tidy, self.clock.wall_ms())
+        await asyncio.to_thread(tables.tidy, self.clock.wall_ms(), is_behind=is_behind)
         return await asyncio.to_thread(outcome_of, tables.main, tables.rejected, is_behind=is_behind)
 
     async def _registry_for(self, topic: TopicState) -> SchemaRegistry | None:

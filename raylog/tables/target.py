@@ -13,6 +13,7 @@ from pyiceberg.schema import Schema
 from pyiceberg.table import Table
 from pyiceberg.table.metadata import TableMetadata
 
+from raylog.tables.changes import ROW_KEY
 from raylog.tables.layout import Layout
 from raylog.tables.stored_layout import evolve, layout_of
 
@@ -60,7 +61,8 @@ class Target:
 
     def check(self) -> None:
         """Write and delete a row of nulls. If this raises too, a failed write was not caused by a record."""
-        self.delete(self.write(pa.table({"offset": pa.nulls(1, pa.int64())})))
+        key = {ROW_KEY: [b""]} if ROW_KEY in self.metadata.schema().column_names else {}  # upsert tables require it
+        self.delete(self.write(pa.table({"offset": pa.nulls(1, pa.int64()), **key})))
 
     def delete(self, files: Iterable[DataFile]) -> None:
         """Delete files that were never part of a commit."""

@@ -24,6 +24,8 @@ from raylog.tables.stored_layout import evolve
 from raylog.tables.target import Shape
 from raylog.tables.tasks import IN_PROCESS, Tasks
 from raylog.tables.topic_table import Owner, TopicTable, table_name
+from raylog.tables.upserts import journal
+from raylog.tables.upserts.mode import Upserts, set_mode
 from raylog.values.schema_registry import SchemaRegistry
 
 if TYPE_CHECKING:
@@ -67,6 +69,12 @@ class TopicTables:
         name, first = table_name(topic), self._columns().first
         table, place = TopicTable.find(catalog, (*namespace, name), owner)
         self.main = table or TopicTable.create(catalog, place, owner, first)
+        self._is_behind = False
+        set_mode(self.main, settings.table_mode)
+        if settings.table_mode == "upsert":
+            table, place = TopicTable.find(catalog, (*namespace, name + journal.SUFFIX), owner)
+            table = table or TopicTable.create(catalog, place, owner, journal.SCHEMA)
+            self._mode = Upserts(settings, table, self._expects_late_changes)
         self._mode.prepare(self.main)
         self.retry = Retry(self, settings.table_retry, tasks)
         self.rejected, self._rejected_identifier = TopicTable.find(catalog, (*namespace, name + REJECTED_SUFFIX), owner)
@@ -165,8 +173,12 @@ class TopicTables:
         self.main.next_properties |= properties
         self._mode.commit(self.main, [output for one in results for output in one.outputs], offsets, self._tasks)
 
-    def tidy(self, now_ms: int) -> None:
+    def _expects_late_changes(self) -> bool:
+        return self._is_behind or (self.rejected is not None and self.rejected.size_bytes > 0)
+
+    def tidy(self, now_ms: int, *, is_behind: bool = False) -> None:
         """Maintain the tables, at most once an hour: delete unreferenced and expired files, and merge small ones."""
+        self._is_behind = is_behind
         rejected = None if self.retry.is_requested else self.rejected  # a retry would start over with merged files
         for table, mode in ((self.main, self._mode), (rejected, self._appends)):
             if table is not None and begin_if_due(table, now_ms):

@@ -1,0 +1,206 @@
+"""The committer's part of ``raylog.table.mode=upsert``: plans the tasks of each step, and commits their files."""
+
+import json
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+from itertools import pairwise
+from typing import Final
+
+import numpy as np
+import pyarrow as pa
+from pyiceberg.types import BinaryType
+
+from raylog.model.errors import InvalidError
+from raylog.model.settings.topic_config import TopicConfig
+from raylog.tables.changes import ROW_KEY
+from raylog.tables.portions import Write
+from raylog.tables.tasks import IN_PROCESS, Tasks, results
+from raylog.tables.topic_table import ConflictError, TopicTable
+from raylog.tables.upserts import journal
+from raylog.tables.upserts.compaction import compact
+from raylog.tables.upserts.deleting import delete
+from raylog.tables.upserts.parquet import WRITE_PROPERTIES
+from raylog.tables.upserts.resolving import Resolved, Resolver
+from raylog.tables.upserts.snapshots import Delta, Files, LiveFile, committing
+from raylog.tables.upserts.staging import Staged, stage
+from raylog.tables.upserts.versions import KeyRange, Origin, Source, Truncations
+
+_TRUNCATIONS: Final = "raylog.truncations"
+_CONFLICTS_MAX: Final = 2
+_TASK_CHANGES_MAX: Final = 200_000
+"""The number of changes in a key range, which determines the memory of its task."""
+_TASK_ROWS: Final = 4_000_000
+"""The number of a table's rows for which a further task is worth starting."""
+_TASK_FILES: Final = 64
+_TASK_REWRITE_BYTES: Final = 8 << 20
+_HOURLY_CHANGES: Final = 500_000
+"""Hourly maintenance compacts as much as a commit of this many changes per task does."""
+
+
+def set_mode(table: TopicTable, mode: str) -> None:
+    """Make a table an ``append`` or ``upsert`` table. Raises InvalidError if it has records in the other mode.
+
+    The mark of an upsert table is its required key column, which also stops earlier releases from appending to it.
+    """
+    key = table.table.schema().as_struct().field_by_name(ROW_KEY)
+    present = "upsert" if key is not None and key.required else "append"
+    if present == mode:
+        return
+    if table.offsets:
+        raise InvalidError(
+            f"The table {'.'.join(table.table.name())} was written with raylog.table.mode={present}: restore that "
+            "setting, or rename the table, and Raylog starts a new one from the topic's oldest record."
+        )
+    with table.fencing() as change, change.update_schema(allow_incompatible_changes=True) as schema:
+        if mode == "append":
+            schema.delete_column(ROW_KEY)
+        elif key is None:
+            schema.add_column(ROW_KEY, BinaryType(), required=True)
+        else:
+            schema.update_column(ROW_KEY, required=True)
+
+
+class Upserts:
+    """The table holds the latest row of each key."""
+
+    def __init__(
+        self, settings: TopicConfig, journal_table: TopicTable, expects_late_changes: Callable[[], bool]
+    ) -> None:
+        self._copies = settings.table_deletes == "copy-on-write"
+        self._may_inherit = settings.table_transform == "debezium"
+        self._journal = journal_table
+        self._expects_late_changes = expects_late_changes
+
+    @property
+    def write(self) -> Write:
+        return stage
+
+    def prepare(self, table: TopicTable) -> None:
+        for one in (table.table, self._journal.table):
+            if one.metadata.format_version < 2:  # some catalogs still create version 1, which has no delete files
+                one.transaction().upgrade_table_version(2).commit_transaction()
+        table.partition_by_time("none")
+        if missing := {name: value for name, value in WRITE_PROPERTIES.items() if name not in table.table.properties}:
+            table.table.transaction().set_properties(missing).commit_transaction()
+        journal.prepare(self._journal, table)
+
+    def commit(self, table: TopicTable, outputs: Sequence[Staged], offsets: Mapping[int, int], tasks: Tasks) -> None:
+        # Another engine's commit may have moved rows, so only the staged files can be used again.
+        for conflicts in range(_CONFLICTS_MAX + 1):
+            try:
+                unused = self._apply(table, outputs, offsets, tasks)
+                break
+            except ConflictError:
+                is_last = conflicts == _CONFLICTS_MAX or offsets.items() <= table.offsets.items()
+                if is_last or not table.rebase() or not self._journal.rebase():
+                    raise
+        with suppress(OSError):  # maintenance removes any that remain
+            for path in unused:
+                table.table.io.delete(path)
+        # After a switch to copy on write, some engines cannot read the table until its delete files are gone.
+        changes = _HOURLY_CHANGES * tasks.width if self._copies else sum(one.count for one in outputs)
+        compact(table, tasks, changes, copies=self._copies)
+
+    def _apply(self, table: TopicTable, staged: Sequence[Staged], offsets: Mapping[int, int], tasks: Tasks) -> set[str]:
+        """Commit staged changes, and return the paths of the staged files that the table does not use."""
+        files, journal_files, target = Files(table.table), Files(self._journal.table), table.target
+        new = [LiveFile(file) for one in staged for file in one.files]
+        changes = [one.changes for one in staged if one.changes is not None]
+        truncations = _truncations(table, staged)
+        sources = [
+            *changes,
+            *_sources(new, Origin.NEW, table),
+            *_sources(files.live, Origin.TABLE, table),
+            *_sources(journal_files.live, Origin.JOURNAL, self._journal),
+        ]
+        committed = pa.table(
+            {"partition": pa.array(table.offsets, pa.int32()), "offset": pa.array(table.offsets.values(), pa.int64())}
+        )
+        resolver = Resolver(
+            target=target,
+            journal=self._journal.target,
+            sources=sources,
+            truncations=truncations,
+            may_inherit=self._may_inherit,
+            offsets=committed,
+        )
+        resolved = _resolve(resolver, staged, tasks)
+
+        superseded = defaultdict(list)
+        for path, positions in (place for one in resolved for place in one.superseded):
+            superseded[path].append(positions)
+        truncating = truncations if any(one.truncations for one in staged) else {}
+        affected = [one for one in (*files.live, *new) if truncating or one.path in superseded]
+        works = [
+            partial(delete, target, [(one, superseded[one.path]) for one in group], truncating, copies=self._copies)
+            for group in self._groups(affected)
+        ]
+        delta = Delta(added=[one.file for one in new] + [file for one in resolved for file in one.files])
+        delta.include(results(tasks if len(works) > 1 else IN_PROCESS, works))
+
+        journal.append(self._journal, journal_files, [file for one in resolved for file in one.journal_files], tasks)
+        with committing(table, offsets) as transaction:
+            files.change(transaction, delta)
+            if truncating:
+                transaction.set_properties({_TRUNCATIONS: json.dumps(truncations)})
+        return {one.path for one in changes} | {one.path for one in new} & delta.removed
+
+    def _groups(self, files: Iterable[LiveFile]) -> Iterator[list[LiveFile]]:
+        """Divide the files from which rows are deleted among tasks."""
+        group, load = [], 0.0
+        for one in files:
+            group.append(one)
+            rewriting = one.file.file_size_in_bytes / _TASK_REWRITE_BYTES if self._copies else 0
+            load += max(1 / _TASK_FILES, one.file.record_count / _TASK_ROWS, rewriting)
+            if load >= 1:
+                yield group
+                group, load = [], 0.0
+        if group:
+            yield group
+
+    def discard(self, table: TopicTable, outputs: Sequence[Staged]) -> None:
+        for one in outputs:
+            table.target.delete(one.files)
+            if one.changes is not None:
+                table.table.io.delete(one.changes.path)
+
+    def tidy(self, table: TopicTable, now_ms: int, tasks: Tasks) -> None:
+        compact(table, tasks, _HOURLY_CHANGES * tasks.width, copies=self._copies)
+        journal.tidy(self._journal, now_ms, expects_late_changes=self._expects_late_changes())
+
+
+def _sources(files: Iterable[LiveFile], origin: Origin, table: TopicTable) -> list[Source]:
+    schema = table.table.schema().as_arrow()
+    return [Source.of(one, origin, schema) for one in files]
+
+
+def _truncations(table: TopicTable, staged: Iterable[Staged]) -> Truncations:
+    """Return the table's truncations with the new ones. Those that a reset of its offsets has undone are left out."""
+    stored = json.loads(table.table.properties.get(_TRUNCATIONS, "{}"))
+    last = {int(each): tuple(at) for each, at in stored.items() if at[0] < table.offsets.get(int(each), 0)}
+    for partition, at in (pair for one in staged for pair in one.truncations.items()):
+        last[partition] = max(tuple(at), last.get(partition, ()))
+    return last
+
+
+def _resolve(resolver: Resolver, staged: Sequence[Staged], tasks: Tasks) -> list[Resolved]:
+    samples = sorted((key, one.count / len(one.samples)) for one in staged for key in one.samples)
+    if not samples:
+        return []
+
+    def within(keys: KeyRange) -> Resolver:
+        return replace(resolver, sources=[one for one in resolver.sources if keys.overlaps(one.key_min, one.key_max)])
+
+    rows = sum(one.rows for one in within(KeyRange(samples[0][0], samples[-1][0] + b"\0")).sources)
+    totals = np.cumsum([weight for _, weight in samples])
+    count = max(int(totals[-1]) // _TASK_CHANGES_MAX + 1, min(rows // _TASK_ROWS + 1, tasks.width))
+    starts = {b"", *(samples[n][0] for n in np.searchsorted(totals, np.arange(1, count) * totals[-1] / count))}
+    ranges = [KeyRange(start or b"", end) for start, end in pairwise([*sorted(starts), None])]
+    tasks = tasks if count > 1 else IN_PROCESS
+    resolved = list(results(tasks, (partial(within(keys).resolve_range, keys) for keys in ranges)))
+    if linked := {key for one in resolved for key in one.linked}:
+        resolved += results(tasks, [partial(resolver.resolve_linked, linked)])
+    return resolved

@@ -1,0 +1,204 @@
+"""Reads and writes an upsert table's Parquet files a part at a time, and by row position, which pyiceberg's scans hide.
+
+Columns are matched by field id, because a file may predate a schema change, or come from another engine.
+"""
+
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from typing import Final
+from uuid import uuid4
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+import pyarrow.parquet as pq
+from pyiceberg.io import FileIO, OutputFile
+from pyiceberg.io.pyarrow import ParquetFormatWriter
+from pyiceberg.manifest import DataFile, DataFileContent, FileFormat
+from pyiceberg.schema import sanitize_column_names
+from pyiceberg.table.delete_file_index import PATH_FIELD_ID
+from pyiceberg.table.locations import load_location_provider
+
+from raylog.model.errors import InvalidError
+from raylog.tables.changes import ROW_KEY
+from raylog.tables.target import Target
+
+ROW_GROUP_ROWS: Final = 65_536
+"""Rows are written in key order, so small row groups let a search skip most of a file."""
+WRITE_PROPERTIES: Final = {
+    "write.parquet.row-group-limit": str(ROW_GROUP_ROWS),
+    f"write.metadata.metrics.column.{ROW_KEY}": "truncate(128)",
+}
+"""Default table properties. Keys often share a prefix that is longer than Iceberg's usual bounds."""
+_BATCH_ROWS: Final = 8_192
+_BATCH_BYTES: Final = 8 << 20
+_BUFFER_BYTES: Final = 1 << 20
+_FIELD_ID: Final = b"PARQUET:field_id"
+
+
+def with_id(field: pa.Field, number: int) -> pa.Field:
+    return field.with_metadata({_FIELD_ID: str(number)})
+
+
+def field_id(field: pa.Field) -> int:
+    return int((field.metadata or {}).get(_FIELD_ID, -1))
+
+
+_POSITION_DELETES: Final = pa.schema(
+    [
+        with_id(pa.field("file_path", pa.dictionary(pa.int32(), pa.string()), nullable=False), PATH_FIELD_ID),
+        with_id(pa.field("pos", pa.int64(), nullable=False), 2147483545),
+    ]
+)
+
+
+def projected(batch: pa.RecordBatch, schema: pa.Schema) -> pa.RecordBatch:
+    """Convert rows to ``schema`` by field id. Missing fields become null."""
+    return pa.RecordBatch.from_arrays(_children(batch.schema, batch.columns, schema, len(batch)), schema=schema)
+
+
+def _children(
+    fields: Iterable[pa.Field], arrays: Sequence[pa.Array], wanted: Iterable[pa.Field], length: int
+) -> list[pa.Array]:
+    present = dict(zip(map(field_id, fields), arrays, strict=True))
+    return [
+        _converted(present[field_id(field)], field.type) if field_id(field) in present else pa.nulls(length, field.type)
+        for field in wanted
+    ]
+
+
+def _converted(array: pa.Array, wanted: pa.DataType) -> pa.Array:
+    if not pa.types.is_nested(wanted):
+        return array if array.type == wanted else array.cast(wanted)
+    if array.offset:
+        array = pa.concat_arrays([array])  # Arrow cannot combine a mask with the offsets of a slice
+    mask = array.is_null() if array.null_count else None
+    if pa.types.is_struct(wanted):
+        children = _children(array.type, [array.field(n) for n in range(array.type.num_fields)], wanted, len(array))
+        return pa.StructArray.from_arrays(children, fields=list(wanted), mask=mask)
+    if pa.types.is_map(wanted):
+        keys, items = _converted(array.keys, wanted.key_type), _converted(array.items, wanted.item_type)
+        return pa.MapArray.from_arrays(array.offsets, keys, items, wanted, mask=mask)
+    values = _converted(array.values, wanted.value_type)
+    return pa.LargeListArray.from_arrays(array.offsets.cast(pa.int64()), values, wanted, mask=mask)
+
+
+class Reader:
+    """An open data file."""
+
+    def __init__(self, file: pq.ParquetFile) -> None:
+        self._file = file
+        self._names = {field_id(field): field.name for field in file.schema_arrow}
+        self._groups = [file.metadata.row_group(number) for number in range(file.num_row_groups)]
+        self.starts = np.cumsum([0, *(group.num_rows for group in self._groups)])
+        """The position of each row group's first row, followed by the number of rows."""
+
+    def bounds(self, field: pa.Field) -> list[tuple[bytes, bytes | None]]:
+        """Return each row group's bounds for a binary column. The list is empty if the file lacks the column."""
+        if field_id(field) not in self._names:
+            return []
+        column = [leaf.path for leaf in self._file.schema].index(self._names[field_id(field)])
+        statistics = (group.column(column).statistics for group in self._groups)
+        return [(one.min, one.max) if one is not None and one.has_min_max else (b"", None) for one in statistics]
+
+    def batches(
+        self, schema: pa.Schema, groups: Iterable[int] | None = None, rows: int | None = None
+    ) -> Iterator[tuple[int, pa.RecordBatch]]:
+        """Yield (first position, batch) for the given row groups, or all. ``rows`` overrides the size of a batch."""
+        names = [self._names[field_id(field)] for field in schema if field_id(field) in self._names]
+        for number in range(len(self._groups)) if groups is None else groups:
+            group, position = self._groups[number], int(self.starts[number])
+            fitting = max(1, _BATCH_BYTES * group.num_rows // max(1, group.total_byte_size))
+            for batch in self._file.iter_batches(rows or min(fitting, _BATCH_ROWS), [number], names, use_threads=False):
+                yield position, projected(batch, schema)
+                position += len(batch)
+
+    def at(self, schema: pa.Schema, positions: np.ndarray) -> Iterator[pa.RecordBatch]:
+        """Yield the rows at ``positions``, which must be sorted."""
+        groups = np.unique(np.searchsorted(self.starts, positions, "right") - 1)
+        for first, batch in self.batches(schema, groups.tolist()):
+            start, end = np.searchsorted(positions, [first, first + len(batch)])
+            if start < end:
+                yield batch.take(positions[start:end] - first)
+
+
+@contextmanager
+def reading(io: FileIO, path: str) -> Iterator[Reader]:
+    """Open a data file. Raises InvalidError if it was imported without field ids."""
+    with io.new_input(path).open() as stream:
+        file = pq.ParquetFile(stream, buffer_size=_BUFFER_BYTES, pre_buffer=False)
+        if field_id(file.schema_arrow.field(0)) < 0:
+            raise InvalidError(f"The file {path} has no field ids, which upserts need: rewrite it with a query engine.")
+        yield Reader(file)
+
+
+def deleted_rows(io: FileIO, path: str, rows: int, delete_paths: Iterable[str]) -> np.ndarray:
+    """Return a mask of a data file's deleted rows. Other engines' delete files may also cover other data files."""
+    deleted = np.zeros(rows, bool)
+    for delete_path in delete_paths:
+        with io.new_input(delete_path).open() as stream:
+            file = pq.ParquetFile(stream, read_dictionary=["file_path"])
+            for batch in file.iter_batches(columns=_POSITION_DELETES.names, use_threads=False):
+                paths = batch["file_path"]
+                is_here = paths.indices.to_numpy() == pc.index(paths.dictionary, path).as_py()
+                deleted[batch["pos"].to_numpy()[is_here]] = True
+    return deleted
+
+
+def new_output(target: Target, kind: str) -> OutputFile:
+    locations = load_location_provider(target.metadata.location, target.metadata.properties)
+    return target.io.new_output(locations.new_data_location(f"{uuid4()}-{kind}.parquet"))
+
+
+def write_deletes(target: Target, file: DataFile, positions: np.ndarray) -> DataFile:
+    """Write a position delete file for one data file. ``positions`` must be sorted."""
+    paths = pa.DictionaryArray.from_arrays(np.zeros(len(positions), np.int32), [file.file_path])
+    output = new_output(target, "deletes")
+    with output.create(overwrite=True) as stream:
+        pq.write_table(
+            pa.table([paths, positions], schema=_POSITION_DELETES),
+            stream,
+            compression="zstd",
+            use_dictionary=["file_path"],
+            column_encoding={"pos": "DELTA_BINARY_PACKED"},
+            store_schema=False,
+        )
+    bounds = {PATH_FIELD_ID: file.file_path.encode()}  # equal, untruncated bounds tie it to the data file
+    metrics = {"record_count": len(positions), "lower_bounds": bounds, "upper_bounds": bounds}
+    return _beside(file, output, DataFileContent.POSITION_DELETES, metrics)
+
+
+def write_beside(target: Target, file: DataFile, parts: Iterable[pa.Table]) -> list[DataFile]:
+    """Write one data file in the table partition of ``file``, or none if there are no ``parts``."""
+    waiting = iter(parts)
+    if (part := next(waiting, None)) is None:
+        return []
+    schema = sanitize_column_names(target.metadata.schema())
+    stored, output = schema.as_arrow(), new_output(target, "rows")
+    with ParquetFormatWriter(output, schema, target.metadata.properties) as writer:
+        while part is not None:
+            writer.write(pa.Table.from_batches([projected(batch, stored) for batch in part.to_batches()]))
+            del part  # free it before the next one is read
+            part = next(waiting, None)
+    return [_beside(file, output, DataFileContent.DATA, writer.result().to_serialized_dict())]
+
+
+def _beside(file: DataFile, output: OutputFile, content: DataFileContent, metrics: dict[str, object]) -> DataFile:
+    new = DataFile.from_args(
+        content=content,
+        file_path=output.location,
+        file_format=FileFormat.PARQUET,
+        partition=file.partition,
+        file_size_in_bytes=len(output),
+        **metrics,
+    )
+    new.spec_id = file.spec_id
+    return new
+
+
+def write_rows(target: Target, rows: pa.Table) -> list[DataFile]:
+    """Write data files under the table's current partition spec, and mark them with its id."""
+    files = target.write(rows) if len(rows) else []
+    for file in files:
+        file.spec_id = target.metadata.default_spec_id
+    return files

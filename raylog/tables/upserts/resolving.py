@@ -1,0 +1,194 @@
+"""Decides, in tasks, which version of each changed key the table keeps.
+
+Each task takes a key range. A key change links keys of different ranges, so those keys' values are inherited
+afterwards, in one further task.
+"""
+
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Sequence, Set
+from dataclasses import dataclass, field
+from typing import Final, TypeVar
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+from pyiceberg.manifest import DataFile
+
+from raylog.tables.changes import ACTION, NEW_KEY, OLD_KEY, ROW_KEY, UNAVAILABLE, Action
+from raylog.tables.target import Target
+from raylog.tables.upserts import journal
+from raylog.tables.upserts.inheritance import Histories, Lineage, Version, as_versions
+from raylog.tables.upserts.parquet import field_id, reading, write_rows
+from raylog.tables.upserts.versions import (
+    KeyRange,
+    KeySet,
+    Origin,
+    Source,
+    Truncations,
+    find,
+    key_codes,
+    last_of_each,
+    latest,
+    numbers,
+)
+
+T = TypeVar("T")
+_FETCH_BYTES: Final = 64 << 20
+"""The limit on the rows or values that are fetched together. Above it, the work is split in half."""
+
+
+@dataclass(slots=True, kw_only=True)
+class Resolved:
+    superseded: list[tuple[str, np.ndarray]] = field(default_factory=list)
+    """The rows to delete, as positions in old and new data files."""
+    files: list[DataFile] = field(default_factory=list)
+    """New data files, with the rows that have inherited values."""
+    journal_files: list[DataFile] = field(default_factory=list)
+    linked: list[bytes] = field(default_factory=list)
+    """The keys that are left to ``resolve_linked``."""
+
+
+class _TooLargeError(Exception):
+    pass
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Resolver:
+    target: Target
+    journal: Target
+    sources: Sequence[Source]
+    truncations: Truncations
+    may_inherit: bool
+    """Whether the topic's changes can lack values."""
+    offsets: pa.Table
+    """The table's committed ``offset`` for each ``partition``."""
+
+    def resolve_range(self, keys: KeyRange) -> Resolved:
+        new = find(self.target.io, self.sources, keys, [Origin.NEW])
+        versions = pa.concat_tables([new, self._committed(KeySet(new[ROW_KEY]))])
+        is_latest = latest(versions, self.truncations)
+        linked = _linked_keys(versions)
+        resolved = Resolved(superseded=self._places(versions.filter(~is_latest)), linked=linked.to_pylist())
+        is_delete = (numbers(versions, "origin") == Origin.NEW) & (numbers(versions, ACTION) == Action.DELETE)
+        resolved.journal_files += self._write_journal(versions.filter(is_latest & is_delete))
+        lacking = versions[ROW_KEY].filter(versions[UNAVAILABLE].is_valid())
+        has_moved = self.may_inherit and _in_several_partitions(versions)
+        inherits = (_has_key(versions, lacking) | has_moved) & ~_has_key(versions, linked)
+        self._inherit(versions.filter(inherits), versions.filter(inherits & is_latest), resolved)
+        return resolved
+
+    def resolve_linked(self, keys: Set[bytes]) -> Resolved:
+        """Inherit values for ``keys``, and for the keys that key changes connect them with."""
+        found, seen = [], set[bytes]()
+        while keys:
+            wanted = KeySet(pa.array(keys, pa.large_binary()))
+            more = pa.concat_tables([find(self.target.io, self.sources, wanted, [Origin.NEW]), self._committed(wanted)])
+            found.append(more)
+            seen |= keys
+            keys = {key for name in (OLD_KEY, NEW_KEY) for key in more[name].drop_null().to_pylist()} - seen
+        versions, resolved = pa.concat_tables(found), Resolved()
+        is_mine = latest(versions, self.truncations) & _has_key(versions, _linked_keys(versions))
+        self._inherit(versions, versions.filter(is_mine), resolved)
+        return resolved
+
+    def _committed(self, keys: KeySet) -> pa.Table:
+        """Return the versions in the table and its journal. After a crash, the journal may be ahead of the table."""
+        entries = find(self.journal.io, self.sources, keys, [Origin.JOURNAL])
+        ends = self.offsets["offset"].take(pc.index_in(entries["partition"], self.offsets["partition"]))
+        rows = find(self.target.io, self.sources, keys, [Origin.TABLE])
+        return pa.concat_tables([rows, entries.filter(pc.less(entries["offset"], ends))])
+
+    def _places(self, versions: pa.Table) -> list[tuple[str, np.ndarray]]:
+        sources, positions = numbers(versions, "source"), numbers(versions, "position")
+        in_data_files = (number for number in np.unique(sources) if self.sources[number].is_data_file)
+        return [(self.sources[number].path, positions[sources == number]) for number in in_data_files]
+
+    def _inherit(self, versions: pa.Table, winners: pa.Table, resolved: Resolved) -> None:
+        """Write the rows of the ``winners`` that inherit values, and the journal entries that later commits need."""
+        histories = Histories(as_versions(versions))
+        lineages: list[Lineage] = []
+        kept: list[Version] = []
+        for winner in as_versions(winners.sort_by(ROW_KEY)):
+            kept += histories.left_behind(winner)
+            lineage = histories.lineage(winner)
+            if lineage.versions[0].unavailable and any(one.origin != Origin.JOURNAL for one in lineage.versions):
+                lineages.append(lineage)
+                # A row that is already in the journal is rebuilt from there, so its lineage must stay complete.
+                if lineage.is_provisional or winner.origin == Origin.TABLE:
+                    kept += histories.supporting(lineage)
+                if winner.origin == Origin.TABLE:
+                    resolved.superseded.append((self.sources[winner.source].path, np.array([winner.position])))
+        entries = {(one.source, one.position): one for one in kept if one.origin != Origin.JOURNAL}
+        resolved.files += _in_parts(self._write_rows, lineages)
+        resolved.journal_files += _in_parts(self._write_copies, list(entries.values()))
+
+    def _write_rows(self, lineages: Sequence[Lineage]) -> list[DataFile]:
+        schema = self.target.metadata.schema().as_arrow()
+        rows = self._fetch([one.versions[0] for one in lineages], schema)
+        inherited = {column for one in lineages for column in one.donors}
+        for index, (column, place) in enumerate(zip(schema, self.target.layout.root.children, strict=True)):
+            # A sibling follows its field's first column, because it may be newer than the change.
+            if (number := field_id(schema.field(place.sibling_of or column.name))) in inherited:
+                donors = [one.donors.get(number, one.versions[0]) for one in lineages]
+                rows = rows.set_column(index, column, self._fetch(donors, pa.schema([column]), rows.nbytes)[0])
+        return write_rows(self.target, rows)
+
+    def _write_copies(self, versions: Sequence[Version]) -> list[DataFile]:
+        rows = self._fetch(versions, self.target.metadata.schema().as_arrow())
+        if len(rows) > 1 and len(rows) * len(journal.packed(rows.slice(0, 1))[0]) > _FETCH_BYTES:
+            raise _TooLargeError  # each copy repeats the schema
+        columns = dict(zip(journal.VERSION_COLUMNS, zip(*versions, strict=True), strict=False))
+        return self._write_journal(pa.table({**columns, journal.ROW: journal.packed(rows)}))
+
+    def _write_journal(self, versions: pa.Table) -> list[DataFile]:
+        if not len(versions):
+            return []
+        return write_rows(self.journal, journal.entries(versions, self.target.metadata.last_updated_ms))
+
+    def _fetch(self, versions: Sequence[Version], schema: pa.Schema, used_bytes: int = 0) -> pa.Table:
+        """Return the columns in ``schema`` for each version."""
+        places = defaultdict(list)
+        for index, version in enumerate(versions):
+            places[version.source].append((version.position, index))
+        batches, order = [], []
+        for number, pairs in places.items():
+            positions, indices = np.array(sorted(pairs)).T
+            order.append(indices)
+            for batch in self._read(self.sources[number], schema, positions):
+                batches.append(batch)
+                used_bytes += batch.nbytes
+                if used_bytes > _FETCH_BYTES and len(versions) > 1:
+                    raise _TooLargeError
+        return pa.Table.from_batches(batches, schema).take(np.argsort(np.concatenate(order)))
+
+    def _read(self, source: Source, schema: pa.Schema, positions: np.ndarray) -> Iterator[pa.RecordBatch]:
+        if source.origin == Origin.JOURNAL:
+            with reading(self.journal.io, source.path) as reader:
+                for batch in reader.at(pa.schema([source.schema.field(journal.ROW)]), positions):
+                    yield journal.unpacked(batch[0], schema)
+        else:
+            with reading(self.target.io, source.path) as reader:
+                yield from reader.at(schema, positions)
+
+
+def _linked_keys(versions: pa.Table) -> pa.Array:
+    return versions[ROW_KEY].filter(pc.or_(versions[OLD_KEY].is_valid(), versions[NEW_KEY].is_valid())).unique()
+
+
+def _in_several_partitions(versions: pa.Table) -> np.ndarray:
+    keys = key_codes(versions)
+    return np.bincount(keys[last_of_each([keys, numbers(versions, "partition")], [])])[keys] > 1
+
+
+def _has_key(versions: pa.Table, keys: pa.Array | pa.ChunkedArray) -> np.ndarray:
+    return pc.is_in(versions[ROW_KEY], keys).to_numpy()
+
+
+def _in_parts(write: Callable[[Sequence[T]], list[DataFile]], items: Sequence[T]) -> Iterable[DataFile]:
+    start, size = 0, len(items)
+    while part := items[start : start + size]:
+        try:
+            yield from write(part)
+            start += size
+        except _TooLargeError:
+            size = (len(part) + 1) // 2

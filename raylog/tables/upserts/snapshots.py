@@ -1,0 +1,215 @@
+"""Lists a table's files, and writes snapshots that add and remove both data files and delete files.
+
+pyiceberg cannot write delete files, so this module extends two of its private classes.
+"""
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field
+from itertools import pairwise
+from typing import Final
+
+from pyiceberg.manifest import (
+    DataFile,
+    DataFileContent,
+    FileFormat,
+    ManifestContent,
+    ManifestEntry,
+    ManifestEntryStatus,
+    ManifestFile,
+    ManifestWriterV2,
+)
+from pyiceberg.table import Table, Transaction
+from pyiceberg.table.delete_file_index import DeleteFileIndex
+from pyiceberg.table.snapshots import Operation, Snapshot, SnapshotSummaryCollector, Summary, update_snapshot_summaries
+from pyiceberg.table.update.snapshot import _FastAppendFiles
+
+from raylog.model.errors import InvalidError
+from raylog.tables.topic_table import TopicTable
+
+_EXPIRED_MAX: Final = 16
+"""The number of expired snapshots whose files one commit deletes. The others' become orphans."""
+_MANIFESTS_MAX: Final = 8
+"""With this many manifests, a commit merges them into one for each partition spec and kind of file."""
+
+
+@dataclass(frozen=True, slots=True)
+class LiveFile:
+    """A data file, and the position delete files that may apply to it."""
+
+    file: DataFile
+    deletes: Sequence[DataFile] = ()
+
+    @property
+    def path(self) -> str:
+        return str(self.file.file_path)
+
+    @property
+    def delete_paths(self) -> list[str]:
+        return [one.file_path for one in self.deletes]
+
+
+@dataclass(slots=True, kw_only=True)
+class Delta:
+    """A change to a table's files."""
+
+    added: list[DataFile] = field(default_factory=list)
+    removed: set[str] = field(default_factory=set)
+    """The paths of data files. A file that is also in ``added`` is never committed."""
+    with_new_deletes: set[str] = field(default_factory=set)
+    """The paths of the data files for which ``added`` has a delete file that replaces all earlier ones."""
+
+    def include(self, others: Iterable["Delta"]) -> "Delta":
+        for other in others:
+            self.added += other.added
+            self.removed |= other.removed
+            self.with_new_deletes |= other.with_new_deletes
+        return self
+
+
+class Files:
+    """The files of a table's current snapshot. Raises InvalidError if another engine wrote an unsupported one."""
+
+    def __init__(self, table: Table) -> None:
+        snapshot = table.current_snapshot()
+        manifests = [] if snapshot is None else snapshot.manifests(table.io)
+        self.io = table.io
+        self.entries = {manifest: manifest.fetch_manifest_entry(table.io) for manifest in manifests}
+        self.deletes: set[str] = set()
+        index, data = DeleteFileIndex(), []
+        for entry in (entry for entries in self.entries.values() for entry in entries):
+            file = entry.data_file
+            if file.content == DataFileContent.EQUALITY_DELETES or file.file_format != FileFormat.PARQUET:
+                raise InvalidError(
+                    f"An upsert table supports only Parquet data files and position deletes, unlike {file.file_path}: "
+                    "rewrite the table's files with a query engine."
+                )
+            if file.content == DataFileContent.DATA:
+                data.append((entry.sequence_number or 0, file))
+            else:
+                index.add_delete_file(entry, file.partition)
+                self.deletes.add(file.file_path)
+        self.live = [LiveFile(file, tuple(index.for_data_file(number, file, file.partition))) for number, file in data]
+
+    def obsolete_deletes(self, delta: Delta) -> set[str]:
+        """Return the paths of the delete files that no data file needs after ``delta``."""
+        changed = delta.removed | delta.with_new_deletes
+        return self.deletes - {path for one in self.live if one.path not in changed for path in one.delete_paths}
+
+    def change(self, transaction: Transaction, delta: Delta, *, keeps_rows: bool = False) -> None:
+        """Add a snapshot to a transaction that began at these files. ``keeps_rows`` labels it ``replace``, which
+        incremental readers skip."""
+        added = [file for file in delta.added if file.file_path not in delta.removed]
+        removes_rows = delta.with_new_deletes or any(one.path in delta.removed for one in self.live)
+        if keeps_rows:
+            operation = Operation.REPLACE
+        elif not removes_rows:
+            operation = Operation.APPEND
+        elif any(file.content == DataFileContent.DATA for file in added):
+            operation = Operation.OVERWRITE
+        else:
+            operation = Operation.DELETE
+        removed = set() if operation == Operation.APPEND else delta.removed | self.obsolete_deletes(delta)
+        _RowDelta(operation, transaction, self, added, removed).commit()
+
+
+@contextmanager
+def committing(table: TopicTable, offsets: Mapping[int, int]) -> Iterator[Transaction]:
+    """Commit as ``TopicTable.committing`` does, and then delete the files that only expired snapshots needed."""
+    earlier = {one.snapshot_id: one for one in table.table.snapshots()}
+    with table.committing(offsets) as transaction:
+        yield transaction
+    with suppress(OSError):  # maintenance removes any that remain
+        _delete_expired_files(table.table, earlier)
+
+
+def _delete_expired_files(table: Table, earlier: dict[int, Snapshot]) -> None:
+    """Delete the files that were removed by those of the ``earlier`` snapshots that have since expired.
+
+    Upserts replace files too fast to leave them to the removal of orphans, which waits for days. That still handles a
+    history with tags, branches or rollbacks, in which a remaining snapshot may need a removed file.
+    """
+    remaining = {one.snapshot_id: one for one in table.snapshots()}
+    history = sorted((remaining | earlier).values(), key=lambda one: one.sequence_number or 0)
+    if (
+        earlier.keys() <= remaining.keys()
+        or len(table.refs()) > 1
+        or table.properties.get("gc.enabled", "true").lower() != "true"
+        or any(child.parent_snapshot_id != parent.snapshot_id for parent, child in pairwise(history))
+    ):
+        return
+    paths = set()
+    for snapshot, child in pairwise(history[: _EXPIRED_MAX + 1]):
+        if snapshot.snapshot_id in remaining:
+            break
+        manifests = set(snapshot.manifests(table.io))
+        paths |= {snapshot.manifest_list, *(one.manifest_path for one in manifests - set(child.manifests(table.io)))}
+        for manifest in manifests:
+            if manifest.added_snapshot_id == snapshot.snapshot_id and manifest.deleted_files_count:
+                entries = manifest.fetch_manifest_entry(table.io, discard_deleted=False)
+                paths |= {one.data_file.file_path for one in entries if one.status == ManifestEntryStatus.DELETED}
+    # Another engine may have added a removed file again.
+    paths -= {entry.data_file.file_path for entries in Files(table).entries.values() for entry in entries}
+    for path in paths:
+        table.io.delete(path)
+
+
+class _DeleteManifestWriter(ManifestWriterV2):  # type: ignore[misc]
+    def content(self) -> ManifestContent:
+        return ManifestContent.DELETES
+
+    @property
+    def _meta(self) -> dict[str, str]:
+        return {**super()._meta, "content": "deletes"}
+
+
+class _RowDelta(_FastAppendFiles):  # type: ignore[misc]
+    def __init__(
+        self, operation: Operation, transaction: Transaction, files: Files, added: list[DataFile], removed: set[str]
+    ) -> None:
+        super().__init__(operation, transaction, files.io)
+        self._metadata = transaction.table_metadata
+        self._entries = files.entries
+        self._added = added
+        self._removed = removed
+
+    def _manifests(self) -> list[ManifestFile]:
+        kept = []
+        groups: dict[tuple[int, bool], list[ManifestEntry]] = defaultdict(list)
+        for file in self._added:
+            entry = ManifestEntry.from_args(status=ManifestEntryStatus.ADDED, data_file=file)
+            groups[file.spec_id, file.content == DataFileContent.DATA].append(entry)
+        for manifest, entries in self._entries.items():
+            if not entries:
+                continue
+            if len(self._entries) >= _MANIFESTS_MAX or any(one.data_file.file_path in self._removed for one in entries):
+                groups[manifest.partition_spec_id, manifest.content == ManifestContent.DATA] += entries
+            else:
+                kept.append(manifest)
+        return [self._write(spec_id, entries, is_data=is_data) for (spec_id, is_data), entries in groups.items()] + kept
+
+    def _write(self, spec_id: int, entries: Iterable[ManifestEntry], *, is_data: bool) -> ManifestFile:
+        kind = ManifestWriterV2 if is_data else _DeleteManifestWriter
+        spec, schema = self._metadata.specs()[spec_id], self._metadata.schema()
+        with kind(spec, schema, self.new_manifest_output(), self._snapshot_id, self._compression) as writer:
+            for entry in entries:
+                if entry.snapshot_id is None:
+                    writer.add(entry)
+                elif entry.data_file.file_path in self._removed:
+                    writer.delete(entry)
+                else:
+                    writer.existing(entry)
+        return writer.to_manifest_file()
+
+    def _summary(self, snapshot_properties: dict[str, str]) -> Summary:
+        counts, schema, specs = SnapshotSummaryCollector(), self._metadata.schema(), self._metadata.specs()
+        for file in self._added:
+            counts.add_file(file, schema, specs[file.spec_id])
+        for file in (entry.data_file for entries in self._entries.values() for entry in entries):
+            if file.file_path in self._removed:
+                counts.remove_file(file, schema, specs[file.spec_id])
+        parent = self._metadata.current_snapshot()
+        # pyiceberg refuses to calculate the totals of a replace snapshot.
+        totals = update_snapshot_summaries(Summary(Operation.OVERWRITE, **counts.build()), parent and parent.summary)
+        return Summary(self._operation, **totals.additional_properties, **snapshot_properties)
