@@ -129,7 +129,8 @@ class ControllerActor:
                 after_round=controller.follow_erasure,
             )
         )
-        tables = asyncio.ensure_future(controller.tables.run(RayTables(setup.config, nodes).write))
+        writer = RayTables(setup.config, nodes, controller.tables.baselines)
+        tables = asyncio.ensure_future(controller.tables.run(writer.write))
         parts: list[asyncio.Future[None]] = [controller.closed, rounds, tables]
         if not is_alone:
             parts.append(asyncio.ensure_future(follow_nodes(controller, nodes, setup.clock, setup.log)))

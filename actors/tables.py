@@ -5,7 +5,7 @@ accesses only the bucket and the catalog, so Ray chooses its node.
 """
 
 import asyncio
-from collections.abc import AsyncGenerator, Collection, Iterator, Mapping
+from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Iterator, Mapping
 from contextlib import aclosing
 from functools import partial
 
@@ -18,7 +18,7 @@ from raylog.actors.this_node import this_node
 from raylog.model.config import ClusterConfig
 from raylog.model.errors import RaylogError
 from raylog.model.ids import TopicId
-from raylog.model.tables import TableOutcome
+from raylog.model.tables import Baseline, TableOutcome
 
 _TABLE_S_MAX = 600.0
 """The timeout for one table. A table takes about a minute, but some catalog clients have no timeout of their own.
@@ -29,7 +29,10 @@ TableProgress = tuple[TopicId, TableOutcome | None]
 
 
 class RayTables:
-    def __init__(self, config: ClusterConfig, nodes: RayNodes) -> None:
+    def __init__(
+        self, config: ClusterConfig, nodes: RayNodes, baselines: Callable[[TopicId], Awaitable[dict[int, Baseline]]]
+    ) -> None:
+        self._baselines = baselines
         self._config = config
         self._nodes = nodes
         self._suspects: set[TopicId] = set()
@@ -46,9 +49,9 @@ class RayTables:
         left, begun = set(topics), set[TopicId]()
         options = {**self._nodes.for_batch_work(), "num_returns": "streaming"}
         # A mapping is also the collection of topics that a node with an earlier release expects.
-        suspicions = {topic: topic in self._suspects for topic in topics}
+        inputs = {topic: (topic in self._suspects, await self._baselines(topic)) for topic in topics}
         self._suspects -= left
-        submit = partial(submit_task, write_in_task, self._config, suspicions, **options)
+        submit = partial(submit_task, write_in_task, self._config, inputs, **options)
         lost = "The task that writes the table was lost"
         try:
             async with aclosing(task_results(submit, lost, _TABLE_S_MAX)) as progress:
@@ -97,7 +100,9 @@ async def _write(config: ClusterConfig, topics: Collection[TopicId]) -> AsyncGen
         tables = TableRound(catalog, namespace, source, reader, registry, clock=setup.clock, log=setup.log)
         tables.tasks = RayTasks(setup, tables.show_progress)
         tables.read_in_task = partial(read_in_task, config)
-        tables.suspects = {topic for topic in topics if isinstance(topics, Mapping) and topics[topic]}
+        if isinstance(topics, Mapping):
+            tables.suspects = {topic for topic in topics if topics[topic][0]}
+            tables.baselines = {topic: topics[topic][1] for topic in topics}
         async with aclosing(tables.run(topics)) as progress:
             async for each in progress:
                 yield each

@@ -212,9 +212,9 @@ class TableRounds:
         tables = self._schedule.describe(names, self._clock.monotonic())
         return [{**table, "held_bytes": held[str(table["topic"])]} for table in tables]
 
-    def baselines(self, topics: Collection[TopicId]) -> dict[TopicId, dict[int, Baseline]]:
-        """Return the baselines from which a task finds the gaps of new tables. Raises RetryError like ``describe``."""
-        return {topic: found for topic in topics if (found := self._offsets().baselines(topic))}
+    async def baselines(self, topic: TopicId) -> dict[int, Baseline]:
+        """Return the baselines from which a task finds the gaps of a new table. Raises RetryError like ``describe``."""
+        return await self._offsets().baselines(topic)
 
     def _due(self) -> list[TableBatch]:
         topics = self._metadata().topics_with(Trait.TABLE)

@@ -4,10 +4,12 @@ The tables themselves store the offsets, so the controller keeps them only in me
 a table until a task has read them again, and the leaders keep those that they have.
 """
 
+import math
 import sys
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
+from typing import Final
 
 from raylog.controller.context import Context
 from raylog.controller.leaders.leader_service import registration
@@ -16,6 +18,10 @@ from raylog.controller.metadata.indexes import Trait
 from raylog.model.ids import LeaderId, LogEpoch, TopicId, TopicPartition
 from raylog.model.settings.topic_config import has_table
 from raylog.model.tables import Baseline
+
+_BASELINES_S_MAX: Final = 5.0
+"""How long a new table waits for its baselines. Leaders that are down or run an earlier version report none."""
+_POLL_S: Final = 0.1
 
 
 @dataclass(slots=True)
@@ -26,6 +32,7 @@ class _Table:
     """None if unknown. A missing partition is at 0."""
     baselines: dict[int, Baseline] = field(default_factory=dict)
     """Kept until the table has its first offset, by when it stores them itself."""
+    enabled_s: float = -math.inf
 
 
 @dataclass(slots=True)
@@ -40,6 +47,7 @@ class TableOffsets:
     def __init__(self, context: Context, wake_up: Callable[[Iterable[LeaderId]], None]) -> None:
         """``wake_up`` restarts leaders that were stopped for being idle."""
         self._metadata = context.metadata
+        self._clock = context.clock
         self._writes_tables = context.writes_tables
         self._wake_up = wake_up
         self._tables = {topic.topic_id: _Table() for topic in context.metadata.durable.topics_with(Trait.TABLE)}
@@ -52,7 +60,7 @@ class TableOffsets:
             if topic is not None and has_table(topic.configs):
                 if topic_id not in self._tables:
                     # A leader may have missed that the table was disabled, and still have its earlier offsets.
-                    table = self._tables[topic_id] = _Table()
+                    table = self._tables[topic_id] = _Table(enabled_s=self._clock.monotonic())
                     self._record(topic_id, table, {})
             elif self._tables.pop(topic_id, None):
                 for leader in self._leaders.values():
@@ -112,9 +120,14 @@ class TableOffsets:
         table = self._tables.get(partition.topic_id)
         return None if table is None or table.offsets is None else table.offsets.get(partition.partition, 0)
 
-    def baselines(self, topic_id: TopicId) -> dict[int, Baseline]:
+    async def baselines(self, topic_id: TopicId) -> dict[int, Baseline]:
         """Return the baselines that leaders have reported for a table that has no offsets yet."""
-        return dict(table.baselines) if (table := self._tables.get(topic_id)) else {}
+        while (table := self._tables.get(topic_id)) and not table.offsets:
+            is_complete = len(table.baselines) == len(self._metadata.durable.topics[topic_id].partitions)
+            if is_complete or self._clock.monotonic() >= table.enabled_s + _BASELINES_S_MAX:
+                return dict(table.baselines)
+            await self._clock.sleep(_POLL_S)
+        return {}
 
     def held_bytes(self, topic_id: TopicId) -> int:
         leaders = filter(None, map(self._leaders.get, self._metadata.durable.leaders_of(topic_id)))

@@ -8,8 +8,6 @@ from raylog.model.sent import sent
 
 TABLE_RESOURCE: Final = 104
 """A Raylog-specific resource type, for which DescribeConfigs returns the tables from ``ControllerClient.status``."""
-GAPS_PROPERTY: Final = "raylog.gaps"
-"""The table property that lists the latest gaps."""
 Baseline = tuple[int, int]
 """A partition's log start offset and the end of its compacted part, when its table was enabled. Records that were
 removed by then are not a gap in the table."""

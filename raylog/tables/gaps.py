@@ -9,13 +9,14 @@ or have been reported. A baseline is dropped once the table's offset has passed 
 
 import json
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final, Literal, NamedTuple, Self
 
-from raylog.model.tables import GAPS_PROPERTY, Baseline
+from raylog.model.tables import Baseline, TableOutcome
 from raylog.partition.cleaning import cleaned_below
 from raylog.partition.partition import Partition
 
+_GAPS: Final = "raylog.gaps"
 _MISSED: Final = "raylog.missed-offsets"
 _BASELINES: Final = "raylog.baselines"
 _GAPS_MAX: Final = 100
@@ -45,7 +46,7 @@ class Gaps:
 
     @classmethod
     def of(cls, properties: Mapping[str, str]) -> Self:
-        latest = tuple(Gap(**gap) for gap in json.loads(properties.get(GAPS_PROPERTY, "[]")))
+        latest = tuple(Gap(**gap) for gap in json.loads(properties.get(_GAPS, "[]")))
         stored = json.loads(properties.get(_BASELINES, "null"))
         baselines = stored and {int(number): pair and tuple(pair) for number, pair in stored.items()}
         return cls(latest, int(properties.get(_MISSED, 0)), baselines)
@@ -53,16 +54,13 @@ class Gaps:
     @property
     def properties(self) -> dict[str, str]:
         latest = [gap._asdict() for gap in self.latest]
-        values = {GAPS_PROPERTY: latest, _MISSED: self.missed_offsets, _BASELINES: self.baselines}
+        values = {_GAPS: latest, _MISSED: self.missed_offsets, _BASELINES: self.baselines}
         return {name: json.dumps(value, separators=(",", ":")) for name, value in values.items()}
 
-    @property
-    def last_gap(self) -> str:
-        return str(self.latest[-1]) if self.latest else ""
-
-    @property
-    def last_gap_ms(self) -> int:
-        return self.latest[-1].found_ms if self.latest else 0
+    def added_to(self, outcome: TableOutcome) -> TableOutcome:
+        if self.latest:
+            outcome = replace(outcome, last_gap=str(self.latest[-1]), last_gap_ms=self.latest[-1].found_ms)
+        return replace(outcome, missed_offsets=self.missed_offsets)
 
     def check(
         self,

@@ -1,57 +1,30 @@
-"""Reports the records that a topic's table lacks: its gaps and its rejected records.
+"""Reports a table's size, offsets and rejected records.
 
-A *gap* is a range of offsets that the topic deleted before the table had them. Every figure comes from the tables
-themselves, so it survives restarts, and follows the changes that users make with other engines.
+Every figure comes from the tables themselves, so it survives restarts, and follows the changes that users make with
+other engines.
 """
 
-import json
-from collections.abc import Mapping
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 import pyarrow.parquet as pq
 from pyiceberg.manifest import ManifestContent
 
-from raylog.model.tables import GAPS_PROPERTY, TableOutcome
+from raylog.model.tables import TableOutcome
 from raylog.tables.topic_table import TopicTable
 
 if TYPE_CHECKING:
     from pyiceberg.table import Table
 
-_MISSED: Final = "raylog.missed-offsets"
-_GAPS_MAX: Final = 100
-"""How many gaps the table's properties list. Earlier ones count only towards the total."""
-
-
-def with_gaps(properties: Mapping[str, str], gaps: Mapping[int, tuple[int, int]], now_ms: int) -> dict[str, str]:
-    """Return the table properties to set in the commit that skips ``gaps``, given the current ones. A gap is a
-    partition's (first offset, end offset)."""
-    if not gaps:
-        return {}
-    listed = json.loads(properties.get(GAPS_PROPERTY, "[]"))
-    listed += [
-        {"partition": partition, "first": first, "last": end - 1, "found_ms": now_ms}
-        for partition, (first, end) in gaps.items()
-    ]
-    return {
-        GAPS_PROPERTY: json.dumps(listed[-_GAPS_MAX:], separators=(",", ":")),
-        _MISSED: str(int(properties.get(_MISSED, 0)) + sum(end - first for first, end in gaps.values())),
-    }
-
 
 def outcome_of(main: TopicTable, rejected: TopicTable | None, *, is_behind: bool = False) -> TableOutcome:
     """Describe a topic's tables as of their last commits. If there are rejected records, this reads a few files."""
-    properties = main.table.properties
     outcome = TableOutcome(
         is_behind=is_behind,
         size_bytes=main.size_bytes + (0 if rejected is None else rejected.size_bytes),
         offsets=dict(main.offsets),
         rejected_records=0,
-        missed_offsets=int(properties.get(_MISSED, 0)),
     )
-    if gaps := json.loads(properties.get(GAPS_PROPERTY, "[]")):
-        text = "Partition {partition} lacks the offsets {first} to {last}.".format_map(gaps[-1])
-        outcome = replace(outcome, last_gap=text, last_gap_ms=gaps[-1]["found_ms"])
     try:
         if rejected is not None and (number := _row_count(rejected.table)):
             return replace(outcome, rejected_records=number, rejected_reason=_latest_reason(rejected.table))

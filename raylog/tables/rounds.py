@@ -4,9 +4,9 @@ A round is one pass over the tables. Each table's committer runs in a thread (``
 """
 
 import asyncio
-from collections.abc import AsyncGenerator, Collection
+from collections.abc import AsyncGenerator, Collection, Mapping
 from contextlib import nullcontext
-from dataclasses import KW_ONLY, dataclass, replace
+from dataclasses import KW_ONLY, dataclass, field, replace
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -22,12 +22,13 @@ from raylog.model.runtime.tasks import start_background, wait_and_discard
 from raylog.model.runtime.unexpected import is_expected
 from raylog.model.schemas_topic import SCHEMAS_TOPIC
 from raylog.model.settings.topic_config import FROM_REGISTRY, effective
-from raylog.model.tables import TableOutcome
+from raylog.model.tables import Baseline, TableOutcome
 from raylog.model.text.urls import redact
 from raylog.registry.sources import StoredSchemas
 from raylog.registry.state import RegistryState
 from raylog.tables.catalog import Namespace
 from raylog.tables.catch_up import CatchUp
+from raylog.tables.gaps import Gaps
 from raylog.tables.records import Read, read_blocking
 from raylog.tables.reports import outcome_of
 from raylog.tables.stored_schemas import read_schemas
@@ -68,6 +69,8 @@ class TableRound:
     """How ``tasks`` read from the bucket, if they run in other processes."""
     suspects: Collection[TopicId] = ()
     """The topics whose last round died."""
+    baselines: Mapping[TopicId, Mapping[int, Baseline]] = field(default_factory=dict)
+    """What the leaders have reported for the partitions of new tables."""
 
     def __post_init__(self) -> None:
         self._end_s = self.clock.monotonic() + _ROUND_S
@@ -112,10 +115,11 @@ class TableRound:
             await wait_and_discard(tasks)
 
     async def _write(self, topic: TopicState) -> TableOutcome:
-        tables = None
+        tables, gaps = None, None
         try:
             tables = await asyncio.to_thread(self._open, topic, await self._registry_for(topic))
-            return await self._catch_up(topic, tables)
+            gaps = await asyncio.to_thread(self._record_gaps, topic, tables)
+            outcome = await self._catch_up(topic, tables)
         except CrashedError as error:
             outcome = TableOutcome(fault=str(error))
         except RetryError as error:
@@ -126,7 +130,22 @@ class TableRound:
             self.log.error("table update failed", exc_info=unexpected, extra=fields(topic=topic.name, error=error))
             fault = str(error) if isinstance(error, RaylogError) else redact(f"{type(error).__name__}: {error}")
             outcome = TableOutcome(fault=fault[:_FAULT_MAX])
-        return outcome if tables is None else replace(outcome, offsets=tables.offsets)
+        if tables is not None:
+            outcome = replace(outcome, offsets=tables.offsets)
+        return outcome if gaps is None else gaps.added_to(outcome)
+
+    def _record_gaps(self, topic: TopicState, tables: TopicTables) -> Gaps:
+        """Log and commit the gaps that this round will pass. The bucket was read before the table was opened, so a
+        concurrent writer's progress cannot look like a gap."""
+        stored, baselines = Gaps.of(tables.main.table.properties), self.baselines.get(topic.topic_id, {})
+        gaps, found = stored.check(tables.offsets, self.source.partitions(topic), baselines, self.clock.wall_ms())
+        for gap in found:
+            where = fields(topic=topic.name, partition=gap.partition, first=gap.first, last=gap.last, cause=gap.cause)
+            self.log.error("the table has a gap: records were removed before it had them", extra=where)
+        if gaps != stored:
+            with tables.main.fencing() as change:
+                change.set_properties(gaps.properties)
+        return gaps
 
     async def _catch_up(self, topic: TopicState, tables: TopicTables) -> TableOutcome:
         loop = asyncio.get_running_loop()

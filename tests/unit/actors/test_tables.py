@@ -2,6 +2,7 @@
 
 from collections.abc import AsyncIterator
 from typing import Any
+from unittest.mock import AsyncMock
 from uuid import UUID
 
 import pytest
@@ -30,7 +31,9 @@ async def test_only_what_a_task_was_writing_is_to_blame(
     monkeypatch.setattr(tables, "task_results", results)
     found = [
         each
-        async for each in tables.RayTables(ClusterConfig(), RayNodes(ClusterConfig())).write([DONE, BEGUN, WAITING])
+        async for each in tables.RayTables(
+            ClusterConfig(), RayNodes(ClusterConfig()), AsyncMock(return_value={})
+        ).write([DONE, BEGUN, WAITING])
     ]
     assert {topic for topic, _ in found} == {DONE, BEGUN, WAITING}
     assert {topic for topic, outcome in found if outcome.is_lost} == lost

@@ -8,6 +8,7 @@ from raylog.controller.metadata.records import LeaderAdded, TopicConfigured, Top
 from raylog.controller.metadata.state import MetadataState
 from raylog.controller.table_offsets import TableOffsets
 from raylog.model.ids import TopicId, TopicPartition
+from raylog.model.runtime.clock import SystemClock
 
 ORDERS = TopicId(UUID(int=1))
 TABLE = {"raylog.table": "iceberg"}
@@ -15,7 +16,7 @@ TABLE = {"raylog.table": "iceberg"}
 
 def table_offsets(state, wake_up=list, *, writes_tables=True):
     metadata = SimpleNamespace(durable=state, planned=state)
-    return TableOffsets(SimpleNamespace(metadata=metadata, writes_tables=writes_tables), wake_up)
+    return TableOffsets(SimpleNamespace(metadata=metadata, clock=SystemClock(), writes_tables=writes_tables), wake_up)
 
 
 class Restarted:
@@ -74,9 +75,9 @@ async def test_the_first_baseline_outlasts_a_leader_restart():
     controller = Restarted()
     await controller.sync(0, 0, start=3)
     await controller.sync(0, 0, start=8)
-    assert controller.offsets.baselines(ORDERS) == {0: (3, 0)}
+    assert await controller.offsets.baselines(ORDERS) == {0: (3, 0)}
     controller.report({0: 9})
-    assert controller.offsets.baselines(ORDERS) == {}
+    assert await controller.offsets.baselines(ORDERS) == {}
 
 
 async def test_an_idle_leader_with_held_bytes_is_woken_to_release_them():

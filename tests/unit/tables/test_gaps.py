@@ -5,6 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from raylog.model.ids import TopicPartition
+from raylog.model.tables import TableOutcome
 from raylog.partition.offset_index import SEGMENT, IndexEntry, OffsetIndex
 from raylog.storage.segment import CLEANED_LEVEL
 from raylog.tables.gaps import Gaps
@@ -74,4 +75,5 @@ def test_the_list_of_gaps_is_bounded_and_the_total_is_not(table):
     assert len(table.check(*[log(2)] * 500)) == 500
     gaps = Gaps.of(table.properties)
     assert (len(gaps.latest), gaps.missed_offsets) == (100, 1000)
-    assert (gaps.last_gap, gaps.last_gap_ms) == ("Partition 499 lacks the offsets 0 to 1.", 7)
+    outcome = gaps.added_to(TableOutcome())
+    assert (outcome.last_gap, outcome.last_gap_ms) == ("Partition 499 lacks the offsets 0 to 1.", 7)
