@@ -11,6 +11,7 @@ import pickle
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 from concurrent.futures import Future
 from contextlib import contextmanager, suppress
+from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
@@ -137,6 +138,11 @@ class RayTasks:
         return CrashedError(f"A task that writes the table's files was lost ({reason}).")
 
 
+@cache
+def _node_name() -> str:
+    return this_node().name  # may read Ray's whole node table
+
+
 def _usable_nodes() -> list[dict[str, Any]]:
     alive, draining = [node for node in ray.nodes() if node["Alive"]], ray_internals.draining_node_ids()
     return [node for node in alive if node["NodeID"] not in draining] or alive
@@ -148,7 +154,7 @@ def write_table_files(config: ClusterConfig, release: str, places: int, work: by
         return None
 
     def run() -> Outcome:
-        setup = set_up_role(config, "tables", this_node().name)
+        setup = set_up_role(config, "tables", _node_name())
         with _place(setup.run_dir, places, setup.clock):
             call = pickle.loads(work)
             try:
@@ -186,7 +192,7 @@ def _try_lock(descriptor: int, position: int) -> bool:
 
 def read_in_task(config: ClusterConfig, split: "Split") -> Generator[tuple["pa.Table", str], None, None]:
     """Read records from the bucket with this node's own client (``raylog.tables.records.Read``)."""
-    setup = set_up_role(config, "tables", this_node().name)
+    setup = set_up_role(config, "tables", _node_name())
     from raylog.bucket.split_reader import SplitReader
     from raylog.tables.records import read_blocking
 

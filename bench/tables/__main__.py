@@ -6,10 +6,12 @@ from typing import Annotated, Final
 import typer
 
 from bench import frame
+from bench.tables.cores import cores
 from bench.tables.formats import formats
 
 PARTS: Final[Mapping[str, Callable[[float], frame.Table]]] = {
     "formats": formats,
+    "cores": cores,
 }
 """Each function takes the factor by which to scale its number of records."""
 

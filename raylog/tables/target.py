@@ -15,12 +15,15 @@ from pyiceberg.table.metadata import TableMetadata
 
 from raylog.tables.changes import ROW_KEY
 from raylog.tables.layout import Layout
+from raylog.tables.null_collections import keep_null_collections
 from raylog.tables.stored_layout import evolve, layout_of
 
 Shape = tuple[Schema, Layout]
 """A table's field ids and layout. A file is valid for every table that has or once had the shape it was written for."""
 
 _CATALOG_SESSION: Final = "auth.manager"
+
+keep_null_collections()
 
 
 @dataclass(frozen=True)

@@ -7,7 +7,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+import psutil
 import pytest
+from confluent_kafka import Producer
 
 pytest.importorskip("pyiceberg")
 
@@ -59,6 +61,38 @@ def kill(server: ServeProcess, title: str) -> None:
     for process in until(lambda: server.processes(title), f"a process of {title}"):
         with suppress(ProcessLookupError):
             os.kill(process.pid, signal.SIGKILL)
+
+
+def has_ended(process: psutil.Process) -> bool:
+    with suppress(psutil.NoSuchProcess):
+        return process.status() == psutil.STATUS_ZOMBIE
+    return True
+
+
+def test_parallel_tasks_write_a_backlog_once_through_kills(request, start_serve, tmp_path: Path) -> None:
+    server = start_serve(None, "--leaders", "1", "--gateways", "1")
+    create_topic(server.bootstrap, "orders", "object")
+    producer = Producer({"bootstrap.servers": server.bootstrap, "enable.idempotence": True})
+    count, padding = 8_000, "x" * 10_000
+    for number in range(count):
+        fields = {"id": number, "padding": padding, f"field{number // 3_000}": 1}
+        producer.produce("orders", json.dumps(fields) if number % 100 else "no JSON", partition=number % 4)
+    assert producer.flush(120) == 0
+    to_set = ("--set", "raylog.table=iceberg", "--set", "raylog.table.schema=json")
+    raylog("topics", "configs", "orders", *to_set, "--bootstrap-server", server.bootstrap)
+    reader = Reader(tmp_path / "bucket")
+    request.addfinalizer(reader.close)
+
+    orphan, *_ = until(lambda: server.processes("write_table_files"), "a task that writes files")
+    orphan.suspend()  # so that it cannot end by finishing
+    kill(server, "write_in_task")
+    until(lambda: has_ended(orphan), "the end of the dead committer's task")
+    kill(server, "write_table_files")
+
+    assert_eventually(lambda: reader.count() + reader.count("orders_rejected") == count, "every record is in a table")
+    ids = [number for number in range(count) if number % 100]
+    found = reader.ask("orders", "count(*), sum(id), count(field0), count(field1), count(field2)")
+    assert found == (len(ids), sum(ids), 2_970, 2_970, 1_980)
 
 
 def test_each_record_is_in_the_table_once_through_kills_and_changes(request, start_serve, tmp_path: Path) -> None:

@@ -1,0 +1,28 @@
+"""How many of a table's tasks each Ray node gets."""
+
+import random
+from collections import Counter
+
+from raylog.actors.table_tasks import places_of, write_table_files
+
+
+def places(**nodes):
+    rows = [{"NodeID": name, "Resources": {"CPU": cpus, "memory": gib << 30}} for name, (cpus, gib) in nodes.items()]
+    return Counter(place.ray_id for place in places_of(rows, random.Random(0)))
+
+
+def test_cpus_and_memory_limit_a_nodes_tasks():
+    assert places(head=(0, 8), large=(4, 64), tight=(8, 2), tiny=(1, 0)) == {"large": 4, "tight": 2, "tiny": 1}
+
+
+def test_a_cluster_that_declares_no_cpus_still_writes_tables():
+    assert places(head=(0, 8)) == {"head": 1}
+
+
+def test_a_large_cluster_spreads_the_tasks():
+    found = places(**{f"node{number}": (16, 64) for number in range(100)})
+    assert (len(found), set(found.values())) == (100, {2, 3})
+
+
+def test_a_node_declines_the_work_of_another_release():
+    assert write_table_files(None, "0.0.1", 1, b"") is None
