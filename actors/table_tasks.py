@@ -190,7 +190,7 @@ def _try_lock(descriptor: int, position: int) -> bool:
     return False
 
 
-def read_in_task(config: ClusterConfig, split: "Split") -> Generator[tuple["pa.Table", str], None, None]:
+def read_bucket(config: ClusterConfig, split: "Split") -> Generator[tuple["pa.Table", str], None, None]:
     """Read records from the bucket with this node's own client (``raylog.tables.records.Read``)."""
     setup = set_up_role(config, "tables", _node_name())
     from raylog.bucket.split_reader import SplitReader

@@ -80,7 +80,7 @@ def write_in_task(config: ClusterConfig, topics: Collection[TopicId]) -> Iterato
 
 async def _write(config: ClusterConfig, topics: Collection[TopicId]) -> AsyncGenerator[TableProgress, None]:
     setup = set_up_role(config, "tables", this_node().name)
-    from raylog.actors.table_tasks import RayTasks, read_in_task
+    from raylog.actors.table_tasks import RayTasks, read_bucket
     from raylog.bucket.source import Source
     from raylog.bucket.split_reader import SplitReader
     from raylog.tables.catalog import open_catalog
@@ -99,7 +99,7 @@ async def _write(config: ClusterConfig, topics: Collection[TopicId]) -> AsyncGen
             registry.forget_misfits()
         tables = TableRound(catalog, namespace, source, reader, registry, clock=setup.clock, log=setup.log)
         tables.tasks = RayTasks(setup, tables.show_progress)
-        tables.read_in_task = partial(read_in_task, config)
+        tables.read_in_task = partial(read_bucket, config)
         if isinstance(topics, Mapping):
             tables.suspects = {topic for topic in topics if topics[topic][0]}
             tables.baselines = {topic: topics[topic][1] for topic in topics}

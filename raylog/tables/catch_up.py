@@ -1,7 +1,7 @@
 """Writes one table's backlog: plans portions, runs a task for each, and commits their results.
 
 Results are taken in the order of the plan, so the committed offsets of each partition are contiguous. If a result
-cannot be used, or covers only part of its portion, the later tasks are cancelled and the rest is planned again.
+cannot be used, or covers only part of its portion, the later results are discarded and the rest is planned again.
 """
 
 from collections import deque
@@ -107,6 +107,8 @@ class CatchUp:
                 running = self._running(started)
                 if started and started[0].future not in running:
                     if not self._finish(started.popleft()):
+                        for task in started:  # waiting costs less than replacing the processes of cancelled tasks
+                            task.future.exception()
                         return False
                     continue
                 has_capacity = len(running) < width and len(started) < _AHEAD * width and not self._is_over
