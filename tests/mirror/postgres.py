@@ -6,7 +6,7 @@ import shutil
 import signal
 import subprocess
 from contextlib import contextmanager
-from datetime import date, datetime
+from datetime import date, datetime, time
 from decimal import Decimal
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -19,6 +19,7 @@ _PARSERS = {
     "bool": "true".__eq__,
     "bytea": lambda text: bytes.fromhex(text[2:]),
     "date": date.fromisoformat,
+    "time": lambda text: time.fromisoformat(text).isoformat("microseconds"),  # Spark has no such type
     "numeric": Decimal,
     **dict.fromkeys(("int2", "int4", "int8"), int),
     **dict.fromkeys(("float4", "float8"), float),

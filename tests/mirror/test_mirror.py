@@ -22,7 +22,8 @@ from tests.mirror.workload import source_tables
 pytestmark = pytest.mark.timeout(1800)
 
 _PARTITIONS = 3
-_POLLS = 6000
+_PATIENCE_S = 300
+_POLLS = 20 * _PATIENCE_S
 _PREFIXED = ("key", "offset", "value")
 
 
@@ -35,6 +36,7 @@ class Mirror:
         self._ends = {table.topic: {} for table in self.tables}
         self._random = Random(seed)
         self._marker = 0
+        self._seen = set()
         self.database = stack.enter_context(running_postgres(folder))
         self.catalog = load_catalog("lake", type="rest", uri=stack.enter_context(serving_rest_catalog(folder)))
         self.readers = stack.enter_context(closing(Readers(self.catalog, folder)))
@@ -58,47 +60,57 @@ class Mirror:
         for table in self.tables:
             self.database.run(*(each for _ in range(transactions) for each in table.transaction(self._random, 8)))
 
-    def kill(self, title):
-        """Kill a process while it has ``title``. A Ray worker has a task's title only while it runs that task."""
-
-        def hit():
-            for process in self._server.processes(title):
-                with suppress(psutil.NoSuchProcess):
-                    process.suspend()
-                    if title in " ".join(process.cmdline()):
-                        process.kill()
-                        return process
-                    process.resume()
-            return None
-
+    def kill(self, title, polls=_POLLS):
+        """Change the tables, and kill a process while it has ``title``. Raises TimeoutError if no kill hits."""
         self.change()
-        victim = until(hit, f"a kill hits {title}", _POLLS)
+        victim = until(lambda: self._hit(title), f"a kill hits {title}", polls)
         until(lambda: victim not in self._server.processes(title), f"{title} dies")
 
+    def _hit(self, title):
+        """A Ray worker has a task's title only while it runs that task, so check again once it is suspended."""
+        for process in self._server.processes(title):
+            with suppress(psutil.NoSuchProcess):
+                process.suspend()
+                if title in " ".join(process.cmdline()):
+                    process.kill()
+                    return process
+                process.resume()
+        return None
+
+    def kill_table_tasks(self):
+        """Kill a committer, and then a task that writes files. So few records get such a task only after a crash."""
+        for _ in range(10):
+            self.kill("write_in_task")
+            with suppress(TimeoutError):
+                return self.kill("write_table_files", polls=400)
+        raise TimeoutError("no kill hit a task that writes files")
+
     def wait_for_events(self):
-        """Insert marker rows, whose keys reach every partition, and consume the topics up to them."""
+        """Insert marker rows, whose keys spread over the partitions, and consume the topics up to them."""
         markers = range(self._marker - 20, self._marker)
         self._marker = markers.start
         self.database.run(*(table.insert(self._random, id_) for table in self.tables for id_ in markers))
-        missing = {(topic, id_) for topic in self.events for id_ in markers}
+        wanted = {(topic, id_) for topic in self.events for id_ in markers}
+        self._consume_until(lambda: wanted <= self._seen, "Debezium's events arrive")
 
-        def consume():
+    def _consume_until(self, holds, what):
+        for _ in range(_PATIENCE_S):
+            if holds():
+                return
             self.debezium.check()
-            for record in self._consumer.consume(10_000, 0):
+            for record in self._consumer.consume(10_000, timeout=1):
                 if not record.error():
                     self._ends[record.topic()][str(record.partition())] = record.offset() + 1
                     if event := json.loads(record.value() or "null"):
                         self.events[record.topic()].append(event := event.get("payload", event))
-                        missing.discard((record.topic(), (event["after"] or {}).get("id")))
-            return not missing
-
-        assert_eventually(consume, "Debezium's events arrive", _POLLS)
+                        self._seen.add((record.topic(), (event["after"] or {}).get("id")))
+        raise AssertionError(f"it never became true: {what}")
 
     def check(self, engines):
         """Wait until the tables have all changes, and compare each engine's rows with PostgreSQL's."""
         self.wait_for_events()
         for table in self.tables:
-            assert_eventually(lambda table=table: self._is_written(table), f"{table.name} catches up", _POLLS)
+            self._consume_until(lambda table=table: self._is_written(table), f"{table.name} catches up")
             assert not self.catalog.table_exists(f"{name_of(table)}_rejected")
             expected = self.database.rows(table.name)
             names = list(expected[0])
@@ -163,7 +175,7 @@ def test_every_engine_returns_the_rows_of_postgresql(mirror):
 
     mirror.database.run(*(table.alter() for table in mirror.tables))
     mirror.kill("LeaderActor")
-    mirror.kill("write_in_task")
+    mirror.kill_table_tasks()
     mirror.check([readers.duckdb])
     mirror.change(1)
     mirror.check(readers.engines)

@@ -15,6 +15,7 @@ _COLUMNS = {
     "at": "timestamp",
     "atMillis": "timestamp(3)",
     "zoned": "timestamptz",
+    "opens": "time",
     "token": "uuid",
     "note": "text",
     "document": "jsonb",
@@ -110,6 +111,8 @@ def _text(random, type_, size):
             return random.uniform(-1e9, 1e9)
         case "date" | "timestamp" | "timestamp(3)" | "timestamptz":
             return datetime(1950, 1, 1) + timedelta(days=random.uniform(0, 40_000))
+        case "time":
+            return (datetime.min + timedelta(days=random.random())).time()
         case "uuid":
             return UUID(bytes=random.randbytes(16))
         case "jsonb":
