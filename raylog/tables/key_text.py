@@ -106,14 +106,14 @@ def _decimal(value: Any, shape: Shape) -> Decimal:
 
 
 def _time(count: int, shape: Shape) -> str | None:
-    """Return an integer in ISO 8601 if it is a date or a timestamp, whose unit a schema change may alter."""
+    """Return an integer in ISO 8601 if it is a date or a time, whose unit a schema change may alter."""
     logical = LOGICAL_TYPES.get(shape.encoding)
     type_ = logical.column if logical else shape.scalar
-    if type_ is None or not pa.types.is_temporal(type_):
+    if type_ is None or not (logical or pa.types.is_temporal(type_)):
         return None
     if pa.types.is_date(type_):
         return str(np.datetime64(count, "D"))
     unit_ns = 1_000 * logical.factor // logical.divisor if logical else _NANOSECONDS[type_.unit]
     seconds, nanoseconds = divmod(count * unit_ns, 10**9)
     text = f"{np.datetime64(seconds, 's')}.{nanoseconds:09}".rstrip("0").rstrip(".")
-    return text.removeprefix("1970-01-01T") if pa.types.is_time(type_) else text
+    return text if pa.types.is_timestamp(type_) else text.removeprefix("1970-01-01T")

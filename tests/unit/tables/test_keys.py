@@ -61,6 +61,7 @@ def test_json_keys_are_equal_exactly_if_their_values_are():
         [{"a": 1, "b": "é"}, '{"b":"é","a":1}'.encode()],
         decimals,
         times,
+        [connect(n, "int64", name=f"io.debezium.time.{unit}Time") for n, unit in ((1, ""), (1000, "Micro"))],
     ]
     numbers = (b"1.0", b'"1"', b"true", b"null", b"0.1", b"0.10000000000000000001", b"9" * 30, b"9" * 29 + b"8", b"01")
     others = [b"", b"1", b"1.0", b" 1", b'{"di":1}', b'{"\xff', rb'{"a":"\ud800"}', b'{"a":' * 5000, b"j01:1}"]
