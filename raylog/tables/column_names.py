@@ -22,6 +22,8 @@ RESERVED: Final = re.compile(
 )
 """Matches reserved names: record columns and their nested fields, Iceberg partition fields, and the metadata columns
 that query engines add to every table. An engine rejects a table that defines one of its metadata columns."""
+_ITEM_PATHS: Final = ("element.", "key.", "value.")
+"""In a list or map of structs, a field with such a name would have the same path as another."""
 _ESCAPED_CHARACTER: Final = re.compile(r"^\d|\W")
 """Matches the characters that Iceberg escapes in a data file's column names: leading digits and special characters."""
 
@@ -53,6 +55,7 @@ class Names:
         """Reserve and return ``wanted``, or a similar name if that is not free."""
         wanted = wanted or "_"
         plain = wanted.replace(".", "_")
+        wanted = plain if wanted.lower().startswith(_ITEM_PATHS) else wanted
         name = next(filter(self.is_free, chain((wanted, plain), (f"{plain}_{number}" for number in count(2)))))
         self._add(name)
         return name

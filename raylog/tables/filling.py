@@ -1,22 +1,17 @@
 """Fills columns with decoded values. A value goes to every column of its field that can hold it."""
 
-import json
 from collections.abc import Sequence
-from itertools import pairwise
-from typing import Any, Final
 
 import numpy as np
 import pyarrow as pa
 
-from raylog.tables.identities import Identity, recognised
-from raylog.tables.layout import JSON, LIST, MAP, SCALAR, STRUCT, UNION, Column
-from raylog.tables.sources import VARIANTS, Source
+from raylog.tables.identities import recognised
+from raylog.tables.layout import LIST, MAP, SCALAR, STRUCT, UNION, Column
+from raylog.tables.sources import OTHER, VARIANTS, Source, python_objects
 from raylog.values import field_marks as marks
 from raylog.values.column_types import normalised, widened
 from raylog.values.exact_casts import exact_cast, is_convertible
 from raylog.values.json_text import json_text
-
-OTHER: Final = Identity(marks.OTHER.name, marks.REST)
 
 
 def suits(column: Column, source: Source) -> bool:
@@ -28,21 +23,20 @@ def suits(column: Column, source: Source) -> bool:
         return bool(widened(keys, column.scalar) == column.scalar)
     if column.kind == SCALAR and not is_convertible(source.values.type, column.scalar):
         return False
-    return column.meaning == source.meaning
+    meanings = {column.meaning, source.meaning}
+    return len(meanings) == 1 or ("" in meanings and not meanings.isdisjoint(marks.UNITS))
 
 
 def filled(column: Column, source: Source) -> pa.Array | None:
     """Return the values in the column's type, with null for those that it cannot hold. None stands for all nulls."""
+    if column.meaning == UNION and source.meaning != UNION and not source.is_void:
+        source = source.as_union()
     if source.kind == VARIANTS:
         return _coalesced([filled(column, variant) for variant in source.children])
     if pa.types.is_null(source.values.type):
         return pa.nulls(len(source.values), column.type)
     if source.meaning == UNION and column.meaning != UNION:
         return _coalesced([filled(column, branch) for branch in source.children if resembles(column, branch)])
-    if column.meaning == UNION and source.meaning != UNION:
-        source = source.as_union()
-        if not any(source.children[0].identity in branch.identities for branch in column.children):
-            return None
     if not suits(column, source):
         return None
     values = source.values
@@ -97,32 +91,6 @@ def _coalesced(choices: Sequence[pa.Array | None]) -> pa.Array | None:
 def _as_json(fields: Sequence[Source]) -> pa.Array | None:
     if len(fields) == 1 and fields[0].identity == OTHER:
         return fields[0].values
-    return pa.array([json_text(one) if one else None for one in _objects(fields)], pa.string()) if fields else None
-
-
-def _objects(fields: Sequence[Source]) -> list[dict[str, Any]]:
-    objects: list[dict[str, Any]] = [{} for _ in range(len(fields[0].values))]
-    for field in fields:
-        for found, value in zip(objects, _python_values(field), strict=True):
-            if value is not None:
-                found.update(value if field.identity == OTHER else {field.identity.name: value})
-    return objects
-
-
-def _python_values(source: Source) -> list[Any]:
-    values = source.values
-    if source.kind == SCALAR:
-        return [json.loads(one) if one and source.meaning == JSON else one for one in values.to_pylist()]
-    if source.kind == VARIANTS:  # of two representations, the later one is the exact one
-        rows = zip(*map(_python_values, reversed(source.children)), strict=True)
-        return [next((one for one in row if one is not None), None) for row in rows]
-    found: list[Any]
-    if source.kind == STRUCT:
-        found = _objects(source.children) if source.children else [{}] * len(values)
-    else:
-        items = _python_values(source.children[0])
-        if source.kind == MAP:
-            items = list(zip(map(str, values.keys.to_pylist()), items, strict=True))
-        found = [items[start:end] for start, end in pairwise(values.offsets.to_pylist())]
-        found = list(map(dict, found)) if source.kind == MAP else found
-    return [one if is_valid else None for one, is_valid in zip(found, values.is_valid().to_pylist(), strict=True)]
+    return (
+        pa.array([json_text(one) if one else None for one in python_objects(fields)], pa.string()) if fields else None
+    )

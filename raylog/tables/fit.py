@@ -61,7 +61,9 @@ def _sources(parts: Sequence[Part], layout: Layout, first_type: str) -> list[Sou
 
     That begins with a second record type, or with a record that has only nulls, as the row of a tombstone does.
     """
-    sources = [source_of(pa.field("", one.values.type), one.values, is_inferred=one.is_inferred) for one in parts]
+    sources = [
+        source_of(pa.field("", one.values.type), one.values, is_inferred=one.is_inferred).within() for one in parts
+    ]
     named = [(part.record_type, source) for part, source in zip(parts, sources, strict=True) if part.record_type]
     has_column = any(_RECORD_TYPE in column.identities for column in layout.root.children)
     if has_column or any(name != first_type or _has_empty_row(source) for name, source in named):

@@ -13,10 +13,10 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from raylog.tables.column_names import OWN_PREFIX, STANDARD, Names, column_name, field_name
-from raylog.tables.filling import OTHER, resembles, suits
+from raylog.tables.filling import resembles, suits
 from raylog.tables.identities import Identity, matched
 from raylog.tables.layout import JSON, LIST, MAP, SCALAR, STRUCT, UNION, Column, Layout
-from raylog.tables.sources import Source
+from raylog.tables.sources import OTHER, Source
 from raylog.values import column_types
 from raylog.values.column_types import normalised, widened
 from raylog.values.exact_casts import exact_cast
@@ -98,8 +98,7 @@ class Growth:
         """Prepare the columns from before a field became a union for the branches that continue to fill them."""
         for branch in branches:
             source = branch.alternatives()[0]
-            if source.kind != SCALAR:
-                self._holds([column for column in columns if resembles(column, source)], source)
+            self._holds([column for column in columns if resembles(column, source)], source)
 
     def _column(self, name: str, source: Source) -> Column:
         column = Column(name=name, kind=source.kind, meaning=source.meaning, is_new=True)
@@ -126,6 +125,8 @@ class Growth:
 
 def _hold_scalars(columns: Sequence[Column], source: Source) -> bool:
     values = source.values
+    for column in columns:
+        column.meaning = column.meaning or source.meaning  # an integer's first unit excludes the others
     if not columns or any(column.scalar == values.type for column in columns):
         return bool(columns)
     for column in columns:
@@ -137,11 +138,11 @@ def _hold_scalars(columns: Sequence[Column], source: Source) -> bool:
 
 
 def _adopt_meaning(column: Column, source: Source) -> None:
-    """Assume that a column without identities has held JSON text or a unit if the field that claims it does."""
+    """Assume that a column without identities has held JSON text if the field that claims it does."""
     if column.kind == source.kind and column.kind in (LIST, MAP):
         _adopt_meaning(column.children[0], source.children[0])
-    elif column.kind == SCALAR and not source.is_inferred and suits(replace(column, meaning=source.meaning), source):
-        column.meaning = source.meaning
+    elif column.type == pa.string() and source.meaning == JSON and not source.is_inferred:
+        column.meaning = JSON
 
 
 def _copy(column: Column) -> Column:

@@ -42,6 +42,14 @@ def _aliases(identity: Identity) -> Iterable[Hashable]:
     return identity.aliases
 
 
+def _spelling_with_number(identity: Identity) -> list[Hashable]:
+    return [identity.name.lower()] if identity.number else []
+
+
+def _spelling_without_number(identity: Identity) -> list[Hashable]:
+    return [] if identity.number else [identity.name.lower()]
+
+
 _RULES: Final[Sequence[tuple[_Keys, _Keys]]] = (
     (_number, _number),
     (_name_and_reuse, _name_and_reuse),
@@ -49,6 +57,7 @@ _RULES: Final[Sequence[tuple[_Keys, _Keys]]] = (
     (_original_name, _aliases),
     (_name, _name),
     (_aliases, _aliases),
+    (_spelling_with_number, _spelling_without_number),
 )
 """What a new identity and a known one must have in common to be the same field. The strongest evidence comes first."""
 
@@ -90,7 +99,8 @@ def matched(
     known = [*((one, column) for column, each in enumerate(columns) for one in each), *unclaimed.items()]
     for of_field, of_column in _RULES:
         index = defaultdict(list)
-        for identity, column in known:
+        # Two columns share a number if its field was renamed before identities were stored. The later one is current.
+        for identity, column in reversed(known) if of_column is _number else known:
             for key in of_column(identity):
                 index[identity.role, key].append(column)
         for at, field in enumerate(fields):

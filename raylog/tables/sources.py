@@ -1,8 +1,10 @@
 """Prepares decoded values for a table: a tree like that of its columns, with only the types that Iceberg has."""
 
 import json
+from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
-from typing import Final
+from itertools import pairwise
+from typing import Any, Final
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -13,8 +15,12 @@ from raylog.values import field_marks as marks
 from raylog.values.column_types import is_list, normalised
 from raylog.values.exact_casts import readable_times
 from raylog.values.field_marks import mark
+from raylog.values.json_text import json_text
 
 VARIANTS: Final = "variants"
+OTHER: Final = Identity(marks.OTHER.name, marks.REST)
+_LEVELS_MAX: Final = 54
+"""Deeper values become JSON text, because Arrow exchanges no type of over 64 levels. A list or map counts twice."""
 _STORED_AS: Final = {
     **dict.fromkeys((pa.int8(), pa.int16(), pa.uint8(), pa.uint16()), pa.int32()),
     pa.uint32(): pa.int64(),
@@ -64,9 +70,22 @@ class Source:
         return [self]
 
     def as_union(self) -> "Source":
-        """Return the values as a union with a single branch."""
-        branch = replace(self, identity=Identity(self.type_name or self.label, marks.BRANCH))
-        return Source(kind=STRUCT, meaning=UNION, values=self.values, children=[branch])
+        """Return the values as a union that has only the branches of their types."""
+        found: dict[str, list[Source]] = {}
+        for one in self.children if self.kind == VARIANTS else [self]:
+            found.setdefault(one.type_name or (one.label if one.kind == SCALAR else one.kind), []).append(one)
+        branches = [replace(_variants(each), identity=Identity(name, marks.BRANCH)) for name, each in found.items()]
+        return Source(kind=STRUCT, meaning=UNION, values=self.values, children=branches)
+
+    def within(self, levels: int = _LEVELS_MAX) -> "Source":
+        """Return the source with JSON text in place of whatever is nested more than ``levels`` deep."""
+        if self.kind == SCALAR:
+            return self
+        if levels > 0:
+            left = levels - {VARIANTS: 0, STRUCT: 1}.get(self.kind, 2)
+            return replace(self, children=[child.within(left) for child in self.children])
+        texts = [None if one is None else json_text(one) for one in _python_values(self)]
+        return replace(self, kind=SCALAR, meaning=JSON, values=pa.array(texts, pa.string()), children=[])
 
 
 def source_of(of: pa.Field, values: pa.Array, *, is_inferred: bool = False) -> Source:
@@ -99,6 +118,7 @@ def source_of(of: pa.Field, values: pa.Array, *, is_inferred: bool = False) -> S
 
 
 def _variants(sources: list[Source]) -> Source:
+    sources = [one for source in sources for one in (source.children if source.kind == VARIANTS else [source])]
     used = [sources[0], *(one for one in sources[1:] if one.values.null_count < len(one.values))]
     if len(used) == 1:
         return used[0]
@@ -119,3 +139,34 @@ def _identified(fields: pa.StructType, sources: list[Source]) -> list[Source]:
         replace(_variants(each), identity=identity._replace(reuses_name=identity.name in former))
         for identity, each in found.items()
     ]
+
+
+def python_objects(fields: Sequence[Source]) -> list[dict[str, Any]]:
+    """Return each row's fields that are not null, by name."""
+    objects: list[dict[str, Any]] = [{} for _ in range(len(fields[0].values))]
+    for source in fields:
+        for found, value in zip(objects, _python_values(source), strict=True):
+            if value is not None:
+                found.update(value if source.identity == OTHER else {source.identity.name: value})
+    return objects
+
+
+def _python_values(source: Source) -> list[Any]:
+    values = source.values
+    if values.null_count == len(values):
+        return [None] * len(values)
+    if source.kind == SCALAR:
+        return [json.loads(one) if one and source.meaning == JSON else one for one in values.to_pylist()]
+    if source.kind == VARIANTS:  # of two representations, the later one is the exact one
+        rows = zip(*map(_python_values, reversed(source.children)), strict=True)
+        return [next((one for one in row if one is not None), None) for row in rows]
+    found: list[Any]
+    if source.kind == STRUCT:
+        found = python_objects(source.children) if source.children else [{}] * len(values)
+    else:
+        items = _python_values(source.children[0])
+        if source.kind == MAP:
+            items = list(zip(map(str, values.keys.to_pylist()), items, strict=True))
+        found = [items[start:end] for start, end in pairwise(values.offsets.to_pylist())]
+        found = list(map(dict, found)) if source.kind == MAP else found
+    return [one if is_valid else None for one, is_valid in zip(found, values.is_valid().to_pylist(), strict=True)]

@@ -87,13 +87,13 @@ class AvroSchema:
         """
         return self, 0
 
-    def read(self, value: bytes, start: int) -> dict[str, Any]:
+    def read(self, value: bytes, start: int) -> Any:
         """Decode the Avro record that begins at byte ``start`` of the value. Raises MisfitError if the bytes do not
         match the schema."""
         return read_datum(self._parsed, value, start)
 
 
-def read_datum(parsed: Any, value: bytes, start: int) -> dict[str, Any]:
+def read_datum(parsed: Any, value: bytes, start: int) -> Any:
     """Decode the Avro record that begins at byte ``start`` of ``value``, with a schema that ``parse`` returned.
 
     Raises MisfitError if the bytes do not match the schema, or if any are left over.
@@ -109,7 +109,6 @@ def read_datum(parsed: Any, value: bytes, start: int) -> dict[str, Any]:
         raise MisfitError(f"The value does not have the Avro schema: {reason}.") from error
     if rest.tell() != len(value):
         raise MisfitError("The value does not have the Avro schema: it is longer.")
-    assert isinstance(found, dict)
     return found
 
 

@@ -20,10 +20,8 @@ from raylog.values.native import NativeDecoder
 from raylog.values.native.avro import avro_decoder
 
 _RECORDS: Final = ("record", "error")
-_UNITS: Final = ("time-millis", "time-micros", "timestamp-nanos", "local-timestamp-nanos")
-"""The logical types that stay integers, because not every query engine has a type for them."""
-_EXPANDED_MAX: Final = 10 * FIELDS_MAX
-"""The number of types after which records become JSON text. A shared type is expanded at every use."""
+_EXPANDED_MAX: Final = 2 * FIELDS_MAX
+"""The number of fields and branches after which records become JSON text. A shared type is expanded at every use."""
 _DECIMAL_BYTES_MAX: Final = 1 << 16
 """Longer decimals are written in hexadecimal, because finding their digits takes quadratic time."""
 _Convert = Callable[[Any], Any]
@@ -41,7 +39,7 @@ class ExactAvro:
         self.named = named
         self._declared = schema = _resolved(schema, named)
         self._is_fallback = is_fallback
-        self._type_count = 0
+        self._field_count = 0
         self.name = _name(schema)
         self.schema = schema if schema["type"] in _RECORDS else _record("", {"value": schema})
         """A record schema with the values' encoding."""
@@ -67,7 +65,6 @@ class ExactAvro:
 
     def _column(self, schema: Any, within: tuple[str, ...]) -> _Column:
         """``within`` has the names of the enclosing types."""
-        self._type_count += 1
         schema = _resolved(schema, self.named)
         if schema["type"] == "union" and len(branches := _branches(schema, self.named)) <= 1:
             return self._column(next(iter(branches.values()), "null"), within)
@@ -79,7 +76,7 @@ class ExactAvro:
         kind = schema["type"]
         if kind not in (*_RECORDS, "union", "array", "map"):
             return self._scalar(schema)
-        if len(within) > NESTING_MAX or self._type_count > _EXPANDED_MAX or schema.get("name") in within:
+        if len(within) > NESTING_MAX or self._field_count > _EXPANDED_MAX or schema.get("name") in within:
             return None
         if kind in _RECORDS:
             column = self._struct(schema, within)
@@ -97,6 +94,7 @@ class ExactAvro:
     def _struct(self, schema: Any, within: tuple[str, ...]) -> _Column:
         columns = {}
         for one in schema["fields"]:
+            self._field_count += 1
             field, convert = self._column(one["type"], (*within, schema["name"]))
             # A record without fields has only one value. Without a column now, it can get a struct when it gains some.
             if not pa.types.is_null(field.type) and _resolved(one["type"], self.named).get("fields") != []:
@@ -106,6 +104,7 @@ class ExactAvro:
     def _union(self, schema: Any, within: tuple[str, ...]) -> _Column:
         columns = {}
         for name, branch in _branches(schema, self.named).items():
+            self._field_count += 1
             field, convert = self._column(branch, within)
             aliases = _aliases(branch, name.rpartition(".")[0])
             columns[name] = _Column(marks.marked(field, {marks.ROLE: marks.BRANCH, marks.ALIASES: aliases}), convert)
@@ -122,7 +121,7 @@ class ExactAvro:
             type_ = pa.timestamp("ms", type_.tz)
         unit = schema.get(IGNORED_LOGICAL_TYPE)
         field = pa.field("", pa.binary() if type_ == pa.binary(0) else type_)
-        return _Column(marks.marked(field, {marks.MEANING: unit if unit in _UNITS else ""}))
+        return _Column(marks.marked(field, {marks.MEANING: unit if unit in marks.UNITS else ""}))
 
     def _text(self, schema: Any, value: Any) -> str:
         return json_text(self._with_decimals(schema, value))

@@ -15,6 +15,8 @@ TYPE_NAME: Final = b"raylog.type"
 """The name that the field's type would have as the branch of a union."""
 MEANING: Final = b"raylog.meaning"
 """``json`` for JSON text, or an integer's unit, such as ``time-millis``. Different meanings never share a column."""
+UNITS: Final = ("time-millis", "time-micros", "timestamp-nanos", "local-timestamp-nanos")
+"""The logical types that stay integers, because not every query engine has a type for them."""
 ROLE: Final = b"raylog.role"
 """Marks a field that the record's schema does not declare as such."""
 
