@@ -95,12 +95,15 @@ def portions(ranges: Sequence[LogRange], count: int, first_partition: int) -> It
     """Divide the partitions' ranges into at most ``count`` portions of similar size. Each partition's offsets
     ascend."""
     size_bytes = max(1.0, sum(at.size_bytes for at in ranges) / count)
-    turn_bytes = math.ceil(size_bytes / min(max(len(ranges), _TURNS_MIN), _TURNS_MAX))
+    # Sealed rows are divided by offset, so both neighbours read the run at a boundary. Their turns must be larger.
+    turns = _TURNS_MIN if any(at.sealed for at in ranges) else min(max(len(ranges), _TURNS_MIN), _TURNS_MAX)
+    turn_bytes = math.ceil(size_bytes / turns)
     in_order = sorted(ranges, key=lambda at: (partition_of(at) < first_partition, partition_of(at)))
     if count == 1:
         yield Portion(tuple(in_order), size_bytes)
         return
     waiting = deque(_turns(at, turn_bytes, size_bytes) for at in in_order)
+    whole = {partition_of(at): at for at in ranges}
     taken: list[LogRange] = []
     taken_bytes = planned_bytes = 0.0
     number = 1
@@ -110,13 +113,24 @@ def portions(ranges: Sequence[LogRange], count: int, first_partition: int) -> It
             continue
         waiting.rotate(-1)
         if taken and number < count and planned_bytes + turn.size_bytes / 2 > number * size_bytes:
-            yield Portion(tuple(taken), taken_bytes)
+            yield Portion(_joined(taken, whole), taken_bytes)
             taken, taken_bytes, number = [], 0.0, number + 1
         taken += turn.ranges
         taken_bytes += turn.size_bytes
         planned_bytes += turn.size_bytes
     if taken:
-        yield Portion(tuple(taken), taken_bytes)
+        yield Portion(_joined(taken, whole), taken_bytes)
+
+
+def _joined(turns: Sequence[LogRange], whole: Mapping[int, LogRange]) -> Split:
+    """Return one range per partition, in the order of their last turns."""
+    own: dict[int, list[LogRange]] = {}
+    for at in turns:
+        own[partition_of(at)] = [*own.pop(partition_of(at), ())[:1], at]
+    return tuple(
+        whole[partition].between(first.start_offset, later[0].end_offset) if later else first
+        for partition, (first, *later) in own.items()
+    )
 
 
 def _turns(at: LogRange, turn_bytes: int, portion_bytes: float) -> Iterator[Portion]:

@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import pickle
 import socket
 from collections.abc import Iterator
 from pathlib import Path
@@ -25,6 +26,7 @@ from raylog.protocol.records import Record, encode_batch
 from raylog.registry.http_client import HttpRegistry
 from raylog.storage.stores.store_url import open_store
 from raylog.tables.catalog import open_catalog
+from raylog.tables.portions import write_portion
 from raylog.tables.rounds import TableRound
 from raylog.values.schema_registry import SchemaRegistry
 from tests.harness.cloud_servers import EMULATORS
@@ -183,3 +185,28 @@ def test_what_is_wrong_with_one_table_does_not_hold_up_others(shared_cluster, ne
     catalog.create_table(("shop", topics[0].replace("-", "_")), pa.schema({"others": pa.int64()}))
     assert write_round(shared_cluster, catalog, *topics) == []
     assert [row["value"] for row in table(catalog, topics[1])] == [b"a"]
+
+
+@pytest.mark.parametrize("mode", ["append", "upsert"])
+def test_a_rounds_work_can_be_sent_to_other_processes(shared_cluster, new_topic, catalog, monkeypatch, mode) -> None:
+    """Otherwise the committer would do all of it, on one core."""
+
+    def sent(job, read, *arguments):
+        job, arguments = pickle.loads(pickle.dumps((job, arguments)))
+        portions.append(pickle.loads(pickle.dumps(write_portion(job, read, *arguments))))
+        return portions[-1]
+
+    portions = []
+    monkeypatch.setattr("raylog.tables.catch_up.write_portion", sent)
+    monkeypatch.setattr("raylog.tables.rounds._SPLIT_BYTES", 100)
+    monkeypatch.setattr("raylog.tables.rounds._PORTION_BYTES", 200)
+    topic = new_topic(1, raylog_wal="object", raylog_table_schema="registry", raylog_table_mode=mode)
+    producer, schema = Producer({"bootstrap.servers": shared_cluster.bootstrap}), record_type(amount="int")
+    for number in range(30):
+        producer.produce(topic, avro(schema, {"amount": number}, 1), key=f"key{number}")
+    assert producer.flush(PATIENCE_S) == 0
+    with schema_registry() as schemas:
+        schemas.add(1, schema)
+        assert write_round(shared_cluster, catalog, topic, registry=SchemaRegistry(HttpRegistry(schemas.url))) == []
+    assert len(portions) > 1
+    assert [row["amount"] for row in table(catalog, topic)] == list(range(30))

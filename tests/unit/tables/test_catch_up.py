@@ -111,6 +111,7 @@ def test_a_plan_has_each_offset_once_and_in_order(seed):
     ranges = [backlog(one, RUN * rng.randint(1, 40), rng.choice([10, 5000])) for one in range(rng.randint(1, 9))]
     ends = Counter()
     for portion in portions(ranges, rng.randint(1, 60), rng.randrange(10)):
+        assert len(set(map(partition_of, portion.ranges))) == len(portion.ranges)
         for at in portion.ranges:
             assert ends[partition_of(at)] == at.start_offset < at.end_offset
             ends[partition_of(at)] = at.end_offset
