@@ -6,8 +6,9 @@ two may still arrive. The versions involved are then kept in the journal, and th
 """
 
 import heapq
+import math
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Set
 from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import Final, NamedTuple
@@ -43,6 +44,41 @@ class Version(NamedTuple):
 
 def as_versions(table: pa.Table) -> list[Version]:
     return [Version(*values) for values in zip(*(column.to_pylist() for column in table.columns), strict=True)]
+
+
+def follow_key_changes(keys: Set[bytes], load: Callable[[Set[bytes]], Iterable[Version]]) -> Set[bytes]:
+    """Return the keys whose rows the new changes of ``keys`` may affect, after loading those and the keys that they
+    may inherit from.
+
+    Links are followed only in the direction of time. Otherwise ``SET id = id + 1`` would connect all keys.
+    """
+    known: dict[bytes, list[Version]] = {}
+
+    def ensure(wanted: Set[bytes]) -> None:
+        if missing := {key for key in wanted if key not in known}:
+            known.update((key, []) for key in missing)
+            for version in load(missing):
+                known[version.key].append(version)
+
+    def reach(starts: dict[bytes, float], link: Callable[[Version], tuple[bytes | None, int]]) -> Set[bytes]:
+        waiting = set(starts)
+        while waiting:
+            ensure(waiting)
+            links = [(starts[key], *link(version)) for key in waiting for version in known[key]]
+            waiting = set()
+            for start, other, time in links:
+                if other is not None and start <= time < starts.get(other, math.inf):
+                    starts[other] = time
+                    waiting.add(other)
+        return starts.keys()
+
+    ensure(keys)
+    changed = {
+        key: min((one.timestamp for one in known[key] if one.origin == Origin.NEW), default=-math.inf) for key in keys
+    }
+    affected = reach(changed, lambda version: (version.new_key, version.timestamp))
+    reach(dict.fromkeys(affected, -math.inf), lambda version: (version.old_key, -version.timestamp))
+    return affected
 
 
 @dataclass(slots=True)
@@ -87,9 +123,9 @@ class Histories:
         lineage, missing, seen = Lineage([version]), set(version.unavailable or ()), {version.record}
         while missing:
             previous = self._previous(version)
+            lineage.is_provisional |= version.old_key is not None
             if version.old_key is not None and (previous is None or previous.action == Action.DELETE):
                 lineage.versions += [previous] if previous else []
-                lineage.is_provisional = True
                 previous = self._before_key_change(version, version.old_key)
             lineage.is_provisional |= previous is None or previous.partition != version.partition
             if previous is None or previous.record in seen:

@@ -6,7 +6,6 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from itertools import pairwise
 from typing import Final
 
 import numpy as np
@@ -187,20 +186,30 @@ def _truncations(table: TopicTable, staged: Iterable[Staged]) -> Truncations:
 
 
 def _resolve(resolver: Resolver, staged: Sequence[Staged], tasks: Tasks) -> list[Resolved]:
+    ranges = _key_ranges(resolver.sources, staged, tasks.width)
+    tasks = tasks if len(ranges) > 1 else IN_PROCESS
+    works = (partial(replace(resolver, sources=_within(resolver.sources, keys)).resolve_range, keys) for keys in ranges)
+    resolved = list(results(tasks, works))
+    linked = {key for one in resolved for key in one.linked}
+    if any(one.truncations for one in staged):
+        resolved += results(tasks, [partial(resolver.resolve_truncated, linked)])
+    elif linked:
+        resolved += results(tasks, [partial(resolver.resolve_linked, linked)])
+    return resolved
+
+
+def _key_ranges(sources: Sequence[Source], staged: Sequence[Staged], width: int) -> list[KeyRange]:
+    """Divide the keys into ranges with equally many changes: enough to bound a task's memory, and to share the search
+    of a large table among ``width`` tasks."""
     samples = sorted((key, one.count / len(one.samples)) for one in staged for key in one.samples)
     if not samples:
         return []
-
-    def within(keys: KeyRange) -> Resolver:
-        return replace(resolver, sources=[one for one in resolver.sources if keys.overlaps(one.key_min, one.key_max)])
-
-    rows = sum(one.rows for one in within(KeyRange(samples[0][0], samples[-1][0] + b"\0")).sources)
+    rows = sum(one.rows for one in _within(sources, KeyRange(samples[0][0], samples[-1][0] + b"\0")))
     totals = np.cumsum([weight for _, weight in samples])
-    count = max(int(totals[-1]) // _TASK_CHANGES_MAX + 1, min(rows // _TASK_ROWS + 1, tasks.width))
-    starts = {b"", *(samples[n][0] for n in np.searchsorted(totals, np.arange(1, count) * totals[-1] / count))}
-    ranges = [KeyRange(start or b"", end) for start, end in pairwise([*sorted(starts), None])]
-    tasks = tasks if count > 1 else IN_PROCESS
-    resolved = list(results(tasks, (partial(within(keys).resolve_range, keys) for keys in ranges)))
-    if linked := {key for one in resolved for key in one.linked}:
-        resolved += results(tasks, [partial(resolver.resolve_linked, linked)])
-    return resolved
+    count = max(int(totals[-1]) // _TASK_CHANGES_MAX + 1, min(rows // _TASK_ROWS + 1, width))
+    starts = sorted({b"", *(samples[n][0] for n in np.searchsorted(totals, np.arange(1, count) * totals[-1] / count))})
+    return list(map(KeyRange, starts, [*starts[1:], None]))
+
+
+def _within(sources: Iterable[Source], keys: KeyRange) -> list[Source]:
+    return [one for one in sources if keys.overlaps(one.key_min, one.key_max)]

@@ -17,7 +17,7 @@ from pyiceberg.manifest import DataFile
 from raylog.tables.changes import ACTION, NEW_KEY, OLD_KEY, ROW_KEY, UNAVAILABLE, Action
 from raylog.tables.target import Target
 from raylog.tables.upserts import journal
-from raylog.tables.upserts.inheritance import Histories, Lineage, Version, as_versions
+from raylog.tables.upserts.inheritance import Histories, Lineage, Version, as_versions, follow_key_changes
 from raylog.tables.upserts.parquet import field_id, reading, write_rows
 from raylog.tables.upserts.versions import (
     KeyRange,
@@ -30,6 +30,7 @@ from raylog.tables.upserts.versions import (
     last_of_each,
     latest,
     numbers,
+    truncated,
 )
 
 T = TypeVar("T")
@@ -79,17 +80,29 @@ class Resolver:
 
     def resolve_linked(self, keys: Set[bytes]) -> Resolved:
         """Inherit values for ``keys``, and for the keys that key changes connect them with."""
-        found, seen = [], set[bytes]()
-        while keys:
-            wanted = KeySet(pa.array(keys, pa.large_binary()))
-            more = pa.concat_tables([find(self.target.io, self.sources, wanted, [Origin.NEW]), self._committed(wanted)])
-            found.append(more)
-            seen |= keys
-            keys = {key for name in (OLD_KEY, NEW_KEY) for key in more[name].drop_null().to_pylist()} - seen
+        found = []
+
+        def load(more: Set[bytes]) -> list[Version]:
+            wanted = KeySet(pa.array(more, pa.large_binary()))
+            found.extend([find(self.target.io, self.sources, wanted, [Origin.NEW]), self._committed(wanted)])
+            return as_versions(pa.concat_tables(found[-2:]))
+
+        affected = pa.array(follow_key_changes(keys, load), pa.large_binary())
         versions, resolved = pa.concat_tables(found), Resolved()
-        is_mine = latest(versions, self.truncations) & _has_key(versions, _linked_keys(versions))
+        is_mine = latest(versions, self.truncations) & _has_key(versions, affected)
+        is_mine &= _has_key(versions, _linked_keys(versions))
         self._inherit(versions, versions.filter(is_mine), resolved)
         return resolved
+
+    def resolve_truncated(self, keys: Set[bytes]) -> Resolved:
+        """Extend ``resolve_linked`` to the key changes in the journal. One that was read before an earlier truncation
+        may have inherited from a row that no longer existed."""
+        linked = set(keys)
+        for source in (one for one in self.sources if one.origin == Origin.JOURNAL):
+            with reading(self.journal.io, source.path) as reader:
+                for _, batch in reader.batches(pa.schema(map(source.schema.field, (ROW_KEY, OLD_KEY)))):
+                    linked.update(batch.drop_null()[ROW_KEY].to_pylist())
+        return self.resolve_linked(linked) if linked else Resolved()
 
     def _committed(self, keys: KeySet) -> pa.Table:
         """Return the versions in the table and its journal. After a crash, the journal may be ahead of the table."""
@@ -105,13 +118,13 @@ class Resolver:
 
     def _inherit(self, versions: pa.Table, winners: pa.Table, resolved: Resolved) -> None:
         """Write the rows of the ``winners`` that inherit values, and the journal entries that later commits need."""
-        histories = Histories(as_versions(versions))
+        histories = Histories(as_versions(versions.filter(~truncated(versions, self.truncations))))
         lineages: list[Lineage] = []
         kept: list[Version] = []
         for winner in as_versions(winners.sort_by(ROW_KEY)):
             kept += histories.left_behind(winner)
             lineage = histories.lineage(winner)
-            if lineage.versions[0].unavailable and any(one.origin != Origin.JOURNAL for one in lineage.versions):
+            if lineage.versions[0].unavailable:
                 lineages.append(lineage)
                 # A row that is already in the journal is rebuilt from there, so its lineage must stay complete.
                 if lineage.is_provisional or winner.origin == Origin.TABLE:

@@ -62,8 +62,11 @@ async def test_what_needs_the_newer_version_waits_for_the_end_of_the_upgrade(clu
     assert (await written(cluster)).keys() == {METADATA_VERSION_MIN, METADATA_VERSION}
 
 
-async def test_a_setting_that_the_earlier_version_cannot_parse_waits_for_the_end_of_the_upgrade(earlier):
-    topic = NewTopic(name="orders", partitions=1, replication_factor=1, configs={"raylog.produce.path": "auto"})
+@pytest.mark.parametrize(
+    "configs", [{"raylog.produce.path": "auto"}, {"raylog.table.mode": "upsert"}, {"raylog.table.transform": "none"}]
+)
+async def test_a_setting_that_the_earlier_version_cannot_parse_waits_for_the_end_of_the_upgrade(earlier, configs):
+    topic = NewTopic(name="orders", partitions=1, replication_factor=1, configs=configs)
     [refused] = await earlier.create_topics([topic])
     assert "raylog upgrade finish" in refused.error_message
     await earlier.finish_upgrade()

@@ -1,5 +1,7 @@
 """An upsert table ends with the same rows, however its changes are divided among tasks and commits."""
 
+from unittest.mock import patch
+
 import pyarrow as pa
 import pytest
 from pyiceberg.types import LongType, StringType
@@ -88,6 +90,25 @@ def test_a_row_is_kept_for_a_key_change_in_its_keys_old_partition(table):
     table.commit(table.put(1, 1, b="another row"))
     table.commit(*late)
     assert table.rows() == {1: {"b": "another row"}, 2: {"b": "large"}}
+
+
+def test_an_update_does_not_follow_the_key_changes_of_other_rows(table):
+    table.commit(*(table.put(key, b=str(key)) for key in range(30)))
+    shift = []
+    for key in reversed(range(30)):
+        shift += table.delete(key, new_key=key + 1), table.put(key + 1, old_key=key, b=SAME)
+    table.commit(*shift)
+    with patch.object(resolving, "KeySet", wraps=resolving.KeySet) as searches:
+        table.commit(table.put(15, b=SAME))
+    assert searches.call_count == 3
+    assert table.rows() == {key + 1: {"b": str(key)} for key in range(30)}
+
+
+def test_a_key_change_does_not_inherit_from_a_row_whose_truncation_is_read_later(table):
+    first, late = table.put(2, b="truncated"), table.truncate(1)
+    table.commit(first, table.put(1, b="large"), table.delete(1, new_key=2), table.put(2, old_key=1, b=SAME))
+    table.commit(late)
+    assert table.rows() == {2: {"b": "large"}}
 
 
 def test_a_provisional_value_is_corrected_and_outlives_the_journal(table):
