@@ -15,6 +15,7 @@ import re
 from collections.abc import Iterable, Iterator, Mapping, Set
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
+from uuid import uuid4
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -135,12 +136,14 @@ class TopicTable:
         """Create an empty Iceberg table for the topic ``owner``, and its namespace if needed. Raises RetryError if
         another writer has just created the table.
 
-        If the catalog's warehouse is a URL, the table's directory name includes the topic id, so that no other table
-        has used it. Otherwise the catalog chooses the location.
+        If the catalog's warehouse is a URL, the table gets a unique directory, because maintenance would delete the
+        files of a renamed predecessor. Otherwise the catalog chooses the location.
         """
         properties = {**_PROPERTIES, **owner.properties, _OFFSETS: "{}"}
         warehouse = catalog.properties.get("warehouse", "").rstrip("/")
-        location = f"{warehouse}/{'/'.join(identifier)}-{owner.topic_id}" if "://" in warehouse else None
+        location = (
+            f"{warehouse}/{'/'.join(identifier)}-{uuid4().hex[:8]}-{owner.topic_id}" if "://" in warehouse else None
+        )
         try:
             try:
                 return cls(catalog.create_table(identifier, schema, location, properties=properties))
