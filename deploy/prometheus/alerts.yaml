@@ -88,6 +88,41 @@ groups:
           summary: "Iceberg tables that cannot be written: {{ $value }}"
           description: Run 'raylog doctor' to list them with the reasons.
 
+      - alert: RaylogTablesHoldRecords
+        # Raise the threshold if a topic's raylog.table.delay.ms is longer.
+        expr: >-
+          max by (job, namespace)
+          (raylog_controller_tables_held_bytes > 0 and raylog_controller_tables_behind_seconds > 900)
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "An Iceberg table is behind, and topics hold {{ $value | humanize1024 }}B for their tables"
+          description: >-
+            Retention and log cleaning wait for a topic's table. Run 'raylog doctor' to find the table and the cause.
+            The topic setting raylog.table.hold.bytes limits the bytes, at the price of gaps in the table.
+
+      - alert: RaylogTablesRejectRecords
+        # The range bridges the time in which a restarted controller has not opened the tables yet.
+        expr: max by (job, namespace) (max_over_time(raylog_controller_tables_rejected_records[3m])) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "Records that Iceberg tables have rejected: {{ $value }}"
+          description: >-
+            Run 'raylog doctor' for the topics and reasons. Fix the cause and run 'raylog topics retry-rejected', or
+            delete the rows from the table of rejected records.
+
+      - alert: RaylogTableGap
+        expr: >-
+          min by (job, namespace)
+          (raylog_node_time_seconds - max_over_time(raylog_controller_tables_last_gap_time_seconds[3m])) < 900
+        labels:
+          severity: warning
+        annotations:
+          summary: A topic has removed records before its Iceberg table had them
+          description: Run 'raylog doctor' for the topic and the offsets. It reports a gap for a week.
+
       - alert: RaylogStandbyStalled
         expr: >-
           max by (job, namespace)

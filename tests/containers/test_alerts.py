@@ -8,6 +8,7 @@ import json
 import re
 import subprocess
 import textwrap
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from random import Random
 from unittest.mock import patch
@@ -19,14 +20,14 @@ from kio.schema.errors import ErrorCode
 from raylog.bucket.source import Source
 from raylog.bucket.split_reader import SplitReader
 from raylog.leader.write.produce import ProduceRequests
-from raylog.model.admin import Move
+from raylog.model.admin import ConfigAlteration, ConfigChange, Move
+from raylog.model.runtime.clock import SystemClock
 from raylog.model.runtime.logs import role_logger
 from raylog.tables.catalog import open_catalog
 from raylog.tables.rounds import TableRound
 from tests.containers.scraped_cluster import SCRAPE_S, simulate
 from tests.deploy.manifests import DEPLOY
 from tests.sim import kafka
-from tests.sim.bucket import BucketClient
 
 _RULES = DEPLOY / "prometheus" / "alerts.yaml"
 _OUTAGE = ("RaylogOfflinePartitions", "RaylogLeaderProcessesDown")
@@ -204,30 +205,59 @@ async def a_consumer_stops(site):
     await site.expect(within_s=45)
 
 
-@fires("RaylogTablesFailing")
-async def the_catalog_is_misconfigured(site):
-    async def write_tables(topics):
-        """Stands in for the Ray task."""
+def write_tables(site, cluster, properties):
+    """Let the controller write tables. A thread stands in for the Ray task, while virtual time stands still."""
+
+    async def task(topics):
         catalog, namespace = open_catalog(f"file://{site.folder}", properties)
-        store = BucketClient(cluster.bucket)
-        tools = {"clock": site.clock, "rng": Random(1), "limits": cluster.shape.limits.log}
-        source, reader = Source(store, **tools), SplitReader(store, **tools)
+        tools = {"clock": SystemClock(), "rng": Random(1), "limits": cluster.shape.limits.log}
+        source, reader = Source(cluster.bucket.objects, **tools), SplitReader(cluster.bucket.objects, **tools)
         with catalog:
             await source.refresh()
             tables = TableRound(catalog, namespace, source, reader, clock=site.clock, log=role_logger("tables"))
-            async for topic, outcome in tables.run(topics):
-                if outcome is not None:
-                    yield topic, outcome
+            return [(topic, outcome) async for topic, outcome in tables.run(topics) if outcome is not None]
 
-    properties = {}
-    cluster, _ = await healthy(site, topic_configs={"raylog.table": "iceberg"})
-    cluster.controller.run(cluster.controller.role.tables.run(write_tables))
+    async def outcomes(topics):
+        with ThreadPoolExecutor() as thread:
+            results = thread.submit(asyncio.run, task(topics)).result()
+        for result in results:
+            yield result
+
+    cluster.controller.run(cluster.controller.role.tables.run(outcomes))
+
+
+@fires("RaylogTablesFailing", "RaylogTablesHoldRecords", "RaylogTableGap")
+async def the_catalog_is_misconfigured_and_held_records_are_deleted(site):
+    cluster, client = await healthy(site, topic_configs={"raylog.table": "iceberg"})
+    write_tables(site, cluster, properties := {})
     await site.expect()
     assert site.latest("raylog_controller_tables_failing") == [0]
     properties["type"] = "misspelt"
+    assert await write(site, client) and await write(site, client)
     await site.expect("RaylogTablesFailing", within_s=375)
+    await site.expect("RaylogTablesFailing", "RaylogTablesHoldRecords", within_s=570)
+    assert await kafka.delete_records(client, kafka.Part("events", 0), 2) == (ErrorCode.none, 2)
     properties.clear()
-    await site.expect(within_s=30)
+    await site.expect("RaylogTableGap", within_s=45)
+    assert site.latest("raylog_controller_tables_missed_offsets") == [1]
+    await site.expect(within_s=870)
+    assert site.latest("raylog_controller_tables_held_bytes") == [0]
+
+
+@fires("RaylogTablesRejectRecords")
+async def a_table_has_the_wrong_format_and_the_controller_restarts(site):
+    cluster, _ = await healthy(site, topic_configs={"raylog.table": "iceberg", "raylog.table.schema": "json"})
+    write_tables(site, cluster, {})
+    await site.expect("RaylogTablesRejectRecords", within_s=30)
+    cluster.kill(cluster.controller, restart_s=5)
+    await asyncio.sleep(30)
+    write_tables(site, cluster, {})
+    await asyncio.sleep(30)
+    assert site.latest("raylog_controller_tables_rejected_records") == [1]
+    settings = {"raylog.table.schema": "text", "raylog.table.retry": "1"}
+    changes = tuple(ConfigChange(key=key, op=0, value=value) for key, value in settings.items())
+    await cluster.ask("alter_configs", [ConfigAlteration(resource_type=2, name="events", changes=changes)])
+    await site.expect(within_s=255)
 
 
 @fires("RaylogStandbyStalled")

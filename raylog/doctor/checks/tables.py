@@ -97,7 +97,7 @@ def tables_with_gaps(cluster: ClusterFacts) -> Iterator[Finding]:
         if table.get("last_gap") and (age_s := cluster.now_s - table["last_gap_ms"] / 1000) < _GAP_SHOWN_S:
             yield Finding(
                 severity=Severity.WARNING,
-                what=f"Topic {quoted(table['topic'])} deleted records before its table had them.",
+                what=f"Topic {quoted(table['topic'])} removed records before its table had them.",
                 evidence=f"The gaps cover {count(table['missed_offsets'], 'offset')}. The latest was found "
                 f"{age(max(0, age_s))} ago, and is reported for a week. {table['last_gap']}",
                 advice="DeleteRecords, raylog.table.hold.bytes or a time with the table turned off can cause this. To "
