@@ -1,0 +1,181 @@
+"""A table that the code of ecb4b499 wrote continues with each record once, also through a rollback."""
+
+import json
+import os
+import pickle
+import subprocess
+import sys
+from dataclasses import dataclass
+from types import SimpleNamespace
+
+import pyarrow as pa
+import pytest
+from pyiceberg.schema import index_by_id
+
+from raylog.tables.catalog import open_catalog
+from tests.harness.schema_registry import avro, record_type, schema_registry
+from tests.harness.tables import offsets_in, records
+from tests.released.sources import extract
+from tests.unit.tables import released_writer
+from tests.unit.tables.released_writer import catch_up, opened
+
+pytestmark = pytest.mark.long
+
+PLAIN = record_type(n="int", tags={"type": "map", "values": "long"}, either=["null", "int", "long"])
+EVENTS = record_type(event=[record_type("Deposit", amount="long"), record_type("Withdrawal", amount="long")])
+PAYMENT = record_type(payment=[record_type("Card", number="string"), record_type("Transfer", iban="string")])
+ALIASED = {**record_type(), "fields": [{"name": "count", "type": "int", "aliases": ["n"]}]}
+AVRO = dict(enumerate([PLAIN, EVENTS, PAYMENT, record_type(n="double"), record_type(id="long"), ALIASED], 1))
+PROTOBUF = {11: "userID", 12: "userId", 13: "customer"}
+STOCK = {"type": "object", "properties": {"stock": {"type": "object", "additionalProperties": {"type": "integer"}}}}
+ORDER = {"n": 1, "tags": {"a": 2}, "either": 3}
+INVALID = b"\xff\xff"
+
+
+def registered(number, value):
+    if number in AVRO:
+        return avro(AVRO[number], value, number)
+    return b"\0" + number.to_bytes(4) + (bytes((0, 8, value)) if number in PROTOBUF else json.dumps(value).encode())
+
+
+def connect(name, /, **defaults):
+    fields = [{"type": "int32", "field": "id"}, {"type": "string", "field": "name"}]
+    fields = [field | ({"default": defaults[field["field"]]} if defaults else {}) for field in fields]
+    return {"schema": {"type": "struct", "fields": fields, "optional": False}, "payload": {"id": 1, "name": name}}
+
+
+@dataclass
+class Case:
+    schema: str
+    accepted: list
+    """Values that both versions accept."""
+    formerly_rejected: list
+    """Pairs of a valid value that ecb4b499 rejects, and text that its row must contain."""
+    key: bytes = b"key"
+
+
+CASES = {
+    "bytes": Case("bytes", [b"a", None], []),
+    "text": Case("text", [b"a", None], []),
+    "json": Case(
+        "json",
+        [{"price": 10, "to": {"city": "Ulm"}, "items": [{"n": 1}], "offset": 1, "key_json": 2}],
+        [({"price": 10.5}, "10.5"), ({"to": "Rome"}, "Rome")],
+    ),
+    "connect": Case(
+        "json", [connect("Ada")], [(connect("Bob", id=0, name=""), "Bob")], json.dumps(connect("key")).encode()
+    ),
+    "inline_json": Case(json.dumps(STOCK), [{"stock": {"a": 1}}], [({"stock": {"A": 4711}}, "4711")]),
+    "inline_avro": Case(json.dumps(PLAIN), [avro(PLAIN, ORDER)], []),
+    "json_map": Case(
+        "registry", [registered(20, {"stock": {"a": 1}})], [(registered(20, {"stock": {"A": 4711}}), "4711")]
+    ),
+    "avro": Case(
+        "registry", [registered(1, ORDER), None], [(registered(4, {"n": 1.5}), "1.5")], registered(5, {"id": 7})
+    ),
+    "avro_renamed": Case("registry", [registered(1, ORDER), registered(6, {"count": 4})], []),
+    "avro_unions": Case(
+        "registry",
+        [registered(2, {"event": (kind, {"amount": 5})}) for kind in ("Deposit", "Withdrawal")],
+        [(registered(3, {"payment": {"iban": "DE02"}}), "DE02")],
+    ),
+    "protobuf": Case("registry", [registered(11, 101)], [(registered(12, 102), "102")]),
+    "protobuf_renamed": Case("registry", [registered(11, 101), registered(13, 103)], []),
+}
+
+
+@pytest.fixture(scope="module")
+def lake(tmp_path_factory):
+    sources, folder = tmp_path_factory.mktemp("released"), tmp_path_factory.mktemp("bucket")
+    extract("ecb4b499", sources, "raylog", "actors", "controller", "gateway")
+    environment = os.environ | {"PYTHONPATH": str(sources), "RAYLOG_COMPILED": "0"}
+    with schema_registry() as registry, open_catalog(str(folder), {})[0] as catalog:
+        for number, schema in AVRO.items():
+            registry.add(number, schema)
+        for number, name in PROTOBUF.items():
+            text = f'syntax = "proto3"; message Order {{ int32 {name} = 1; }}'
+            registry.answers[f"/schemas/ids/{number}"] = {"schema": text, "schemaType": "PROTOBUF"}
+        registry.add(20, STOCK, schemaType="JSON")
+        command = [sys.executable, released_writer.__file__, folder, registry.url]
+        with subprocess.Popen(
+            command, cwd=sources, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE
+        ) as writer:
+
+            def released(topic, settings, log, crashes=False):
+                pickle.dump((topic, settings, log, crashes), writer.stdin)
+                writer.stdin.flush()
+                response = writer.stdout.readline()
+                assert response, "the released writer has exited"
+                return response.decode().strip()
+
+            yield SimpleNamespace(catalog=catalog, url=registry.url, released=released)
+
+
+def rows_of(lake, topic):
+    return {row["offset"]: row for row in lake.catalog.load_table(("shop", topic)).scan().to_arrow().to_pylist()}
+
+
+def columns_of(lake, topic):
+    schema = lake.catalog.load_table(("shop", topic)).schema()
+    return {
+        (
+            id_,
+            schema.find_column_name(id_),
+            str(field.field_type) if field.field_type.is_primitive else type(field.field_type),
+        )
+        for id_, field in index_by_id(schema).items()
+    }
+
+
+def cells(value, path=()):
+    """Return the path and value of each non-null leaf of a row, except for its offset and timestamp."""
+    if isinstance(value, dict | list):
+        items = value.items() if isinstance(value, dict) else enumerate(value)
+        return {cell for name, item in items for cell in cells(item, (*path, name))}
+    return set() if value is None or path in (("offset",), ("timestamp",)) else {(path, value)}
+
+
+@pytest.mark.parametrize("topic", CASES)
+def test_a_released_table_continues_and_survives_a_rollback(lake, topic):
+    case, values = CASES[topic], []
+    settings = {"schema": case.schema, "partitioning": "month"}
+    mixed = [*case.accepted, *(value for value, _ in case.formerly_rejected), INVALID]
+
+    def produce(more):
+        values.extend(more)
+        return records(values).set_column(3, "key", pa.array([case.key] * len(values)))
+
+    def rejected_values():
+        rejected = offsets_in(lake.catalog, f"{topic}_rejected")
+        assert sorted(offsets_in(lake.catalog, topic) + rejected) == [(0, offset) for offset in range(len(values))]
+        return [values[offset] for _, offset in rejected]
+
+    def upgrade(request):
+        tables = opened(lake.catalog, lake.url, topic, {**settings, "retry": str(request)})
+        catch_up(tables, produce(mixed))
+        assert tables.retry.run(lambda: True)
+        assert rejected_values() == ([] if topic == "bytes" else [INVALID] * values.count(INVALID))
+        assert columns <= columns_of(lake, topic)
+        for offset, row in rows_of(lake, topic).items():
+            if values[offset] in case.accepted:
+                assert cells(first_rows[values.index(values[offset])]) <= cells(row), "queries find what they found"
+            assert all(text in str(cells(row)) for value, text in case.formerly_rejected if value == values[offset])
+
+    assert not lake.released(topic, settings, produce(case.accepted))
+    assert not lake.released(topic, settings, produce(mixed))
+    assert rejected_values() == ([] if topic == "bytes" else mixed[len(case.accepted) :])
+    columns, first_rows = columns_of(lake, topic), rows_of(lake, topic)
+    assert "crashed" in lake.released(topic, settings, produce(mixed), crashes=True)
+    upgrade(1)
+    assert not lake.released(topic, settings, produce(mixed))
+    assert not [value for value in rejected_values() if value in case.accepted]
+    upgrade(2)
+
+
+def test_the_released_writer_stops_at_an_upsert_table(lake):
+    settings, log = {"schema": "json", "mode": "upsert"}, records([{"n": 1}, {"n": 2}, {"n": 3}])
+    catch_up(opened(lake.catalog, lake.url, "latest", settings), log.slice(0, 1))
+    assert lake.released("latest", settings, log)
+    assert (offsets_in(lake.catalog, "latest"), offsets_in(lake.catalog, "latest_rejected")) == ([(0, 0)], [])
+    catch_up(opened(lake.catalog, lake.url, "latest", settings), log)
+    assert [row["n"] for row in rows_of(lake, "latest").values()] == [3]
