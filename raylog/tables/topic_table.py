@@ -61,6 +61,8 @@ _PROPERTIES: Final = {
     "commit.manifest-merge.enabled": "true",
     "write.metadata.delete-after-commit.enabled": "true",
     "write.metadata.previous-versions-max": "10",
+    # With the default of 2 MiB, dictionaries of unique values take a third of the time, and enlarge the files.
+    "write.parquet.dict-size-bytes": str(128 << 10),
     _SNAPSHOT_AGE: str(_SNAPSHOT_AGE_MS),
 }
 """Default table properties, which keep metadata small despite a snapshot every minute. Users may change them."""

@@ -55,7 +55,8 @@ class WriterSchema(Protocol):
 
 
 SchemaOf = Callable[[bytes], tuple[WriterSchema, int]]
-"""Returns a value's schema and the byte position of its record. Raises MisfitError or RetryError."""
+"""Returns a value's schema and the byte position of its record. Raises MisfitError or RetryError. The result must
+depend only on the bytes before that position."""
 
 
 def widened(present: pa.DataType, declared: pa.DataType, *, is_new: bool = False) -> pa.DataType:

@@ -46,7 +46,7 @@ def by_writer(values: pa.Array, schema_of: SchemaOf) -> tuple[list[Encoded], dic
     misfits: dict[int, str] = {}
     found: dict[WriterSchema, list[Positions]] = {}
     # Prefixes and payloads alternate in an array over the same data.
-    bounds = np.repeat(bytes_of(values)[1], 2)[:-1]
+    bounds: Any = np.repeat(bytes_of(values)[1], 2)[:-1]
     for writer, start, positions in _by_prefix(values, schema_of, misfits):
         found.setdefault(writer, []).append(positions)
         bounds[2 * positions + 1] += start
@@ -108,7 +108,8 @@ def decoded_natively(group: Encoded) -> tuple[list[Decoded], Encoded]:
     decode = getattr(group.writer, "native", None) if native.is_enabled() and count >= _NATIVE_MIN else None
     if decode is None:
         return [], group
-    parts, is_left = [], np.ones(count, bool)
+    parts = []
+    is_left: Any = np.ones(count, bool)
     for first in range(0, count, _PIECE_MAX):
         for indices, values in decode(group.payloads.slice(first, _PIECE_MAX)):
             parts.append(Decoded(group.positions[first + indices], values))
@@ -132,7 +133,7 @@ def decoded_in_python(
         values = pa.concat_arrays(converted(list(objects.values()), to_array, [None], reasons))
         positions = np.fromiter(objects, np.int64)
         misfits.update({int(positions[index]): reason for index, reason in reasons.items()})
-        kept = np.delete(np.arange(len(positions)), list(reasons))
+        kept: Positions = np.delete(np.arange(len(positions)), list(reasons))
         yield Decoded(positions[kept], values.take(kept) if reasons else values)
 
 

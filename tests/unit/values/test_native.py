@@ -9,7 +9,7 @@ import numpy as np
 import pyarrow as pa
 import pytest
 
-from raylog.values.avro_schema import AvroSchema, parse
+from raylog.values.avro_schema import AvroSchema, parse, read_datum
 from raylog.values.column_types import MisfitError
 from raylog.values.exact_avro import ExactAvro
 from raylog.values.native import python_only
@@ -129,6 +129,15 @@ def test_bad_protobuf_values_do_not_reach_ptars():
 )
 def test_an_avro_value_cannot_crash_or_hang_either_decoder(type_, value):
     assert compare(ExactAvro(*parse(record_type(a=type_))), [value, *[b"\0"] * 40])[0] == [0]
+
+
+def test_ordinary_values_of_a_recursive_type_pass_the_limits():
+    fixed, enum = {"type": "fixed", "name": "F", "size": 2}, {"type": "enum", "name": "E", "symbols": ["A"]}
+    schema = record_type(f=fixed, e=enum, n={"type": "array", "items": "null"}, m={"type": "map", "values": "Order"})
+    children = {}
+    for _ in range(30):
+        children = {"child": {"f": b"ab", "e": "A", "n": [None] * 3, "m": children}}
+    assert read_datum(parse(schema)[0], avro(schema, children["child"], 1), 5) == children["child"]
 
 
 def test_one_long_array_takes_a_bounded_number_of_steps():
