@@ -8,7 +8,7 @@ from collections.abc import AsyncGenerator, Collection, Mapping
 from contextlib import nullcontext
 from dataclasses import KW_ONLY, dataclass, field, replace
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from raylog.bucket.log_range import LogRange, log_range
 from raylog.bucket.source import Source
@@ -175,7 +175,7 @@ class TableRound:
         subject = f"{topic.name}-value"
         return SchemaRegistry(
             StoredSchemas(
-                partial(nullcontext, schemas), subject, may_lag=bool(stored.link), key_subject=f"{topic.name}-key"
+                partial[Any](nullcontext, schemas), subject, may_lag=bool(stored.link), key_subject=f"{topic.name}-key"
             )
         )
 

@@ -175,8 +175,8 @@ class TopicTable:
     def target(self) -> Target:
         """The table as tasks need it. It is small, however many snapshots and Kafka partitions there are."""
         properties = {name: value for name, value in self.table.properties.items() if name != _OFFSETS}
-        update = {"snapshots": [], "snapshot_log": [], "metadata_log": [], "refs": {}, "current_snapshot_id": None}
-        update |= {"properties": properties, "schemas": [self.table.schema()]}
+        update: dict[str, Any] = {"snapshots": [], "snapshot_log": [], "metadata_log": [], "refs": {}}
+        update |= {"current_snapshot_id": None, "properties": properties, "schemas": [self.table.schema()]}
         return Target(self.table.metadata.model_copy(update=update), self.table.io)
 
     @contextlib.contextmanager
