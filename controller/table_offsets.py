@@ -14,12 +14,13 @@ from typing import Final
 from raylog.controller.context import Context
 from raylog.controller.leaders.leader_service import registration
 from raylog.controller.metadata.changes import MetadataChanges
+from raylog.controller.metadata.entities import TopicState
 from raylog.controller.metadata.indexes import Trait
 from raylog.model.ids import LeaderId, LogEpoch, TopicId, TopicPartition
 from raylog.model.settings.topic_config import has_table
 from raylog.model.tables import Baseline
 
-_BASELINES_S_MAX: Final = 5.0
+_BASELINES_S_MAX: Final = 15.0
 """How long a new table waits for its baselines. Leaders that are down or run an earlier version report none."""
 _POLL_S: Final = 0.1
 
@@ -59,12 +60,16 @@ class TableOffsets:
             topic = self._metadata.durable.topics.get(topic_id)
             if topic is not None and has_table(topic.configs):
                 if topic_id not in self._tables:
-                    # A leader may have missed that the table was disabled, and still have its earlier offsets.
-                    table = self._tables[topic_id] = _Table(enabled_s=self._clock.monotonic())
-                    self._record(topic_id, table, {})
+                    self._enable(topic)
             elif self._tables.pop(topic_id, None):
                 for leader in self._leaders.values():
                     leader.changed.pop(topic_id, None)
+
+    def _enable(self, topic: TopicState) -> None:
+        new = {number: (0, 0) for number, partition in enumerate(topic.partitions) if not partition.was_led}
+        table = self._tables[topic.topic_id] = _Table(baselines=new, enabled_s=self._clock.monotonic())
+        # A leader may have missed that the table was disabled, and still have its earlier offsets.
+        self._record(topic.topic_id, table, {})
 
     def recorder(self, topic_id: TopicId) -> Callable[[Mapping[int, int]], None]:
         """Return the function that takes all of a table's offsets from a task that starts now. Offsets may decrease,

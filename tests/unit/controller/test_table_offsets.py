@@ -80,6 +80,13 @@ async def test_the_first_baseline_outlasts_a_leader_restart():
     assert await controller.offsets.baselines(ORDERS) == {}
 
 
+async def test_a_new_topic_has_baselines_before_its_leaders_run():
+    controller, topic_id, changes = Restarted(), TopicId(UUID(int=2)), MetadataChanges()
+    controller.state.apply(TopicCreated(topic_id=topic_id, name="b", configs=TABLE, leaders=(1, 2)), changes)
+    controller.offsets.committed(changes)
+    assert await controller.offsets.baselines(topic_id) == {0: (0, 0), 1: (0, 0)}
+
+
 async def test_an_idle_leader_with_held_bytes_is_woken_to_release_them():
     controller = Restarted()
     await controller.sync(0, 0, 2, held=70)
