@@ -52,6 +52,7 @@ def _spelling_without_number(identity: Identity) -> list[Hashable]:
 
 _RULES: Final[Sequence[tuple[_Keys, _Keys]]] = (
     (_number, _number),
+    (_aliases, _original_name),
     (_name_and_reuse, _name_and_reuse),
     (_aliases, _name),
     (_original_name, _aliases),

@@ -145,13 +145,14 @@ def _fastavro() -> Any:
 def _with_known_logical_types(schema: Any) -> Any:
     """Return the schema without unsupported logical types, which the Avro specification tells readers to ignore.
 
-    Decimals are given a private logical type, so that fastavro does not round them.
+    Decimals are given a private logical type, so that fastavro does not round them. Defaults are removed: decoding
+    needs none, and registries hold schemas whose defaults fastavro would refuse.
     """
     if isinstance(schema, list):
         return [_with_known_logical_types(one) for one in schema]
     if not isinstance(schema, Mapping):
         return schema
-    found = {name: one if name == "default" else _with_known_logical_types(one) for name, one in schema.items()}
+    found = {name: _with_known_logical_types(one) for name, one in schema.items() if name != "default"}
     logical = found.pop("logicalType", None)
     if logical == "decimal" and _is_decimal(found):
         found["logicalType"] = DECIMAL

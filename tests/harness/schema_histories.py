@@ -210,7 +210,7 @@ def avro_history(rng, schemas):
     record, names = types.record(0, rng.randint(1, 5)), []
     for version in range(rng.randint(2, 5)):
         type_ = {"type": "enum", "name": "Tracer", "symbols": ["avro_tracer"]}
-        tracer = {"name": f"tracer{version}", "aliases": list(names), "type": type_}
+        tracer = {"name": f"aliased{version}", "aliases": list(names), "type": type_}
         names.append(tracer["name"])
         schema = {**record, "fields": [tracer, *record["fields"]]}
         yield from similar_samples(rng, schemas.add(schema), partial(_avro_value, schema), "avro_tracer")

@@ -13,14 +13,16 @@ pytest.importorskip("pyiceberg")
 from pyiceberg.types import LongType, TimeType, UUIDType
 
 from raylog.model.settings.topic_config import effective
+from raylog.registry.http_client import HttpRegistry
 from raylog.registry.schema import PROTOBUF
 from raylog.tables.column_names import STANDARD
 from raylog.tables.columns import Columns
 from raylog.tables.fit import Part, fit
 from raylog.tables.layout import Layout
 from raylog.tables.topic_tables import TopicTables
+from raylog.values.schema_registry import SchemaRegistry
 from tests.harness.schema_histories import Schemas, message_class, sized, varint
-from tests.harness.schema_registry import avro, record_type
+from tests.harness.schema_registry import avro, record_type, schema_registry
 from tests.harness.tables import OWNER, duckdb_with_iceberg, open_tables, records
 
 DEPOSIT, WITHDRAWAL = record_type("Deposit", amount="long"), record_type("Withdrawal", amount="long")
@@ -191,6 +193,42 @@ def test_avro_fields_are_identified_by_aliases_in_any_order_of_writers(versions)
         topic = Topic()
         cells = {cell for schema, values in order * 2 for cell in topic.avro(schema, **values).items()}
         assert len(cells) == len(dict(cells)) == len({value for _, value in cells})
+
+
+def test_a_field_that_takes_the_name_of_a_removed_one_keeps_its_column():
+    topic = Topic()
+    topic.avro(aliased(a="", b=""), a=1, b=2)
+    assert topic.avro(aliased(b="a"), b=1) == {"a": 1}
+
+
+@pytest.mark.parametrize("name", ["map", "union", "record", "error", "x.int"])
+def test_an_avro_type_may_have_any_name(name):
+    schema = record_type(a=record_type(name, n="int"), b=["int", "string"])
+    topic = Topic()
+    assert topic.write(topic.schemas.add(schema) + b"\2\0\4") == {"a": {"n": 1}, "b": {"int": 2, "string": None}}
+
+
+def test_the_types_of_a_top_level_union_may_be_references():
+    with schema_registry() as server:
+        server.add(1, DEPOSIT, topic="deposit")
+        server.answers["/subjects/deposit/versions/1"] = server.answers["/schemas/ids/1"]
+        references = [{"name": "Deposit", "subject": "deposit", "version": 1}]
+        server.add(2, ["Deposit", record_type(last="Deposit")], references=references)
+        topic = Topic()
+        topic.columns = Columns("registry", SchemaRegistry(HttpRegistry(server.url)))
+        assert topic.write(b"\0\0\0\0\2" + varint(0) + varint(5)) == {"amount": 5}
+        assert topic.write(b"\0\0\0\0\2" + varint(1) + varint(5))["last"] == {"amount": 5}
+
+
+@pytest.mark.parametrize(
+    ("type_", "default"),
+    [(["int", "null"], None), ("int", "none"), ("int", 1.0), ({"type": "int", "name": 5}, 0)],
+)
+def test_a_default_is_irrelevant_to_decoding(type_, default):
+    schema = {**record_type(), "fields": [{"name": "n", "type": type_, "default": default}]}
+    columns = Columns(json.dumps(schema))
+    value = b"\0\2" if isinstance(type_, list) else b"\2"
+    assert columns.rows(records([value]), Layout.of(columns.first)).rows["n"].to_pylist() == [1]
 
 
 @pytest.mark.long
