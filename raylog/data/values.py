@@ -24,6 +24,7 @@ from raylog.model.settings.topic_config import BYTE_ORDER_MARK
 from raylog.values.avro_schema import AvroSchema
 from raylog.values.casts import cast, converted
 from raylog.values.column_types import is_list
+from raylog.values.native.arrays import as_array
 from raylog.values.registered_columns import registered_struct_of
 from raylog.values.schema_registry import with_ids
 from raylog.values.typed_columns import typed_struct_of
@@ -145,7 +146,7 @@ class Values:
         """
         if self._decode is None or "value" not in table.column_names:
             return table, 0
-        values = table["value"].combine_chunks()
+        values = as_array(table["value"])
         named = with_ids(values, table["headers"].combine_chunks()) if self._has_ids else values
         decoded, reasons = self._decode(named)
         misfits = sorted(reasons)

@@ -24,6 +24,7 @@ from raylog.values.column_types import SchemaOf
 from raylog.values.exact_avro import ExactAvro
 from raylog.values.json_groups import JsonGroup, json_groups
 from raylog.values.json_schema import JsonSchema
+from raylog.values.native.arrays import as_array
 from raylog.values.registered import RegisteredJson
 from raylog.values.schema_registry import SchemaRegistry, with_ids
 from raylog.values.variants import as_numpy, only
@@ -157,7 +158,7 @@ class Columns:
         own = {}
         for name in self._own.names:
             wanted = (layout.schema if name in layout.schema.names else self._own).field(name).type
-            own[name] = _cast(name, records[name].combine_chunks(), wanted, {} if name == "key" else misfits)
+            own[name] = _cast(name, as_array(records[name]), wanted, {} if name == "key" else misfits)
         if own["key"].null_count > records["key"].null_count:
             own[_KEY_BYTES] = only(records["key"].combine_chunks(), as_numpy(own["key"].is_null()))
         if (readable := keys.readable()).null_count < len(records):
@@ -202,7 +203,7 @@ class Columns:
 
     def _parts(self, records: pa.Table, layout: Layout, misfits: dict[int, str]) -> list[Part]:
         """Decode the records' values, and add the reason for each failure to ``misfits``."""
-        values = records["value"].combine_chunks()
+        values = as_array(records["value"])
         if self._schema_of is None:
             return _json_parts(
                 np.arange(len(values)), json_groups(values, layout.fields, self._json, is_enforced=True), misfits

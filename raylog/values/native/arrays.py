@@ -10,6 +10,11 @@ _EPOCH: Final = date(1970, 1, 1)
 SECONDS_PER_DAY: Final = 86_400
 
 
+def as_array(column: pa.ChunkedArray) -> pa.Array:
+    """Return a column as one array without an offset. Unlike ``combine_chunks``, this copies only if it must."""
+    return column.chunk(0) if column.num_chunks == 1 and not column.chunk(0).offset else column.combine_chunks()
+
+
 def bytes_of(values: pa.Array) -> tuple[Any, Any]:
     """Return the data of a ``pa.binary()`` array and the bounds of its values, as numpy arrays without a copy."""
     _, bounds, data = values.buffers()
