@@ -1,12 +1,10 @@
 """Decodes record values with schema ids into a dataset's columns. A topic may mix Avro, Protobuf and JSON Schema."""
 
-import json
-from typing import Any, Literal
+from typing import Literal
 
-import numpy as np
 import pyarrow as pa
 
-from raylog.values.column_types import MisfitError, SchemaOf, is_list
+from raylog.values.column_types import SchemaOf
 from raylog.values.json_columns import struct_of
 from raylog.values.registered import RegisteredJson
 from raylog.values.typed_columns import typed_parts
@@ -24,24 +22,6 @@ def registered_struct_of(
 
 
 def _json_part(group: Encoded, known: pa.StructType, misfits: dict[int, str]) -> Decoded:
-    texts: dict[int, bytes] = {}
-    for position, payload in zip(group.positions.tolist(), group.payloads.to_pylist(), strict=True):
-        try:
-            texts[position] = _with_fields(group.writer.read(payload, 0), known)
-        except MisfitError as error:
-            misfits[position] = str(error)
-    values, reasons = struct_of(pa.array(texts.values(), pa.binary()), known, may_grow=False)
-    positions = np.fromiter(texts, np.int64)
-    misfits.update({int(positions[row]): reason for row, reason in reasons.items()})
-    return Decoded(positions, values)
-
-
-def _with_fields(value: Any, fields: pa.StructType) -> bytes:
-    """Encode a parsed value as JSON again, keeping only the fields, at any depth, that occur in ``fields``."""
-
-    def kept(value: Any, type_: pa.DataType) -> Any:
-        if isinstance(value, dict) and pa.types.is_struct(type_):
-            return {field.name: kept(value.get(field.name), field.type) for field in type_}
-        return [kept(each, type_.value_type) for each in value] if isinstance(value, list) and is_list(type_) else value
-
-    return json.dumps(kept(value, fields)).encode()
+    values, reasons = struct_of(group.payloads, known)
+    misfits |= {int(group.positions[row]): reason for row, reason in reasons.items()}
+    return Decoded(group.positions, values)
