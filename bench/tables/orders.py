@@ -2,6 +2,7 @@
 
 import io
 import json
+from base64 import b64encode
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from functools import cache
@@ -15,7 +16,7 @@ from google.protobuf.descriptor_pool import DescriptorPool
 from google.protobuf.message_factory import GetMessageClass
 
 from raylog.registry.parser import SHARED_PARSER
-from raylog.registry.schema import PROTOBUF, Resolved
+from raylog.registry.schema import JSON, PROTOBUF, Resolved
 from tests.harness.schema_registry import record_type, schema_registry
 
 Order = dict[str, Any]
@@ -95,6 +96,44 @@ def _json(order: Order) -> bytes:
     return json.dumps(order, separators=(",", ":")).encode()
 
 
+def _with_map(order: Order) -> bytes:
+    """Key the items by their SKU, as a JSON Schema's ``additionalProperties`` describes."""
+    items = {item["sku"]: {"quantity": item["quantity"], "price": item["price"]} for item in order["items"]}
+    return b"\0\0\0\0\4" + _json({**order, "items": items})
+
+
+def _json_schema(value: Any) -> dict[str, Any]:
+    if isinstance(value, dict):
+        properties = {name: _json_schema(one) for name, one in value.items()}
+        return {"type": "object", "properties": properties, "additionalProperties": False}
+    if isinstance(value, list):
+        return {"type": "array", "items": _json_schema(value[0])}
+    return {"type": {int: "integer", float: "number", bool: "boolean"}.get(type(value), ["string", "null"])}
+
+
+def _connect_schema(value: Any, name: str = "") -> dict[str, Any]:
+    if isinstance(value, dict):
+        fields = [{**_connect_schema(one, name), "optional": True, "field": name} for name, one in value.items()]
+        return {"type": "struct", "fields": fields}
+    if isinstance(value, list):
+        return {"type": "array", "items": _connect_schema(value[0])}
+    if name == "amount":
+        return {"type": "bytes", "name": "org.apache.kafka.connect.data.Decimal", "parameters": {"scale": "2"}}
+    if name == "created_at":
+        return {"type": "int64", "name": "io.debezium.time.Timestamp"}
+    return {"type": {int: "int64", float: "double", bool: "boolean"}.get(type(value), "string")}
+
+
+_JSON_SCHEMA: Final = _json_schema(next(orders(1)))
+_ITEM_MAP: Final = {"type": "object", "additionalProperties": _json_schema({"quantity": 1, "price": 1.0})}
+_CONNECT_SCHEMA: Final = _json(_connect_schema(next(orders(1))))
+
+
+def _connect(order: Order) -> bytes:
+    amount = b64encode(round(order["amount"] * 100).to_bytes(3)).decode()
+    return b'{"schema":%b,"payload":%b}' % (_CONNECT_SCHEMA, _json({**order, "amount": amount}))
+
+
 def _avro(order: Order) -> bytes:
     fastavro.schemaless_writer(written := io.BytesIO(), _AVRO, order)
     return b"\0\0\0\0\1" + written.getvalue()
@@ -123,6 +162,10 @@ class Format(NamedTuple):
 FORMATS: Final[Mapping[str, Format]] = {
     "bytes": Format("bytes", _json),
     "JSON": Format("json", _json),
+    "JSON_schema": Format(json.dumps(_JSON_SCHEMA), _json),
+    "JSON_registry": Format("registry", lambda order: b"\0\0\0\0\3" + _json(order)),
+    "JSON_map": Format("registry", _with_map),
+    "JSON_Connect": Format("json", _connect),
     "Avro": Format("registry", _avro),
     "Protobuf": Format("registry", _protobuf),
 }
@@ -130,10 +173,13 @@ FORMATS: Final[Mapping[str, Format]] = {
 
 @contextmanager
 def registry_url() -> Iterator[str]:
-    """Serve the orders' Avro and Protobuf schemas on a loopback port."""
+    """Serve the orders' schemas on a loopback port."""
     with schema_registry() as registry:
         registry.add(1, _AVRO_SCHEMA)
         registry.answers["/schemas/ids/2"] = {"schema": _PROTO, "schemaType": PROTOBUF}
+        with_map = {**_JSON_SCHEMA, "properties": {**_JSON_SCHEMA["properties"], "items": _ITEM_MAP}}
+        for number, schema in ((3, _JSON_SCHEMA), (4, with_map)):
+            registry.answers[f"/schemas/ids/{number}"] = {"schema": json.dumps(schema), "schemaType": JSON}
         yield registry.url
 
 

@@ -1,12 +1,8 @@
-"""Schema evolution rules: merges a table's column types with the types of new values.
+"""Compares and widens the types of columns, and limits their number."""
 
-A column keeps its type, or is widened where Iceberg allows that. A value that would need any other change is rejected.
-"""
-
-import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from functools import partial
-from typing import Any, Final, NamedTuple, Protocol
+from typing import Any, Final, Protocol
 
 import pyarrow as pa
 
@@ -16,8 +12,6 @@ NESTING_MAX: Final = 50
 """The maximum depth of nested columns."""
 _EXPANDED_TYPES_MAX: Final = 100_000
 """The maximum number of types in an expanded schema. Far above ``FIELDS_MAX``, as a dataset may have more columns."""
-_ESCAPED_CHARACTER: Final = re.compile(r"(^|(?<=\.))\d|[^\w.]")
-"""Matches the characters that Iceberg escapes in a data file's column names: leading digits and special characters."""
 _WIDER: Final = {(pa.int32(), pa.int64()), (pa.float32(), pa.float64())}
 
 
@@ -87,73 +81,20 @@ def _has_more_digits(one: pa.DataType, other: pa.DataType) -> bool:
     return bool(are_decimals and one.scale == other.scale and one.precision > other.precision)
 
 
-def validate_names(fields: pa.StructType) -> pa.StructType:
-    """Return ``fields`` unchanged if they can be a table's columns.
-
-    Raises MisfitError if there are too many, if a name is empty, or if query engines cannot tell two names apart.
-    """
-    found = list(_names(fields))
-    names = [_plain(one.full) for one in found]
-    if sum(not one.is_items for one in found) > FIELDS_MAX:
-        raise MisfitError(f"There are more than {FIELDS_MAX} fields: a schema can say which ones become columns.")
-    short = {_plain(one.short) for one in found if one.short != one.full}
-    with_dots = {name for name, one in zip(names, found, strict=True) if one.has_dot}
-    if len(set(names)) < len(names) or not short.isdisjoint(with_dots):
-        raise MisfitError("Two fields have the same name to engines, which ignore capitals and escape signs.")
-    return fields
-
-
-def _plain(name: str) -> str:
-    return _ESCAPED_CHARACTER.sub(_escaped, name.lower())
-
-
-def _escaped(sign: re.Match[str]) -> str:
-    return f"_{sign[0]}" if sign[0].isdigit() else f"_x{ord(sign[0]):x}"
-
-
-def merge_types(
-    known: pa.DataType, found: pa.DataType, path: str, is_closed: bool, is_fixed: bool = True
-) -> pa.DataType:
-    """Return the column type ``known``, extended to hold values of the type ``found``. Raises MisfitError if it cannot.
-
-    New struct fields are added, or rejected if ``is_closed``. An int64 column may become float64 unless ``is_fixed``.
-    ``path`` names the field in error messages.
-    """
+def check_types(known: pa.DataType, found: pa.DataType, path: str = "") -> None:
+    """Raise MisfitError unless a dataset's column of the type ``known`` takes values of the type ``found``, which has
+    no further fields. ``path`` names the field in the message."""
     if is_empty(found):
-        return known
+        return
     if pa.types.is_struct(known) and pa.types.is_struct(found):
-        return _merge_fields(known, found, path, is_closed)
-    if is_list(known) and is_list(found):
-        element = known.value_field
-        of_items = merge_types(element.type, found.value_type, f"{path}[]", is_closed, _is_fixed(element, is_closed))
-        return known if of_items == element.type else pa.list_(element.with_type(of_items))
-    if pa.types.is_map(known) and pa.types.is_map(found):
-        of_items = merge_types(known.item_type, found.item_type, f"{path}[]", is_closed)
-        return known if of_items == known.item_type else pa.map_(known.key_type, of_items)
-    if not is_fixed and {known, found} == {pa.int64(), pa.float64()}:
-        return pa.float64()
-    if not _accepts(known, found):
+        for field in found:
+            check_types(known.field(field.name).type, field.type, f"{path}.{field.name}".removeprefix("."))
+    elif is_list(known) and is_list(found):
+        check_types(known.value_type, found.value_type, f"{path}[]")
+    elif pa.types.is_map(known) and pa.types.is_map(found):
+        check_types(known.item_type, found.item_type, f"{path}[]")
+    elif not _accepts(known, found):
         raise MisfitError(f"The field '{path}' takes {normalised(known)}, and not {found}.")
-    return known
-
-
-def _merge_fields(known: pa.StructType, found: pa.StructType, path: str, is_closed: bool) -> pa.StructType:
-    fields = {field.name: field for field in known}
-    for field in found:
-        name = f"{path}.{field.name}".removeprefix(".")
-        present = fields.get(field.name)
-        if present is not None:
-            is_fixed = _is_fixed(present, is_closed)
-            fields[field.name] = present.with_type(merge_types(present.type, field.type, name, is_closed, is_fixed))
-        elif not is_empty(field.type):
-            if is_closed:
-                raise MisfitError(f"There is no field '{name}'.")
-            fields[field.name] = pa.field(field.name, without_nulls(field.type))
-    return pa.struct(fields.values())
-
-
-def _is_fixed(field: pa.Field, is_closed: bool) -> bool:
-    return is_closed or field.metadata is not None
 
 
 def _accepts(known: pa.DataType, found: pa.DataType) -> bool:
@@ -200,13 +141,6 @@ def as_found(wanted: pa.DataType, found: pa.DataType) -> pa.DataType:
     return wanted if is_empty(found) else found
 
 
-def without_nulls(found: pa.DataType) -> pa.DataType:
-    """Return the type for a new column: the inferred type ``found``, without fields that held only nulls."""
-    if pa.types.is_struct(found):
-        return _merge_fields(pa.struct([]), found, "", False)
-    return pa.list_(pa.field("element", without_nulls(found.value_type))) if is_list(found) else found
-
-
 def is_empty(found: pa.DataType) -> bool:
     """Return whether a type carries no data: it is null, or a struct, list or map of only such types."""
     if pa.types.is_struct(found):
@@ -214,51 +148,6 @@ def is_empty(found: pa.DataType) -> bool:
     if pa.types.is_map(found):
         return is_empty(found.item_type)
     return bool(pa.types.is_null(found) or (is_list(found) and is_empty(found.value_type)))
-
-
-class _Name(NamedTuple):
-    """A nested field's dotted path in an Iceberg schema, used to detect name collisions.
-
-    A field inside a list or map has two paths: a full one such as ``items.element.id``, and a short one such as
-    ``items.id``.
-    """
-
-    full: str = ""
-    short: str = ""
-    has_dot: bool = False
-    """Whether a dot is part of a field's own name."""
-    is_items: bool = False
-    """Whether the path refers to a list's elements or a map's keys or values, rather than to a field."""
-
-    def of_field(self, name: str) -> "_Name":
-        return _Name(
-            f"{self.full}.{name}".removeprefix("."),
-            f"{self.short}.{name}".removeprefix("."),
-            self.has_dot or "." in name,
-        )
-
-    def of_items(self, name: str, type_: pa.DataType) -> "_Name":
-        short = self.short if pa.types.is_struct(type_) else f"{self.short}.{name}"
-        return _Name(f"{self.full}.{name}", short, self.has_dot, True)
-
-
-def _names(type_: pa.DataType, within: _Name = _Name()) -> Iterator[_Name]:  # noqa: B008  (it never changes)
-    """Yield the paths of all fields, including nested ones. Raises MisfitError if a field's name is empty."""
-    if pa.types.is_struct(type_):
-        for field in type_:
-            if not field.name:
-                raise MisfitError("A field has no name.")
-            name = within.of_field(field.name)
-            yield name
-            yield from _names(field.type, name)
-    elif is_list(type_):
-        items = within.of_items("element", type_.value_type)
-        yield items
-        yield from _names(type_.value_type, items)
-    elif pa.types.is_map(type_):
-        items = within.of_items("value", type_.item_type)
-        yield from (within.of_items("key", type_.key_type), items)
-        yield from _names(type_.item_type, items)
 
 
 def is_list(type_: pa.DataType) -> bool:

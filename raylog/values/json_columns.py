@@ -14,7 +14,7 @@ import pyarrow as pa
 
 from raylog.values import native
 from raylog.values.casts import cast
-from raylog.values.column_types import MisfitError, as_found, is_list, merge_types
+from raylog.values.column_types import MisfitError, as_found, check_types, is_list
 from raylog.values.json_reader import PIECE_SIZE, WHOLE, JsonReader
 from raylog.values.shapes import ANY, with_column
 from raylog.values.variants import as_numpy, collections_of, struct_of_variants
@@ -73,7 +73,7 @@ def _selected(values: pa.Array, wanted: pa.DataType) -> pa.Array:
         return lists.cast(wanted)
     if found not in (pa.bool_(), pa.int64(), pa.float64(), pa.string()):
         raise MisfitError(f"The values are {found}.")
-    merge_types(wanted, found, "", True)
+    check_types(wanted, found)
     return cast(values, wanted, may_round=True)
 
 
@@ -122,7 +122,7 @@ class _Reader:
         fitting: list[dict[str, Any] | None] = []
         for position, one in enumerate(objects, first):
             try:
-                merge_types(self.known, pa.infer_type([one]), "", True)
+                check_types(self.known, pa.infer_type([one]))
                 fitting.append(one)
             except _MISFITS as error:
                 self.misfits[position] = str(error)
@@ -156,7 +156,7 @@ class _Reader:
         if pa.types.is_null(found):
             return pa.nulls(len(objects), self.known)
         _check_numbers(objects, found)
-        merge_types(self.known, found, "", True)
+        check_types(self.known, found)
         return cast(pa.array(objects, as_found(self.known, found)), self.known, may_round=True)
 
 

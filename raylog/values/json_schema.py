@@ -20,8 +20,7 @@ from raylog.values.shapes import ANY, DEPTH_MAX, Shape, with_column
 _STEPS_MAX: Final = 100
 """The longest chain of references to follow. Longer chains are treated as cycles."""
 _FIXED: Final = {"raylog.fixed": "true"}
-"""Arrow field metadata for types that a JSON Schema declares. Type inference never changes a field that has any
-metadata, which also covers the fields of an existing table."""
+"""Marks the fields that a JSON Schema declares in a dataset's schema."""
 _TYPES: Final[Mapping[object, pa.DataType]] = {
     ("string", "date-time"): pa.timestamp("us", tz="UTC"),
     ("string", "date"): pa.date32(),

@@ -51,6 +51,7 @@ class Shredder:
         self._shape = shape
         self._root: Shredder = parent._root if parent else self
         self._depth: int = parent._depth + 1 if parent else 0
+        self._may_nest = self._depth < DEPTH_MAX or bool(shape.fields or shape.items)
         self._new_fields = 0
         """At the root, the number of fields at any depth that the shape lacks."""
         self._kinds: Counter[type] = Counter()
@@ -91,7 +92,7 @@ class Shredder:
                 {"key": one[0], "value": one[1]} if type(one) is list and len(one) == 2 else one for one in values
             ]
         kinds = set(map(type, values))
-        if kinds in ({dict}, {list}) and self._depth < DEPTH_MAX:
+        if kinds in ({dict}, {list}) and self._may_nest:
             return self._of_kind(kinds.pop(), values)
         kinds.discard(NoneType)
         if not kinds:
@@ -116,7 +117,7 @@ class Shredder:
         """Return the Python type that stands for the value's column type. ``Verbatim`` stands for JSON text."""
         kind: type = type(value)
         if kind is dict or kind is list:
-            return kind if self._depth < DEPTH_MAX else Verbatim
+            return kind if self._may_nest else Verbatim
         if kind is str:
             return str if value.isascii() or not _SURROGATE.search(value) else Verbatim
         if kind is int:

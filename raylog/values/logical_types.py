@@ -2,7 +2,7 @@
 
 A value that its column cannot hold stays in a second variant. Two kinds of values are in both variants, because the
 column holds an approximation that still sorts correctly: PostgreSQL's ``infinity``, which becomes the first or last
-instant that query engines support, and Debezium's integers with nanoseconds.
+instant that query engines support, and Debezium's timestamps in nanoseconds.
 """
 
 import binascii
@@ -29,12 +29,13 @@ _UNSCALED_BYTES_MAX: Final = 1 << 16
 """Enough for PostgreSQL's longest numbers. Converting them to text takes quadratic time."""
 _LOCAL: Final = pa.timestamp("us")
 _ZONED: Final = pa.timestamp("us", tz="UTC")
-_TIME: Final = pa.time64("us")
+_TIME: Final = pa.string()
+"""Times of day are text, because Spark cannot read a table with a ``time`` column."""
 _DAY_US: Final = 86_400_000_000
 _DAYS: Final = (-719_162, 2_932_896)
 """The years 1 to 9999, which query engines and Python support, in days since 1970."""
 _INSTANTS: Final = (_DAYS[0] * _DAY_US, (_DAYS[1] + 1) * _DAY_US - 1)
-_RANGES: Final = {pa.date32(): _DAYS, _TIME: (0, _DAY_US - 1), _LOCAL: _INSTANTS, _ZONED: _INSTANTS}
+_RANGES: Final = {pa.date32(): _DAYS, _LOCAL: _INSTANTS, _ZONED: _INSTANTS}
 _INFINITE: Final = 9_223_372_036_825_200_000
 """Debezium's infinite timestamps are at least this far from zero."""
 _INFINITE_DAYS: Final = (-2_147_472_691, -2_147_472_692)
@@ -66,7 +67,6 @@ LOGICAL_TYPES: Final = {
     "io.debezium.time.Time": LogicalType(_TIME, factor=1_000),
     "io.debezium.time.MicroTime": LogicalType(_TIME),
     "io.debezium.time.NanoTime": LogicalType(_TIME, divisor=1_000),
-    "io.debezium.time.IsoTime": LogicalType(_TIME),
     "io.debezium.time.Timestamp": LogicalType(_LOCAL, factor=1_000),
     "io.debezium.time.MicroTimestamp": LogicalType(_LOCAL),
     "io.debezium.time.NanoTimestamp": LogicalType(_LOCAL, divisor=1_000),
@@ -94,6 +94,8 @@ def scalar_variants(values: pa.Array, shape: Shape) -> list[pa.Array]:
         return _written_times(values, shape)
     if wanted in _RANGES and pa.types.is_integer(found) and shape.encoding:
         return _counted_times(values, LOGICAL_TYPES[shape.encoding])
+    if pa.types.is_integer(found) and shape.encoding.endswith("Time"):
+        return [_times_of_day(values, LOGICAL_TYPES[shape.encoding])]
     if is_text and shape.encoding == "bytes":
         return each_converted(values, _bytes, wanted)
     if is_text and shape.encoding in ("float", "double"):
@@ -195,13 +197,23 @@ def _counted_times(values: pa.Array, logical: LogicalType) -> list[pa.Array]:
     return [*_with_infinity(made, is_first, is_last), *([only(values, is_kept)] if is_kept.any() else [])]
 
 
+def _times_of_day(values: pa.Array, logical: LogicalType) -> pa.Array:
+    """Format times as ``13:05:00.000000``. PostgreSQL also has 24:00, and MySQL anything within 839 hours of zero."""
+    given = values.cast(pa.int64()).fill_null(0).to_numpy()
+    seconds, fraction = np.divmod(np.abs(given).astype(np.uint64), 10**6 * logical.divisor // logical.factor)
+
+    def padded(numbers: Any, width: int = 2) -> pa.Array:
+        return pc.ascii_lpad(pa.array(numbers).cast(pa.string()), width, "0")
+
+    clock = pc.binary_join_element_wise(padded(seconds // 3600), padded(seconds // 60 % 60), padded(seconds % 60), ":")
+    digits = padded(fraction * logical.factor, 6 if logical.divisor == 1 else 9)
+    return pc.binary_join_element_wise(pc.if_else(pc.less(values, 0), "-", ""), clock, ".", digits, "")
+
+
 def _written_times(texts: pa.Array, shape: Shape) -> list[pa.Array]:
     wanted: Any = shape.scalar
     plain = pc.ascii_rtrim(texts, "Z") if shape.encoding and wanted != _ZONED else texts
-    if wanted == _TIME:
-        made = _parsed(pc.binary_join_element_wise("1970-01-01T", plain, ""), _LOCAL).cast(_TIME)
-    else:
-        made = _parsed(plain, wanted)
+    made = _parsed(plain, wanted)
     counts, (first, last) = _counts(made), _RANGES[wanted]
     made = only(made, (counts >= first) & (counts <= last))
     if not shape.encoding or made.null_count == texts.null_count:

@@ -12,7 +12,7 @@ import numpy as np
 import pyarrow as pa
 
 from raylog.values.casts import cast, converted
-from raylog.values.column_types import MisfitError, SchemaOf, as_found, is_list, merge_types
+from raylog.values.column_types import MisfitError, SchemaOf, as_found, check_types, is_list
 from raylog.values.writer_groups import Decoded, Encoded, by_writer, decoded_in_python, decoded_natively, in_rows
 
 
@@ -38,7 +38,7 @@ def typed_parts(groups: Iterable[Encoded], known: pa.StructType, misfits: dict[i
     for group in groups:
         written = as_found(known, group.writer.fields)
         try:
-            merge_types(known, written, "", True)
+            check_types(known, written)
         except MisfitError as error:
             misfits.update(dict.fromkeys(group.positions.tolist(), str(error)))
             continue

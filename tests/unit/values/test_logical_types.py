@@ -1,7 +1,7 @@
 """Kafka Connect's and Debezium's logical types become column types, and a value that has none is kept beside them."""
 
 import base64
-from datetime import UTC, date, datetime, time
+from datetime import UTC, date, datetime
 from decimal import Decimal
 
 import pyarrow as pa
@@ -47,10 +47,10 @@ def unscaled(number):
         (debezium("Date"), -2147472691, [date.min, "-infinity"]),
         (debezium("IsoDate"), "2024-02-29Z", [date(2024, 2, 29)]),
         (debezium("IsoDate"), "2100-02-29Z", [None, "2100-02-29Z"]),
-        (debezium("Time"), 1_500, [time(0, 0, 1, 500_000)]),
-        (debezium("MicroTime"), 86_400_000_000, [None, 86_400_000_000]),
-        (debezium("NanoTime"), 2_000, [time(0, 0, 0, 2)]),
-        (debezium("IsoTime"), "10:11:30.5Z", [time(10, 11, 30, 500_000)]),
+        (debezium("Time"), 61_500, ["00:01:01.500000"]),
+        (debezium("MicroTime"), 86_400_000_000, ["24:00:00.000000"]),
+        (debezium("MicroTime"), -838 * 3_600_000_000 - 1, ["-838:00:00.000001"]),
+        (debezium("NanoTime"), 2_001, ["00:00:00.000002001"]),
         (debezium("Timestamp"), NOON_S * 10**3, [NOON]),
         (debezium("Timestamp"), -9223372036832400000, [datetime.min, "-infinity"]),
         (debezium("MicroTimestamp"), NOON_S * 10**6, [NOON]),

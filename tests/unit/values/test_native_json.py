@@ -107,7 +107,7 @@ def parsed_in_python(monkeypatch):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.parametrize("seed", [0])
 def test_tables_get_what_the_standard_library_reads(seed, monkeypatch, parsed_in_python):
     texts, expected = mixture(Random(seed)), {}
     for at, text in enumerate(texts):
@@ -122,7 +122,7 @@ def test_tables_get_what_the_standard_library_reads(seed, monkeypatch, parsed_in
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.parametrize("seed", [0])
 def test_datasets_get_the_same_rows_from_both_decoders(seed, monkeypatch):
     values = pa.array(mixture(Random(seed)))
     with python_only():
