@@ -64,7 +64,7 @@ class JsonReader:
                     continue
                 pause, declined = min(declined**2 // 2, _PAUSE_MAX), declined + 1
             yield from self._shredded(texts[piece], positions[piece])
-            usual = self.shredder.usual_type
+            usual = self.shredder.usual_type(allows_any_map=self._check is None)
 
     def _shredded(self, texts: pa.Array, positions: Any) -> Iterator[Decoded]:
         values, misfits = parsed(texts, is_exact=self._is_exact)

@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import replace
 from decimal import Decimal
+from functools import partial
 from itertools import chain, repeat
 from types import NoneType
 from typing import Any, Final
@@ -54,19 +55,26 @@ class Shredder:
         self._may_nest = self._depth < DEPTH_MAX or bool(shape.fields or shape.items)
         self._new_fields = 0
         """At the root, the number of fields at any depth that the shape lacks."""
+        self._ids_seen: set[str] = set()
+        """The first ids, which help to recognise those of a later, smaller piece."""
         self._kinds: Counter[type] = Counter()
         self._fields: dict[str, Shredder] = {}
         self._items: Shredder | None = None
         self._map_values = Shredder(shape.values, self) if parent and shape.values and not shape.fields else None
 
-    @property
-    def usual_type(self) -> pa.DataType:
-        """The type that most values have had so far, with null in place of what Arrow's parser cannot read."""
+    def usual_type(self, *, allows_any_map: bool) -> pa.DataType:
+        """Return the type that most values have had so far, with null in place of what Arrow's parser cannot read.
+
+        Unless ``allows_any_map``, that includes the maps that no schema declares.
+        """
+        inner = partial(Shredder.usual_type, allows_any_map=allows_any_map)
         kind = max(self._kinds, key=self._kinds.__getitem__, default=NoneType)
         if kind is dict and not self._map_values:
-            return pa.struct({name: field.usual_type for name, field in self._fields.items()})
+            return pa.struct({name: inner(field) for name, field in self._fields.items()})
+        if kind is dict and self._map_values and (allows_any_map or self._map_values._shape.is_declared):
+            return pa.map_(pa.string(), inner(self._map_values))
         if kind is list and self._items:
-            return pa.list_(self._items.usual_type)
+            return pa.list_(inner(self._items))
         if kind is int and float in self._kinds:
             return pa.float64()
         return _SCALARS[kind] if kind in (bool, int, float, str) else pa.null()
@@ -147,7 +155,8 @@ class Shredder:
         if not names <= self._fields.keys():
             uses = Counter(chain.from_iterable(objects))
             ids = self._ids(uses, len(objects))
-            if ids == names and self._depth and not self._fields and not self._shape.fields:
+            self._ids_seen = self._ids_seen or ids
+            if names and ids >= names and self._depth and not self._fields and not self._shape.fields:
                 self._map_values = Shredder(ANY, self)
                 return _maps(objects, self._map_values)
             self._add_fields([name for name in uses if name not in ids and name not in self._fields])
@@ -156,7 +165,7 @@ class Shredder:
     def _ids(self, uses: Counter[str], object_count: int) -> set[str]:
         """Return the new keys that seem to be data. ``uses`` counts the objects that have each key."""
         known = {*self._fields, *(self._shape.fields or ())}
-        names = known.union(uses)
+        names = known.union(uses, self._ids_seen)
         if len(names) * object_count <= _SPARSE * uses.total():
             return set()
         numbered = set(filter(_DIGIT.search, names))

@@ -5,6 +5,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from pyarrow.json import ParseOptions, ReadOptions, read_json
 
+from raylog.values.native.json_maps import MapsAsArrays, without_maps
+
 
 def objects_of(texts: pa.Array, fields: pa.StructType) -> pa.StructArray | None:
     """Decode binary values, or return None unless each is one object that has only these fields and types.
@@ -13,11 +15,23 @@ def objects_of(texts: pa.Array, fields: pa.StructType) -> pa.StructArray | None:
     each value yields an error or at least one row, so the number of rows reveals any value with several objects.
     """
     lines = pc.binary_join_element_wise(b'{"v":', texts, b"}\n", b"")
-    table = _read(lines.buffers()[2][: lines.total_values_length], pa.schema({"v": fields}), "error")
-    if table is None or len(table) != len(texts) or table["v"].null_count:
+    data, plain = lines.buffers()[2][: lines.total_values_length], without_maps(fields)
+    if plain == fields:
+        return _objects(data, fields, len(texts))
+    try:
+        maps = MapsAsArrays(data.to_pybytes(), pa.struct({"v": fields}))
+        found = _objects(pa.py_buffer(maps.text), plain, len(texts))
+        return None if found is None else maps.restored(found, fields)
+    except ValueError:
         return None
-    found = table["v"].combine_chunks()
-    return found if _has_plain_numbers(found) else None
+
+
+def _objects(lines: pa.Buffer, fields: pa.StructType, count: int) -> pa.StructArray | None:
+    table = _read(lines, pa.schema({"v": fields}), "error")
+    if table is None or len(table) != count or table["v"].null_count:
+        return None
+    found = table["v"].chunk(0)
+    return found if len(found) == count and _has_plain_numbers(found) else None
 
 
 def is_json(text: bytes) -> bool:

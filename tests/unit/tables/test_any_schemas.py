@@ -17,6 +17,7 @@ from raylog.tables.portions import write_records
 from raylog.tables.records import next_offsets
 from raylog.tables.topic_tables import TopicTables
 from raylog.values.writer_groups import by_writer, decoded
+from tests.harness.json_values import json_history
 from tests.harness.schema_histories import Schemas, avro_history, protobuf_history
 from tests.harness.tables import OWNER, duckdb_with_iceberg, records
 
@@ -27,7 +28,7 @@ def mixed_history(rng, schemas):
     return [sample for history in HISTORIES if history is not mixed_history for sample in history(rng, schemas)]
 
 
-HISTORIES = [avro_history, protobuf_history, mixed_history]
+HISTORIES = [avro_history, protobuf_history, json_history, mixed_history]
 
 
 def pieces(rng, items, most):
