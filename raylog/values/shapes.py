@@ -60,7 +60,7 @@ def with_column(shape: Shape, column: pa.DataType) -> Shape:
         known = {field.name: with_column(shape.field(field.name), field.type) for field in column}
         return replace(shape, fields={**(shape.fields or {}), **known}, values=None)
     if pa.types.is_map(column):
-        return replace(shape, fields=None, values=with_column(shape.values or ANY, column.item_type))
+        return shape if shape.fields else replace(shape, values=with_column(shape.values or ANY, column.item_type))
     if is_list(column):
         return replace(shape, items=with_column(shape.items or ANY, column.value_type))
     if shape.scalar is None:

@@ -1,4 +1,4 @@
-"""Decodes many Avro or Protobuf values at a time in native code, without a Python object for each.
+"""Decodes many Avro, Protobuf or JSON values at a time in native code, without a Python object for each.
 
 The Python decoders define the results. A native decoder returns exactly the same row for a value, or *declines* it
 because it is damaged or unusual. The Python decoder then accepts or rejects that value.

@@ -132,6 +132,35 @@ def test_datasets_get_the_same_rows_from_both_decoders(seed, monkeypatch):
     assert (list(map(repr, found.to_pylist())), misfits) == (list(map(repr, expected.to_pylist())), reasons)
 
 
+@pytest.mark.long
+@pytest.mark.parametrize("seed", [0])
+def test_maps_are_read_exactly_or_declined(seed):
+    rng, texts = Random(seed), pa.map_(pa.string(), pa.string())
+    fields = pa.struct({"m": texts, "in": pa.list_(pa.struct({"m": pa.map_(pa.string(), texts)}))})
+
+    def some(make=lambda: rng.choice(['"m":{', "\\", "]", None])):
+        return {key: make() for key in rng.sample(["m", "", "é", "},", ":"], rng.randrange(3))}
+
+    def valid():
+        value = {"in": [{"m": some(some)}, {}, None][: rng.randrange(4)], "m": rng.choice([some(), None])}
+        return json.dumps(value, ensure_ascii=False, indent=rng.choice([None, 1])).encode()
+
+    def is_read(*values):
+        if (found := objects_of(pa.array(values), fields)) is not None:
+            assert found.equals(pa.array(map(json.loads, values), fields)), values
+        return found is not None
+
+    assert is_read(*(valid() for _ in range(50)))
+    assert is_read(b"{}")
+    odd = [b"[]", b'{"a":}', b'{"a"}', b'{"a":"b":"c","d"}', b'{"b" "a":}', b'{"a":"b","a":"c"}', b'{"a":"b"]']
+    assert not any(is_read(b'{"m":%b}' % one, b'{"m":%b}' % other) for one, other in product(odd, repeat=2))
+    assert not is_read(rb'{"\u006d":[]}')
+    for _ in range(200):
+        text = bytearray(valid())
+        text[rng.randrange(len(text))] = rng.choice(b'{}[]",:\\\0\n m\xc3')
+        is_read(valid(), bytes(text), valid())
+
+
 def test_malformed_neighbours_cannot_make_up_for_each_other():
     broken = [b'{}}\n{"v":{}', b"{}}\0", b'{"n":', b"1}", b"{", b"{}{}", b""]
     assert [
