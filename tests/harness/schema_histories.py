@@ -235,7 +235,7 @@ _PROTOBUF_NAMES = ["userID", "userId", "b", "b_2", "b_string", "offset", "value"
 def _proto(messages, version):
     text = 'syntax = "proto3";' + "".join(f'import "google/protobuf/{name}.proto";' for name in _IMPORTS)
     for message, fields in messages.items():
-        lines, choice = [f"string tracer{version} = 99;"] if message == "Order" else [], []
+        lines, choice = [f"string marker{version} = 99;"] if message == "Order" else [], []
         for number, (name, form, type_) in fields.items():
             if form == "oneof":
                 choice.append(f"{type_} {name} = {number};")
@@ -312,7 +312,7 @@ def protobuf_history(rng, schemas):
                 field[0] = name
         text = _proto(messages, version)
         prefix = schemas.add(text, PROTOBUF)
-        order = partial(message_class(text), **{f"tracer{version}": "protobuf_tracer"})
+        order = partial(message_class(text), **{f"marker{version}": "protobuf_tracer"})
         yield from similar_samples(rng, prefix, partial(_protobuf_value, order, 0), "protobuf_tracer")
         for index in (1, 2) if rng.random() < 0.2 else ():
             other = message_class(text, _MESSAGES[index])
