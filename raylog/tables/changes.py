@@ -25,6 +25,8 @@ OLD_KEY: Final = "_raylog_old_key"
 """For the insert of a key change, the row's previous canonical key."""
 NEW_KEY: Final = "_raylog_new_key"
 """For the delete of a key change, the row's next canonical key."""
+LOG_POSITION: Final = "_raylog_log_position"
+"""The change's position in the source database's log, if known. It reveals a repeated key change."""
 
 CHANGE_COLUMNS: Final = pa.schema(
     {
@@ -33,5 +35,6 @@ CHANGE_COLUMNS: Final = pa.schema(
         UNAVAILABLE: pa.list_(pa.string()),
         OLD_KEY: pa.binary(),
         NEW_KEY: pa.binary(),
+        LOG_POSITION: pa.int64(),
     }
 )

@@ -67,6 +67,7 @@ class Events:
         self.misfits: dict[int, str] = {}
         self._operations = np.full(count, _NO_EVENT)
         self._emitted_us = np.zeros(count, np.int64)
+        self._log_positions = np.zeros(count, np.int64)
         self._unavailable: list[tuple[str, Any]] = []
         for part in envelopes:
             self._unwrap(part, with_deleted_rows)
@@ -80,8 +81,9 @@ class Events:
             self._add_rows(part, "before", operations == _DELETE)
         self.misfits |= dict.fromkeys(positions[~has_row & (operations < _DELETE)].tolist(), _NOT_AN_EVENT)
         self._operations[positions] = operations
+        self._log_positions[positions] = _integers(_field(part.values, "source", pa.types.is_struct), "lsn")
         for name, unit_us in (("ts_ms", 1_000), ("ts_us", 1)):
-            times = _field(part.values, name, pa.types.is_integer).cast(pa.int64()).fill_null(0).to_numpy()
+            times = _integers(part.values, name)
             is_known = (times > 0) & (times < _YEAR_10000_US // unit_us)
             self._emitted_us[positions[is_known]] = times[is_known] * unit_us
 
@@ -123,6 +125,9 @@ class Events:
         emitted = pa.array(self._emitted_us, of_records.type, mask=self._emitted_us == 0)
         return pc.coalesce(emitted, pc.add(of_records, pa.scalar(999, pa.duration("us"))))
 
+    def log_positions(self) -> pa.Array:
+        return pa.array(self._log_positions, mask=self._log_positions == 0)
+
     def unavailable(self, layout: Layout) -> pa.Array:
         """Return the names of the columns whose values each event lacks, or null if it has all."""
         found = defaultdict(list)
@@ -136,6 +141,12 @@ class Events:
 def _field(struct: pa.StructArray, name: str, has_type: Callable[[pa.DataType], bool]) -> pa.Array:
     variants = (pc.struct_field(struct, [at]) for at in struct.type.get_all_field_indices(name))
     return next((one for one in variants if has_type(one.type)), pa.nulls(len(struct)))
+
+
+def _integers(struct: pa.Array, name: str) -> Any:
+    """Return a field's integers, with 0 for any other value."""
+    found = _field(struct, name, pa.types.is_integer) if pa.types.is_struct(struct.type) else struct
+    return found.cast(pa.int64()).fill_null(0).to_numpy()
 
 
 def _is_placeholder(values: pa.Array) -> Any:

@@ -11,7 +11,7 @@ from confluent_kafka import OFFSET_BEGINNING, Consumer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from pyiceberg.catalog import load_catalog
 
-from tests.harness.load import assert_eventually, until
+from tests.harness.load import until
 from tests.harness.serve import ServeProcess
 from tests.interop.java_servers import serving_rest_catalog
 from tests.mirror.debezium import Debezium

@@ -33,6 +33,7 @@ class Version(NamedTuple):
     unavailable: list[int] | None
     old_key: bytes | None
     new_key: bytes | None
+    log_position: int | None
     origin: int
     source: int
     position: int
@@ -126,7 +127,7 @@ class Histories:
             lineage.is_provisional |= version.old_key is not None
             if version.old_key is not None and (previous is None or previous.action == Action.DELETE):
                 lineage.versions += [previous] if previous else []
-                previous = self._before_key_change(version, version.old_key)
+                previous = self._first_delivery(version) or self._before_key_change(version, version.old_key)
             lineage.is_provisional |= previous is None or previous.partition != version.partition
             if previous is None or previous.record in seen:
                 break
@@ -170,6 +171,15 @@ class Histories:
     def _previous(self, version: Version) -> Version | None:
         history, index = self._newest_first[version.key], self._index[version.record] + 1
         return history[index] if index < len(history) else None
+
+    def _first_delivery(self, insert: Version) -> Version | None:
+        """Return the original of a key change that a restarted connector repeats. Its old key may have a new row."""
+        if insert.log_position is None:
+            return None
+        earlier = reversed(self._newest_first[insert.key][self._index[insert.record] + 1 :])
+        return next(
+            (one for one in earlier if (one.old_key, one.log_position) == (insert.old_key, insert.log_position)), None
+        )
 
     def _before_key_change(self, insert: Version, old_key: bytes) -> Version | None:
         """Return the old key's last known row before ``insert``. That key may have been used again since."""

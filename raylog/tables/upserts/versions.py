@@ -16,7 +16,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from pyiceberg.io import FileIO
 
-from raylog.tables.changes import ACTION, NEW_KEY, OLD_KEY, ROW_KEY, UNAVAILABLE, Action
+from raylog.tables.changes import ACTION, LOG_POSITION, NEW_KEY, OLD_KEY, ROW_KEY, UNAVAILABLE, Action
 from raylog.tables.upserts.parquet import ROW_GROUP_ROWS, deleted_rows, field_id, reading
 from raylog.tables.upserts.snapshots import LiveFile
 
@@ -25,7 +25,13 @@ ORDER: Final = pa.schema(
 )
 """The table's columns that identify and order versions."""
 MARKS: Final = pa.schema(
-    {ACTION: pa.int32(), UNAVAILABLE: pa.large_list(pa.int32()), OLD_KEY: pa.large_binary(), NEW_KEY: pa.large_binary()}
+    {
+        ACTION: pa.int32(),
+        UNAVAILABLE: pa.large_list(pa.int32()),
+        OLD_KEY: pa.large_binary(),
+        NEW_KEY: pa.large_binary(),
+        LOG_POSITION: pa.int64(),
+    }
 )
 """The columns that only changes have. ``UNAVAILABLE`` holds field ids, which survive the renaming of a column."""
 _VERSIONS: Final = pa.schema(

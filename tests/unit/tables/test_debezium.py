@@ -59,6 +59,22 @@ def test_captured_events_give_the_rows_of_postgresql_also_after_a_replay(catalog
         ]
 
 
+@pytest.mark.long
+@pytest.mark.parametrize("step", [3, 100])
+def test_a_replayed_key_change_keeps_its_large_value_although_both_keys_were_reused(catalog, step):
+    def insert(id_, note, **more):
+        return {"id": id_}, {"op": "c", "after": {"id": id_, "note": note}, **more}
+
+    repeated = [
+        ({"id": 2}, {"op": "d"}),
+        ({"id": 1}, {"op": "d"}, {"__debezium.newkey": b'{"id":2}'}),
+        (*insert(2, _GONE, source={"lsn": 7}), {"__debezium.oldkey": b'{"id":1}'}),
+        insert(1, "new"),
+    ]
+    table = write(catalog, [insert(1, "moved"), insert(2, "deleted"), *repeated * 3], step, mode="upsert")
+    assert sorted(values(table.scan().to_arrow(), "id", "note")) == [(1, "new"), (2, "moved")]
+
+
 def test_an_append_table_is_a_log_of_the_changes(catalog):
     rows = write(catalog, captured_orders()).scan().to_arrow().sort_by("offset")
     assert values(rows, "_raylog_op", "id", "note", UNAVAILABLE, "_raylog_key_json")[2:6] == [
