@@ -5,6 +5,7 @@ column, such a field goes into the JSON text field ``_other``.
 """
 
 from collections.abc import Sequence
+from typing import Any
 
 import numpy as np
 import orjson
@@ -21,7 +22,7 @@ def with_empties_kept(values: pa.StructArray, columns: Sequence[pa.DataType]) ->
 
     An object with only nulls also gets the text ``{}``, because its row would otherwise equal a tombstone's.
     """
-    is_blank = np.ones(len(values), bool)
+    is_blank: Any = np.ones(len(values), bool)
     for column in values.flatten():
         is_blank &= as_numpy(column.is_null())
     return _struct(values, columns, [only(pa.repeat("{}", len(values)), is_blank)] if is_blank.any() else [])

@@ -21,14 +21,15 @@ from tests.harness.tables import duckdb_with_iceberg
 
 pytestmark = pytest.mark.timeout(400)
 
-_SCHEMA = json.dumps({"properties": {"id": {"type": "integer"}, "amount": {"type": "integer"}}})
+_PROPERTIES = {"id": {"type": "integer"}, "amount": {"type": "integer"}, "city": {}}
+_SCHEMA = json.dumps({"properties": _PROPERTIES, "additionalProperties": False})
 _CHANGES_AT = 1_000
 """From this record on there is another field."""
 
 
 def order(number: int) -> bytes:
     """Some do not fit."""
-    fields: dict[str, object] = {"id": number, "amount": "free" if number % 50 == 49 else number % 7}
+    fields: dict[str, object] = {"id": number, "tip" if number % 50 == 49 else "amount": number % 7}
     return json.dumps(fields if number < _CHANGES_AT else {**fields, "city": "Rome"}).encode()
 
 
@@ -110,14 +111,11 @@ def test_each_record_is_in_the_table_once_through_kills_and_changes(request, sta
             kill(server, title)
             load.acknowledges(_CHANGES_AT // 2)
     orders = [json.loads(value) for value in load.acknowledged.values()]
-    fitting = [one for one in orders if one["amount"] != "free"]
+    fitting = [one for one in orders if "amount" in one]
     assert_eventually(
         lambda: reader.count() + reader.count("orders_rejected") == len(orders), "every record is in a table"
     )
     sums = reader.ask("orders", "count(*), sum(id), sum(amount), count(city)")
     ids, amounts = sum(one["id"] for one in fitting), sum(one["amount"] for one in fitting)
     assert sums == (len(fitting), ids, amounts, sum("city" in one for one in fitting))
-    assert (
-        reader.ask("orders_rejected", "min(reason), max(reason)")
-        == ("The field 'amount' takes int64, and not string.",) * 2
-    )
+    assert reader.ask("orders_rejected", "min(reason), max(reason)") == ("There is no field 'tip'.",) * 2

@@ -93,7 +93,7 @@ def test_a_table_has_what_is_committed_and_follows_the_topic(shared_cluster, new
     def pay(*amounts: object, is_kept: bool = True) -> None:
         payer.begin_transaction()
         for number, amount in enumerate(amounts):
-            value = json.dumps({"amount": amount, "is_late": True} if amount == 9 else {"amount": amount})
+            value = json.dumps({"amount": 9, "is_late": True}) if amount == 9 else f'{{"amount": {amount}}}'
             payer.produce(topic, value, key=b"key", partition=number % 2, headers={"number": str(number)})
         payer.flush(PATIENCE_S)
         payer.commit_transaction(PATIENCE_S) if is_kept else payer.abort_transaction(PATIENCE_S)
@@ -111,7 +111,7 @@ def test_a_table_has_what_is_committed_and_follows_the_topic(shared_cluster, new
     assert [row["is_late"] for row in rows] == [None, None, None, True, None]
     assert [(row["key"], row["headers"]) for row in rows[:1]] == [("key", [{"key": "number", "value": b"0"}])]
     (misfit,) = table(catalog, f"{topic}_rejected")
-    assert misfit["value"] == b'{"amount": "free"}'
+    assert misfit["value"] == b'{"amount": free}'
 
 
 def test_values_in_avro_name_their_schemas_which_change(shared_cluster, new_topic, catalog: Any) -> None:

@@ -110,7 +110,9 @@ def test_a_topic_may_mix_formats_and_gain_fields(registry, name, catalog):
         "zero": 0,
         "paid": False,
     }
-    for found in (table(catalog, name), dataset_rows(registry, name)):
+    in_table = table(catalog, name)
+    assert in_table.pop(2)["amount_double"] == 1.5
+    for found in (in_table, dataset_rows(registry, name)):
         assert [(row["offset"], row["amount"]) for row in found] == [(0, 5), (1, 5), (3, None), (4, 5)]
         assert {field: found[1][field] for field in expected} == expected
         assert json.loads(found[1]["earlier"])["amount"] == "1"
