@@ -8,10 +8,13 @@ import typer
 from bench import frame
 from bench.tables.cores import cores
 from bench.tables.formats import formats
+from bench.tables.upserts import large_upserts, upserts
 
 PARTS: Final[Mapping[str, Callable[[float], frame.Table]]] = {
     "formats": formats,
     "cores": cores,
+    "upserts": upserts,
+    "large-upserts": large_upserts,
 }
 """Each function takes the factor by which to scale its number of records."""
 

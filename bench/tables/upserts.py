@@ -1,0 +1,156 @@
+"""Measures the CPU time of a commit of random updates to an upsert table, and the memory of its tasks.
+
+A commit covers opening the tables, decoding JSON records from memory, the tasks and any compaction that follows. Rows
+have six fields, and their keys are loaded in random order, so that every update searches the whole table. Afterwards,
+DuckDB must find exactly the last version of each key.
+
+The table ages through real commits: one in fifty has as many random updates as a measured commit, and each other one
+inserts 100 keys and updates the previous 100. As with a commit per minute, about 60 commits' snapshots are kept.
+"""
+
+import itertools
+import multiprocessing
+import resource
+import statistics
+import sys
+import time
+from collections import deque
+from collections.abc import Callable, Iterator
+from concurrent.futures import Future, ProcessPoolExecutor
+from contextlib import contextmanager
+from tempfile import TemporaryDirectory
+from typing import Any, Final, TypeVar
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from bench import frame, report
+from raylog.model.settings.topic_config import effective
+from raylog.tables.catalog import open_catalog
+from raylog.tables.records import NO_RECORDS
+from raylog.tables.tasks import IN_PROCESS, Tasks
+from raylog.tables.topic_tables import TopicTables
+from tests.harness.tables import OWNER, duckdb_with_iceberg
+
+T = TypeVar("T")
+_UPDATES: Final = 20_000
+_LOAD_ROWS: Final = 500_000
+_MEASURED_COMMITS: Final = 10
+_LARGE_EVERY: Final = 50
+_SMALL_ROWS: Final = 100
+_KEPT_COMMITS: Final = 60
+_NAME: Final = ("bench", "orders")
+_HEADINGS: Final = ["table", "median CPU s", "highest CPU s", "data files", "delete files"]
+
+
+def upserts(scale: float) -> frame.Table:
+    commits = round(1_000 * scale)
+    with _loaded(round(2_000_000 * scale)) as orders:
+        table = [_HEADINGS, orders.measure(f"{orders.rows:,} rows", _MEASURED_COMMITS)]
+        orders.age(commits)
+        table.append(orders.measure(f"after {commits:,} more commits", _MEASURED_COMMITS))
+        orders.deletes = "copy-on-write"
+        table.append(orders.measure("with copy on write (one commit)", 1))
+    return table
+
+
+def large_upserts(scale: float) -> frame.Table:
+    with _loaded(round(20_000_000 * scale)) as orders:
+        row, tasks = orders.measure(f"{orders.rows:,} rows", 3), _Processes()
+        orders.commit(orders.random_keys(), tasks)
+    peak = report.number(tasks.peak_bytes / 2**20) if tasks.peak_bytes else "no tasks"
+    return [[*_HEADINGS, "peak MiB per task process"], [*row, peak]]
+
+
+class _Processes:
+    """Runs tasks in another process, and records its peak resident memory, which includes the libraries."""
+
+    width = 2
+    peak_bytes = 0
+
+    def start(self, work: Callable[[], T]) -> "Future[T]":
+        # The child of a fork server does not inherit this process's peak.
+        with ProcessPoolExecutor(1, multiprocessing.get_context("forkserver")) as pool:
+            done = pool.submit(work)
+            peak = pool.submit(resource.getrusage, resource.RUSAGE_SELF).result().ru_maxrss
+        self.peak_bytes = max(self.peak_bytes, peak * (1 if sys.platform == "darwin" else 1024))
+        return done
+
+
+class _Orders:
+    def __init__(self, catalog: Any, rows: int) -> None:
+        self.rows = rows
+        self.deletes = "position"
+        self._catalog = catalog
+        self._rng = np.random.default_rng(1)
+        self._offsets = np.full(2 * rows, -1)
+        """The offset of each key's last record."""
+        self._end = 0
+        self._times_ms: deque[int] = deque(maxlen=_KEPT_COMMITS)
+
+    def load(self) -> None:
+        for keys in np.array_split(self._rng.permutation(self.rows), max(1, self.rows // _LOAD_ROWS)):
+            self.commit(keys)
+
+    def age(self, commits: int) -> None:
+        for number in range(commits):
+            first = self.rows + number * _SMALL_ROWS
+            self.commit(np.arange(first, first + 2 * _SMALL_ROWS) if number % _LARGE_EVERY else self.random_keys())
+
+    def measure(self, label: str, commits: int) -> list[str]:
+        cpu_s = [self.commit(self.random_keys()) for _ in range(commits)]
+        table = self._catalog.load_table(_NAME)
+        with duckdb_with_iceberg() as duckdb:
+            query = 'SELECT count(*), sum("offset") FROM iceberg_scan(?)'
+            found = duckdb.execute(query, [table.metadata_location]).fetchone()
+        live = self._offsets[self._offsets >= 0]
+        assert found == (len(live), live.sum()), "The table does not have the last version of each key."
+        files = (table.current_snapshot().summary[f"total-{kind}-files"] for kind in ("data", "delete"))
+        return [label, report.number(statistics.median(cpu_s)), report.number(max(cpu_s)), *files]
+
+    def random_keys(self) -> np.ndarray:
+        return self._rng.choice(self.rows, min(_UPDATES, self.rows), replace=False)
+
+    def commit(self, keys: np.ndarray, tasks: Tasks = IN_PROCESS) -> float:
+        """Commit a record for each key, and return this process's CPU time."""
+        records = self._records(keys)
+        settings = {"schema": "json", "mode": "upsert", "deletes": self.deletes}
+        config = effective({f"raylog.table.{name}": value for name, value in settings.items()})
+        start_s = time.process_time()
+        tables = TopicTables(self._catalog, _NAME[:1], _NAME[1], OWNER, config, tasks=tasks)
+        self._times_ms.append(tables.main.table.metadata.last_updated_ms)
+        if len(self._times_ms) == _KEPT_COMMITS:
+            age_ms = self._times_ms[-1] - self._times_ms[0]
+            tables.main.next_properties["history.expire.max-snapshot-age-ms"] = str(age_ms)
+        tables.add(records, {0: self._end})
+        return time.process_time() - start_s
+
+    def _records(self, keys: np.ndarray) -> pa.Table:
+        offsets = self._offsets[keys] = np.arange(self._end, self._end + len(keys))
+        self._end += len(keys)
+        customers, amounts, tokens = (self._rng.integers(limit, size=len(keys)) for limit in (10**6, 10**4, 10**18))
+        value = '{"id":%,"customer":%,"email":"customer%@example.com","amount":%.25,"status":"paid","token":"%"}'
+        columns = {
+            "partition": np.zeros(len(keys), np.int32),
+            "offset": offsets,
+            "timestamp": 1_800_000_000_000 + offsets,
+            "key": _filled("order-%", keys),
+            "value": _filled(value, keys, customers, customers, amounts, tokens),
+            "headers": pa.repeat(pa.scalar([], NO_RECORDS["headers"].type), len(keys)),
+        }
+        return pa.table(columns, NO_RECORDS.schema)
+
+
+def _filled(template: str, *numbers: np.ndarray) -> pa.Array:
+    texts = (pa.array(column).cast(pa.string()) for column in numbers)
+    pairs = itertools.zip_longest(template.split("%"), texts, fillvalue="")
+    return pc.binary_join_element_wise(*itertools.chain.from_iterable(pairs), "").cast(pa.binary())
+
+
+@contextmanager
+def _loaded(rows: int) -> Iterator[_Orders]:
+    with TemporaryDirectory() as folder, open_catalog(folder, {})[0] as catalog:
+        orders = _Orders(catalog, rows)
+        orders.load()
+        yield orders
