@@ -28,14 +28,17 @@ import pyarrow.compute as pc
 from bench import frame, report
 from raylog.model.settings.topic_config import effective
 from raylog.tables.catalog import open_catalog
+from raylog.tables.changes import ROW_KEY
+from raylog.tables.keys import Keys
 from raylog.tables.records import NO_RECORDS
 from raylog.tables.tasks import IN_PROCESS, Tasks
+from raylog.tables.topic_table import TopicTable
 from raylog.tables.topic_tables import TopicTables
+from raylog.tables.upserts.parquet import FILE_ROWS
 from tests.harness.tables import OWNER, duckdb_with_iceberg
 
 T = TypeVar("T")
 _UPDATES: Final = 20_000
-_LOAD_ROWS: Final = 500_000
 _MEASURED_COMMITS: Final = 10
 _LARGE_EVERY: Final = 50
 _SMALL_ROWS: Final = 100
@@ -90,8 +93,18 @@ class _Orders:
         self._times_ms: deque[int] = deque(maxlen=_KEPT_COMMITS)
 
     def load(self) -> None:
-        for keys in np.array_split(self._rng.permutation(self.rows), max(1, self.rows // _LOAD_ROWS)):
-            self.commit(keys)
+        """Commit a first part of the rows. To save time, append copies of them with other keys and offsets."""
+        first, *others = np.array_split(self._rng.permutation(self.rows), self.rows // FILE_ROWS + 1)
+        self.commit(first)
+        table, files = TopicTable(self._catalog.load_table(_NAME)), []
+        template = table.table.scan().to_arrow()
+        for keys in others:
+            records = self._records(keys, pa.nulls(len(keys)))
+            columns = dict(zip(template.column_names, template[: len(keys)].columns, strict=True))
+            columns |= {name: records[name] for name in ("key", "offset", "timestamp")}
+            columns[ROW_KEY] = Keys(records, has_one_type=False).canonical()
+            files += table.target.write(pa.table(columns).cast(template.schema).sort_by(ROW_KEY))
+        table.append(files, {0: self._end})
 
     def age(self, commits: int) -> None:
         for number in range(commits):
@@ -114,7 +127,7 @@ class _Orders:
 
     def commit(self, keys: np.ndarray, tasks: Tasks = IN_PROCESS) -> float:
         """Commit a record for each key, and return this process's CPU time."""
-        records = self._records(keys)
+        records = self._records(keys, self._values(keys))
         settings = {"schema": "json", "mode": "upsert", "deletes": self.deletes}
         config = effective({f"raylog.table.{name}": value for name, value in settings.items()})
         start_s = time.process_time()
@@ -126,20 +139,23 @@ class _Orders:
         tables.add(records, {0: self._end})
         return time.process_time() - start_s
 
-    def _records(self, keys: np.ndarray) -> pa.Table:
-        offsets = self._offsets[keys] = np.arange(self._end, self._end + len(keys))
-        self._end += len(keys)
+    def _values(self, keys: np.ndarray) -> pa.Array:
         customers, amounts, tokens = (self._rng.integers(limit, size=len(keys)) for limit in (10**6, 10**4, 10**18))
         value = '{"id":%,"customer":%,"email":"customer%@example.com","amount":%.25,"status":"paid","token":"%"}'
+        return _filled(value, keys, customers, customers, amounts, tokens)
+
+    def _records(self, keys: np.ndarray, values: pa.Array) -> pa.Table:
+        offsets = self._offsets[keys] = np.arange(self._end, self._end + len(keys))
+        self._end += len(keys)
         columns = {
             "partition": np.zeros(len(keys), np.int32),
             "offset": offsets,
             "timestamp": 1_800_000_000_000 + offsets,
-            "key": _filled("order-%", keys),
-            "value": _filled(value, keys, customers, customers, amounts, tokens),
+            "key": _filled("order-%", 10**8 + keys),
+            "value": values,
             "headers": pa.repeat(pa.scalar([], NO_RECORDS["headers"].type), len(keys)),
         }
-        return pa.table(columns, NO_RECORDS.schema)
+        return pa.table(columns).cast(NO_RECORDS.schema)
 
 
 def _filled(template: str, *numbers: np.ndarray) -> pa.Array:

@@ -29,8 +29,7 @@ from pyiceberg.exceptions import (
 )
 from pyiceberg.expressions import GreaterThanOrEqual
 from pyiceberg.table.snapshots import Operation, Summary
-from pyiceberg.table.update import AddSnapshotUpdate
-from pyiceberg.table.update.snapshot import ExpireSnapshots
+from pyiceberg.table.update import AddSnapshotUpdate, RemoveSnapshotsUpdate
 
 from raylog.model.errors import InvalidError, RetryError
 from raylog.model.ids import TopicId
@@ -192,8 +191,8 @@ class TopicTable:
         stored = json.dumps(after, separators=(",", ":"))
         expired = self._trim()
         with self.table.transaction() as change:
-            if expired:
-                ExpireSnapshots(change).by_ids(expired).commit()
+            if expired:  # ExpireSnapshots would copy the metadata twice for each id
+                change._apply((RemoveSnapshotsUpdate(snapshot_ids=expired),))
             yield change
             change.set_properties({**self.next_properties, _OFFSETS: stored})
         self.offsets, self._stored_offsets, self.next_properties = after, stored, {}

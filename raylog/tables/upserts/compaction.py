@@ -12,6 +12,7 @@ from typing import Final
 from raylog.tables.tasks import IN_PROCESS, Tasks, results
 from raylog.tables.topic_table import TopicTable
 from raylog.tables.upserts.deleting import delete, rewrite
+from raylog.tables.upserts.parquet import FILE_ROWS
 from raylog.tables.upserts.snapshots import Delta, Files, LiveFile, committing
 
 _DELETED_MAX: Final = 0.3
@@ -19,10 +20,9 @@ _DELETED_MAX: Final = 0.3
 _SMALL_FILES_MAX: Final = 8
 """A table partition's files of under half the target size are merged when there are this many."""
 _TARGET_BYTES: Final = 128 << 20
-_TARGET_ROWS_MIN: Final = 200_000
-_TARGET_FILES: Final = 32
-"""The target size grows with the table, from ``_TARGET_ROWS_MIN`` to ``_TARGET_BYTES``, to give this many files."""
-_ROWS_PER_CHANGE: Final = 10
+_TARGET_FILES: Final = 100
+"""The target size grows with the table, from ``FILE_ROWS`` to ``_TARGET_BYTES``, to give this many files."""
+_ROWS_PER_CHANGE: Final = 8
 """The rows that may be rewritten for each change. Deleted rows and merges together need about half as many."""
 _IN_PROCESS_BYTES: Final = 8 << 20
 
@@ -30,7 +30,7 @@ _IN_PROCESS_BYTES: Final = 8 << 20
 def compact(table: TopicTable, tasks: Tasks, changes: int, *, copies: bool = False) -> None:
     """Rewrite files that are due, after a commit of so many ``changes``, and drop obsolete delete files. With
     ``copies``, every file that has deletes is due. Raises RetryError if another writer has changed the table."""
-    rows_max = max(_TARGET_ROWS_MIN, changes * _ROWS_PER_CHANGE)
+    rows_max = max(FILE_ROWS, changes * _ROWS_PER_CHANGE)
     files, target = Files(table.table), table.target
     uses = Counter(path for one in files.live for path in one.delete_paths)
     # Other engines' delete files must be split first, because their counts say nothing about one data file.
@@ -53,7 +53,7 @@ def compact(table: TopicTable, tasks: Tasks, changes: int, *, copies: bool = Fal
 
 def _due(files: Sequence[LiveFile], deleted_max: float) -> Iterator[list[LiveFile]]:
     """Yield groups of files to rewrite as one, the most useful first."""
-    target_rows = max(_TARGET_ROWS_MIN, sum(map(_live_rows, files)) // _TARGET_FILES)
+    target_rows = max(FILE_ROWS, sum(map(_live_rows, files)) // _TARGET_FILES)
 
     def size(one: LiveFile) -> float:
         """Return the size of a file's live rows, as a share of the target."""

@@ -13,7 +13,7 @@ import pyarrow as pa
 from pyiceberg.types import BinaryType
 
 from raylog.model.errors import InvalidError
-from raylog.model.settings.topic_config import TopicConfig
+from raylog.model.settings.topic_config import FROM_REGISTRY, TopicConfig
 from raylog.tables.changes import ROW_KEY
 from raylog.tables.portions import Write
 from raylog.tables.tasks import IN_PROCESS, Tasks, results
@@ -28,6 +28,7 @@ from raylog.tables.upserts.staging import Staged, stage
 from raylog.tables.upserts.versions import KeyRange, Origin, Source, Truncations
 
 _TRUNCATIONS: Final = "raylog.truncations"
+_KEY_FORM: Final = "raylog.key-form"
 _CONFLICTS_MAX: Final = 2
 _TASK_CHANGES_MAX: Final = 200_000
 """The number of changes in a key range, which determines the memory of its task."""
@@ -62,6 +63,21 @@ def set_mode(table: TopicTable, mode: str) -> None:
             schema.update_column(ROW_KEY, required=True)
 
 
+def _set_key_form(table: TopicTable, form: str) -> None:
+    """Record the settings that determine canonical keys. Raises InvalidError if the table has rows under others,
+    because updates would no longer find those rows."""
+    present = table.table.properties.get(_KEY_FORM)
+    if present == form:
+        return
+    if present and table.size_bytes:
+        raise InvalidError(
+            f"The keys of the table {'.'.join(table.table.name())} were decoded with {present}: restore those "
+            "settings, or rename the table, and Raylog starts a new one from the topic's oldest record."
+        )
+    with table.fencing() as change:
+        change.set_properties({_KEY_FORM: form})
+
+
 class Upserts:
     """The table holds the latest row of each key."""
 
@@ -70,6 +86,8 @@ class Upserts:
     ) -> None:
         self._copies = settings.table_deletes == "copy-on-write"
         self._may_inherit = settings.table_transform == "debezium"
+        uses_registry = "with" if settings.table_schema in FROM_REGISTRY else "without"
+        self._key_form = f"raylog.table.transform={settings.table_transform}, {uses_registry} a registry"
         self._journal = journal_table
         self._expects_late_changes = expects_late_changes
 
@@ -81,6 +99,7 @@ class Upserts:
         for one in (table.table, self._journal.table):
             if one.metadata.format_version < 2:  # some catalogs still create version 1, which has no delete files
                 one.transaction().upgrade_table_version(2).commit_transaction()
+        _set_key_form(table, self._key_form)
         table.partition_by_time("none")
         if missing := {name: value for name, value in WRITE_PROPERTIES.items() if name not in table.table.properties}:
             table.table.transaction().set_properties(missing).commit_transaction()

@@ -25,11 +25,16 @@ from raylog.tables.target import Target
 
 ROW_GROUP_ROWS: Final = 65_536
 """Rows are written in key order, so small row groups let a search skip most of a file."""
+FILE_ROWS: Final = 2 * ROW_GROUP_ROWS
+"""The limit for a new data file, which keeps a rewrite cheap. Compaction enlarges the files of large tables."""
 WRITE_PROPERTIES: Final = {
+    "write.parquet.dict-size-bytes": "65536",
+    "write.parquet.page-row-limit": "8192",
     "write.parquet.row-group-limit": str(ROW_GROUP_ROWS),
     f"write.metadata.metrics.column.{ROW_KEY}": "truncate(128)",
 }
-"""Default table properties. Keys often share a prefix that is longer than Iceberg's usual bounds."""
+"""Default table properties. Keys often share a prefix that is longer than Iceberg's usual bounds. Small
+dictionaries make the writer give up early on unique columns, which are then faster to search."""
 _BATCH_ROWS: Final = 8_192
 _BATCH_BYTES: Final = 8 << 20
 _BUFFER_BYTES: Final = 1 << 20
@@ -198,7 +203,7 @@ def _beside(file: DataFile, output: OutputFile, content: DataFileContent, metric
 
 def write_rows(target: Target, rows: pa.Table) -> list[DataFile]:
     """Write data files under the table's current partition spec, and mark them with its id."""
-    files = target.write(rows) if len(rows) else []
+    files = [file for start in range(0, len(rows), FILE_ROWS) for file in target.write(rows.slice(start, FILE_ROWS))]
     for file in files:
         file.spec_id = target.metadata.default_spec_id
     return files

@@ -1,15 +1,18 @@
 """Lists a table's files, and writes snapshots that add and remove both data files and delete files.
 
-pyiceberg cannot write delete files, so this module extends two of its private classes.
+pyiceberg cannot write delete files, so this module relies on two of its private methods.
 """
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
+from functools import lru_cache
 from itertools import pairwise
 from typing import Final
+from uuid import uuid4
 
+from pyiceberg.io import FileIO, OutputFile
 from pyiceberg.manifest import (
     DataFile,
     DataFileContent,
@@ -19,11 +22,15 @@ from pyiceberg.manifest import (
     ManifestEntryStatus,
     ManifestFile,
     ManifestWriterV2,
+    write_manifest_list,
 )
 from pyiceberg.table import Table, Transaction
 from pyiceberg.table.delete_file_index import DeleteFileIndex
+from pyiceberg.table.locations import load_location_provider
+from pyiceberg.table.metadata import TableMetadata
+from pyiceberg.table.refs import MAIN_BRANCH
 from pyiceberg.table.snapshots import Operation, Snapshot, SnapshotSummaryCollector, Summary, update_snapshot_summaries
-from pyiceberg.table.update.snapshot import _FastAppendFiles
+from pyiceberg.table.update import AddSnapshotUpdate, AssertRefSnapshotId, SetSnapshotRefUpdate
 
 from raylog.model.errors import InvalidError
 from raylog.tables.topic_table import TopicTable
@@ -68,14 +75,21 @@ class Delta:
         return self
 
 
+@lru_cache(maxsize=2 * _MANIFESTS_MAX)
+def _entries(manifest: ManifestFile, io: FileIO) -> Sequence[ManifestEntry]:
+    """Read a manifest, which never changes. A commit lists the files several times."""
+    return tuple(manifest.fetch_manifest_entry(io))
+
+
 class Files:
     """The files of a table's current snapshot. Raises InvalidError if another engine wrote an unsupported one."""
 
     def __init__(self, table: Table) -> None:
         snapshot = table.current_snapshot()
         manifests = [] if snapshot is None else snapshot.manifests(table.io)
+        self._metadata = table.metadata
         self.io = table.io
-        self.entries = {manifest: manifest.fetch_manifest_entry(table.io) for manifest in manifests}
+        self.entries = {manifest: _entries(manifest, table.io) for manifest in manifests}
         self.deletes: set[str] = set()
         index, data = DeleteFileIndex(), []
         for entry in (entry for entries in self.entries.values() for entry in entries):
@@ -111,7 +125,13 @@ class Files:
         else:
             operation = Operation.DELETE
         removed = set() if operation == Operation.APPEND else delta.removed | self.obsolete_deletes(delta)
-        _RowDelta(operation, transaction, self, added, removed).commit()
+        snapshot = _SnapshotWriter(self._metadata, self, added, removed).write(operation)
+        main = self._metadata.refs.get(MAIN_BRANCH)
+        branch = {"type": "branch", **(main.model_dump() if main else {}), "snapshot-id": snapshot.snapshot_id}
+        transaction._apply(
+            (AddSnapshotUpdate(snapshot=snapshot), SetSnapshotRefUpdate(ref_name=MAIN_BRANCH, **branch)),
+            (AssertRefSnapshotId(ref=MAIN_BRANCH, snapshot_id=snapshot.parent_snapshot_id),),
+        )
 
 
 @contextmanager
@@ -164,15 +184,33 @@ class _DeleteManifestWriter(ManifestWriterV2):  # type: ignore[misc]
         return {**super()._meta, "content": "deletes"}
 
 
-class _RowDelta(_FastAppendFiles):  # type: ignore[misc]
-    def __init__(
-        self, operation: Operation, transaction: Transaction, files: Files, added: list[DataFile], removed: set[str]
-    ) -> None:
-        super().__init__(operation, transaction, files.io)
-        self._metadata = transaction.table_metadata
+class _SnapshotWriter:
+    def __init__(self, metadata: TableMetadata, files: Files, added: list[DataFile], removed: set[str]) -> None:
+        self._metadata = metadata
+        self._io = files.io
         self._entries = files.entries
         self._added = added
         self._removed = removed
+        self._snapshot_id = metadata.new_snapshot_id()
+        self._compression = metadata.properties.get("write.avro.compression-codec", "gzip")
+
+    def write(self, operation: Operation) -> Snapshot:
+        parent_id, number = self._metadata.current_snapshot_id, self._metadata.next_sequence_number()
+        manifests, output = self._manifests(), self._new_output(f"snap-{self._snapshot_id}")
+        with write_manifest_list(2, output, self._snapshot_id, parent_id, number, self._compression) as writer:
+            writer.add_manifests(manifests)
+        return Snapshot(
+            snapshot_id=self._snapshot_id,
+            parent_snapshot_id=parent_id,
+            sequence_number=number,
+            manifest_list=output.location,
+            summary=self._summary(operation),
+            schema_id=self._metadata.current_schema_id,
+        )
+
+    def _new_output(self, kind: str) -> OutputFile:
+        locations = load_location_provider(self._metadata.location, self._metadata.properties)
+        return self._io.new_output(locations.new_metadata_location(f"{kind}-{uuid4()}.avro"))
 
     def _manifests(self) -> list[ManifestFile]:
         kept = []
@@ -192,7 +230,7 @@ class _RowDelta(_FastAppendFiles):  # type: ignore[misc]
     def _write(self, spec_id: int, entries: Iterable[ManifestEntry], *, is_data: bool) -> ManifestFile:
         kind = ManifestWriterV2 if is_data else _DeleteManifestWriter
         spec, schema = self._metadata.specs()[spec_id], self._metadata.schema()
-        with kind(spec, schema, self.new_manifest_output(), self._snapshot_id, self._compression) as writer:
+        with kind(spec, schema, self._new_output("manifest"), self._snapshot_id, self._compression) as writer:
             for entry in entries:
                 if entry.snapshot_id is None:
                     writer.add(entry)
@@ -202,7 +240,7 @@ class _RowDelta(_FastAppendFiles):  # type: ignore[misc]
                     writer.existing(entry)
         return writer.to_manifest_file()
 
-    def _summary(self, snapshot_properties: dict[str, str]) -> Summary:
+    def _summary(self, operation: Operation) -> Summary:
         counts, schema, specs = SnapshotSummaryCollector(), self._metadata.schema(), self._metadata.specs()
         for file in self._added:
             counts.add_file(file, schema, specs[file.spec_id])
@@ -212,4 +250,4 @@ class _RowDelta(_FastAppendFiles):  # type: ignore[misc]
         parent = self._metadata.current_snapshot()
         # pyiceberg refuses to calculate the totals of a replace snapshot.
         totals = update_snapshot_summaries(Summary(Operation.OVERWRITE, **counts.build()), parent and parent.summary)
-        return Summary(self._operation, **totals.additional_properties, **snapshot_properties)
+        return Summary(operation, **totals.additional_properties)

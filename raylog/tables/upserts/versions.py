@@ -110,6 +110,8 @@ class KeySet:
         return len(self._between(key_min, key_max)) > 0
 
     def contains(self, keys: pa.ChunkedArray) -> pa.ChunkedArray:
+        if len(self._keys) < len(keys) // 2:  # then hashing all wanted keys costs less than finding the bounds
+            return pc.is_in(keys, self._keys)
         bounds = pc.min_max(keys).as_py()
         return pc.is_in(keys, self._between(bounds["min"] or b"", bounds["max"]))
 

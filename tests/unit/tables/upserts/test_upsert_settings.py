@@ -39,6 +39,13 @@ def test_the_mode_can_change_only_while_the_table_is_empty(catalog, mode, other)
     assert offsets_in(catalog, "before") == OFFSETS[mode]
 
 
+def test_the_decoding_of_keys_can_change_only_while_the_table_has_no_rows(catalog):
+    open_tables(catalog, mode="upsert", transform="debezium")
+    written(catalog)
+    with pytest.raises(InvalidError, match="transform=none, without a registry: restore those settings"):
+        open_tables(catalog, mode="upsert", transform="debezium")
+
+
 def test_a_new_table_gets_an_empty_journal(catalog):
     written(catalog)
     catalog.drop_table(MAIN)
