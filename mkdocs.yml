@@ -81,6 +81,7 @@ nav:
       - guides/migration.md
       - data.md
       - guides/tables.md
+      - guides/upserts.md
       - guides/lab.md
       - guides/traces.md
       - guides/scaling-policies.md
@@ -93,6 +94,7 @@ nav:
       - metrics.md
       - compatibility.md
       - clients.md
+      - table-columns.md
       - format.md
       - performance.md
       - cost.md
