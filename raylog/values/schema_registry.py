@@ -55,7 +55,7 @@ def with_ids(values: pa.Array, headers: pa.Array, header: str = _HEADER) -> pa.A
     is_id = pc.and_(pc.equal(pairs.field("key"), header), pc.greater(pc.binary_length(pairs.field("value")), 0))
     if not pc.any(is_id).as_py():
         return values
-    records = np.repeat(np.arange(len(headers)), headers.value_lengths().fill_null(0).to_numpy())
+    records: Any = np.repeat(np.arange(len(headers)), headers.value_lengths().fill_null(0).to_numpy())
     found = pc.indices_nonzero(is_id).to_numpy().astype(np.int64)
     last = np.full(len(values), -1)
     np.maximum.at(last, records[found], found)

@@ -177,7 +177,7 @@ def _decimals(wanted: pa.Decimal128Type, read: Read, cursor: Cursor) -> pa.Array
     sizes = cursor.within(np.diff(bounds), 1, _DECIMAL_BYTES)
     if not sizes.any():
         return _nulls(wanted, cursor)
-    digits = np.zeros((len(sizes), _DECIMAL_BYTES), np.uint8)
+    digits: Any = np.zeros((len(sizes), _DECIMAL_BYTES), np.uint8)
     digits[data.take(bounds[:-1], mode="clip") >= 0x80] = 0xFF
     for place in range(sizes.max()):
         np.copyto(digits[:, place], data.take(bounds[1:] - 1 - place, mode="clip"), where=place < sizes)
@@ -231,7 +231,8 @@ def _block_counts(cursor: Cursor) -> Column:
 
 def _lists(wanted: pa.ListType, read: Read, cursor: Cursor) -> pa.Array:
     """Read the first item of all arrays, then the second, and so on."""
-    items, rows = [pa.nulls(0, wanted.value_type)], [np.empty(0, np.int64)]
+    items = [pa.nulls(0, wanted.value_type)]
+    rows: list[Positions] = [np.empty(0, np.int64)]
     counts = _block_counts(cursor)
     active = np.flatnonzero(counts)
     while len(active) and cursor.may_step(len(active)):

@@ -97,7 +97,7 @@ class Cursor:
         """Return a copy of the next ``sizes`` bytes of each value, or null if the value is shorter."""
         is_short = (sizes < 0) | (sizes > self.left_bytes)
         # In an array over the same data, the wanted ranges alternate with the gaps between them.
-        bounds = np.empty(2 * len(self), np.int32)
+        bounds: Any = np.empty(2 * len(self), np.int32)
         bounds[0::2] = np.minimum(self._at, self._ends)
         self._at += sizes
         self.decline(is_short)

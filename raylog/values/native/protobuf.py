@@ -86,7 +86,7 @@ def _decode(
 def _framed(payloads: pa.Array) -> pa.Array:
     """Make each value a field of a batch. The lengths are padded to one size, which Protobuf allows."""
     sizes = np.diff(bytes_of(payloads)[1])
-    heads = np.full((len(sizes), 1 + _LENGTH_BYTES), _BATCH_TAG, np.uint8)
+    heads: Any = np.full((len(sizes), 1 + _LENGTH_BYTES), _BATCH_TAG, np.uint8)
     for place in range(_LENGTH_BYTES):
         heads[:, 1 + place] = sizes >> 7 * place & 0x7F | 0x80
     heads[:, -1] &= 0x7F
