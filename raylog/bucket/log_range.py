@@ -32,6 +32,8 @@ class LogRange:
     sealed: PageRef | None = None
     """The root of the partition's index pages, if the range has sealed rows. Only its reader reads the pages."""
     read_committed: bool = True
+    cleaned_below: int | None = None
+    """The end of the log's compacted part, if the read must fail rather than miss records that are compacted later."""
 
     @property
     def is_empty(self) -> bool:

@@ -14,10 +14,11 @@ from raylog.bucket.log_range import LogRange, Split, log_range, splits
 from raylog.bucket.source import Source
 from raylog.leader_log.page_reader import PageReader
 from raylog.leader_log.run_reader import read_pieces
-from raylog.model.errors import InvalidError, NotFoundError
+from raylog.model.errors import InvalidError, NotFoundError, RetryError
 from raylog.model.limits import LogLimits
 from raylog.model.runtime.clock import Clock, Random
 from raylog.model.runtime.tasks import wait_and_discard
+from raylog.partition.cleaning import cleaned_below
 from raylog.partition.partition import Partition
 from raylog.storage.index_page import PageRef
 from raylog.storage.stores.object_store import ObjectStore
@@ -149,4 +150,8 @@ def _moved(at: LogRange, partition: Partition) -> LogRange:
             f"Records of partition {at.piece.partition.partition} of topic '{at.topic}' were deleted while they were "
             f"being read: it now begins at offset {partition.log_start_offset}. Read again from there."
         )
-    return log_range(at.topic, partition, at.start_offset, at.end_offset, read_committed=at.read_committed)
+    known = at.cleaned_below
+    if known is not None and max(known, at.start_offset) < cleaned_below(partition.index.snapshot()):
+        raise RetryError(f"Records of topic '{at.topic}' were compacted while they were being read.")
+    found = log_range(at.topic, partition, at.start_offset, at.end_offset, read_committed=at.read_committed)
+    return replace(found, cleaned_below=known)

@@ -14,7 +14,7 @@ from raylog.bucket.log_range import LogRange, log_range
 from raylog.bucket.source import Source
 from raylog.bucket.split_reader import SplitReader
 from raylog.controller.metadata.entities import TopicState
-from raylog.model.errors import RaylogError, RetryError
+from raylog.model.errors import InvalidError, RaylogError, RetryError
 from raylog.model.ids import TopicId
 from raylog.model.runtime.clock import Clock
 from raylog.model.runtime.logs import RoleLogger, fields
@@ -24,11 +24,13 @@ from raylog.model.schemas_topic import SCHEMAS_TOPIC
 from raylog.model.settings.topic_config import FROM_REGISTRY, effective
 from raylog.model.tables import Baseline, TableOutcome
 from raylog.model.text.urls import redact
+from raylog.partition.cleaning import cleaned_below
 from raylog.registry.sources import StoredSchemas
 from raylog.registry.state import RegistryState
 from raylog.tables.catalog import Namespace
 from raylog.tables.catch_up import CatchUp
 from raylog.tables.gaps import Gaps
+from raylog.tables.planner import partition_of
 from raylog.tables.records import Read, read_blocking
 from raylog.tables.reports import outcome_of
 from raylog.tables.stored_schemas import read_schemas
@@ -117,7 +119,9 @@ class TableRound:
     async def _write(self, topic: TopicState) -> TableOutcome:
         tables, gaps = None, None
         try:
-            tables = await asyncio.to_thread(self._open, topic, await self._registry_for(topic))
+            opened = await asyncio.to_thread(self._open, topic, await self._registry_for(topic))
+            await self._check_not_ahead(topic, opened.offsets)
+            tables = opened  # only now may its offsets release the topic's records
             gaps = await asyncio.to_thread(self._record_gaps, topic, tables)
             outcome = await self._catch_up(topic, tables)
         except CrashedError as error:
@@ -133,6 +137,17 @@ class TableRound:
         if tables is not None:
             outcome = replace(outcome, offsets=tables.offsets)
         return outcome if gaps is None else gaps.added_to(outcome)
+
+    async def _check_not_ahead(self, topic: TopicState, offsets: Mapping[int, int]) -> None:
+        """Raise InvalidError if the table would skip the topic's next records, as after a backup was restored."""
+        for number, partition in self.source.partitions(topic):
+            if partition is not None and (offset := offsets.get(number, 0)) > partition.log_end_offset:
+                if offset <= (end_offset := (await self.source.read_again(topic, number)).log_end_offset):
+                    raise RetryError("Another writer has advanced the table since the bucket was read.")
+                raise InvalidError(
+                    f"The table is at offset {offset} of partition {number}, which ends at {end_offset}: use another "
+                    "catalog namespace if this cluster is a copy, or rename the table to start a new one."
+                )
 
     def _record_gaps(self, topic: TopicState, tables: TopicTables) -> Gaps:
         """Log and commit the gaps that this round will pass. The bucket was read before the table was opened, so a
@@ -161,7 +176,9 @@ class TableRound:
             clock=self.clock,
             end_s=self._end_s,
         )
-        is_behind = await asyncio.to_thread(catch_up.run, self._ranges(topic, tables))
+        ranges = self._ranges(topic, tables)
+        await asyncio.to_thread(tables.skip_deleted, {partition_of(at): at.start_offset for at in ranges})
+        is_behind = await asyncio.to_thread(catch_up.run, ranges)
         is_behind |= not await asyncio.to_thread(tables.retry.run, lambda: self.clock.monotonic() < self._end_s)
         await asyncio.to_thread(tables.tidy, self.clock.wall_ms(), is_behind=is_behind)
         return await asyncio.to_thread(outcome_of, tables.main, tables.rejected, is_behind=is_behind)
@@ -194,7 +211,10 @@ class TableRound:
         A partition that is moving between leaders is skipped until the next table update.
         """
         return [
-            log_range(topic.name, partition, tables.offsets.get(number, 0))
+            replace(
+                log_range(topic.name, partition, tables.offsets.get(number, 0)),
+                cleaned_below=cleaned_below(partition.index.snapshot()),
+            )
             for number, partition in self.source.partitions(topic)
             if partition is not None
         ]

@@ -97,6 +97,13 @@ class TopicTables:
         """The total size of the current data files of the main table and the table of rejected records."""
         return self.main.size_bytes + (0 if self.rejected is None else self.rejected.size_bytes)
 
+    def skip_deleted(self, starts: Mapping[int, int]) -> None:
+        """Advance to the log start offsets wherever the rejected records are ahead, as after the main table was
+        dropped. A retry waits for the main table to pass them, which it would never do in an empty partition."""
+        ends = {} if self.rejected is None else self.rejected.offsets
+        if passed := {one: at for one, at in starts.items() if self.offsets.get(one, 0) < min(at, ends.get(one, 0))}:
+            self.main.append((), passed)
+
     def job(self, partitions: Iterable[int]) -> Job:
         """Return what a task needs to write records of these partitions."""
         return Job(

@@ -8,12 +8,17 @@ from confluent_kafka.admin import AdminClient
 
 pytest.importorskip("pyiceberg")
 
+from raylog.bucket import split_reader
+from raylog.model.errors import NotFoundError
 from raylog.tables.catalog import open_catalog
+from raylog.tables.rounds import TableRound
 from tests.harness.cluster import PATIENCE_S, running
+from tests.harness.transactions import transactional, wait_for_markers
 from tests.wire.test_tables import table, write_round
 
 pytestmark = pytest.mark.long
 TABLE = {"raylog.wal": "object", "raylog.table": "iceberg"}
+COMPACTED = {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0"}
 
 
 @pytest.fixture
@@ -68,3 +73,68 @@ def test_records_beyond_the_bound_are_a_gap(cluster, catalog, policy, offsets, c
     cluster.run(maintenance.retention.enforce())
     cluster.run(maintenance.compaction.cleaning.run_round())
     assert offsets_and_gaps(cluster, catalog) == (offsets, [(0, 2, cause)])
+
+
+def clean(cluster):
+    maintenance = cluster.leader(cluster.leader_of("orders", 0))._parts.maintenance
+    return cluster.run(maintenance.compaction.cleaning.run_round())
+
+
+def test_records_that_are_compacted_while_they_are_read_are_a_gap(cluster, catalog, monkeypatch):
+    cluster.create_topic("orders", 1, TABLE | COMPACTED | {"raylog.table.hold.bytes": "2000"})
+    send(cluster, 5)
+
+    async def collected(*_):
+        monkeypatch.undo()
+        assert clean(cluster)
+        raise NotFoundError("The slot has been deleted.")
+
+    monkeypatch.setattr(split_reader, "read_pieces", collected)
+    write_round(cluster, catalog, "orders")
+    assert offsets_and_gaps(cluster, catalog) == ([2, 3, 4], [(0, 2, "compacted")])
+
+
+def test_held_transactions_reach_the_table_without_a_gap(cluster, catalog):
+    cluster.create_topic("orders", 1, TABLE | COMPACTED)
+    write_round(cluster, catalog, "orders")
+    producer = transactional(cluster.bootstrap)
+    for end in (producer.commit_transaction, producer.abort_transaction, producer.commit_transaction):
+        producer.begin_transaction()
+        producer.produce("orders", b"x", key=b"key", timestamp=1000)
+        assert producer.flush(PATIENCE_S) == 0
+        end(PATIENCE_S)
+        wait_for_markers(cluster.bootstrap)
+    assert not clean(cluster)
+    assert offsets_and_gaps(cluster, catalog) == ([0, 4], [])
+
+
+def test_a_table_that_is_ahead_of_its_topic_stops_and_releases_nothing(cluster, catalog, monkeypatch):
+    cluster.create_topic("orders", 1, TABLE)
+    send(cluster, 1)
+    write_round(cluster, catalog, "orders")
+    with catalog.load_table(("shop", "orders")).transaction() as change:
+        change.set_properties({"raylog.offsets": '{"0":9}'})
+    outcomes, write = [], TableRound._write
+
+    async def recorded(*arguments):
+        outcomes.append(await write(*arguments))
+        return outcomes[-1]
+
+    monkeypatch.setattr(TableRound, "_write", recorded)
+    write_round(cluster, catalog, "orders")
+    assert outcomes[0].fault.startswith("The table is at offset 9 of partition 0, which ends at 1")
+    assert outcomes[0].offsets is None
+
+
+def test_a_concurrent_writer_does_not_put_the_table_ahead_of_its_topic(cluster, catalog, monkeypatch):
+    cluster.create_topic("orders", 1, TABLE)
+
+    def overtaken(*arguments):
+        monkeypatch.undo()
+        send(cluster, 1)
+        write_round(cluster, catalog, "orders")
+        return TableRound._open(*arguments)
+
+    monkeypatch.setattr(TableRound, "_open", overtaken)
+    assert write_round(cluster, catalog, "orders"), "the round is only postponed"
+    assert offsets_and_gaps(cluster, catalog) == ([0], [])

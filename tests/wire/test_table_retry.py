@@ -15,7 +15,10 @@ from tests.wire.test_tables import table, write_round
 pytestmark = pytest.mark.long
 
 
-def test_a_record_that_the_topic_no_longer_has_is_retried_once_its_schema_exists(shared_cluster, new_topic, tmp_path):
+@pytest.mark.parametrize("is_dropped", [False, True])
+def test_a_record_that_the_topic_no_longer_has_is_retried_once_its_schema_exists(
+    shared_cluster, new_topic, tmp_path, is_dropped
+):
     topic = new_topic(1, raylog_wal="object", raylog_table="iceberg", raylog_table_schema="registry")
     schema, client = record_type(amount="int"), {"bootstrap.servers": shared_cluster.bootstrap}
     producer, admin = Producer(client), AdminClient(client)
@@ -30,6 +33,8 @@ def test_a_record_that_the_topic_no_longer_has_is_retried_once_its_schema_exists
         assert after_a_round() == ([], 1)
         (deletion,) = admin.delete_records([TopicPartition(topic, 0, 1)]).values()
         deletion.result(PATIENCE_S)
+        if is_dropped:
+            catalog.drop_table(("shop", topic.replace("-", "_")))
         schemas.add(1, schema)
         assert after_a_round() == ([], 1)
         assert run(["topics", "retry-rejected", topic, "--bootstrap-server", shared_cluster.bootstrap]) == 0

@@ -20,6 +20,7 @@ from raylog.model.runtime.tasks import discard_result
 from raylog.model.settings.topic_config import has_table
 from raylog.model.tables import Baseline
 from raylog.partition.cleaning import cleaned_below
+from raylog.partition.partition import Partition
 from raylog.partition.table_hold import held_bytes
 
 _INTERVAL_S: Final = 2.0
@@ -88,7 +89,7 @@ class TableHolds:
             await self._visit_changed()
             if not self._sequence:
                 self._unreported, self._unreported_bytes = dict(self._baselines), dict(self._topic_bytes)
-            baselines = {hosted.partition: baseline for hosted, baseline in self._unreported.items()}
+            baselines = {hosted.partition: _raised(one, hosted.core) for hosted, one in self._unreported.items()}
             sizes, self._unreported, self._unreported_bytes = self._unreported_bytes, {}, {}
             try:
                 offsets = await self._controller.sync_table_holds(*self._caller, self._sequence, baselines, sizes)
@@ -132,3 +133,12 @@ class TableHolds:
             target = min(hosted.source_start_offset, core.held_from())
             if target > core.log_start_offset:
                 self._log_starts.begin(hosted, target).add_done_callback(discard_result)  # a failure stops the leader
+
+
+def _raised(baseline: Baseline, core: Partition) -> Baseline:
+    """Raise a baseline past the records that were removed after the table had them. If the table has been dropped,
+    they are not a gap in its successor."""
+    if not (offset := core.table_offset):
+        return baseline
+    start, cleaned = min(offset, core.log_start_offset), min(offset, cleaned_below(core.index.snapshot()))
+    return max(baseline[0], start), max(baseline[1], cleaned)

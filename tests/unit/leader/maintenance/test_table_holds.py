@@ -119,3 +119,31 @@ async def test_the_hold_is_exact_within_index_pages(cluster, kit, bound, offset,
     await configure(cluster, kit, EXPIRED | TABLE | {"raylog.table.hold.bytes": str(bound)})
     await commit(cluster, kit, offset)
     assert (await retained_from(cluster, kit), await held_kb(cluster)) == (start, 8 - start - (bound > 0))
+
+
+async def test_a_new_controller_gets_baselines_past_what_the_table_had(cluster, kit, monkeypatch):
+    await with_rows(cluster, kit, EXPIRED | TABLE)
+    await commit(cluster, kit, 2)
+    assert await retained_from(cluster, kit) == 2
+    await commit(cluster, kit, 4)
+    reported = {}
+
+    async def restarted(leader_id, log_epoch, sequence, baselines, held_bytes):
+        reported.update(baselines)
+        return None if sequence else {}
+
+    monkeypatch.setattr(cluster.controller, "sync_table_holds", restarted)
+    for _ in range(2):
+        await cluster.parts.maintenance.holds.sync()
+    assert list(reported.values()) == [(2, 0)]
+    assert await retained_from(cluster, kit) == 4
+
+
+async def test_a_topic_with_both_policies_is_neither_cleaned_nor_deleted_past_its_table(cluster, kit):
+    both = COMPACTED | TABLE | {"cleanup.policy": "compact,delete", "retention.bytes": "0"}
+    client = await cluster.lead(kit.assignment(**both))
+    await put(cluster, client, kit, "aa a aA a b")
+    await commit(cluster, kit, 4)
+    assert await clean(cluster) == 1
+    assert await retained_from(cluster, kit) == 3
+    assert [offset for offset, *_ in await read(cluster, client, kit, 3)] == [3, 4, 5, 6]
