@@ -1,7 +1,7 @@
 """Decodes JSON values into Arrow structs of their own types, natively where possible.
 
 Values are read in small pieces. The first is parsed into Python objects, which reveals the usual types. Arrow's parser
-then reads each piece that has only those, so an unusual value slows down only its own piece.
+then reads the values that have only those. An unusual value slows down at most its own piece.
 """
 
 from collections import defaultdict
@@ -18,7 +18,7 @@ from raylog.values.json_shredder import Shredder, json_texts
 from raylog.values.native.json import objects_of
 from raylog.values.shapes import Shape
 from raylog.values.variants import JSON_TEXT
-from raylog.values.writer_groups import Decoded
+from raylog.values.writer_groups import Decoded, joined
 
 WHOLE: Final = pa.field("_value", JSON_TEXT, metadata={ROLE: "whole"})
 """The field for a value that is not an object."""
@@ -45,26 +45,27 @@ class JsonReader:
         pieces = defaultdict(list)
         for piece in self._pieces(texts, positions):
             pieces[pa.schema(piece.values.type).serialize().to_pybytes()].append(piece)  # == would ignore the marks
-        return [
-            Decoded(np.concatenate([one.positions for one in each]), pa.concat_arrays([one.values for one in each]))
-            for each in pieces.values()
-        ]
+        return [joined(each, each[0].values.type) for each in pieces.values()]
 
     def _pieces(self, texts: pa.Array, positions: Any) -> Iterator[Decoded]:
         is_native = native.is_enabled() and not self._is_exact
         usual, declined, pause = pa.null(), 0, 0
+        odd: list[int] = []
         for first in range(0, len(texts), PIECE_SIZE):
             piece = slice(first, first + PIECE_SIZE)
             if pause:
                 pause -= 1
             elif is_native and pa.types.is_struct(usual):
                 if (found := objects_of(texts[piece], usual)) is not None:
-                    declined = 0
-                    yield Decoded(positions[piece], found)
+                    (rows, values), declined = found, 0
+                    odd += np.delete(first + np.arange(len(positions[piece])), rows).tolist()
+                    yield Decoded(positions[piece][rows], values)
                     continue
                 pause, declined = min(declined**2 // 2, _PAUSE_MAX), declined + 1
             yield from self._shredded(texts[piece], positions[piece])
             usual = self.shredder.usual_type(allows_any_map=self._check is None)
+        if odd:
+            yield from self._shredded(texts.take(odd), positions[odd])
 
     def _shredded(self, texts: pa.Array, positions: Any) -> Iterator[Decoded]:
         values, misfits = parsed(texts, is_exact=self._is_exact)

@@ -97,7 +97,7 @@ def decoded(group: Encoded) -> tuple[Decoded, dict[int, str]]:
     misfits: dict[int, str] = {}
     parts, declined = decoded_natively(group)
     parts += decoded_in_python(declined, partial(pa.array, type=fields), misfits)
-    positions, values = _joined(parts, fields)
+    positions, values = joined(parts, fields)
     # Arrow's builders drop the metadata of a map's values.
     return Decoded(positions, values.view(fields)), misfits
 
@@ -137,7 +137,7 @@ def decoded_in_python(
         yield Decoded(positions[kept], values.take(kept) if reasons else values)
 
 
-def _joined(parts: Sequence[Decoded], fields: pa.StructType) -> Decoded:
+def joined(parts: Sequence[Decoded], fields: pa.StructType) -> Decoded:
     if len(parts) <= 1:
         return parts[0] if parts else Decoded(np.empty(0, np.int64), pa.array([], fields))
     positions = np.concatenate([part.positions for part in parts])
@@ -150,7 +150,7 @@ def _joined(parts: Sequence[Decoded], fields: pa.StructType) -> Decoded:
 
 def in_rows(parts: Sequence[Decoded], fields: pa.StructType, count: int) -> pa.StructArray:
     """Return ``count`` rows with the parts' values at their positions, and nulls elsewhere."""
-    positions, values = _joined(parts, fields)
+    positions, values = joined(parts, fields)
     if len(positions) == count:
         return values
     places = np.full(count, -1)

@@ -1,59 +1,72 @@
 """Decodes JSON objects of a known type with Arrow's parser, which does not recurse and so cannot overflow the stack."""
 
+import re
+from typing import Final
+
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 from pyarrow.json import ParseOptions, ReadOptions, read_json
 
+from raylog.values.native import Positions
 from raylog.values.native.json_maps import MapsAsArrays, without_maps
 
+_ODD_VALUES_MAX: Final = 4
+"""Each value that is left out costs another pass."""
+_FAILED_ROW: Final = re.compile(r" in row (\d+)$")
 
-def objects_of(texts: pa.Array, fields: pa.StructType) -> pa.StructArray | None:
-    """Decode binary values, or return None unless each is one object that has only these fields and types.
+
+def objects_of(texts: pa.Array, fields: pa.StructType) -> tuple[Positions, pa.StructArray] | None:
+    """Decode the binary values that are objects with only these fields and types. Return their indices and rows.
+
+    Return None if more than a few values are different, or if the parser does not say which.
+    """
+    kept = np.arange(len(texts))
+    for left_out in range(min(_ODD_VALUES_MAX + 1, len(texts))):
+        try:
+            return kept, _all_objects(texts.take(kept) if left_out else texts, fields)
+        except (ValueError, pa.ArrowException) as error:
+            row = _FAILED_ROW.search(str(error))
+            if row is None or int(row[1]) >= len(kept):
+                break
+            kept = np.delete(kept, int(row[1]))
+    return None
+
+
+def _all_objects(texts: pa.Array, fields: pa.StructType) -> pa.StructArray:
+    """Decode all values, or raise ValueError.
 
     The parser takes a single buffer, in which a malformed value could run into the next. Wrapped as ``{"v": value}``,
     each value yields an error or at least one row, so the number of rows reveals any value with several objects.
     """
     lines = pc.binary_join_element_wise(b'{"v":', texts, b"}\n", b"")
     data, plain = lines.buffers()[2][: lines.total_values_length], without_maps(fields)
-    if plain == fields:
-        return _objects(data, fields, len(texts))
-    try:
-        maps = MapsAsArrays(data.to_pybytes(), pa.struct({"v": fields}))
-        found = _objects(pa.py_buffer(maps.text), plain, len(texts))
-        return None if found is None else maps.restored(found, fields)
-    except ValueError:
-        return None
-
-
-def _objects(lines: pa.Buffer, fields: pa.StructType, count: int) -> pa.StructArray | None:
-    table = _read(lines, pa.schema({"v": fields}), "error")
-    if table is None or len(table) != count or table["v"].null_count:
-        return None
-    found = table["v"].chunk(0)
-    return found if len(found) == count and _has_plain_numbers(found) else None
+    maps = None if plain == fields else MapsAsArrays(data.to_pybytes(), pa.struct({"v": fields}))
+    (found,) = _read(pa.py_buffer(maps.text) if maps else data, pa.schema({"v": plain}), "error")["v"].chunks
+    if len(found) != len(texts) or found.null_count or not _has_plain_numbers(found):
+        raise ValueError("Python would read a value differently.")
+    return maps.restored(found, fields) if maps else found
 
 
 def is_json(text: bytes) -> bool:
     """Return whether ``text`` is one JSON value, however deeply nested."""
     # Text such as `1, "w": 2` or `1, 2` is valid in only one of the two lines.
     lines = b'{"v":%b}\n{"v":[%b]}\n' % (text, text)
-    table = _read(pa.py_buffer(lines), pa.schema({"absent": pa.bool_()}), "ignore")
-    return table is not None and len(table) == 2
-
-
-def _read(lines: pa.Buffer, schema: pa.Schema, other_fields: str) -> pa.Table | None:
-    if not np.frombuffer(lines, np.uint8).min():  # the parser takes a zero byte for the end of its input
-        return None
     try:
-        table = read_json(
-            pa.BufferReader(lines),
-            read_options=ReadOptions(use_threads=False, block_size=lines.size),
-            parse_options=ParseOptions(explicit_schema=schema, unexpected_field_behavior=other_fields),
-        )
-        table.validate(full=True)  # the parser does not check UTF-8, and miscounts the items in lists of nulls
-    except (pa.ArrowException, UnicodeError):
-        return None
+        return len(_read(pa.py_buffer(lines), pa.schema({"absent": pa.bool_()}), "ignore")) == 2
+    except ValueError:
+        return False
+
+
+def _read(lines: pa.Buffer, schema: pa.Schema, other_fields: str) -> pa.Table:
+    if not np.frombuffer(lines, np.uint8).min():
+        raise ValueError("The parser would take a zero byte for the end of its input.")
+    table = read_json(
+        pa.BufferReader(lines),
+        read_options=ReadOptions(use_threads=False, block_size=lines.size),
+        parse_options=ParseOptions(explicit_schema=schema, unexpected_field_behavior=other_fields),
+    )
+    table.validate(full=True)  # the parser does not check UTF-8, and miscounts the items in lists of nulls
     return table
 
 

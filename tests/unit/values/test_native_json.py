@@ -147,8 +147,8 @@ def test_maps_are_read_exactly_or_declined(seed):
 
     def is_read(*values):
         if (found := objects_of(pa.array(values), fields)) is not None:
-            assert found.equals(pa.array(map(json.loads, values), fields)), values
-        return found is not None
+            assert found[1].equals(pa.array([json.loads(values[at]) for at in found[0]], fields)), values
+        return found is not None and len(found[0]) == len(values)
 
     assert is_read(*(valid() for _ in range(50)))
     assert is_read(b"{}")
@@ -180,7 +180,7 @@ def test_a_few_odd_values_leave_the_rest_to_arrow(parsed_in_python, monkeypatch)
     texts = [b'{"n":1,"day":"2026-01-01","items":[{"s":"a","never":null},{}],"empty":[]}'] * 20_000
     texts[3], texts[5_000], texts[9_000], texts[15_000] = b'{"n":"1"}', b"<xml/>", b'{"new":1}', b'{"day":"soon"}'
     assert json_groups(pa.array(texts))[1].keys() == {5_000}
-    assert len(parsed_in_python) == 3 * json_reader.PIECE_SIZE
+    assert len(parsed_in_python) == 2 * json_reader.PIECE_SIZE + 1  # Arrow does not say which row has a new field
     slow, real = [], json_columns._parse
     monkeypatch.setattr(json_columns, "_parse", lambda *given: slow.append(1) or real(*given))
     assert struct_of(pa.array(texts), KNOWN)[1].keys() == {3, 5_000, 15_000}
