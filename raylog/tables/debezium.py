@@ -66,8 +66,8 @@ class Events:
         """The source table's rows, with null for unavailable values."""
         self.misfits: dict[int, str] = {}
         self._operations = np.full(count, _NO_EVENT)
-        self._emitted_us = np.zeros(count, np.int64)
-        self._log_positions = np.zeros(count, np.int64)
+        self._emitted_us: Any = np.zeros(count, np.int64)
+        self._log_positions: Any = np.zeros(count, np.int64)
         self._unavailable: list[tuple[str, Any]] = []
         for part in envelopes:
             self._unwrap(part, with_deleted_rows)
@@ -130,7 +130,7 @@ class Events:
 
     def unavailable(self, layout: Layout) -> pa.Array:
         """Return the names of the columns whose values each event lacks, or null if it has all."""
-        found = defaultdict(list)
+        found: dict[int, list[str]] = defaultdict(list)
         for name, positions in self._unavailable:
             columns = layout.names_of(name)
             for position in positions.tolist():
@@ -150,7 +150,8 @@ def _integers(struct: pa.Array, name: str) -> Any:
 
 
 def _is_placeholder(values: pa.Array) -> Any:
-    type_, found = values.type, np.zeros(len(values), bool)
+    type_ = values.type
+    found: Any = np.zeros(len(values), bool)
     if isinstance(type_, pa.JsonType):
         return _is_placeholder(values.storage)
     if pa.types.is_string(type_) or pa.types.is_binary(type_):

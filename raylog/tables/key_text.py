@@ -65,7 +65,8 @@ def key_text(value: Any, shape: Shape) -> bytes:
 
 def plain_text(value: Any) -> bytes:
     """Like ``key_text``, for a key that has only strings and integers."""
-    return bytes(orjson.dumps(value, option=orjson.OPT_SORT_KEYS))
+    # The copy frees the spare capacity of orjson's buffer, which is far larger than a key.
+    return memoryview(orjson.dumps(value, option=orjson.OPT_SORT_KEYS)).tobytes()
 
 
 def _plain(value: Any, shape: Shape) -> Any:

@@ -11,12 +11,14 @@ from typing import Any, Final
 from uuid import UUID
 
 import numpy as np
+import orjson
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from raylog.model.errors import InvalidError
 from raylog.tables.key_text import UNREADABLE, key_text, parse_key, plain_text
 from raylog.values.column_types import MisfitError
+from raylog.values.connect_envelopes import payloads_of
 from raylog.values.connect_types import of_avro_schema
 from raylog.values.exact_avro import ExactAvro
 from raylog.values.registered import RegisteredJson
@@ -29,9 +31,11 @@ _ID_HEADER: Final = "__key_schema_id"
 _LIKE_ID: Final = r"(?s)^(\x00.{4}|\x01.{16})"
 _OBJECT: Final = r'^\s*\{\s*"'
 _ENVELOPE: Final = r'^\s*\{\s*"(schema|payload)"'
-_CANONICAL: Final = r'^\{"\w+":(0|-?[1-9]\d{0,18}|"[ !#-\[\]-~]*")\}$'
-"""Matches the usual keys that are canonical JSON already."""
+_FIELD: Final = r'"\w+": ?(0|-?[1-9]\d{0,17}|"[ !#-\[\]-~]*")'
+_FLAT: Final = rf"^ ?\{{{_FIELD}(, ?{_FIELD})*\}}$"
+"""Matches the usual JSON keys, with only integers and plain strings, which orjson reads exactly."""
 _PARTS: Final = r'(?s)^(?P<name>(?:\{"\w+":)?)(?P<digits>\d*)(?P<rest>.*)'
+_PLAIN_ENCODINGS: Final = ("int8", "int16", "int32", "int64", "string")
 _PLAIN_TYPES: Final = (pa.int32(), pa.int64(), pa.string())
 
 
@@ -48,7 +52,11 @@ class Keys:
         self._type_names: Any = np.full(len(records), b"", object)
 
     def decode_envelopes(self) -> None:
-        for position, key in _where(self._keys, _matches(self._keys, _ENVELOPE)):
+        for envelope, positions, payloads in payloads_of(self._keys):
+            fields = (envelope.shape.fields or {}).values()
+            if fields and all(field.encoding in _PLAIN_ENCODINGS for field in fields):
+                _set_flat(self._texts, positions, payloads)
+        for position, key in _where(self._keys, _matches(self._keys, _ENVELOPE) & ~self._texts.astype(bool)):
             with suppress(*UNREADABLE):
                 value, shape = parse_key(key)
                 if shape is not None:
@@ -75,7 +83,9 @@ class Keys:
     def _decode(self, group: Encoded) -> None:
         writer, shape, is_record = group.writer, ANY, True
         if isinstance(writer, RegisteredJson):
-            self._texts[group.positions] = [_json_text(key, ANY) for key in group.payloads.to_pylist()]
+            _set_flat(self._texts, group.positions, group.payloads)
+            for at, key in _where(group.payloads, ~self._texts[group.positions].astype(bool)):
+                self._texts[group.positions[at]] = _json_text(key, ANY)
             return
         if isinstance(writer, ExactAvro):
             shape, is_record = of_avro_schema(writer.schema, writer.named), bool(writer.schema["name"])
@@ -102,11 +112,12 @@ class Keys:
 
     def canonical(self) -> pa.Array:
         """Return a binary array in which two keys are equal exactly if their decoded forms are."""
-        texts, is_canonical = self._texts.copy(), _matches(self._keys, _CANONICAL)
-        for position, key in _where(self._keys, _matches(self._keys, _OBJECT) & ~is_canonical & ~texts.astype(bool)):
+        texts = self._texts.copy()
+        is_object = _matches(self._keys, _OBJECT) & ~texts.astype(bool)
+        _set_flat(texts, np.flatnonzero(is_object), self._keys.filter(is_object))
+        for position, key in _where(self._keys, is_object & ~texts.astype(bool)):
             texts[position] = _json_text(key, ANY)
-        found = pc.coalesce(pa.array(texts, pa.binary()), only(self._keys, is_canonical))
-        return pc.coalesce(self._sortable(found), _joined(b"b", self._keys))
+        return pc.coalesce(self._sortable(pa.array(texts, pa.binary())), _joined(b"b", self._keys))
 
     def in_header(self, name: str) -> pa.Array:
         """Return the canonical form of the JSON key in a header. It has the types of the record's own key."""
@@ -128,6 +139,12 @@ class Keys:
         return _joined(b"j", width, b":", digits, rest, b"\0", name, b"\0", pa.array(self._type_names, pa.binary()))
 
 
+def _set_flat(texts: Any, positions: Any, keys: pa.Array) -> None:
+    """Set the canonical JSON of the keys that match ``_FLAT``, several times faster than ``_json_text`` would."""
+    is_flat = _matches(keys, _FLAT)
+    texts[positions[is_flat]] = [plain_text(orjson.loads(key)) for key in keys.filter(is_flat).to_pylist()]
+
+
 def _json_text(key: bytes, shape: Shape) -> bytes | None:
     try:
         return key_text(parse_key(key).value, shape)
@@ -138,7 +155,7 @@ def _json_text(key: bytes, shape: Shape) -> bytes | None:
 def _begin_with(keys: pa.Array, ids: set[int | UUID]) -> Any:
     prefixes = [b"\1" + one.bytes for one in ids if isinstance(one, UUID)]
     prefixes += [b"\0" + one.to_bytes(n) for one in ids if isinstance(one, int) for n in (4, 8) if 0 < one < 256**n]
-    found = np.zeros(len(keys), bool)
+    found: Any = np.zeros(len(keys), bool)
     for size in set(map(len, prefixes)):
         found |= as_numpy(pc.is_in(pc.binary_slice(keys, 0, size), pa.array(prefixes)))
     return found

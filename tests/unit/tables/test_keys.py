@@ -59,6 +59,7 @@ def test_json_keys_are_equal_exactly_if_their_values_are():
         [b'{"id":1}', b' { "id" : 1 }', connect(1, "int32"), connect(1, "int64")],
         [b'{"id":"a/"}', rb'{"id":"\u0061\/"}', connect("a/", "string")],
         [{"a": 1, "b": "é"}, '{"b":"é","a":1}'.encode()],
+        [b'{"b": -1, "a": "x"}', b'{\n"a":"x","b":-1}'],
         decimals,
         times,
         [connect(n, "int64", name=f"io.debezium.time.{unit}Time") for n, unit in ((1, ""), (1000, "Micro"))],
