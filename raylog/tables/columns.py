@@ -178,7 +178,8 @@ class Columns:
         canonical = keys.canonical()
         own = own | {ROW_KEY: canonical.fill_null(b"")}
         if events:
-            rows, layout = fit(layout, pa.table(own | {"timestamp": events.times(own["timestamp"])}), events.parts)
+            own["timestamp"] = events.times(own["timestamp"], canonical)
+            rows, layout = fit(layout, pa.table(own), events.parts)
             actions = events.actions()
             marks = {
                 UNAVAILABLE: events.unavailable(layout),

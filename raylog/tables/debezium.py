@@ -117,12 +117,17 @@ class Events:
         is_delete = np.isin(self._operations, (_DELETE, _NO_EVENT))
         return np.select([is_delete, self._operations == _TRUNCATE], [Action.DELETE, Action.TRUNCATE], Action.UPSERT)
 
-    def times(self, of_records: pa.Array) -> pa.Array:
+    def times(self, of_records: pa.Array, keys: pa.Array) -> pa.Array:
         """Return when the connector emitted each event, which orders the events of different partitions.
 
-        A tombstone has only its record's timestamp, which is rounded up so that it follows its delete.
+        A tombstone takes the time of its delete, because its record may have been sent after the key's next insert was
+        emitted. Without that delete, it has its record's timestamp, rounded up.
         """
-        emitted = pa.array(self._emitted_us, of_records.type, mask=self._emitted_us == 0)
+        deletes = np.flatnonzero((self._operations[:-1] == _DELETE) & (self._operations[1:] == _NO_EVENT))
+        deletes = deletes[as_numpy(pc.equal(keys.take(deletes), keys.take(deletes + 1)))]
+        times = self._emitted_us.copy()
+        times[deletes + 1] = times[deletes]
+        emitted = pa.array(times, of_records.type, mask=times == 0)
         return pc.coalesce(emitted, pc.add(of_records, pa.scalar(999, pa.duration("us"))))
 
     def log_positions(self) -> pa.Array:

@@ -171,6 +171,11 @@ class TopicTable:
         return 0 if summary is None else int(summary["total-files-size"] or 0)
 
     @property
+    def snapshot_age_ms(self) -> int:
+        """The age at which snapshots expire."""
+        return int(self.table.properties.get(_SNAPSHOT_AGE, _SNAPSHOT_AGE_MS))
+
+    @property
     def target(self) -> Target:
         """The table as tasks need it. It is small, however many snapshots and Kafka partitions there are."""
         properties = {name: value for name, value in self.table.properties.items() if name != _OFFSETS}
@@ -179,7 +184,7 @@ class TopicTable:
         return Target(self.table.metadata.model_copy(update=update), self.table.io)
 
     @contextlib.contextmanager
-    def committing(self, offsets: Mapping[int, int]) -> Iterator["Transaction"]:
+    def committing(self, offsets: Mapping[int, int], expired_max: int | None = None) -> Iterator["Transaction"]:
         """Open a transaction that stores ``offsets``, the next offset of each Kafka partition, and expires old Iceberg
         snapshots. The caller must add a snapshot, because only that makes concurrent writers conflict.
 
@@ -189,7 +194,7 @@ class TopicTable:
             raise ConflictError("The table has changed since it was opened: it has other offsets.")
         after = {**self.offsets, **offsets}
         stored = json.dumps(after, separators=(",", ":"))
-        expired = self._trim()
+        expired = self._trim()[:expired_max]
         with self.table.transaction() as change:
             if expired:  # ExpireSnapshots would copy the metadata twice for each id
                 change._apply((RemoveSnapshotsUpdate(snapshot_ids=expired),))
@@ -248,17 +253,19 @@ class TopicTable:
             change.set_properties({_PARTITIONING: unit})
 
     def _trim(self) -> list[int]:
-        """Return the ids of the Iceberg snapshots that are old enough to expire.
+        """Return the ids of the Iceberg snapshots that are old enough to expire, the oldest first.
 
         Also drop the snapshot history that the next commit does not need from the in-memory table metadata. This saves
         time, because pyiceberg copies the metadata dozens of times per commit.
         """
         metadata = self.table.metadata
-        oldest_ms = metadata.last_updated_ms - int(metadata.properties.get(_SNAPSHOT_AGE, _SNAPSHOT_AGE_MS))
+        oldest_ms = metadata.last_updated_ms - self.snapshot_age_ms
         named = {ref.snapshot_id for ref in metadata.refs.values()}
         wanted = [one for one in metadata.snapshots if one.snapshot_id in named or one.timestamp_ms < oldest_ms]
         self.table.metadata = metadata.model_copy(update={"snapshots": wanted, "snapshot_log": []})
-        return [one.snapshot_id for one in wanted if one.snapshot_id not in named]
+        return [
+            one.snapshot_id for one in sorted(wanted, key=lambda one: one.timestamp_ms) if one.snapshot_id not in named
+        ]
 
     def beyond(self, offsets: Mapping[int, int]) -> dict[int, pa.Array]:
         """Return, by Kafka partition, the offsets of the rows at or above the partition's entry in ``offsets``.

@@ -17,7 +17,7 @@ from raylog.tables.tasks import Tasks
 from raylog.tables.topic_table import TopicTable
 from raylog.tables.upserts.compaction import compact
 from raylog.tables.upserts.parquet import WRITE_PROPERTIES, projected
-from raylog.tables.upserts.snapshots import Delta, Files, committing
+from raylog.tables.upserts.snapshots import Delta, Files, committing, expire
 from raylog.tables.upserts.versions import MARKS, ORDER
 
 SUFFIX: Final = "_upsert_journal"
@@ -69,9 +69,7 @@ def append(journal: TopicTable, files: Files, added: Sequence[DataFile], tasks: 
 
 
 def tidy(journal: TopicTable, now_ms: int, *, expects_late_changes: bool) -> None:
-    """Delete orphan files. Unless late changes are expected, also drop the entries from before yesterday."""
-    if begin_if_due(journal, now_ms) and not expects_late_changes:
-        files = Files(journal.table)
-        if old := {one.path for one in files.live if one.file.partition[0] < now_ms // _DAY_MS - 1}:
-            with committing(journal, {}) as transaction:
-                files.change(transaction, Delta(removed=old))
+    """Delete unused files and snapshots. Unless late changes are expected, drop the entries from before yesterday."""
+    if begin_if_due(journal, now_ms):
+        files = [] if expects_late_changes else Files(journal.table).live
+        expire(journal, (one.path for one in files if one.file.partition[0] < now_ms // _DAY_MS - 1))

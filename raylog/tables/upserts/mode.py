@@ -23,7 +23,7 @@ from raylog.tables.upserts.compaction import compact
 from raylog.tables.upserts.deleting import delete
 from raylog.tables.upserts.parquet import WRITE_PROPERTIES
 from raylog.tables.upserts.resolving import Resolved, Resolver
-from raylog.tables.upserts.snapshots import Delta, Files, LiveFile, committing
+from raylog.tables.upserts.snapshots import Delta, Files, LiveFile, committing, expire
 from raylog.tables.upserts.staging import Staged, stage
 from raylog.tables.upserts.versions import KeyRange, Origin, Source, Truncations
 
@@ -187,6 +187,7 @@ class Upserts:
 
     def tidy(self, table: TopicTable, now_ms: int, tasks: Tasks) -> None:
         compact(table, tasks, _HOURLY_CHANGES * tasks.width, copies=self._copies)
+        expire(table)
         journal.tidy(self._journal, now_ms, expects_late_changes=self._expects_late_changes())
 
 

@@ -36,7 +36,7 @@ from raylog.model.errors import InvalidError
 from raylog.tables.topic_table import TopicTable
 
 _EXPIRED_MAX: Final = 16
-"""The number of expired snapshots whose files one commit deletes. The others' become orphans."""
+"""The number of snapshots that one commit expires, which bounds the time spent deleting their files."""
 _MANIFESTS_MAX: Final = 8
 """With this many manifests, a commit merges them into one for each partition spec and kind of file."""
 
@@ -138,17 +138,25 @@ class Files:
 def committing(table: TopicTable, offsets: Mapping[int, int]) -> Iterator[Transaction]:
     """Commit as ``TopicTable.committing`` does, and then delete the files that only expired snapshots needed."""
     earlier = {one.snapshot_id: one for one in table.table.snapshots()}
-    with table.committing(offsets) as transaction:
+    with table.committing(offsets, _EXPIRED_MAX) as transaction:
         yield transaction
     with suppress(OSError):  # maintenance removes any that remain
-        _delete_expired_files(table.table, earlier)
+        _delete_expired_files(table.table, earlier, table.snapshot_age_ms // 2)
 
 
-def _delete_expired_files(table: Table, earlier: dict[int, Snapshot]) -> None:
+def expire(table: TopicTable, paths: Iterable[str] = ()) -> None:
+    """Remove the data files at ``paths``, and expire old snapshots, which a table without changes would keep."""
+    files = Files(table.table)
+    with committing(table, {}) as transaction:
+        files.change(transaction, Delta(removed=set(paths)))
+
+
+def _delete_expired_files(table: Table, earlier: dict[int, Snapshot], query_ms: int) -> None:
     """Delete the files that were removed by those of the ``earlier`` snapshots that have since expired.
 
     Upserts replace files too fast to leave them to the removal of orphans, which waits for days. That still handles a
-    history with tags, branches or rollbacks, in which a remaining snapshot may need a removed file.
+    history with tags, branches or rollbacks, in which a remaining snapshot may need a removed file. It also handles
+    the manifests of a snapshot that was still current within the last ``query_ms``, which a query may be reading.
     """
     remaining = {one.snapshot_id: one for one in table.snapshots()}
     history = sorted((remaining | earlier).values(), key=lambda one: one.sequence_number or 0)
@@ -164,7 +172,9 @@ def _delete_expired_files(table: Table, earlier: dict[int, Snapshot]) -> None:
         if snapshot.snapshot_id in remaining:
             break
         manifests = set(snapshot.manifests(table.io))
-        paths |= {snapshot.manifest_list, *(one.manifest_path for one in manifests - set(child.manifests(table.io)))}
+        if child.timestamp_ms <= history[-1].timestamp_ms - query_ms:
+            paths.add(snapshot.manifest_list)
+            paths |= {one.manifest_path for one in manifests - set(child.manifests(table.io))}
         for manifest in manifests:
             if manifest.added_snapshot_id == snapshot.snapshot_id and manifest.deleted_files_count:
                 entries = manifest.fetch_manifest_entry(table.io, discard_deleted=False)

@@ -187,6 +187,11 @@ def latest(versions: pa.Table, truncations: Truncations) -> np.ndarray:
     partition, offset, timestamp, origin = (numbers(versions, name) for name in (*ORDER.names[1:], "origin"))
     left = np.flatnonzero(~is_copy & ~truncated(versions, truncations))
     left = left[last_of_each([keys[left], partition[left]], [offset[left], origin[left]])]
+    # The table's row has already won against the journal's deletes in other partitions, whatever their timestamps.
+    row_partition = np.full(len(keys), -1)
+    row_partition[keys[origin == Origin.TABLE]] = partition[origin == Origin.TABLE]
+    has_lost = (origin == Origin.JOURNAL) & (row_partition[keys] >= 0) & (row_partition[keys] != partition)
+    left = left[~has_lost[left]]
     left = left[last_of_each([keys[left]], [timestamp[left], origin[left], partition[left]])]
     is_latest = np.zeros(len(versions), bool)
     is_latest[left] = True

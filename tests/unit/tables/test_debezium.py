@@ -167,6 +167,17 @@ def test_a_truncation_needs_no_key_and_has_the_connectors_time():
     assert rows["timestamp"].cast(pa.int64()).to_pylist() == [1_234, 2_000]
 
 
+@pytest.mark.long
+def test_a_tombstone_that_was_sent_late_spares_the_next_row_in_a_new_partition(catalog):
+    tables = open_tables(catalog, transform="debezium", mode="upsert")
+    tables.add(
+        keyed((b"1", {"op": "d", "ts_us": 1}), (b"1", None), (b"3", {"op": "d", "ts_us": 1}), (b"2", None)), {0: 4}
+    )
+    inserts = [(b"%d" % id_, {"op": "c", "after": {"id": id_}, "ts_us": 2}) for id_ in (1, 2)]
+    tables.add(keyed(*inserts, partition=1), {1: 2})
+    assert values(tables.main.table.scan().to_arrow(), "id") == [(1,)]
+
+
 def test_other_values_are_rejected_and_delete_nothing():
     others = [{}, {"id": 1}, [1], {"op": 1}, {"op": "m"}, {"op": "u", "after": None}, {"op": "c", "after": "{}"}]
     rows, rejected, _ = convert(*((b"1", one) for one in [*others, {"op": "c", "after": {"id": 1}}]))

@@ -2,6 +2,7 @@
 
 from pathlib import Path
 from random import Random
+from types import SimpleNamespace
 from unittest.mock import patch
 
 import pyarrow as pa
@@ -11,10 +12,10 @@ from pyiceberg.manifest import DataFile, DataFileContent, FileFormat
 from pyiceberg.typedef import Record
 
 from raylog.model.errors import InvalidError, RetryError
-from raylog.tables.upserts import mode, versions
+from raylog.tables.upserts import mode, snapshots, versions
 from raylog.tables.upserts.parquet import with_id, write_rows
 from raylog.tables.upserts.snapshots import Delta
-from tests.harness.upserts import SAME, UpsertTable
+from tests.harness.upserts import JOURNAL, SAME, UpsertTable
 
 pytestmark = pytest.mark.long
 LOADED = {key: {"a": 0} for key in range(40)}
@@ -171,3 +172,32 @@ def test_a_tag_keeps_its_files(table):
     for key in range(4):
         table.commit(table.delete(key))
     assert len(table.table.scan(snapshot_id=tagged).to_arrow()) == 40
+
+
+def pass_hours(monkeypatch, table, hours):
+    """Date the following snapshots so many hours after the table's current one, and return that time."""
+    now_ms = table.table.current_snapshot().timestamp_ms + hours * 3_600_000
+    monkeypatch.setattr("pyiceberg.table.snapshots.time", SimpleNamespace(time=lambda: now_ms / 1_000))
+    return now_ms
+
+
+def test_a_running_query_survives_the_first_commits_after_a_pause(table, monkeypatch):
+    pass_hours(monkeypatch, table, 2)
+    table.deletes, reader = "copy-on-write", table.table
+    for key in range(2):
+        table.commit(table.delete(key))
+    assert reader.current_snapshot() not in table.table.snapshots()
+    assert len(reader.scan().to_arrow()) == 40
+
+
+def test_an_idle_table_and_its_journal_lose_their_old_snapshots_and_files(table, monkeypatch):
+    monkeypatch.setattr(snapshots, "_EXPIRED_MAX", 4)
+    table.deletes = "copy-on-write"
+    for key in range(5):
+        table.commit(table.delete(key))
+    for _ in range(5):
+        table.tidy(pass_hours(monkeypatch, table, 14))
+    for one, files in ((table.table, 2), (table.catalog.load_table(JOURNAL), 0)):
+        assert len(one.snapshots()) <= 3
+        assert len(list(Path(one.location().removeprefix("file://")).rglob("*.parquet"))) == files
+    assert table.rows() == without(*range(5))

@@ -31,6 +31,13 @@ def test_changes_in_a_keys_old_partition_lose_although_they_are_read_later(table
     assert table.rows() == {0: {"a": 1}, 1: {"a": 2}, 3: {"a": 2}}
 
 
+def test_a_superseded_delete_does_not_return_after_its_key_has_moved(table):
+    table.commit(table.delete(1, 0) | {"timestamp": 99})
+    for number, partition in enumerate((0, 1, 1)):
+        table.commit(table.put(1, partition, a=number))
+    assert table.rows() == {1: {"a": 2}}
+
+
 def test_the_later_commit_wins_between_equal_timestamps(table):
     table.commit(table.put(1, 1, a=1) | {"timestamp": 5})
     table.commit(table.put(1, 0, a=2) | {"timestamp": 5})
