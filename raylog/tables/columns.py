@@ -17,6 +17,7 @@ from raylog.model.settings.topic_config import FROM_REGISTRY, TopicConfig, is_av
 from raylog.tables.changes import ACTION, CHANGE_COLUMNS, LOG_POSITION, NEW_KEY, OLD_KEY, ROW_KEY, UNAVAILABLE, Action
 from raylog.tables.debezium import NEW_KEY_HEADER, OLD_KEY_HEADER, Events, with_source_types
 from raylog.tables.fit import Part, fit
+from raylog.tables.former_names import with_numbers
 from raylog.tables.keys import Keys
 from raylog.tables.layout import Layout
 from raylog.values.avro_schema import parse
@@ -76,7 +77,7 @@ class Columns:
         is_binary = schema in FROM_REGISTRY or is_avro(written)
         self._has_fields = schema not in ("bytes", "text")
         self._has_ids = schema in FROM_REGISTRY
-        self._key_registry, self._key_subject = registry if self._has_ids else None, f"{topic}-key"
+        self._registry, self._topic = registry if self._has_ids else None, topic
         self._is_upsert, self._is_debezium = is_upsert, is_debezium
         if is_debezium and not self._has_fields:
             raise InvalidError(
@@ -123,6 +124,8 @@ class Columns:
         # A mirror's columns do not describe the envelopes.
         known = Layout.of(self._own) if self._is_debezium else layout
         parts = self._parts(records, known, misfits) if self._has_fields else []
+        if self._registry and not self._is_debezium:
+            layout = with_numbers(layout, parts, self._registry, f"{self._topic}-value")
         keys = self._keys(records, layout, misfits)
         own = self._own_columns(records, keys, layout, misfits)
         events = Events(parts, len(records), with_deleted_rows=not self._is_upsert) if self._is_debezium else None
@@ -146,8 +149,8 @@ class Columns:
         keys = Keys(records, has_one_type=self._is_debezium)
         if self._has_fields or self._is_upsert:
             keys.decode_envelopes()
-        if self._key_registry and not layout.has_raw_keys:
-            reasons = keys.decode_registered(self._key_registry, self._key_subject, is_optional=not self._is_upsert)
+        if self._registry and not layout.has_raw_keys:
+            reasons = keys.decode_registered(self._registry, f"{self._topic}-key", is_optional=not self._is_upsert)
             misfits |= reasons if self._is_upsert else {}
         return keys
 
@@ -217,7 +220,7 @@ class Columns:
         for group in groups:
             if isinstance(group.writer, RegisteredJson):
                 found = json_groups(group.payloads, layout.fields, group.writer.schema)
-                parts += _json_parts(group.positions, found, misfits)
+                parts += _json_parts(group.positions, found, misfits, group.writer.name)
             else:
                 typed = typed_parts(group, misfits)
                 parts += with_source_types(typed, group.writer) if self._is_debezium else typed
@@ -229,11 +232,14 @@ def _declaration(fields: pa.StructType) -> Part:
 
 
 def _json_parts(
-    positions: np.ndarray, found: tuple[list[JsonGroup], dict[int, str]], misfits: dict[int, str]
+    positions: np.ndarray, found: tuple[list[JsonGroup], dict[int, str]], misfits: dict[int, str], name: str = ""
 ) -> list[Part]:
     groups, reasons = found
     misfits |= {int(positions[at]): reason for at, reason in reasons.items()}
-    return [Part(positions[one.positions], one.values, is_inferred=one.is_inferred) for one in groups]
+    return [
+        Part(positions[one.positions], one.values, name if len(one.values) else "", is_inferred=one.is_inferred)
+        for one in groups
+    ]
 
 
 def typed_parts(group: Encoded, misfits: dict[int, str]) -> list[Part]:

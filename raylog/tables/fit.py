@@ -26,7 +26,7 @@ class Part:
     """The records' row indexes, as a sequence or a NumPy array."""
     values: pa.StructArray
     record_type: str = ""
-    """The name of the Avro type or Protobuf message."""
+    """The name of the Avro type or Protobuf message, or the title of the JSON Schema."""
     is_inferred: bool = False
     """Whether the types come from JSON's syntax. Such types never widen a column."""
 

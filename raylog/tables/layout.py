@@ -83,7 +83,7 @@ class Layout:
     root: Column
     """The struct of all columns. Only ``fit`` changes columns, in its own copy."""
     record_type: str = ""
-    """The name of the first Avro record type or Protobuf message that the table received."""
+    """The first ``Part.record_type`` that the table received."""
     partition_names: frozenset[str] = field(default=frozenset(), compare=False)
     """The names of the table's partition fields, which Iceberg denies to new columns."""
     has_raw_keys: bool = False

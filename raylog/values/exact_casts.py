@@ -5,14 +5,12 @@ from typing import Final
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from raylog.values.casts import cast, converted
+from raylog.values.logical_types import NANOSECONDS, TIME_TYPES, parsed_times
 
 _FIRST_DAY: Final = -719_162
 _END_DAY: Final = 2_932_897
 """The years 1 to 9999, which query engines and Python support, in days since 1970."""
 _PER_DAY: Final = {"s": 86_400, "ms": 86_400_000, "us": 86_400_000_000}
-_DATE: Final = r"^\d{4}-\d\d-\d\d"
-_NANOSECONDS: Final = r"\.\d{6}0*[1-9]"
 
 
 def only(values: pa.Array, is_kept: pa.Array) -> pa.Array:
@@ -39,11 +37,13 @@ def readable_times(values: pa.Array) -> tuple[pa.Array, pa.Array]:
 
 def is_convertible(found: pa.DataType, wanted: pa.DataType) -> bool:
     """Return whether a column of the type ``wanted`` can hold at least some values of the type ``found``."""
-    if found == wanted or (pa.types.is_string(found) and (pa.types.is_timestamp(wanted) or pa.types.is_date(wanted))):
+    if found == wanted or (pa.types.is_string(found) and wanted in TIME_TYPES):
         return True
     if pa.types.is_fixed_size_binary(found):
         return bool(pa.types.is_binary(wanted))
-    return any(is_kind(found) and is_kind(wanted) for is_kind in (_is_number, _is_bytes, pa.types.is_decimal))
+    return any(
+        is_kind(found) and is_kind(wanted) for is_kind in (_is_number, _is_whole, _is_bytes, pa.types.is_decimal)
+    )
 
 
 def exact_cast(values: pa.Array, wanted: pa.DataType, *, is_json: bool = False) -> tuple[pa.Array, pa.Array]:
@@ -54,14 +54,17 @@ def exact_cast(values: pa.Array, wanted: pa.DataType, *, is_json: bool = False) 
     """
     if values.type == wanted:
         return values, pa.repeat(True, len(values))
-    if _is_number(wanted):
+    if pa.types.is_decimal(values.type) and pa.types.is_integer(wanted):
+        made = _integers(values, wanted)
+        is_exact = made.is_valid()
+    elif _is_number(wanted):
         made, is_exact = _numbers(values, wanted, is_json=is_json)
     elif pa.types.is_decimal(wanted):
         made = _decimals(values, wanted)
         is_exact = made.is_valid()
     elif pa.types.is_temporal(wanted):
-        made = _where_possible(only(values, pc.match_substring_regex(values, _DATE)), wanted)
-        is_exact = pc.and_not(made.is_valid(), pc.match_substring_regex(values, _NANOSECONDS))
+        made = parsed_times(values, wanted)
+        is_exact = pc.and_not(made.is_valid(), pc.match_substring_regex(values, NANOSECONDS))
     else:
         made = _bytes(values, wanted)
         is_exact = made.is_valid()
@@ -102,8 +105,13 @@ def _bytes(values: pa.Array, wanted: pa.DataType) -> pa.Array:
         return only(values, pa.array(is_text)).cast(wanted)
 
 
-def _where_possible(values: pa.Array, wanted: pa.DataType) -> pa.Array:
-    return pa.concat_arrays(list(converted(values, lambda some: cast(some, wanted), pa.nulls(1, values.type), {})))
+def _integers(decimals: pa.Array, wanted: pa.DataType) -> pa.Array:
+    made = decimals.cast(wanted, safe=False)
+    return only(made, pc.equal(made.cast(pa.decimal128(38, 0)), decimals))
+
+
+def _is_whole(type_: pa.DataType) -> bool:
+    return bool(pa.types.is_integer(type_) or (pa.types.is_decimal(type_) and type_.scale == 0))
 
 
 def _is_number(type_: pa.DataType) -> bool:

@@ -2,7 +2,7 @@
 
 A value that its column cannot hold stays in a second variant. Two kinds of values are in both variants, because the
 column holds an approximation that still sorts correctly: PostgreSQL's ``infinity``, which becomes the first or last
-instant that query engines support, and Debezium's timestamps in nanoseconds.
+instant that query engines support, and timestamps with nanoseconds.
 """
 
 import binascii
@@ -31,6 +31,7 @@ _LOCAL: Final = pa.timestamp("us")
 _ZONED: Final = pa.timestamp("us", tz="UTC")
 _TIME: Final = pa.string()
 """Times of day are text, because Spark cannot read a table with a ``time`` column."""
+TIME_TYPES: Final = (pa.date32(), _LOCAL, _ZONED)
 _DAY_US: Final = 86_400_000_000
 _DAYS: Final = (-719_162, 2_932_896)
 """The years 1 to 9999, which query engines and Python support, in days since 1970."""
@@ -47,6 +48,7 @@ _PATTERNS: Final = {
     _LOCAL: f"^{_DATE}({_CLOCK})?$",
     _ZONED: rf"^{_DATE}{_CLOCK}(Z|[+-]([01]\d|2[0-3])(:?[0-5]\d)?)$",
 }
+NANOSECONDS: Final = r"\.\d{6}0*[1-9]"
 _NO_SUCH_DAY: Final = r"^\d{4}-(02-3|(0[469]|11)-31)"
 _LEAP_YEAR: Final = r"^(\d\d(0[48]|[2468][048]|[13579][26])|([02468][048]|[13579][26])00)"
 
@@ -213,17 +215,24 @@ def _times_of_day(values: pa.Array, logical: LogicalType) -> pa.Array:
 def _written_times(texts: pa.Array, shape: Shape) -> list[pa.Array]:
     wanted: Any = shape.scalar
     plain = pc.ascii_rtrim(texts, "Z") if shape.encoding and wanted != _ZONED else texts
-    made = _parsed(plain, wanted)
+    made = parsed_times(plain, wanted)
+    rest = only(texts, as_numpy(made.is_null()) | as_numpy(pc.match_substring_regex(texts, NANOSECONDS)))
+    if rest.null_count == len(rest):
+        return [made]
+    if shape.encoding:
+        is_first, is_last = (as_numpy(pc.equal(texts, name)) for name in ("-infinity", "infinity"))
+        made = _with_infinity(made, is_first, is_last)[0]
+    return [made, rest]
+
+
+def parsed_times(texts: pa.Array, wanted: pa.DataType) -> pa.Array:
+    """Parse RFC 3339 times of the years 1 to 9999, truncated to microseconds. Any other text becomes null."""
+    made = _parsed(texts, wanted)
     counts, (first, last) = _counts(made), _RANGES[wanted]
-    made = only(made, (counts >= first) & (counts <= last))
-    if not shape.encoding or made.null_count == texts.null_count:
-        return _with_rest(made, texts)
-    is_first, is_last = (as_numpy(pc.equal(texts, name)) for name in ("-infinity", "infinity"))
-    return [_with_infinity(made, is_first, is_last)[0], only(texts, as_numpy(made.is_null()))]
+    return only(made, (counts >= first) & (counts <= last))
 
 
 def _parsed(texts: pa.Array, wanted: pa.DataType) -> pa.Array:
-    """Parse RFC 3339 dates or timestamps, truncated to microseconds. Any other text becomes null."""
     with suppress(pa.ArrowInvalid):
         texts[:8].cast(wanted)  # Arrow formats an error for every value that fails, so try a few first
         return texts.cast(wanted)

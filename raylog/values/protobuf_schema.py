@@ -5,7 +5,8 @@ An unset field is null if Protobuf tracks its presence, and otherwise has its de
 becomes JSON text.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from functools import cached_property, partial
@@ -79,6 +80,12 @@ class RegisteredProtobuf:
             return _MessageSchema(self._pool.FindMessageTypeByName(message)).fields
         except KeyError:
             return self.writer(b"\0", 0)[0].fields
+
+    def table_fields_of(self, messages: Iterable[str]) -> Iterator[pa.StructType]:
+        """Yield the fields of each of the named messages that the schema has."""
+        for message in messages:
+            with suppress(KeyError):
+                yield _ExactMessage(self._pool.FindMessageTypeByName(message)).fields
 
     def to_json(self, value: bytes, start: int) -> str:
         message, start = self._message_of(value, start)

@@ -9,6 +9,7 @@ import pyarrow as pa
 from raylog.model.errors import CorruptError, InvalidError
 from raylog.model.runtime.extras import require_avro, require_extra
 from raylog.protocol.varints import read_varint
+from raylog.registry.formats import json_text as json_schema_text
 from raylog.registry.formats.avro_text import without_comments
 from raylog.registry.parser import SHARED_PARSER
 from raylog.registry.schema import AVRO, JSON, PROTOBUF, Resolved
@@ -98,6 +99,7 @@ class _RegisteredAvro:
 
     def table_writer(self, value: bytes, start: int) -> tuple[WriterSchema, int]:
         schema, named = self._parsed
+        is_raw = (schema["type"] if isinstance(schema, dict) else schema) == "bytes"
         branch = 0
         if isinstance(schema, list):  # each branch is a record type of the topic
             try:
@@ -107,7 +109,7 @@ class _RegisteredAvro:
                 raise MisfitError("The value does not name a branch of its Avro union.") from error
         if branch not in self._table_writers:
             try:
-                self._table_writers[branch] = RawBytes() if self._text == '"bytes"' else ExactAvro(schema, named)
+                self._table_writers[branch] = RawBytes() if is_raw else ExactAvro(schema, named)
             except (InvalidError, RecursionError) as error:
                 raise MisfitError(f"The Avro schema cannot be used: {error}") from error
         return self._table_writers[branch], start
@@ -125,6 +127,10 @@ class RegisteredJson:
 
     def __init__(self, schema: Resolved) -> None:
         bundled = SHARED_PARSER.call("bundled", schema)
+        root = json_schema_text.parse(schema.text)
+        title = root.get("title") if isinstance(root, dict) else None
+        self.name = title if isinstance(title, str) and title.isprintable() else ""
+        """The record type, as Confluent's serialisers name it."""
         self._refusal = ""
         """Why the schema cannot become columns, or an empty string if it can."""
         try:

@@ -83,6 +83,10 @@ class SchemaRegistry:
         """Return the schema that a value refers to, and the byte position after its id. Raises MisfitError if the value
         has no schema id, or if the schema is unknown or unusable."""
         id_, start = schema_id(value)
+        return self.with_id(id_), start
+
+    def with_id(self, id_: int | UUID) -> RegisteredSchema:
+        """Raises MisfitError if the schema is unknown or unusable."""
         if id_ not in self._parsed and id_ not in self._misfits:
             try:
                 self._parsed[id_] = registered_schema(self.resolved(id_))
@@ -92,7 +96,7 @@ class SchemaRegistry:
                 self._misfits[id_] = str(error)
         if id_ in self._misfits:
             raise MisfitError(self._misfits[id_])
-        return self._parsed[id_], start
+        return self._parsed[id_]
 
     def resolved(self, id_: int | UUID) -> Resolved:
         """Return the schema with an id or GUID, together with its references. Raises NotFoundError if one of them is

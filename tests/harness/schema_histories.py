@@ -37,6 +37,9 @@ class Schemas:
     def by_id(self, number):
         return "orders-value", self._schemas[number - 1]
 
+    def ids_of(self, subject):
+        return set(range(1, len(self._schemas) + 1)) if subject.endswith("-value") else set()
+
     def version(self, subject, number):
         return self._schemas[number - 1]
 

@@ -1,8 +1,9 @@
 """Every JSON value becomes a row that keeps its meaning."""
 
 import json
-from datetime import date
+from datetime import UTC, date, datetime
 from decimal import Decimal
+from unittest.mock import patch
 
 import pyarrow as pa
 import pytest
@@ -18,6 +19,7 @@ from tests.harness.json_values import connect_struct, envelope
 from tests.harness.tables import duckdb_with_iceberg, offsets_in, open_tables, records
 
 INTEGER, DAY = {"type": "integer"}, {"type": "string", "format": "date"}
+TIME = {"type": "string", "format": "date-time"}
 ORDER = connect_struct(
     id={"type": "int32", "default": 0},
     status={"type": "string", "default": "new"},
@@ -179,3 +181,19 @@ def test_engines_read_deeply_nested_values(catalog, start, end):
     with duckdb_with_iceberg() as duckdb:
         location = catalog.load_table(("shop", "orders")).metadata_location
         assert "core" in str(duckdb.execute("SELECT a FROM iceberg_scan(?)", [location]).to_arrow_table().to_pylist())
+
+
+def test_a_time_keeps_its_nanoseconds():
+    table = Table({"at": TIME, "all": {"type": "array", "items": TIME}})
+    text, time = "2024-01-01T00:00:00.000001002Z", datetime(2024, 1, 1, microsecond=1, tzinfo=UTC)
+    assert table.add({"at": "2024-01-01T00:00:00.000001000Z"}) == [{"at": time}]
+    assert table.add({"at": text, "all": [text]}) == [
+        {"at": time, "at_string": text, "all": [time], "all_string_list": [text]}
+    ]
+
+
+def test_times_without_a_zone_are_not_parsed_one_by_one():
+    text = "2024-01-01T12:00:00"
+    with patch("pyarrow.compute.cast", wraps=pa.compute.cast) as cast:
+        assert Table({"at": TIME}).add(*[{"at": text}] * 500) == [{"at_string": text}] * 500
+    assert 0 < cast.call_count < 500

@@ -14,7 +14,7 @@ from pyiceberg.types import LongType, TimeType, UUIDType
 
 from raylog.model.settings.topic_config import effective
 from raylog.registry.http_client import HttpRegistry
-from raylog.registry.schema import PROTOBUF
+from raylog.registry.schema import JSON, PROTOBUF
 from raylog.tables.column_names import STANDARD
 from raylog.tables.columns import Columns
 from raylog.tables.fit import Part, fit
@@ -93,6 +93,10 @@ def aliased(**aliases):
         (pa.int32(), "double", 1.5, {"n_double": 1.5}),
         (pa.int64(), "double", 2.0**63, {"n_double": 2.0**63}),
         (pa.float64(), "long", 2**53 + 1, {"n_long": 2**53 + 1}),
+        (pa.int64(), decimal(20, 0), Decimal(-5), {"n": -5}),
+        (pa.int64(), decimal(20, 0), Decimal(2**64 - 1), {"n_decimal": 2**64 - 1}),
+        (pa.decimal128(4, 0), "long", 9_999, {"n": 9_999}),
+        (pa.decimal128(4, 0), "long", 10_000, {"n_long": 10_000}),
         (pa.int32(), "string", "1", {"n_string": "1"}),
         (pa.string(), "bytes", b"a", {"n": "a"}),
         (pa.string(), "bytes", b"\xff", {"n_binary": b"\xff"}),
@@ -146,6 +150,11 @@ def test_different_units_do_not_share_a_column():
 def test_an_integer_that_gains_a_unit_keeps_its_column():
     topic = Topic()
     assert [topic.field(type_, 5) for type_ in ("long", logical("time-micros"), "long")] == [{"n": 5}] * 3
+
+
+def test_a_value_of_bytes_has_no_length_whatever_the_attributes_of_its_schema():
+    topic = Topic()
+    assert topic.write(topic.schemas.add({"type": "bytes", "connect.version": 1}) + b"xy") == {"value_value": b"xy"}
 
 
 def test_a_recursive_record_becomes_json_text():
@@ -247,6 +256,27 @@ def test_both_columns_of_a_field_that_was_renamed_without_identities_continue():
     assert topic.protobuf("int32 user_id = 1;", user_id=2) == {"user_id": 2}
     assert topic.protobuf("int32 customer = 1;", customer=3) == {"user_id": 3}
     assert Topic(userID=pa.int32()).protobuf("int32 userId = 1;", userId=1) == {"userID": 1}
+
+
+@pytest.mark.long
+def test_a_table_without_identities_follows_a_rename_in_its_next_record():
+    topic = Topic(user=pa.int32(), lines=pa.list_(pa.struct({"sku": pa.int32()})), gone=pa.int32())
+    old = "message Line { int32 sku = 1; } int32 user = 1; repeated Line lines = 2; int32 gone = 3;"
+    topic.schemas.add(f'syntax = "proto3"; message Order {{ {old} }}', PROTOBUF)
+    new = "message Line { int32 code = 1; } int32 user_id = 1; repeated Line items = 2; int32 added = 4;"
+    assert topic.protobuf(new, user_id=1, items=[{"code": 2}], added=3) == {
+        "user": 1,
+        "lines": [{"sku": 2}],
+        "added": 3,
+    }
+
+
+@pytest.mark.long
+def test_json_schemas_with_the_same_fields_are_told_apart_by_their_titles():
+    topic = Topic()
+    schemas = [{"title": name, "properties": {"amount": {"type": "integer"}}} for name in ("Deposit", "Withdrawal")]
+    rows = [topic.write(topic.schemas.add(schema, JSON) + b'{"amount": 5}') for schema in schemas]
+    assert rows == [{"amount": 5}, {"amount": 5, "_record_type": "Withdrawal"}]
 
 
 @pytest.mark.long
