@@ -23,6 +23,8 @@ from raylog.values.writer_groups import Decoded, joined
 WHOLE: Final = pa.field("_value", JSON_TEXT, metadata={ROLE: "whole"})
 """The field for a value that is not an object."""
 PIECE_SIZE: Final = 512
+_PIECE_MAX: Final = 4_096
+"""Pieces double up to this size while they have only usual values."""
 _PAUSE_MAX: Final = 16
 """The most pieces that skip Arrow's parser after it has declined several in a row."""
 
@@ -51,19 +53,24 @@ class JsonReader:
         is_native = native.is_enabled() and not self._is_exact
         usual, declined, pause = pa.null(), 0, 0
         odd: list[int] = []
-        for first in range(0, len(texts), PIECE_SIZE):
-            piece = slice(first, first + PIECE_SIZE)
-            if pause:
-                pause -= 1
-            elif is_native and pa.types.is_struct(usual):
-                if (found := objects_of(texts[piece], usual)) is not None:
-                    (rows, values), declined = found, 0
-                    odd += np.delete(first + np.arange(len(positions[piece])), rows).tolist()
-                    yield Decoded(positions[piece][rows], values)
-                    continue
-                pause, declined = min(declined**2 // 2, _PAUSE_MAX), declined + 1
-            yield from self._shredded(texts[piece], positions[piece])
-            usual = self.shredder.usual_type(allows_any_map=self._check is None)
+        first, size = 0, PIECE_SIZE
+        while first < len(texts):
+            piece, places = texts[first : first + size], positions[first : first + size]
+            is_tried = is_native and not pause and pa.types.is_struct(usual)
+            if is_tried and (found := objects_of(piece, usual)) is not None:
+                (rows, values), declined = found, 0
+                odd += np.delete(first + np.arange(len(piece)), rows).tolist()
+                size = min(2 * size, _PIECE_MAX) if len(rows) == len(piece) else PIECE_SIZE
+                yield Decoded(places[rows], values)
+            elif size > PIECE_SIZE:
+                size = PIECE_SIZE
+                continue
+            else:
+                pause = min(declined**2 // 2, _PAUSE_MAX) if is_tried else max(pause - 1, 0)
+                declined += is_tried
+                yield from self._shredded(piece, places)
+                usual = self.shredder.usual_type(allows_any_map=self._check is None)
+            first += len(piece)
         if odd:
             yield from self._shredded(texts.take(odd), positions[odd])
 
