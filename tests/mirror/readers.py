@@ -2,6 +2,7 @@
 
 import json
 import subprocess
+import warnings
 from importlib.util import find_spec
 from pathlib import Path
 
@@ -37,7 +38,8 @@ class Readers:
     def polars(self, table):
         import polars
 
-        return polars.scan_iceberg(self._catalog.load_table(name_of(table))).collect().to_arrow()
+        with warnings.catch_warnings(action="ignore", category=polars.exceptions.PerformanceWarning):
+            return polars.scan_iceberg(self._catalog.load_table(name_of(table))).collect().to_arrow()
 
     def spark(self, table):
         result = self._folder / "spark-result"
