@@ -227,7 +227,7 @@ def _key_ranges(sources: Sequence[Source], staged: Sequence[Staged], width: int)
     rows = sum(one.rows for one in _within(sources, KeyRange(samples[0][0], samples[-1][0] + b"\0")))
     totals = np.cumsum([weight for _, weight in samples])
     count = max(int(totals[-1]) // _TASK_CHANGES_MAX + 1, min(rows // _TASK_ROWS + 1, width))
-    starts = sorted({b"", *(samples[n][0] for n in np.searchsorted(totals, np.arange(1, count) * totals[-1] / count))})
+    starts = sorted({b"", *(samples[np.searchsorted(totals, n * totals[-1] / count)][0] for n in range(1, count))})
     return list(map(KeyRange, starts, [*starts[1:], None]))
 
 

@@ -122,7 +122,7 @@ class Reader:
         """Yield the rows at ``positions``, which must be sorted."""
         groups = np.unique(np.searchsorted(self.starts, positions, "right") - 1)
         for first, batch in self.batches(schema, groups.tolist()):
-            start, end = np.searchsorted(positions, [first, first + len(batch)])
+            start, end = positions.searchsorted(np.array([first, first + len(batch)]))
             if start < end:
                 yield batch.take(positions[start:end] - first)
 
@@ -139,7 +139,7 @@ def reading(io: FileIO, path: str) -> Iterator[Reader]:
 
 def deleted_rows(io: FileIO, path: str, rows: int, delete_paths: Iterable[str]) -> np.ndarray:
     """Return a mask of a data file's deleted rows. Other engines' delete files may also cover other data files."""
-    deleted = np.zeros(rows, bool)
+    deleted: np.ndarray = np.zeros(rows, bool)
     for delete_path in delete_paths:
         with io.new_input(delete_path).open() as stream:
             file = pq.ParquetFile(stream, read_dictionary=["file_path"])

@@ -163,21 +163,21 @@ def _as_versions(rows: pa.Table, source: int, origin: Origin) -> pa.Table:
 def numbers(rows: pa.Table | pa.RecordBatch, name: str) -> np.ndarray:
     """Return a column of integers or timestamps, with -1 for null."""
     column = rows[name].cast(pa.int64())
-    return (column.fill_null(-1) if column.null_count else column).to_numpy()
+    return np.asarray((column.fill_null(-1) if column.null_count else column).to_numpy())
 
 
 def key_codes(rows: pa.Table) -> np.ndarray:
     """Return a number for each row, which is equal for equal keys."""
-    return rows[ROW_KEY].combine_chunks().dictionary_encode().indices.to_numpy()
+    return np.asarray(rows[ROW_KEY].combine_chunks().dictionary_encode().indices.to_numpy())
 
 
 def last_of_each(groups: Sequence[np.ndarray], order: Sequence[np.ndarray]) -> np.ndarray:
     """Return the index of the greatest row, by the columns in ``order``, among each set of rows with equal
     ``groups``."""
     indices = np.lexsort([*groups, *order][::-1])
-    is_last = np.ones(len(indices), bool)
+    is_last: np.ndarray = np.ones(len(indices), bool)
     is_last[:-1] = np.any([np.diff(column[indices]) != 0 for column in groups], axis=0)
-    return indices[is_last]
+    return np.asarray(indices[is_last])
 
 
 def latest(versions: pa.Table, truncations: Truncations) -> np.ndarray:
@@ -193,7 +193,7 @@ def latest(versions: pa.Table, truncations: Truncations) -> np.ndarray:
     has_lost = (origin == Origin.JOURNAL) & (row_partition[keys] >= 0) & (row_partition[keys] != partition)
     left = left[~has_lost[left]]
     left = left[last_of_each([keys[left]], [timestamp[left], origin[left], partition[left]])]
-    is_latest = np.zeros(len(versions), bool)
+    is_latest: np.ndarray = np.zeros(len(versions), bool)
     is_latest[left] = True
     return is_latest
 
@@ -201,7 +201,7 @@ def latest(versions: pa.Table, truncations: Truncations) -> np.ndarray:
 def truncated(rows: pa.Table | pa.RecordBatch, truncations: Truncations) -> np.ndarray:
     """Return a mask of the rows that precede a truncation."""
     partitions, offsets, timestamps = (numbers(rows, name) for name in ORDER.names[1:])
-    precedes = np.zeros(len(rows), bool)
+    precedes: np.ndarray = np.zeros(len(rows), bool)
     for partition, (offset, timestamp) in truncations.items():
         precedes |= np.where(partitions == partition, offsets < offset, timestamps < timestamp)
     return precedes
