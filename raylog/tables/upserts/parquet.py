@@ -122,7 +122,7 @@ class Reader:
         """Yield the rows at ``positions``, which must be sorted."""
         groups = np.unique(np.searchsorted(self.starts, positions, "right") - 1)
         for first, batch in self.batches(schema, groups.tolist()):
-            start, end = positions.searchsorted(np.array([first, first + len(batch)]))
+            start, end = positions.searchsorted(first), positions.searchsorted(first + len(batch))
             if start < end:
                 yield batch.take(positions[start:end] - first)
 

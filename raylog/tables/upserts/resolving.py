@@ -7,7 +7,7 @@ afterwards, in one further task.
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence, Set
 from dataclasses import dataclass, field
-from typing import Final, TypeVar
+from typing import Final, TypeVar, cast
 
 import numpy as np
 import pyarrow as pa
@@ -190,11 +190,11 @@ def _linked_keys(versions: pa.Table) -> pa.Array:
 
 def _in_several_partitions(versions: pa.Table) -> np.ndarray:
     keys = key_codes(versions)
-    return np.asarray(np.bincount(keys[last_of_each([keys, numbers(versions, "partition")], [])])[keys] > 1)
+    return cast(np.ndarray, np.bincount(keys[last_of_each([keys, numbers(versions, "partition")], [])])[keys] > 1)
 
 
 def _has_key(versions: pa.Table, keys: pa.Array | pa.ChunkedArray) -> np.ndarray:
-    return np.asarray(pc.is_in(versions[ROW_KEY], keys).to_numpy())
+    return cast(np.ndarray, pc.is_in(versions[ROW_KEY], keys).to_numpy())
 
 
 def _in_parts(write: Callable[[Sequence[T]], list[DataFile]], items: Sequence[T]) -> Iterable[DataFile]:

@@ -5,7 +5,7 @@ temporary *changes file*, which is never committed.
 """
 
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, cast
 
 import numpy as np
 import pyarrow as pa
@@ -63,7 +63,7 @@ def _needed(changes: pa.Table, lacks_values: np.ndarray) -> np.ndarray:
     is_needed = np.isin(keys, keys[lacks_values | changes[NEW_KEY].is_valid().to_numpy()])
     is_needed[last_of_each([keys, numbers(changes, "partition")], [numbers(changes, "offset")])] = True
     needed = np.flatnonzero(is_needed)
-    return np.asarray(needed[pc.sort_indices(changes[ROW_KEY].take(needed)).to_numpy()])
+    return cast(np.ndarray, needed[pc.sort_indices(changes[ROW_KEY].take(needed)).to_numpy()])
 
 
 def _write_changes(target: Target, changes: pa.Table) -> Source:

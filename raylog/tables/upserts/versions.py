@@ -9,7 +9,7 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from enum import IntEnum
-from typing import Final
+from typing import Final, cast
 
 import numpy as np
 import pyarrow as pa
@@ -163,12 +163,12 @@ def _as_versions(rows: pa.Table, source: int, origin: Origin) -> pa.Table:
 def numbers(rows: pa.Table | pa.RecordBatch, name: str) -> np.ndarray:
     """Return a column of integers or timestamps, with -1 for null."""
     column = rows[name].cast(pa.int64())
-    return np.asarray((column.fill_null(-1) if column.null_count else column).to_numpy())
+    return cast(np.ndarray, (column.fill_null(-1) if column.null_count else column).to_numpy())
 
 
 def key_codes(rows: pa.Table) -> np.ndarray:
     """Return a number for each row, which is equal for equal keys."""
-    return np.asarray(rows[ROW_KEY].combine_chunks().dictionary_encode().indices.to_numpy())
+    return cast(np.ndarray, rows[ROW_KEY].combine_chunks().dictionary_encode().indices.to_numpy())
 
 
 def last_of_each(groups: Sequence[np.ndarray], order: Sequence[np.ndarray]) -> np.ndarray:
@@ -177,7 +177,7 @@ def last_of_each(groups: Sequence[np.ndarray], order: Sequence[np.ndarray]) -> n
     indices = np.lexsort([*groups, *order][::-1])
     is_last: np.ndarray = np.ones(len(indices), bool)
     is_last[:-1] = np.any([np.diff(column[indices]) != 0 for column in groups], axis=0)
-    return np.asarray(indices[is_last])
+    return cast(np.ndarray, indices[is_last])
 
 
 def latest(versions: pa.Table, truncations: Truncations) -> np.ndarray:
