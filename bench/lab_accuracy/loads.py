@@ -76,5 +76,5 @@ SCALE_OUTS: Final = {
     CALIBRATION: scale_out.SETUPS["librdkafka-object"],
     "three groups": _scale_out("abc", partitions=30, groups=3, batch_kib=16, buffer_mib=8),
     "larger batches": _scale_out("a", partitions=12, groups=2, batch_kib=44, buffer_mib=24),
-    "fixed rate": _scale_out("abc", partitions=72, groups=1, batch_kib=16, buffer_mib=900, mib_s=6.5),
+    "fixed rate": _scale_out("abc", partitions=72, groups=1, batch_kib=16, buffer_mib=900, mib_s=14),
 }
