@@ -26,6 +26,8 @@ class CpuCap:
         try:
             self._group.mkdir()
             self.set(cores)
+            # A high weight gives the group its whole quota, even if other programs keep the machine busy.
+            (self._group / ("cpu.weight" if is_v2 else "cpu.shares")).write_text("2000" if is_v2 else "20480")
         except OSError as error:
             self.close()
             raise ServerError(f"Cannot cap a node's CPU time ({error}): run this as root on Linux.") from None

@@ -125,6 +125,8 @@ def double(setup: Setup) -> Run:
             added_s = time.time()
             ready_s = _cap_when_ready(load, admin, _join(cluster, setup, caps), setup.cores)
             time.sleep(AFTER_S)
+            for cap in caps.values():
+                cap.set(_STARTING_CORES)  # capped nodes would need minutes for a large backlog
     if violations := load.ledger.violations():
         raise ServerError(" ".join(violations))
     return Run(load.ledger, added_s, ready_s)
