@@ -261,4 +261,5 @@ def _decimal_text(data: bytes, scale: int) -> str:
     digits = int.from_bytes(data, "big", signed=True)
     if len(data) > _DECIMAL_BYTES_MAX:
         return f"{digits:#x} / 1e{scale}"
-    return format(Decimal(Decimal(digits).as_tuple()._replace(exponent=-scale)), "f")
+    unscaled = Decimal(digits).as_tuple()
+    return format(Decimal((unscaled.sign, unscaled.digits, -scale)), "f")

@@ -10,6 +10,7 @@ from bench.clients.latency import percentiles
 from bench.measures import MEASURES, Figure
 from bench.runs import Results
 from bench.servers import RaylogServer
+from bench.tables.__main__ import PARTS as TABLE_PARTS
 
 
 def results(values: dict[str, list[tuple[float, float]]]) -> Results:
@@ -102,6 +103,7 @@ def test_each_table_that_a_benchmark_writes_has_one_place() -> None:
         *re.findall(r'finish\("([^"]+)"', benchmarks),
         *(name.replace("_", "-") for name in re.findall(r"frame\.run\((\w+)\)", benchmarks)),
     }
+    written = written - {"tables"} | {f"tables-{part}" for part in TABLE_PARTS}
     assert len(written) > 10
     pages = "".join(page.read_text(encoding="utf-8") for page in report.PAGES)
     for section in written:

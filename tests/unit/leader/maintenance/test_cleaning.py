@@ -148,11 +148,11 @@ async def test_a_log_whose_start_moves_meanwhile_is_cleaned_at_the_next_look(clu
     await put(cluster, client, kit, "abc abc abc")
     rewrites = cluster.parts.maintenance.compaction.rewrites
 
-    async def late(events: Any) -> Any:
+    async def late(*arguments: Any) -> Any:
         del rewrites.commit
         answer = await client.ask(kit.delete_records_request(0, 4))
         assert not answer.topics[0].partitions[0].error_code
-        return await rewrites.commit(events)
+        return await rewrites.commit(*arguments)
 
     rewrites.commit = late
     await clean(cluster)

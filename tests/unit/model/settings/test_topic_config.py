@@ -36,6 +36,7 @@ def test_every_setting_of_kafka_is_known() -> None:
         "raylog.table",
         "raylog.table.delay.ms",
         "raylog.table.deletes",
+        "raylog.table.hold.bytes",
         "raylog.table.mode",
         "raylog.table.partitioning",
         "raylog.table.retention.ms",
