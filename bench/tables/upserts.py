@@ -102,7 +102,7 @@ class _Orders:
             records = self._records(keys, pa.nulls(len(keys)))
             columns = dict(zip(template.column_names, template[: len(keys)].columns, strict=True))
             columns |= {name: records[name] for name in ("key", "offset", "timestamp")}
-            columns[ROW_KEY] = Keys(records, has_one_type=False).canonical()
+            columns[ROW_KEY] = Keys(records, has_one_type=False).canonical({})[0]
             files += table.target.write(pa.table(columns).cast(template.schema).sort_by(ROW_KEY))
         table.append(files, {0: self._end})
 

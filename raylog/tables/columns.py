@@ -178,7 +178,9 @@ class Columns:
         misfits: dict[int, str],
     ) -> tuple[pa.Table, Layout]:
         """Return rows with ``CHANGE_COLUMNS``, and their layout. Add the records without a key to ``misfits``."""
-        canonical = keys.canonical()
+        canonical, key_fields = keys.canonical(layout.key_fields)
+        if key_fields != layout.key_fields:
+            layout = replace(layout, key_fields=key_fields)
         own = own | {ROW_KEY: canonical.fill_null(b"")}
         if events:
             own["timestamp"] = events.times(own["timestamp"], canonical)

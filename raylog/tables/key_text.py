@@ -42,8 +42,12 @@ class JsonKey(NamedTuple):
     """The embedded schema, if the key had Kafka Connect's envelope."""
 
 
+def parse_text(text: bytes) -> Any:
+    return _DECODER.decode(text.decode())
+
+
 def parse_key(key: bytes) -> JsonKey:
-    value = _DECODER.decode(key.decode())
+    value = parse_text(key)
     if isinstance(value, dict) and value.keys() == {"schema", "payload"}:
         shape = _shape(orjson.dumps(value["schema"]))
         if shape is not None:

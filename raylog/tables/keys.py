@@ -7,7 +7,7 @@ of the subject ``<topic>-key`` count, unless the id is in a header or the record
 
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 from uuid import UUID
 
 import numpy as np
@@ -16,7 +16,9 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from raylog.model.errors import InvalidError
-from raylog.tables.key_text import UNREADABLE, key_text, parse_key, plain_text
+from raylog.tables.key_fields import KeyField, fields_of
+from raylog.tables.key_text import UNREADABLE, key_text, parse_key, parse_text, plain_text
+from raylog.tables.layout import KeyFields
 from raylog.values.column_types import MisfitError
 from raylog.values.connect_envelopes import payloads_of
 from raylog.values.connect_types import of_avro_schema
@@ -39,6 +41,15 @@ _PLAIN_ENCODINGS: Final = ("int8", "int16", "int32", "int64", "string")
 _PLAIN_TYPES: Final = (pa.int32(), pa.int64(), pa.string())
 
 
+class _Typed(NamedTuple):
+    """The keys that share a schema."""
+
+    positions: Any
+    type: pa.DataType
+    name: str = ""
+    """The name of the Avro or Protobuf type. Other schemas cannot rename fields."""
+
+
 class Keys:
     """The keys of some records."""
 
@@ -50,17 +61,23 @@ class Keys:
         self._texts: Any = np.full(len(records), None, object)
         self._shapes: Any = np.full(len(records), ANY, object)
         self._type_names: Any = np.full(len(records), b"", object)
+        self._typed: list[_Typed] = []
 
     def decode_envelopes(self) -> None:
         for envelope, positions, payloads in payloads_of(self._keys):
             fields = (envelope.shape.fields or {}).values()
             if fields and all(field.encoding in _PLAIN_ENCODINGS for field in fields):
                 _set_flat(self._texts, positions, payloads)
+        by_shape: dict[int, list[int]] = {}
         for position, key in _where(self._keys, _matches(self._keys, _ENVELOPE) & ~self._texts.astype(bool)):
             with suppress(*UNREADABLE):
                 value, shape = parse_key(key)
                 if shape is not None:
                     self._texts[position], self._shapes[position] = key_text(value, shape), shape
+                    by_shape.setdefault(id(shape), []).append(position)
+        for each in by_shape.values():
+            if (type_ := self._shapes[each[0]].column_type) is not None:
+                self._typed.append(_Typed(np.array(each), type_))
 
     def decode_registered(self, registry: SchemaRegistry, subject: str, *, is_optional: bool) -> dict[int, str]:
         """Decode the keys that have schema ids. Return the reason, by row index, for each that certainly has one, but
@@ -70,7 +87,11 @@ class Keys:
         is_certain = has_id & (self._has_one_type | as_numpy(pc.not_equal(keys, self._keys)))
         try:
             if (has_id & ~is_certain).any():
-                has_id = is_certain | _begin_with(keys, registry.ids_of(subject))
+                ids = registry.ids_of(subject)
+                is_known = is_certain | _begin_with(keys, ids)
+                if ids and not is_optional:
+                    registry.check_replicated(_numbers(keys.filter(has_id & ~is_known)))
+                has_id = is_known
             groups, misfits = by_writer(only(keys, has_id), registry.table_schema_of)
         except InvalidError:
             if is_optional:
@@ -83,6 +104,7 @@ class Keys:
     def _decode(self, group: Encoded) -> None:
         writer, shape, is_record = group.writer, ANY, True
         if isinstance(writer, RegisteredJson):
+            self._typed.append(_Typed(group.positions, writer.schema.fields))
             _set_flat(self._texts, group.positions, group.payloads)
             for at, key in _where(group.payloads, ~self._texts[group.positions].astype(bool)):
                 self._texts[group.positions[at]] = _json_text(key, ANY)
@@ -92,7 +114,9 @@ class Keys:
         shape = with_column(shape, writer.fields)
         self._shapes[group.positions] = shape
         if is_record and not self._has_one_type:
-            self._type_names[group.positions] = getattr(writer, "name", "").encode()
+            name = getattr(writer, "name", "")
+            self._type_names[group.positions] = name.encode()
+            self._typed.append(_Typed(group.positions, writer.fields, name))
         if all(field.type in _PLAIN_TYPES and not shape.field(field.name).encoding for field in writer.fields):
             positions, values = decoded(group)[0]
             self._texts[positions] = [plain_text(one if is_record else one.get("value")) for one in values.to_pylist()]
@@ -110,14 +134,18 @@ class Keys:
     def resemble_ids(self, except_at: Iterable[int]) -> bool:
         return bool(np.delete(_matches(self._keys, _LIKE_ID), list(except_at)).any())
 
-    def canonical(self) -> pa.Array:
-        """Return a binary array in which two keys are equal exactly if their decoded forms are."""
-        texts = self._texts.copy()
+    def canonical(self, known: KeyFields) -> tuple[pa.Array, KeyFields]:
+        """Return a binary array in which two keys are equal exactly if their decoded forms are, and the ``known``
+        fields together with those of these keys."""
+        texts, known = self._texts.copy(), dict(known)
+        # A primary key has no optional columns, and Connect numbers Protobuf fields by position.
+        for positions, type_, name in () if self._has_one_type else self._typed:
+            _set_canonical(texts, positions, KeyField(name, fields=fields_of(type_, name, known if name else {})))
         is_object = _matches(self._keys, _OBJECT) & ~texts.astype(bool)
         _set_flat(texts, np.flatnonzero(is_object), self._keys.filter(is_object))
         for position, key in _where(self._keys, is_object & ~texts.astype(bool)):
             texts[position] = _json_text(key, ANY)
-        return pc.coalesce(self._sortable(pa.array(texts, pa.binary())), _joined(b"b", self._keys))
+        return pc.coalesce(self._sortable(pa.array(texts, pa.binary())), _joined(b"b", self._keys)), known
 
     def in_header(self, name: str) -> pa.Array:
         """Return the canonical form of the JSON key in a header. It has the types of the record's own key."""
@@ -143,6 +171,19 @@ def _set_flat(texts: Any, positions: Any, keys: pa.Array) -> None:
     """Set the canonical JSON of the keys that match ``_FLAT``, several times faster than ``_json_text`` would."""
     is_flat = _matches(keys, _FLAT)
     texts[positions[is_flat]] = [plain_text(orjson.loads(key)) for key in keys.filter(is_flat).to_pylist()]
+
+
+def _set_canonical(texts: Any, positions: Any, root: KeyField) -> None:
+    found = pa.array(texts[positions], pa.binary())
+    may_change = np.any([as_numpy(pc.match_substring(found, one)) for one in set(root.triggers())], axis=0)
+    for at, text in _where(found, may_change):
+        with suppress(*UNREADABLE):
+            texts[positions[at]] = key_text(root.canonical(parse_text(text)), ANY)
+
+
+def _numbers(keys: pa.Array) -> set[int]:
+    """Return the four-byte schema ids with which keys seem to begin."""
+    return {int.from_bytes(one) for one in pc.binary_slice(keys, 0, 5).unique().to_pylist() if one[0] == 0}
 
 
 def _json_text(key: bytes, shape: Shape) -> bytes | None:

@@ -23,6 +23,9 @@ SCALAR: Final = "scalar"
 UNION: Final = "union"
 JSON: Final = "json"
 
+KeyFields = dict[str, dict[str, tuple[Identity, ...]]]
+"""The identities that each field of the keys has had, by its record's path and its name in canonical keys."""
+
 
 @dataclass(slots=True, kw_only=True)
 class Column:
@@ -89,6 +92,7 @@ class Layout:
     has_raw_keys: bool = False
     """Whether an upsert table's first keys only resembled schema ids. Its keys are then never looked up, so that a
     schema that is registered later cannot change their identity."""
+    key_fields: KeyFields = field(default_factory=dict)
 
     @classmethod
     def of(cls, schema: pa.Schema) -> "Layout":

@@ -129,16 +129,19 @@ def _variants(sources: list[Source]) -> Source:
 def _identified(fields: pa.StructType, sources: list[Source]) -> list[Source]:
     """Return a struct's fields with their identities. The fields of a repeated name become variants of one field."""
     found: dict[Identity, list[Source]] = {}
-    for one, source in zip(fields, sources, strict=True):
+    for identity, source in zip(identities_of(fields), sources, strict=True):
+        found.setdefault(identity, []).append(source)
+    return [replace(_variants(each), identity=identity) for identity, each in found.items()]
+
+
+def identities_of(fields: pa.StructType) -> list[Identity]:
+    found = []
+    for one in fields:
         aliases = tuple(alias for alias in json.loads(mark(one, marks.ALIASES) or "[]") if alias != one.name)
         number = int(mark(one, marks.NUMBER) or 0)
-        identity = Identity(one.name, mark(one, marks.ROLE), mark(one, marks.MESSAGE), number, aliases)
-        found.setdefault(identity, []).append(source)
+        found.append(Identity(one.name, mark(one, marks.ROLE), mark(one, marks.MESSAGE), number, aliases))
     former = {alias for identity in found for alias in identity.aliases}
-    return [
-        replace(_variants(each), identity=identity._replace(reuses_name=identity.name in former))
-        for identity, each in found.items()
-    ]
+    return [identity._replace(reuses_name=identity.name in former) for identity in found]
 
 
 def python_objects(fields: Sequence[Source]) -> list[dict[str, Any]]:

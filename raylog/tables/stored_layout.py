@@ -36,7 +36,11 @@ def layout_of(metadata: "TableMetadata") -> Layout:
     root = Layout.of(schema.as_arrow()).root
     _restore(root, schema.as_struct(), stored.get("columns", {}))
     partition_names = frozenset(field.name for spec in metadata.partition_specs for field in spec.fields)
-    return Layout(root, stored.get("record_type", ""), partition_names, stored.get("has_raw_keys", False))
+    key_fields = {
+        path: {name: tuple(map(_identity, each)) for name, each in fields.items()}
+        for path, fields in stored.get("key_fields", {}).items()
+    }
+    return Layout(root, stored.get("record_type", ""), partition_names, stored.get("has_raw_keys", False), key_fields)
 
 
 def evolve(change: "Transaction", layout: Layout) -> None:
@@ -48,6 +52,10 @@ def evolve(change: "Transaction", layout: Layout) -> None:
         _set_schema(change, layout)
     columns = dict(_entries(layout.root, change.table_metadata.schema().as_struct()))
     stored = {"record_type": layout.record_type, "has_raw_keys": layout.has_raw_keys, "columns": columns}
+    stored["key_fields"] = {
+        path: {name: [_without_defaults(one._asdict()) for one in each] for name, each in fields.items()}
+        for path, fields in layout.key_fields.items()
+    }
     change.set_properties({_PROPERTY: json.dumps(stored, separators=(",", ":"))})
 
 

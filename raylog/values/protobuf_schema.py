@@ -187,7 +187,14 @@ class _ExactMessage(_MessageSchema):
     def _struct(self, message: Any, within: tuple[str, ...]) -> Column:
         type_, convert = super()._struct(message, within)
         fields = [
-            marks.marked(field, {marks.MESSAGE: message.full_name, marks.NUMBER: str(declared.number)})
+            marks.marked(
+                field,
+                {
+                    marks.MESSAGE: message.full_name,
+                    marks.NUMBER: str(declared.number),
+                    marks.DEFAULT: _default(declared),
+                },
+            )
             for field, declared in zip(type_, message.fields, strict=True)
         ]
         if not message.extension_ranges:
@@ -206,6 +213,16 @@ class _ExactMessage(_MessageSchema):
             return pa.string(), _any_json
         type_, read = super()._single(field, within)
         return type_, _any_json if read is _json else read
+
+
+def _default(field: Any) -> str:
+    if field.has_presence:
+        return ""
+    if field.is_repeated:
+        return "[]"
+    if field.enum_type is not None:
+        return json_text(field.enum_type.values[0].name)
+    return json_text("" if field.type == field.TYPE_BYTES else field.default_value)
 
 
 def _nanoseconds(time: Any) -> int:

@@ -9,6 +9,7 @@ once. Serialisers put the id in front of the value or in a record header:
   identify this form.
 """
 
+from contextlib import suppress
 from functools import cache
 from typing import Any, Final
 from uuid import UUID
@@ -21,7 +22,7 @@ from raylog.model.errors import InvalidError, NotFoundError
 from raylog.registry.errors import RegistryError
 from raylog.registry.http_client import HttpRegistry
 from raylog.registry.schema import LATEST, Resolved, Schema, resolve
-from raylog.registry.sources import SchemaSource
+from raylog.registry.sources import SchemaSource, StoredSchemas
 from raylog.registry.subjects import context_of
 from raylog.values.column_types import MisfitError, WriterSchema
 from raylog.values.registered import RegisteredSchema, registered_schema
@@ -120,6 +121,13 @@ class SchemaRegistry:
 
     def ids_of(self, subject: str) -> set[int | UUID]:
         return self._source.ids_of(subject)
+
+    def check_replicated(self, ids: set[int]) -> None:
+        """Raise RetryError if a link may be about to deliver the schema of one of the ids."""
+        if isinstance(self._source, StoredSchemas) and self._source.may_lag:
+            for id_ in ids:
+                with suppress(NotFoundError):
+                    self._source.by_id(id_)
 
     def forget_misfits(self) -> None:
         """Drop failed lookups from the cache, because a missing schema may have been registered since."""

@@ -24,9 +24,9 @@ def keyed(*entries, **options):
 class Subjects:
     """The state of the built-in registry, as the table of the topic ``orders`` sees it. Ids count from 1."""
 
-    def __init__(self):
+    def __init__(self, may_lag=False):
         self._state, self._count = RegistryState(), 0
-        stored = StoredSchemas(partial(nullcontext, self._state), "orders-value", key_subject="orders-key")
+        stored = StoredSchemas(partial(nullcontext, self._state), "orders-value", may_lag, key_subject="orders-key")
         self.registry = SchemaRegistry(stored)
 
     def add(self, schema, subject="orders-key", kind="AVRO"):

@@ -85,7 +85,7 @@ class Upserts:
         self, settings: TopicConfig, journal_table: TopicTable, expects_late_changes: Callable[[], bool]
     ) -> None:
         self._copies = settings.table_deletes == "copy-on-write"
-        self._may_inherit = settings.table_transform == "debezium"
+        self._is_debezium = settings.table_transform == "debezium"
         uses_registry = "with" if settings.table_schema in FROM_REGISTRY else "without"
         self._key_form = f"raylog.table.transform={settings.table_transform}, {uses_registry} a registry"
         self._journal = journal_table
@@ -142,7 +142,7 @@ class Upserts:
             journal=self._journal.target,
             sources=sources,
             truncations=truncations,
-            may_inherit=self._may_inherit,
+            is_debezium=self._is_debezium,
             offsets=committed,
         )
         resolved = _resolve(resolver, staged, tasks)

@@ -30,6 +30,7 @@ from raylog.tables.upserts.versions import (
     last_of_each,
     latest,
     numbers,
+    repeated_deletes,
     truncated,
 )
 
@@ -59,21 +60,21 @@ class Resolver:
     journal: Target
     sources: Sequence[Source]
     truncations: Truncations
-    may_inherit: bool
-    """Whether the topic's changes can lack values."""
+    is_debezium: bool
+    """Whether the topic's changes can lack values, and a tombstone follows each delete."""
     offsets: pa.Table
     """The table's committed ``offset`` for each ``partition``."""
 
     def resolve_range(self, keys: KeyRange) -> Resolved:
         new = find(self.target.io, self.sources, keys, [Origin.NEW])
-        versions = pa.concat_tables([new, self._committed(KeySet(new[ROW_KEY]))])
+        versions = self._with_committed(new, KeySet(new[ROW_KEY]))
         is_latest = latest(versions, self.truncations)
         linked = _linked_keys(versions)
         resolved = Resolved(superseded=self._places(versions.filter(~is_latest)), linked=linked.to_pylist())
         is_delete = (numbers(versions, "origin") == Origin.NEW) & (numbers(versions, ACTION) == Action.DELETE)
         resolved.journal_files += self._write_journal(versions.filter(is_latest & is_delete))
         lacking = versions[ROW_KEY].filter(versions[UNAVAILABLE].is_valid())
-        has_moved = self.may_inherit and _in_several_partitions(versions)
+        has_moved = self.is_debezium and _in_several_partitions(versions)
         inherits = (_has_key(versions, lacking) | has_moved) & ~_has_key(versions, linked)
         self._inherit(versions.filter(inherits), versions.filter(inherits & is_latest), resolved)
         return resolved
@@ -84,8 +85,8 @@ class Resolver:
 
         def load(more: Set[bytes]) -> list[Version]:
             wanted = KeySet(pa.array(more, pa.large_binary()))
-            found.extend([find(self.target.io, self.sources, wanted, [Origin.NEW]), self._committed(wanted)])
-            return as_versions(pa.concat_tables(found[-2:]))
+            found.append(self._with_committed(find(self.target.io, self.sources, wanted, [Origin.NEW]), wanted))
+            return as_versions(found[-1])
 
         affected = pa.array(follow_key_changes(keys, load), pa.large_binary())
         versions, resolved = pa.concat_tables(found), Resolved()
@@ -103,6 +104,16 @@ class Resolver:
                 for _, batch in reader.batches(pa.schema(map(source.schema.field, (ROW_KEY, OLD_KEY)))):
                     linked.update(batch.drop_null()[ROW_KEY].to_pylist())
         return self.resolve_linked(linked) if linked else Resolved()
+
+    def _with_committed(self, new: pa.Table, keys: KeySet) -> pa.Table:
+        """Return all versions of ``keys``. Debezium's tombstones get their deletes' times, as in ``Events.times``."""
+        versions = pa.concat_tables([new, self._committed(keys)])
+        if not self.is_debezium:
+            return versions
+        deletes, tombstones = repeated_deletes(versions)
+        times = numbers(versions, "timestamp").copy()
+        times[tombstones] = times[deletes]
+        return versions.set_column(versions.column_names.index("timestamp"), "timestamp", pa.array(times))
 
     def _committed(self, keys: KeySet) -> pa.Table:
         """Return the versions in the table and its journal. After a crash, the journal may be ahead of the table."""

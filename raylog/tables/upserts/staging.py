@@ -16,7 +16,16 @@ from pyiceberg.manifest import DataFile
 from raylog.tables.changes import ACTION, NEW_KEY, ROW_KEY, UNAVAILABLE, Action
 from raylog.tables.target import Target
 from raylog.tables.upserts.parquet import ROW_GROUP_ROWS, field_id, new_output, with_id, write_rows
-from raylog.tables.upserts.versions import MARKS, Origin, Source, Truncations, key_codes, last_of_each, numbers
+from raylog.tables.upserts.versions import (
+    MARKS,
+    Origin,
+    Source,
+    Truncations,
+    key_codes,
+    last_of_each,
+    numbers,
+    repeated_deletes,
+)
 
 _MARK_IDS_FROM: Final = 2_000_000_000
 """The first field id of the columns that only a changes file has. No table reaches it."""
@@ -58,10 +67,11 @@ def stage(target: Target, changes: pa.Table) -> list[Staged]:
 
 def _needed(changes: pa.Table, lacks_values: np.ndarray) -> np.ndarray:
     """Return the indices of the changes that can affect the table, in key order: each key's last one in each
-    partition, and all changes of a key whose earlier values may be inherited."""
+    partition, all changes of a key whose earlier values may be inherited, and deletes whose time a tombstone needs."""
     keys = key_codes(changes)
     is_needed = np.isin(keys, keys[lacks_values | changes[NEW_KEY].is_valid().to_numpy()])
     is_needed[last_of_each([keys, numbers(changes, "partition")], [numbers(changes, "offset")])] = True
+    is_needed[repeated_deletes(changes)[0]] = True
     needed = np.flatnonzero(is_needed)
     return cast(np.ndarray, needed[pc.sort_indices(changes[ROW_KEY].take(needed)).to_numpy()])
 

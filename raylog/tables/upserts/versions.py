@@ -180,6 +180,18 @@ def last_of_each(groups: Sequence[np.ndarray], order: Sequence[np.ndarray]) -> n
     return cast(np.ndarray, indices[is_last])
 
 
+def repeated_deletes(rows: pa.Table) -> tuple[np.ndarray, np.ndarray]:
+    """Return the indices of the deletes whose key the next record deletes again with a later timestamp, and the indices
+    of those next records. With Debezium, these are tombstones that were decoded apart from their delete events."""
+    at = np.flatnonzero(numbers(rows, ACTION) == Action.DELETE)
+    deletes = rows.select(ORDER.names).take(at)
+    partitions, offsets, timestamps = (numbers(deletes, name) for name in ORDER.names[1:])
+    order = np.lexsort([offsets, partitions])
+    is_repeated = (np.diff(partitions[order]) == 0) & (np.diff(offsets[order]) == 1)
+    is_repeated &= (np.diff(key_codes(deletes)[order]) == 0) & (np.diff(timestamps[order]) > 0)
+    return at[order[:-1][is_repeated]], at[order[1:][is_repeated]]
+
+
 def latest(versions: pa.Table, truncations: Truncations) -> np.ndarray:
     """Return a mask of each key's latest version. The journal's copies of rows only supply values, and never win."""
     is_copy = (numbers(versions, "origin") == Origin.JOURNAL) & (numbers(versions, ACTION) == Action.UPSERT)

@@ -16,6 +16,7 @@ from raylog.tables.layout import Layout
 from tests.harness.keyed_records import Subjects, keyed
 from tests.harness.schema_registry import record_type
 from tests.harness.tables import duckdb_with_iceberg, open_tables
+from tests.harness.upserts import UpsertTable
 
 _GONE = "__debezium_unavailable_value"
 _GONE_BYTES = base64.b64encode(_GONE.encode()).decode()
@@ -176,6 +177,30 @@ def test_a_tombstone_that_was_sent_late_spares_the_next_row_in_a_new_partition(c
     inserts = [(b"%d" % id_, {"op": "c", "after": {"id": id_}, "ts_us": 2}) for id_ in (1, 2)]
     tables.add(keyed(*inserts, partition=1), {1: 2})
     assert values(tables.main.table.scan().to_arrow(), "id") == [(1,)]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("commits", ["d t i", "d i t", "i d t", "di t", "d ti", "dti"])
+def test_a_tombstone_that_is_decoded_apart_from_its_delete_spares_the_next_row(catalog, commits):
+    table = UpsertTable(catalog)
+    changes = {"d": table.delete(1), "i": table.put(1, 1, a=2), "t": table.delete(1)}
+    for commit in commits.split():
+        table.commit(*map(changes.get, commit))
+    assert table.rows() == {1: {"a": 2}}
+
+
+@pytest.mark.long
+def test_a_tombstone_whose_delete_was_compacted_away_still_deletes(catalog):
+    table = UpsertTable(catalog)
+    table.commit(table.delete(1), table.put(1, 1), table.put(2))
+    table.commit(table.delete(1), table.delete(2))
+    assert table.rows() == {}
+
+
+def test_a_primary_key_may_be_reordered_or_have_its_only_column_renamed():
+    keys = [{"a": 1}, {"z": 1}, {"a": 1, "b": 2}, {"b": 2, "a": 1}, {"a": 1, "c": 2}, {"a": None, "b": 1}]
+    found = convert(*((key, None) for key in keys)).rows[ROW_KEY].to_pylist()
+    assert list(map(found.index, found)) == [0, 0, 2, 2, 4, 5]
 
 
 def test_other_values_are_rejected_and_delete_nothing():

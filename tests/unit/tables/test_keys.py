@@ -4,7 +4,7 @@ from decimal import Decimal
 
 import pytest
 
-from raylog.model.errors import InvalidError
+from raylog.model.errors import InvalidError, RetryError
 from raylog.registry.http_client import HttpRegistry
 from raylog.tables.changes import ACTION, ROW_KEY, Action
 from raylog.tables.columns import Columns
@@ -96,6 +96,81 @@ def test_avro_keys_survive_changes_of_their_schema():
         [key(70_000, "int") + b"rest"],
     ]
     assert_classes(classes, subjects.registry)
+
+
+def assert_classes_in_a_table(catalog, classes, registry):
+    """Like ``assert_classes``, for keys that arrive one by one, in either order, at a table that stores its layout."""
+    catalog.create_namespace("shop")
+    keys = [key for each in classes for key in each]
+    for name, order in (("shop.forwards", keys), ("shop.backwards", keys[::-1])):
+        table, found = catalog.create_table(name, Columns("registry", registry, is_upsert=True).first), {}
+        for key in order:
+            rows, _, layout = convert(keyed((key, None)), registry, layout=layout_of(table.metadata))
+            with table.transaction() as change:
+                evolve(change, layout)
+            assert layout_of(table.metadata) == layout
+            found[key] = rows[ROW_KEY][0].as_py()
+        assert [len({found[key] for key in each}) for each in classes] == [1] * len(classes)
+        assert len(set(found.values())) == len(classes)
+        assert column(ROW_KEY, order, registry, layout=layout) == list(found.values())
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_nested", [False, True])
+def test_avro_keys_survive_added_reordered_and_renamed_fields(catalog, is_nested):
+    subjects = Subjects()
+
+    def key(**value):
+        schema = record_type("Key", **{name: ["null", "int"] for name in value})
+        for field in schema["fields"]:
+            field["aliases"] = {"y": ["a"], "z": ["a", "y"]}.get(field["name"], [])
+        if is_nested:
+            schema, value = record_type("Outer", all={"type": "array", "items": schema}), {"all": [value]}
+        return subjects.avro(schema, value)
+
+    same = [key(a=1, b=2), key(b=2, a=1), key(c=None, a=1, b=2), key(y=1, b=2), key(z=1, b=2), key(z=1, b=2, a=None)]
+    others = [key(b=1, a=2), key(a=1, b=2, c=0), key(a=1, b=None), key(a=None, b=1), key(z=None, b=2, a=1)]
+    assert_classes_in_a_table(catalog, [same, *([one] for one in others)], subjects.registry)
+
+
+@pytest.mark.long
+def test_protobuf_keys_survive_added_and_renamed_fields(catalog):
+    subjects = Subjects()
+
+    def key(fields, data=b"\x08\x07"):
+        return subjects.add(f"message Key {{ {fields} }} enum E {{ NONE = 0; }}", kind="PROTOBUF") + data
+
+    types = ("optional int32", "uint64", "string", "bytes", "bool", "float", "E", "repeated E", "map<bool, E>", "Key")
+    wide = "".join(f"{type_} f{n} = {n};" for n, type_ in enumerate(types, 2)) + "int32 id = 1;"
+    reused = "int32 renamed = 1; int32 id = 15;"
+    classes = [
+        [key("int32 id = 1;"), key(wide), key("int64 renamed = 1;"), key(reused)],
+        [key("int32 id = 1;", b""), key(wide, b"")],
+        [key(wide, b"\x08\x07\x10\x00")],
+        [key(reused, b"\x78\x07")],
+    ]
+    assert_classes_in_a_table(catalog, classes, subjects.registry)
+
+
+def test_json_keys_with_a_schema_survive_an_added_field():
+    subjects, wider = Subjects(), connect(1, "int32")
+    wider["schema"]["fields"].append({"field": "a", "type": "string", "optional": True})
+    wider["payload"]["a"] = None
+    prefix = subjects.add({"type": "object"}, kind="JSON")
+    same = [connect(1, "int32"), wider, prefix + b'{"id":1}', prefix + b'{"id":1,"a":null}']
+    maps = [[connect(one, "map", keys={"type": "string"}, values={"type": "int32"})] for one in ({}, {"a": None})]
+    assert_classes([same, [prefix + b'{"id":null,"a":1}'], [wider["payload"]], *maps], subjects.registry)
+
+
+def test_an_upsert_table_waits_for_a_key_schema_that_a_link_has_yet_to_replicate():
+    subjects, early = Subjects(may_lag=True), avro(_INT, {"id": 7}, 2)
+    assert column(_JSON, [early], subjects.registry) == [None]  # without the subject, it may be an integer
+    first = subjects.avro(_INT, {"id": 7})
+    with pytest.raises(RetryError, match="not been replicated"):
+        column(ROW_KEY, [early], subjects.registry)
+    assert column("key", [early], subjects.registry, is_upsert=False) == [early]
+    subjects.add(record_type("Key", id="long"))
+    assert_classes([[first, early], [(7).to_bytes(8)], [(2**50).to_bytes(8)]], subjects.registry)
 
 
 @pytest.mark.long

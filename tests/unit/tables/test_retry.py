@@ -17,6 +17,7 @@ from raylog.tables.reports import outcome_of
 from raylog.tables.tasks import IN_PROCESS, CrashedError
 from raylog.tables.upserts.deleting import delete
 from raylog.tables.upserts.snapshots import Files
+from tests.harness.keyed_records import keyed
 from tests.harness.tables import FAR_AWAY_MS, offsets_in, open_tables, records
 
 pytestmark = pytest.mark.long
@@ -123,6 +124,24 @@ def test_a_crash_before_any_commit_leaves_each_record_once(open_catalog, tmp_pat
     assert survived >= 6
 
 
+@pytest.mark.parametrize("deletes", ["position", "copy-on-write"])
+def test_a_crash_before_any_commit_leaves_each_key_its_latest_row(open_catalog, tmp_path, small_portions, deletes):
+    settings = {"mode": "upsert", "deletes": deletes}
+    changes = [(b"a", GOOD), (b"a", FIXABLE), (b"b", FIXABLE), (b"c", FIXABLE), (b"a", BAD), (b"c", None)]
+    for survived in count():
+        catalog, _ = open_catalog(str(tmp_path / str(survived)), {})
+        open_tables(catalog, schema=STRICT, **settings).add(keyed(*changes), {0: 6})
+        commits = count()
+        with killed_before(catalog, lambda _, commits=commits, survived=survived: next(commits) == survived):
+            retried(catalog, **settings)
+            break
+        open_tables(catalog, **settings).add(keyed((b"b", GOOD), first=6), {0: 7})
+        retried(catalog, **settings)
+        assert offsets(catalog) == [[1, 6], [4]]
+    assert offsets(catalog) == [[1, 2], [4]]
+    assert survived >= 6
+
+
 def test_an_interrupted_move_is_completed_although_files_were_merged_and_the_request_withdrawn(catalog):
     write_strictly(catalog, [FIXABLE, BAD], first=900)
     with killed_before(catalog, lambda name: name == "orders_rejected"):
@@ -217,8 +236,9 @@ def test_a_retried_change_neither_overwrites_a_newer_row_nor_resurrects_a_delete
     for changes in commits:
         tables = open_tables(catalog, schema=STRICT, mode="upsert")
         (keys, values), first = zip(*changes, strict=True), tables.offsets.get(0, 0)
-        keyed = records(values, first=first).set_column(3, "key", pa.array(keys, pa.binary()))
-        tables.add(keyed, {0: first + len(keys)})
+        tables.add(
+            records(values, first=first).set_column(3, "key", pa.array(keys, pa.binary())), {0: first + len(keys)}
+        )
     tables.tidy(FAR_AWAY_MS)
     rows = retried(catalog, mode="upsert").main.table.scan().to_arrow().to_pylist()
     assert sorted((row["key"], row["n"]) for row in rows) == [("new", 2), ("stale", 2), ("updated", 1)]
