@@ -2,11 +2,13 @@
 
 An in-process cluster stores JSON orders in a single partition, and stops. For each number of cores, a Ray that is
 confined to them runs the controller's table task until the table has every record. A smaller topic goes first, so the
-figures omit imports and the start of Ray's workers. The committer's share is of the CPU time of all Ray's processes.
+figures omit imports and the start of Ray's workers. The figures are those of the median of three runs, and the CPU time
+is that of all Ray's processes.
 """
 
 import asyncio
 import os
+import statistics
 import time
 from concurrent.futures import ProcessPoolExecutor
 from contextlib import suppress
@@ -14,7 +16,7 @@ from itertools import cycle, islice
 from multiprocessing import get_context
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Final
+from typing import Final, NamedTuple
 
 import psutil
 
@@ -36,6 +38,13 @@ _RECORDS: Final = {"warm_up": 150_000, "orders": 2_000_000}
 _DISTINCT: Final = 100_000
 """The orders repeat after this many, which is far beyond the reach of Parquet's compression."""
 _CORES: Final = (1, 2)
+_RUNS: Final = 3
+
+
+class _Run(NamedTuple):
+    seconds: float
+    cpu_s: float
+    committer_s: float
 
 
 def cores(scale: float) -> frame.Table:
@@ -43,7 +52,7 @@ def cores(scale: float) -> frame.Table:
     schema, encode = FORMATS["JSON"]
     values = list(map(encode, orders(min(_DISTINCT, counts["orders"]))))
     cpus = sorted(os.sched_getaffinity(0))
-    table = [["cores", "MiB/s", "speed-up", "committer's share of the CPU time"]]
+    table = [["cores", "MiB/s", "speed-up", "cores busy", "committer's share of the CPU time"]]
     with TemporaryDirectory() as folder:
         with running(Path(folder)) as cluster:
             frame.create_topics(cluster.bootstrap, list(counts), 1, raylog_wal="object", raylog_table_schema=schema)
@@ -51,16 +60,15 @@ def cores(scale: float) -> frame.Table:
         speeds = []
         for count in _CORES[: len(cpus)]:
             with ProcessPoolExecutor(1, get_context("spawn"), os.sched_setaffinity, (0, cpus[:count])) as process:
-                seconds, share = process.submit(_measure, cluster.store_url, count, counts["orders"]).result()
-            speeds.append(sizes["orders"] / 2**20 / seconds)
-            table.append(
-                [str(count), report.number(speeds[-1]), f"{speeds[-1] / speeds[0]:.2f}", f"{100 * share:.1f} %"]
-            )
+                run = process.submit(_measure, cluster.store_url, count, counts["orders"]).result()
+            speeds.append(sizes["orders"] / 2**20 / run.seconds)
+            ratios = f"{speeds[-1] / speeds[0]:.2f}", f"{run.cpu_s / run.seconds:.2f}"
+            table.append([str(count), report.number(speeds[-1]), *ratios, f"{100 * run.committer_s / run.cpu_s:.1f} %"])
     return table
 
 
-def _measure(store_url: str, cpus: int, records: int) -> tuple[float, float]:
-    """Return the seconds that the table takes on a new Ray, and the committer's share of the CPU time."""
+def _measure(store_url: str, cpus: int, records: int) -> _Run:
+    """Write the table several times on a new Ray, and return the median run."""
     topics = asyncio.run(_topic_ids(store_url))
     prepare_environment(os.environ, store=store_url)
     restrict_access(os.environ)
@@ -70,19 +78,24 @@ def _measure(store_url: str, cpus: int, records: int) -> tuple[float, float]:
 
     try:
         with TemporaryDirectory() as folder:
-            config = ClusterConfig(store=store_url, run_dir=folder, catalog={"namespace": f"cores{cpus}"})
-            _write_table(config, topics["warm_up"])
-            before, start_s = _cpu_times(), time.monotonic()
-            committer_s = _write_table(config, topics["orders"])
-            seconds = time.monotonic() - start_s
-            total_s = sum(cpu_s - before.get(pid, 0) for pid, cpu_s in _cpu_times().items())
+            catalogs = ({"namespace": f"cores{cpus}_{run}"} for run in range(_RUNS))
+            configs = [ClusterConfig(store=store_url, run_dir=folder, catalog=catalog) for catalog in catalogs]
+            _write_table(configs[0], topics["warm_up"])
+            return statistics.median_low(_run(config, topics["orders"], records) for config in configs)
     finally:
         ray.shutdown()
-    catalog, namespace = open_catalog(store_url, config.catalog)
+
+
+def _run(config: ClusterConfig, topic: TopicId, records: int) -> _Run:
+    before, start_s = _cpu_times(), time.monotonic()
+    committer_s = _write_table(config, topic)
+    seconds = time.monotonic() - start_s
+    total_s = sum(cpu_s - before.get(pid, 0) for pid, cpu_s in _cpu_times().items())
+    catalog, namespace = open_catalog(config.store, config.catalog)
     with catalog:
         rows = catalog.load_table((*namespace, "orders")).scan().count()
     assert rows == records, f"The table has {rows} of {records} records."
-    return seconds, committer_s / total_s
+    return _Run(seconds, total_s, committer_s)
 
 
 async def _topic_ids(store_url: str) -> dict[str, TopicId]:
