@@ -23,9 +23,11 @@ from raylog.values import column_types
 from raylog.values.field_marks import OTHER
 from raylog.values.json_objects import Fraction, Verbatim, written
 from raylog.values.logical_types import DECIMAL, DIGITS_MAX
-from raylog.values.shapes import ANY, DEPTH_MAX, Shape
+from raylog.values.shapes import ANY, Shape
 from raylog.values.variants import JSON_TEXT, collections_of, spread, struct_of_variants
 
+_INFERRED_DEPTH_MAX: Final = 20
+"""Deeper undeclared values become JSON text. DuckDB needs most of a minute for one list that is nested 32 deep."""
 _SCALARS: Final[dict[type, pa.DataType]] = {
     bool: pa.bool_(),
     int: pa.int64(),
@@ -52,7 +54,7 @@ class Shredder:
         self._shape = shape
         self._root: Shredder = parent._root if parent else self
         self._depth: int = parent._depth + 1 if parent else 0
-        self._may_nest = self._depth < DEPTH_MAX or bool(shape.fields or shape.items)
+        self._may_nest = self._depth < _INFERRED_DEPTH_MAX or bool(shape.fields or shape.items)
         self._new_fields = 0
         """At the root, the number of fields at any depth that the shape lacks."""
         self._ids_seen: set[str] = set()
