@@ -8,7 +8,9 @@ import asyncio
 import gc
 import logging
 import math
+import threading
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from typing import Final, NamedTuple
 
@@ -53,6 +55,8 @@ def simulate(scenario: Scenario, progress: Progress | None = None) -> Timeline:
 
     Raises InvalidError if the controller rejects a topic or setting, or if an event is not modelled.
     """
+    if asyncio._get_running_loop() is not None:
+        return _simulate_in_a_thread(scenario, progress)
     policy = None if scenario.policy is None else SimulatedPolicy(scenario.policy, scenario.seed)
 
     async def run() -> Timeline:
@@ -64,19 +68,32 @@ def simulate(scenario: Scenario, progress: Progress | None = None) -> Timeline:
 
     thresholds = gc.get_threshold()
     gc.set_threshold(_GC_ALLOCATIONS)
-    # A notebook calls this from its own loop, which is blocked meanwhile.
-    outer = asyncio._get_running_loop()
-    asyncio._set_running_loop(None)
     try:
         with asyncio.Runner(loop_factory=VirtualLoop, debug=False) as runner:
             return runner.run(run())
     except ExceptionGroup as errors:
         raise errors.exceptions[0] from None
     finally:
-        asyncio._set_running_loop(outer)
         gc.set_threshold(*thresholds)
         if policy:
             policy.close()
+
+
+def _simulate_in_a_thread(scenario: Scenario, progress: Progress | None) -> Timeline:
+    """A notebook's thread already runs an event loop, and cannot run a second one."""
+    abandoned = threading.Event()
+
+    def report(done_s: float) -> None:
+        if abandoned.is_set():
+            raise asyncio.CancelledError
+        if progress:
+            progress(done_s)
+
+    with ThreadPoolExecutor(1) as thread:
+        try:
+            return thread.submit(simulate, scenario, report).result()
+        finally:
+            abandoned.set()  # ends the run after Ctrl-C
 
 
 class _Tick(NamedTuple):
