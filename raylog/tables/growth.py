@@ -61,6 +61,8 @@ class Growth:
             self._hold_field(struct, [], texts)
 
     def _hold_field(self, struct: Column, family: list[Column], field: Source) -> None:
+        if not family and (number := field.as_number()):
+            self._hold_field(struct, family, number)
         for at, source in enumerate(field.alternatives()):
             if at == 0 and family and not family[0].identities:
                 _adopt_meaning(family[0], source)

@@ -69,6 +69,18 @@ class Source:
             return [replace(self, children=[items]) for items in self.children[0].alternatives()]
         return [self]
 
+    def as_number(self) -> "Source | None":
+        """Return a source without values that declares one numeric column for a union of numbers, which queries can
+        sum. Return None for other types."""
+        if self.kind in (LIST, MAP):
+            items = self.children[0].as_number()
+            return items and replace(self, children=[items])
+        types = {branch.values.type for branch in self.children} if self.meaning == UNION else set()
+        if not types or not types <= {pa.int32(), pa.int64(), pa.float32(), pa.float64()}:
+            return None
+        type_ = pa.int64() if all(map(pa.types.is_integer, types)) else pa.float64()
+        return Source(kind=SCALAR, values=pa.array([], type_), identity=self.identity)
+
     def as_union(self) -> "Source":
         """Return the values as a union that has only the branches of their types."""
         found: dict[str, list[Source]] = {}
