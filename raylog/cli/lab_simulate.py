@@ -16,6 +16,13 @@ from raylog.model.runtime.clock import Clock, SystemClock
 
 _LINE_INTERVAL_S: Final = 10
 
+ExperimentName = Annotated[
+    str | None,
+    typer.Argument(
+        metavar="[NAME|FILE.yaml]",
+        help="An experiment from 'raylog lab list', such as flash-sale, or your own file. Optional with --trace.",
+    ),
+]
 TraceFile = Annotated[
     Path | None,
     typer.Option(
@@ -41,13 +48,7 @@ def trace_settings(unit: str | None, time_zone: str | None) -> dict[str, object]
 
 
 def simulate(
-    experiment: Annotated[
-        str | None,
-        typer.Argument(
-            metavar="[NAME|FILE.yaml]",
-            help="An experiment from 'raylog lab list', such as flash-sale, or your own file. Optional with --trace.",
-        ),
-    ] = None,
+    experiment: ExperimentName = None,
     trace: TraceFile = None,
     unit: TraceUnit = None,
     time_zone: TraceTimeZone = None,

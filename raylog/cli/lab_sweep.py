@@ -6,7 +6,7 @@ from typing import Annotated
 
 import typer
 
-from raylog.cli.lab_simulate import TraceFile, TraceTimeZone, TraceUnit, trace_settings, writable_report
+from raylog.cli.lab_simulate import ExperimentName, TraceFile, TraceTimeZone, TraceUnit, trace_settings, writable_report
 from raylog.cli.options import Json
 from raylog.cli.output import note, print_json, say
 from raylog.model.errors import InvalidError
@@ -15,13 +15,7 @@ EXIT_INCOMPLETE = 1
 
 
 def sweep(
-    experiment: Annotated[
-        str | None,
-        typer.Argument(
-            metavar="[NAME|FILE.yaml]",
-            help="An experiment from 'raylog lab list', such as flash-sale, or your own file. Optional with --trace.",
-        ),
-    ] = None,
+    experiment: ExperimentName = None,
     changes: Annotated[
         list[str] | None,
         typer.Option(

@@ -206,7 +206,7 @@ async def a_consumer_stops(site):
 
 
 def write_tables(site, cluster, properties):
-    """Let the controller write tables. A thread stands in for the Ray task, while virtual time stands still."""
+    """Let the controller write tables. A thread stands in for the Ray task, while virtual time is paused."""
 
     async def task(topics):
         catalog, namespace = open_catalog(f"file://{site.folder}", properties)
