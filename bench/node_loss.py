@@ -21,6 +21,7 @@ from bench.report import number
 from bench.servers import ServerError
 from bench.steady_writes import writes_to_each
 from raylog.actors.spares import SPARE_TITLE
+from raylog.lab.faults import cut_power, paused
 from raylog.lab.ray_cluster import RayCluster, RayNode
 
 _PARTITIONS: Final = 4
@@ -63,8 +64,11 @@ def _lose(topic: str, stays: RayNode, lost: RayNode) -> float:
         seen = admin.list_topics(topic, timeout=30)
         if lost.port not in {seen.brokers[one.leader].port for one in seen.topics[topic].partitions.values()}:
             raise ServerError("The node to be killed leads none of the topic's partitions.")
-        since_s = time.monotonic()
-        lost.kill()
+        # Finding the processes takes long enough for the node to acknowledge a record, so start the clock afterwards.
+        processes = lost.family()
+        with paused(processes):
+            since_s = time.monotonic()
+            cut_power(processes)
         return seconds_since(since_s)[-1]
 
 
