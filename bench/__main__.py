@@ -18,7 +18,14 @@ from bench.measures import LONG_MEASURES, MEASURES, QUICK, THOROUGH, Effort, End
 from bench.servers import Server, ServerError, zone_wal_servers
 from raylog.lab.servers.kafka_server import missing_tools
 
-_KAFKA_ROWS = ("java-produce-p12", "java-produce-p1", "java-paced", "end-to-end-1000", "throughput-1024-p12")
+_KAFKA_ROWS = (
+    "java-produce-p12",
+    "java-produce-p1",
+    "java-paced",
+    "end-to-end-1000",
+    "latency-5000",
+    "throughput-1024-p12",
+)
 _REPLICATED_ROWS = ("java-produce-p12", "java-produce-p1", "end-to-end-50", "throughput-1024-p12")
 """Kafka handles one request of a connection at a time, and each waits for replication. Three brokers on a small machine
 therefore cannot sustain 1,000 single-record requests a second."""

@@ -5,7 +5,7 @@ import json
 import time
 from random import Random
 
-from bench import report
+from bench import frame
 from raylog.protocol.batch import read_header
 from raylog.protocol.compression import GZIP, LZ4, NONE
 from raylog.protocol.recompression import CODECS, Target, recompress
@@ -34,7 +34,8 @@ def measure(batches: list[bytes], codec: int) -> tuple[float, int]:
     return time.process_time() - began_s, size_bytes
 
 
-def main() -> None:
+def recompression() -> frame.Table:
+    """Measure the stored size and the CPU time of each compression.type."""
     rng = Random(1)
     plain = [encode_batch([event(rng, number) for number in range(RECORDS_PER_BATCH)]) for _ in range(BATCHES)]
     plain_bytes = sum(map(len, plain))
@@ -49,8 +50,8 @@ def main() -> None:
                 cpu_s = min(measure(batches, codec)[0] for _ in range(ROUNDS))
                 cells.append(f"{cpu_s * 1e9 / plain_bytes:.1f} ms")
         table.append(cells)
-    report.finish("recompression", table, "python -m bench.recompression", is_kept=True)
+    return table
 
 
 if __name__ == "__main__":
-    main()
+    frame.run(recompression)

@@ -17,17 +17,19 @@ def testing_start() -> frame.Table:
     """Measure the start time of raylog.testing."""
     return [
         ["cluster", "start with one topic, ms", "deliver a record to a new group, ms"],
-        ["first", *_measure("classic")],
-        ["second", *_measure("classic")],
-        ["third, with `group.protocol=consumer`", *_measure("consumer")],
+        ["first", *_measure("cold start", "classic")],
+        ["second", *_measure("warm start", "classic")],
+        ["third, with `group.protocol=consumer`", *_measure("warm start", "consumer")],
     ]
 
 
-def _measure(protocol: str) -> list[str]:
+def _measure(name: str, protocol: str) -> list[str]:
     began_s = time.monotonic()
     with kafka_cluster(topics=["orders"]) as kafka:
-        times_s = time.monotonic() - began_s, _delivery_s(kafka.bootstrap_servers, protocol)
-    return [f"{1000 * time_s:,.0f}" for time_s in times_s]
+        start_s, delivery_s = time.monotonic() - began_s, _delivery_s(kafka.bootstrap_servers, protocol)
+    print(f"{name}: {start_s:.3f} s")
+    print(f"  first record, from a new producer to a new {protocol} group: {delivery_s:.3f} s")
+    return [f"{1000 * time_s:,.0f}" for time_s in (start_s, delivery_s)]
 
 
 def _delivery_s(bootstrap: str, protocol: str) -> float:

@@ -64,12 +64,12 @@ def client_settings(
     rounds: Annotated[int, typer.Option(min=1, help="Number of runs per case. The median is reported.")] = 1,
     page: Annotated[bool, typer.Option(help="Update the table in docs/clients.md after a complete run.")] = True,
 ) -> None:
-    """Measure one producer of each client library with several settings, by default on an object WAL."""
+    """Measure one producer of each client library with several settings, on both kinds of WAL."""
     libraries = _matching([*PROGRAMS], only)
     for sentence in filter(None, map(missing_tools, libraries)):
         frame.CONSOLE.print(sentence)
     cases = [case for case in _CASES if case.library in libraries and missing_tools(case.library) is None]
-    chosen = _matching([server.name for server in _servers()], only) if only else ["object"]
+    chosen = _matching([server.name for server in _servers()], only)
     servers = [server for server in _servers() if server.name in chosen]
     table = [["", *(server.title for server in servers)], *([f"{case.library}, {case.words}"] for case in cases)]
     for server in servers:
@@ -78,9 +78,12 @@ def client_settings(
                 rate = median(_measure(server, case, seconds) for _ in range(rounds))
                 row.append(report.number(rate / 1e6))
                 frame.CONSOLE.print(f"{server.name:8} {row[-1]:>8} MB/s  {row[0]}", markup=False)
-    is_whole = only is None and len(cases) == len(_CASES)
+    is_whole = "object" in chosen and len(cases) == len(_CASES)
     command = " ".join(("python -m bench.client_settings", *sys.argv[1:]))
-    report.finish("client-settings", table, command, is_kept=page and is_whole)
+    report.finish("client-settings", table, command, is_kept=False)
+    if page and is_whole:
+        # The manual has only the object WAL's column, because docs/performance.md has the file WAL's throughput.
+        report.keep("client-settings", [[row[0], row[-1]] for row in table], report.machine(), command)
 
 
 def _measure(server: Server, case: _Case, seconds: float) -> float:
