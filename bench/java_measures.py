@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from bench import java_tools
+from bench.free_memory import wait_until_quiet
 from bench.measures import MIB, Effort, Figure, Figures, topic_of
 from bench.servers import Server
 
@@ -30,6 +31,8 @@ class JavaProducer:
 
     def run(self, server: Server, effort: Effort) -> Figures:
         with topic_of(server, self.partitions) as topic:
+            if self.rate_hz:
+                wait_until_quiet(server.folder, effort.quiet_s_max)
             produced = java_tools.produce(
                 server.bootstrap,
                 topic,

@@ -7,6 +7,7 @@ import pytest
 from bench.__main__ import _kafka_tables
 from bench.java_measures import JAVA_MEASURES
 from bench.measures import LONG_MEASURES, MEASURES
+from bench.runs import schedule
 from raylog.lab.servers import kafka_server
 
 
@@ -31,3 +32,11 @@ def test_the_broker_that_syncs_runs_the_default_rows_when_named() -> None:
 def test_every_measurement_runs_once_when_named() -> None:
     for measure in (*JAVA_MEASURES, *MEASURES, *LONG_MEASURES):
         assert _kafka_tables(None)[0].chosen_measures([measure.name]) == [measure]
+
+
+def test_no_latency_is_measured_after_a_load_that_fills_the_disk() -> None:
+    assert [measure.name for _, measure in schedule(_kafka_tables(None)[0].measures, 2)] == [
+        *["end-to-end-1000", "latency-5000"] * 2,
+        *["java-paced"] * 2,
+        *["java-produce-p12", "java-produce-p1", "throughput-1024-p12"] * 2,
+    ]
