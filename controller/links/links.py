@@ -72,8 +72,15 @@ class Links:
     async def create_link(self, link: Link) -> None:
         if PRIMARY_LINK in self._metadata.planned.links:
             raise InvalidError(READ_ONLY)
-        if self._is_known(link):
-            return
+        if not self._is_known(link):
+            await self._add(link)
+        # A repeated call waits too, because the first call's records may not be durable yet.
+        await self._metadata.settled()
+        await self._metadata.wait_until(lambda: self._is_adopted(link.name), _ADOPTED_S_MAX)
+        await self._metadata.wait_until(lambda: self._is_measured(link.name), self._context.limits.links.report_s)
+
+    async def _add(self, link: Link) -> None:
+        """Submit a link and its topics, unless a concurrent call does so first."""
         view = await self._checked_view(link)
         if self._is_known(link):
             return
@@ -82,9 +89,6 @@ class Links:
         self._metadata.submit([LinkConfigured.of(link)])
         with suppress(RetryError, InvalidError):  # if the source is unavailable, the next poll retries
             await poller.follow(view)
-        await self._metadata.settled()
-        await self._metadata.wait_until(lambda: self._is_adopted(link.name), _ADOPTED_S_MAX)
-        await self._metadata.wait_until(lambda: self._is_measured(link.name), self._context.limits.links.report_s)
 
     async def alter_link(self, link: Link) -> None:
         known = self._link(link.name)

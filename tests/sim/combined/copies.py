@@ -85,8 +85,11 @@ async def link(estate: Estate, source: Site) -> None:
     await estate.add(site)
     bootstrap = "{}:{}".format(*source.deployment.gateway_address(0))
     async with env.within(RECOVERY_S_MAX, f"{site} cannot be linked to {source}"):
+        is_acknowledged = False
         while _LINK not in (await site.deployment.metadata()).links:
-            await _order(site, "create_link", Link(name=_LINK, bootstrap=bootstrap, topics=tuple(source.topics)))
+            assert not is_acknowledged, f"{site} acknowledged a link that is not durable"
+            new = Link(name=_LINK, bootstrap=bootstrap, topics=tuple(source.topics))
+            is_acknowledged = await _order(site, "create_link", new)
     env.trace.event("linked", f"{site} to {source}")
 
 
@@ -131,13 +134,15 @@ async def _wait_for_group_move(site: Site) -> None:
             await asyncio.sleep(0.5)
 
 
-async def _order(site: Site, call: str, argument: object) -> None:
-    """Make a controller call that may be rejected temporarily."""
+async def _order(site: Site, call: str, argument: object) -> bool:
+    """Make a controller call that may be rejected temporarily, and return whether it succeeded."""
     try:
         await site.order(call, argument)
     except (InvalidError, RetryError) as error:
         site.env.trace.event("not-yet", error)
         await asyncio.sleep(1.5)
+        return False
+    return True
 
 
 def _stand_alone(site: Site, event: str) -> None:

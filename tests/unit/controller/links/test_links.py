@@ -1,5 +1,6 @@
 """The controller's management of links, with a fake source cluster."""
 
+import asyncio
 from dataclasses import replace
 
 import pytest
@@ -54,6 +55,23 @@ async def test_creating_a_link_is_idempotent_but_a_different_link_cannot_reuse_i
     assert told["notes"] == ["ACLs do not come along."]
     with pytest.raises(InvalidError, match="already"):
         await controller.create_link(Link(name="old", bootstrap="other:9092"))
+
+
+@pytest.mark.parametrize("source_turns", [0, 1], ids=["after the first call's check", "during that check"])
+async def test_a_repeated_creation_returns_only_once_the_link_is_durable(cluster, source, monkeypatch, source_turns):
+    controller = await cluster.start()
+
+    async def fetch_source_view(*arguments):
+        for _ in range(source_turns):
+            await asyncio.sleep(0)
+        return await source.fetch_source_view(*arguments)
+
+    async def create():
+        await controller.create_link(OLD)
+        return [[topic["topic"] for topic in link["topics"]] for link in await controller.links()]
+
+    monkeypatch.setattr(source_poller, "fetch_source_view", fetch_source_view)
+    assert await asyncio.gather(create(), create()) == [[["orders"]]] * 2
 
 
 async def test_a_link_reports_offsets_that_the_source_deleted_before_they_were_copied(cluster, source, capsys):
