@@ -49,8 +49,8 @@ class GatewayLimits:
     """The gateway closes a client connection that sends no request for this long (Kafka's
     ``connections.max.idle.ms``)."""
     request_s_max: float = 60.0
-    """Time allowed for a client to transmit a complete request. If it takes longer, the gateway closes the
-    connection."""
+    """Time allowed for a client to transmit a request of more than 64 KiB. If it takes longer, the gateway closes
+    the connection."""
     connection_requests_max: int = 10_000
     """Maximum number of in-flight requests per client connection. Above this, the gateway pauses reading from the
     connection."""
