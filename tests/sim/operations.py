@@ -8,13 +8,15 @@ from typing import Any
 
 from raylog.model.admin import ConfigAlteration, ConfigChange
 from raylog.model.errors import InvalidError, RetryError
+from raylog.protocol.batch import HEADER_BYTES
+from raylog.protocol.compression import compress
 from raylog.protocol.recompression import CODECS
 from tests.harness.faulty_store import NO_FAULTS
 from tests.sim.cluster import SimCluster
 from tests.sim.control import ControllerClient
 from tests.sim.loop import Process
 from tests.sim.nemesis import ROUGH
-from tests.sim.shape import PRODUCE_PATHS, Operation
+from tests.sim.shape import PRODUCE_PATHS, Operation, Shape
 
 
 async def dedicate_leaders(cluster: SimCluster, rng: Random) -> None:
@@ -39,6 +41,14 @@ async def change_codecs(cluster: SimCluster, rng: Random) -> None:
         alteration = ConfigAlteration(resource_type=4, name="", changes=changes)
         await _command(cluster, ControllerClient(cluster.seat).alter_configs([alteration]))
         await asyncio.sleep(rng.uniform(0.1, 1.5))
+
+
+def stored_bytes_max(batch: bytes, shape: Shape) -> int:
+    """Return the largest size at which the cluster may store an uncompressed batch. If the codec changes, a producer
+    cannot know which one its batch gets."""
+    if Operation.CHANGE_CODECS not in shape.operations:
+        return len(batch)
+    return HEADER_BYTES + max(len(compress(codec, batch[HEADER_BYTES:])) for codec in CODECS.values())
 
 
 async def drain_nodes(cluster: SimCluster, rng: Random) -> None:

@@ -53,6 +53,7 @@ class Batch:
     sent_at_ms: int = 0
     """When the batch was first sent, by the clients' clock. Its records' timestamps are no earlier."""
     size_bytes: int = 0
+    """An upper bound on the batch's stored size, which retention counts. Recompression can enlarge a small batch."""
 
 
 @dataclass(slots=True, kw_only=True)

@@ -11,6 +11,7 @@ from raylog.leader.leader import Leader
 from tests.sim.clients import World
 from tests.sim.cluster import SimCluster
 from tests.sim.kafka import Client
+from tests.sim.operations import stored_bytes_max
 from tests.sim.producer.checks import KnownEnds, check_order, check_timeouts
 from tests.sim.producer.deliveries import Copy
 from tests.sim.producer.producer import Listener, Producer
@@ -116,7 +117,7 @@ class Producers(Listener):
             number=copy.delivery.number,
             is_idempotent=False,  # check_order checks the sequences, because the history has no epochs
             sent_at_ms=self.world.clock.wall_ms(),
-            size_bytes=len(copy.records),
+            size_bytes=stored_bytes_max(copy.records, self._cluster.shape),
         )
         self.world.history.batches.append(batch)
 

@@ -6,9 +6,14 @@ import pytest
 from kio.schema.errors import ErrorCode
 
 from raylog.lab.history.history import Part
+from raylog.protocol.batch import read_header
+from raylog.protocol.recompression import CODECS, Target, recompress
+from tests.sim.kafka import batch_of
+from tests.sim.operations import stored_bytes_max
 from tests.sim.producer.checks import check_order, check_timeouts
 from tests.sim.producer.deliveries import DISCONNECTED, Attempt, Copy, Delivery, Identity, Request
 from tests.sim.producer.wiretap import Wiretap
+from tests.sim.shape import Operation, Shape
 
 pytestmark = pytest.mark.long
 
@@ -96,3 +101,14 @@ def test_a_request_does_not_leave_the_gateway_after_its_timeout() -> None:
     sent.add(0, TIMED_OUT, 0)
     assert sent.anomalies(forwarded_s=3.9) == []
     assert sent.anomalies(forwarded_s=4.1) == ["late write"]
+
+
+def test_the_retention_check_allows_for_a_batch_that_recompression_enlarges():
+    batch = batch_of(["p0:orders-0:1.0"], at_ms=1)
+    targets = [
+        Target(codec=codec, level=None, batch_bytes_max=1000, plain_bytes_max=1000, keeps_times=True)
+        for codec in CODECS.values()
+    ]
+    largest = max(len(recompress(batch, read_header(batch), target).records) for target in targets)
+    assert stored_bytes_max(batch, Shape(operations=(Operation.CHANGE_CODECS,))) == largest > len(batch)
+    assert stored_bytes_max(batch, Shape()) == len(batch)
