@@ -2,11 +2,11 @@
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Final
+from typing import ClassVar, Final
 
 from bench import java_tools
 from bench.free_memory import wait_until_quiet
-from bench.measures import MIB, Effort, Figure, Figures, topic_of
+from bench.measures import MIB, DiskLoad, Effort, Figure, Figures, topic_of
 from bench.servers import Server
 
 _RECORD_BYTES: Final = 1000
@@ -28,6 +28,10 @@ class JavaProducer:
     partitions: int = 12
     settings: Mapping[str, str] = field(default_factory=dict)
     rate_hz: int | None = None
+
+    @property
+    def disk_load(self) -> DiskLoad:
+        return DiskLoad.MODERATE if self.rate_hz else DiskLoad.HEAVY
 
     def run(self, server: Server, effort: Effort) -> Figures:
         with topic_of(server, self.partitions) as topic:
@@ -59,6 +63,7 @@ class JavaProducer:
 class JavaConsumer:
     """``kafka-consumer-perf-test``, which reads old records."""
 
+    disk_load: ClassVar = DiskLoad.HEAVY
     name: str = "java-consume"
     partitions: int = 12
 

@@ -7,8 +7,9 @@ import time
 import uuid
 from collections.abc import Generator, Iterator
 from dataclasses import dataclass, replace
+from enum import IntEnum, auto
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Any, ClassVar, Protocol
 
 from confluent_kafka.admin import AdminClient, NewTopic
 
@@ -87,10 +88,19 @@ _SPARES_S = 15.0
 """Time for a server to start its spare workers, which it does one by one after it is ready (docs/decisions/0010)."""
 
 
+class DiskLoad(IntEnum):
+    """How much a measurement writes: megabytes, hundreds of megabytes, or gigabytes."""
+
+    LIGHT = auto()
+    MODERATE = auto()
+    HEAVY = auto()
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Idle:
     """Measures an idle server's CPU and memory use."""
 
+    disk_load: ClassVar = DiskLoad.LIGHT
     name: str = "idle"
 
     def run(self, server: Server, effort: Effort) -> Figures:
@@ -104,6 +114,7 @@ class Idle:
 class LightLoad:
     """Measures CPU use and latency at a low rate of small single-record requests."""
 
+    disk_load: ClassVar = DiskLoad.LIGHT
     rate_hz: int = 50
     partitions: int = 12
     name: str = "light-load"
@@ -123,6 +134,7 @@ class LightLoad:
 class Throughput:
     """Produces at the maximum rate, then reads everything back."""
 
+    disk_load: ClassVar = DiskLoad.HEAVY
     record_bytes: int
     partitions: int
 
@@ -173,6 +185,7 @@ class Throughput:
 class Sustained:
     """Produces more data than fits in the page cache, at the maximum rate, so that every server must write to disk."""
 
+    disk_load: ClassVar = DiskLoad.HEAVY
     record_bytes: int = 1024
     partitions: int = 12
 
@@ -193,6 +206,7 @@ class Sustained:
 class RequestLatency:
     """Single-record requests of 100 bytes at a fixed rate, over twelve partitions."""
 
+    disk_load: ClassVar = DiskLoad.LIGHT
     rate_hz: int
     record_bytes: int = 100
     partitions: int = 12
@@ -212,6 +226,7 @@ class RequestLatency:
 class EndToEnd:
     """Measures the latency from send to receipt by a waiting consumer, under the load of ``RequestLatency``."""
 
+    disk_load: ClassVar = DiskLoad.LIGHT
     rate_hz: int
     record_bytes: int = 100
     partitions: int = 12
@@ -241,6 +256,7 @@ class HalfLoadLatency:
     """Measures the latency of batched 1 KiB records at half the server's maximum throughput, which it measures
     first."""
 
+    disk_load: ClassVar = DiskLoad.HEAVY
     record_bytes: int = 1024
     partitions: int = 12
     name: str = "latency-half"
@@ -259,6 +275,7 @@ class HalfLoadLatency:
 class CatchUp:
     """Single-record requests at a fixed rate, without and with a consumer that reads old records as fast as it can."""
 
+    disk_load: ClassVar = DiskLoad.HEAVY
     rate_hz: int = 1_000
     record_bytes: int = 100
     old_record_bytes: int = 1024
@@ -297,6 +314,7 @@ class CatchUp:
 class Transactions:
     """Measures one producer's back-to-back transactions, each with one record per partition."""
 
+    disk_load: ClassVar = DiskLoad.LIGHT
     partitions: int
     record_bytes: int = 100
 
@@ -325,6 +343,9 @@ class Measure(Protocol):
 
     @property
     def name(self) -> str: ...
+
+    @property
+    def disk_load(self) -> DiskLoad: ...
 
     def run(self, server: Server, effort: Effort) -> Figures: ...
 

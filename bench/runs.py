@@ -11,9 +11,8 @@ from pathlib import Path
 from statistics import median
 
 from bench.emulators import RaylogWithEmulator
-from bench.java_measures import JavaProducer
 from bench.jit import JitMeter, warm_up
-from bench.measures import Effort, EndToEnd, Figure, Measure, RequestLatency
+from bench.measures import Effort, Figure, Measure
 from bench.servers import KafkaServer, OtherVersion, RaylogServer, ReplicatedKafka, SecuredServer, Server
 from raylog.lab.servers import kafka_server
 from tests.harness.cloud_servers import AzureServer, GcsServer
@@ -162,10 +161,14 @@ def run_interleaved(
             if with_servers:
                 results.add(server, _ready(server))
         meters = [_warmed_up(server, on_figure) for server in servers if isinstance(server, KafkaServer)]
+        by_measure = [Results() for _ in measures]
         for turn, measure in schedule(measures, rounds):
             # Rotate the order, so that each of three servers goes first once and last once in three rounds.
-            first = (turn + measures.index(measure)) % len(servers)
-            _measure([*servers[first:], *servers[:first]], measure, effort, results, on_figure)
+            number = measures.index(measure)
+            first = (turn + number) % len(servers)
+            _measure([*servers[first:], *servers[:first]], measure, effort, by_measure[number], on_figure)
+        for measured in by_measure:  # the results keep the given order, whatever the schedule
+            results.include(measured)
         for server in servers if with_servers else ():
             results.add(server, _memory(server))
         for meter in meters:
@@ -179,13 +182,7 @@ def schedule(measures: Sequence[Measure], rounds: int) -> list[tuple[int, Measur
     Servers remove a deleted topic's files a minute or two later. Removing gigabytes can stall the syncs of every server
     on the disk, so all rounds of the lighter loads come first.
     """
-
-    def weight(measure: Measure) -> int:
-        if isinstance(measure, EndToEnd | RequestLatency):
-            return 0
-        return 1 if isinstance(measure, JavaProducer) and measure.rate_hz else 2
-
-    return sorted(product(range(rounds), measures), key=lambda run: weight(run[1]))
+    return sorted(product(range(rounds), measures), key=lambda run: run[1].disk_load)
 
 
 def _warmed_up(server: KafkaServer, on_figure: OnFigure) -> JitMeter:

@@ -1,13 +1,15 @@
 """The servers and measurements of the comparison with Apache Kafka."""
 
 from pathlib import Path
+from types import SimpleNamespace
+from unittest.mock import MagicMock
 
 import pytest
 
 from bench.__main__ import _kafka_tables
 from bench.java_measures import JAVA_MEASURES
-from bench.measures import LONG_MEASURES, MEASURES
-from bench.runs import schedule
+from bench.measures import LONG_MEASURES, MEASURES, QUICK, DiskLoad, Figure
+from bench.runs import run_interleaved, schedule
 from raylog.lab.servers import kafka_server
 
 
@@ -40,3 +42,25 @@ def test_no_latency_is_measured_after_a_load_that_fills_the_disk() -> None:
         *["java-paced"] * 2,
         *["java-produce-p12", "java-produce-p1", "throughput-1024-p12"] * 2,
     ]
+
+
+def test_an_idle_server_is_measured_before_any_heavy_load() -> None:
+    names = [measure.name for _, measure in schedule(MEASURES, 2)]
+    assert names[0] == "idle"
+    assert not {"idle", "light-load"} & set(names[names.index("throughput-100-p1") :])
+
+
+def test_the_results_keep_the_order_of_the_measurements() -> None:
+    def measure(load):
+        def run(_server, _effort):
+            yield Figure(name=load.name, value=1, unit="s")
+
+        return SimpleNamespace(disk_load=load, run=run)
+
+    measures, ran = [measure(DiskLoad.HEAVY), measure(DiskLoad.LIGHT)], []
+    results = run_interleaved(
+        [MagicMock()], measures, QUICK, 2, lambda _, one: ran.append(one.name), with_servers=False
+    )
+    assert ran == ["LIGHT", "LIGHT", "HEAVY", "HEAVY"]
+    assert list(results.units) == ["HEAVY", "LIGHT"]
+    assert [(name, values) for (_, name), values in results.values.items()] == [("HEAVY", [1, 1]), ("LIGHT", [1, 1])]
