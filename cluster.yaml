@@ -1,6 +1,6 @@
 # Runs Raylog on AWS with `ray up cluster.yaml`: two nodes in each of three zones, with all data in one S3 bucket. The
 # head node serves the clients in its zone but runs no leader processes, so the cluster survives the loss of any zone.
-# This is the cluster that `raylog cost estimate --write 300MiB/s` prices. For a third of that load, lower each
+# This is the cluster that `raylog cost estimate --write 240MiB/s` prices. For a third of that load, lower each
 # min_workers by one.
 #
 # See docs/guides/cloud-vms.md for instructions. `raylog cost estimate` sizes the machines for a workload. deploy/aws

@@ -51,7 +51,7 @@ def steady(mib_s: float, nodes: int, partitions: int = 1000) -> Scenario:
 def _hot(partitions: range, mib_s: float, zone_shares: tuple[float, ...] | None = None) -> Scenario:
     shares = [(number in partitions) / len(partitions) for number in range(500)]
     extra = replace(load(step(0, mib_s)), shares=shares, zone_shares=zone_shares, producers=1)
-    return cluster(load(1200), extra, nodes=21, partitions=500, seconds=1000)
+    return cluster(load(960), extra, nodes=21, partitions=500, seconds=1000)
 
 
 def _day(low_mib_s: float, high_mib_s: float, nodes: int, partitions: int) -> Scenario:
@@ -59,16 +59,16 @@ def _day(low_mib_s: float, high_mib_s: float, nodes: int, partitions: int) -> Sc
     return cluster(load(shape), nodes=nodes, partitions=partitions, seconds=_DAY_S)
 
 
-_STEP: Final = load(step(300, 3000))
+_STEP: Final = load(step(240, 2400))
 _SPOT: Final = tuple(
     Event(at_s=EVENT_S + 1200 * number, kind=Kind.PREEMPT, share=0.2, notice_s=notice_s)
     for number, notice_s in enumerate((120, 0, 120, 0))
 )
 
 CASES: Final = {
-    "steady": Case("300 MiB/s with TLS, from three nodes", steady(300, 3), 240, serving_max=6, from_s=0),
-    "surplus": Case("300 MiB/s with TLS, from twelve nodes", steady(300, 12), 0, serving_max=6, from_s=0),
-    "step": Case("300 to 3,000 MiB/s", cluster(_STEP), 240, 69, seeds=5),
+    "steady": Case("240 MiB/s with TLS, from three nodes", steady(240, 3), 240, serving_max=6, from_s=0),
+    "surplus": Case("240 MiB/s with TLS, from twelve nodes", steady(240, 12), 0, serving_max=6, from_s=0),
+    "step": Case("240 to 2,400 MiB/s", cluster(_STEP), 240, 69, seeds=5),
     "step-java": Case(
         "the same, with Java's buffers of 32 MiB", cluster(replace(_STEP, buffer_bytes=32 * MIB)), 240, 69
     ),
@@ -76,22 +76,22 @@ CASES: Final = {
     "step-backlog": Case(
         "the same, if applications send everything later", replace(cluster(_STEP), keeps_backlog=True)
     ),
-    "threefold": Case("300 to 900 MiB/s", cluster(load(step(300, 900))), 240, 22, 15),
-    "burst": Case("300 MiB/s, and 3,000 for 10 s", cluster(load(step(300, 3000, 10))), 10, 9, 6),
+    "threefold": Case("240 to 720 MiB/s", cluster(load(step(240, 720))), 240, 22, 15),
+    "burst": Case("240 MiB/s, and 2,400 for 10 s", cluster(load(step(240, 2400, 10))), 10, 9, 6),
     "catch-up": Case(
-        "300 MiB/s, and consumers read four times as fast for 2 min",
-        cluster(replace(load(300), read_factor=Shaped(step(1, 4, 120)))),
+        "240 MiB/s, and consumers read four times as fast for 2 min",
+        cluster(replace(load(240), read_factor=Shaped(step(1, 4, 120)))),
         120,
         18,
         6,
     ),
-    "hot-partition": Case("1,200 MiB/s, and one partition gains 150", _hot(range(7, 8), 150), 120),
-    "hot-client": Case("1,200 MiB/s, and one client adds 450", _hot(range(6), 450, (0, 1, 0)), 240),
+    "hot-partition": Case("960 MiB/s, and one partition gains 120", _hot(range(7, 8), 120), 120),
+    "hot-client": Case("960 MiB/s, and one client adds 360", _hot(range(6), 360, (0, 1, 0)), 240),
     "spot": Case(
-        "1,200 MiB/s, and four losses of a fifth of the nodes",
-        replace(cluster(load(1200), nodes=21, partitions=250, seconds=4800), events=_SPOT),
+        "960 MiB/s, and four losses of a fifth of the nodes",
+        replace(cluster(load(960), nodes=21, partitions=250, seconds=4800), events=_SPOT),
         60,
     ),
-    "day": Case("a day of 180 to 900 MiB/s", _day(180, 900, 6, 150), 0),
-    "day-100": Case("a day on 100 nodes: 5,500 to 7,800 MiB/s in 2,500 partitions", _day(5500, 7800, 87, 2500), 0),
+    "day": Case("a day of 144 to 720 MiB/s", _day(144, 720, 6, 150), 0),
+    "day-100": Case("a day on 100 nodes: 4,400 to 6,240 MiB/s in 2,500 partitions", _day(4400, 6240, 87, 2500), 0),
 }

@@ -25,13 +25,14 @@ _BACKLOG: Final = replace(
     Setup.of_size(96), leaders=1, mib_s=50, partitions=600, batch_bytes=32 * KIB, produce_path="bucket", seconds=26
 )
 """Only one of the leaders runs. Its batches always go through the bucket, as they would with the others' load."""
+_PRICED_FILE: Final = replace(PRICED, wal="file", nodes=9, leaders=8, leaders_per_node=1, gateways_per_node=2)
 
 CASES: Final = {
     **{f"{nodes}-nodes": Case(Setup.of_size(nodes)) for nodes in (6, 12, 24, 48)},
     "priced": Case(PRICED),
     **{f"priced-{ms}ms": Case(replace(PRICED, interval_ms=ms, warm_up_s=6, seconds=20)) for ms in (100, 50)},
-    "priced-file": Case(replace(PRICED, wal="file", nodes=9, leaders=8, warm_up_s=10, seconds=4), wal_load),
-    "priced-zones": Case(replace(PRICED, wal="zones", nodes=9, leaders=8, warm_up_s=3, seconds=4), wal_load),
+    "priced-file": Case(replace(_PRICED_FILE, warm_up_s=10, seconds=4), wal_load),
+    "priced-zones": Case(replace(PRICED, wal="zones", warm_up_s=3, seconds=4), wal_load),
     "backlog": Case(_BACKLOG, compaction_backlog),
     "backlog-balanced": Case(replace(_BACKLOG, is_load_balanced=True), compaction_backlog),
     "garbage": Case(replace(Setup.of_size(18), partitions=90), collection_during_moves),

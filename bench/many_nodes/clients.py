@@ -84,7 +84,8 @@ class Load:
     def trickle(self) -> None:
         """Send just enough tiny batches for the leaders to continue writing slots."""
         setup = self.cluster.setup
-        self.batch, self.batches_hz = self.cluster.meter.tiny_batch, 2000 / setup.interval_ms * setup.leaders
+        self.batch = self.cluster.meter.tiny_batch
+        self.batches_hz = 2000 / setup.interval_ms * setup.leaders * setup.leaders_per_node
         self._producers = [_Producer(self, 0)]
 
     def next_partition(self) -> int:

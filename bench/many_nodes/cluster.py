@@ -98,8 +98,9 @@ class Cluster(SimCluster):
         super().__init__(loop, seed, shape, trace, infrastructure)
 
     def nodes(self) -> list[Node]:
+        setup = self.setup
         return [
-            replace(node, is_head=number == 0, leaders=int(0 < number <= self.setup.leaders))
+            replace(node, is_head=number == 0, leaders=setup.leaders_per_node if 0 < number <= setup.leaders else 0)
             for number, node in enumerate(super().nodes())
         ]
 

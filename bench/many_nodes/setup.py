@@ -43,6 +43,7 @@ class Setup:
     nodes: int
     leaders: int
     """The number of nodes with a leader process. The head has none."""
+    leaders_per_node: int = 1
     gateways_per_node: int = 2
     mib_s: float
     partitions: int
@@ -106,5 +107,16 @@ class Setup:
         return replace(sizes, **{name: getattr(sizes, name) // self.scale for name in names})
 
 
-PRICED: Final = replace(Setup.of_size(6), mib_s=300, partitions=1000, warm_up_s=20, seconds=25)
+PRICED: Final = Setup(
+    nodes=3,
+    leaders=2,
+    leaders_per_node=4,
+    gateways_per_node=8,
+    mib_s=300,
+    partitions=1000,
+    producers=12,
+    members=6,
+    warm_up_s=20,
+    seconds=25,
+)
 """The setup of docs/cost.md. Its measurement spans one checkpoint of each leader, and the compaction that follows."""

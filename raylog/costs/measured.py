@@ -40,25 +40,25 @@ class Coefficients:
 
 
 MEDIAN: Final = Coefficients(
-    gateway=CpuCost(cores=0.052, batch_ms=0.35, gb_s=10.0),
-    leader=CpuCost(cores=0.0244, batch_ms=0.167, gb_s=1.84),
-    node_cores=0.0295,
+    gateway=CpuCost(cores=0.0537, batch_ms=0.473, gb_s=11.9),
+    leader=CpuCost(cores=0.0266, batch_ms=0.164, gb_s=2.27),
+    node_cores=0.0324,
     compaction_gb_s=6.23,
     puts_per_object=1.03,
     gets_per_read=1.02,
 )
 LOW: Final = Coefficients(
-    gateway=CpuCost(cores=0.0249, batch_ms=0.271, gb_s=1.78),
-    leader=CpuCost(cores=0.0225, batch_ms=0.116, gb_s=0.0),
-    node_cores=0.027,
+    gateway=CpuCost(cores=0.0457, batch_ms=0.332, gb_s=9.79),
+    leader=CpuCost(cores=0.0264, batch_ms=0.123, gb_s=0.497),
+    node_cores=0.0295,
     compaction_gb_s=5.42,
     puts_per_object=1.01,
     gets_per_read=1.0,
 )
 HIGH: Final = Coefficients(
-    gateway=CpuCost(cores=0.0913, batch_ms=0.691, gb_s=19.1),
-    leader=CpuCost(cores=0.0395, batch_ms=0.281, gb_s=2.15),
-    node_cores=0.0387,
+    gateway=CpuCost(cores=0.0543, batch_ms=0.57, gb_s=11.9),
+    leader=CpuCost(cores=0.04, batch_ms=0.202, gb_s=2.33),
+    node_cores=0.036,
     compaction_gb_s=12.8,
     puts_per_object=1.06,
     gets_per_read=1.03,

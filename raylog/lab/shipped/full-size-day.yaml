@@ -9,6 +9,6 @@ cluster:
 topics:
   - {name: events, count: 25, partitions: 100}
 load:
-  - {topic: events, shape: diurnal, rate: 3.4GiB/s, peak: 6.8GiB/s, period: 24h, batch: 64KiB, groups: 2}
+  - {topic: events, shape: diurnal, rate: 2.7GiB/s, peak: 5.4GiB/s, period: 24h, batch: 64KiB, groups: 2}
 events:
   - {at: 15h, do: preempt, share: 10%, notice: 2min}

@@ -34,7 +34,7 @@ def test_a_priced_case_has_the_processes_that_the_estimate_prices(name):
     )
     need = needs.cheapest(load, REGION, setup.wal_class, needs.Setup()).need
     assert (setup.nodes, setup.leaders) == (need.nodes, need.nodes - 1)
-    assert need.settings == f"--leaders 1 --gateways {setup.gateways_per_node}"
+    assert need.settings == f"--leaders {setup.leaders_per_node} --gateways {setup.gateways_per_node}"
 
 
 @pytest.mark.long

@@ -55,7 +55,7 @@ def test_an_override_leaves_aliases_of_its_table_alone():
 def test_a_trace_alone_decides_topics_duration_and_nodes():
     made = pickle.loads(pickle.dumps(prepare(trace=TRACE))).scenario
     assert [(topic.name, topic.partitions) for topic in made.topics] == [("clicks", 3), ("orders", 300)]
-    assert (made.seconds, made.start_ms, made.nodes, made.nodes_min, made.nodes_max) == (120, 1.8e12, 6, 3, 100)
+    assert (made.seconds, made.start_ms, made.nodes, made.nodes_min, made.nodes_max) == (120, 1.8e12, 9, 3, 100)
     [traced] = made.loads
     assert traced.bytes_s(60)[traced.series] * traced.shares / MIB == pytest.approx([3, 0, 4, *[2] * 300])
 

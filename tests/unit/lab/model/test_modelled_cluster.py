@@ -65,7 +65,7 @@ def test_one_node_builds_a_backlog_and_drains_it_at_its_capacity():
 
 
 def test_a_slow_network_limits_a_node_whose_gateways_are_not_saturated():
-    run = checked(scenario(100, nodes=1, zones=("a",), machine=machine("r6i.xlarge"), seconds=10))
+    run = checked(scenario(80, nodes=1, zones=("a",), machine=machine("r6i.xlarge"), seconds=10))
     assert run.served_bytes_s == pytest.approx(186 * MIB / 4)  # a flush, a rewrite and two reads
     assert run.busiest_gateway.max() < 1
 
