@@ -11,7 +11,7 @@ from raylog.lab.model.cluster import simulate
 @pytest.mark.long
 @pytest.mark.parametrize("nodes", [3, 7, 12])
 def test_the_priced_load_settles_on_six_nodes(nodes):
-    run = simulate(steady(300, nodes, 150))
+    run = simulate(steady(240, nodes, 150))
     assert set(run.serving[run.at_s > 1000]) == {6}
 
 
