@@ -42,7 +42,7 @@ class Setup:
 
     nodes: int
     leaders: int
-    """The number of nodes with a leader process. The head has none."""
+    """The number of nodes with leader processes. The head has none."""
     leaders_per_node: int = 1
     gateways_per_node: int = 2
     mib_s: float

@@ -10,7 +10,7 @@ from typing import Final, Self
 BUSY_MAX: Final = 0.85
 """The maximum utilisation at peak load after the loss of a zone."""
 GATEWAY_FIXED_CORES: Final = 0.052
-"""What a busy gateway uses whatever its throughput, as in ``raylog.costs.measured``. No other gateway inherits it."""
+"""About what a busy gateway uses whatever its throughput (``raylog.costs.measured``). No other gateway inherits it."""
 _ONE_ZONE_USE: Final = 0.5
 """A cluster in one zone has no zone to spare, but still needs headroom for a lost node, and while new nodes boot."""
 
