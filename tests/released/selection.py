@@ -71,9 +71,9 @@ CHANGES = (
         {"test_config_files.py::test_all_rejected_settings_are_reported_together": "17 settings cannot be used"},
     ),
     Change(
-        "A cluster makes fewer bucket requests, so the estimate differs from the tables in the last release's manual.",
+        "The estimate has this release's requests and CPU times, so it differs from the last release's manual.",
         {
-            "test_cost.py::test_the_manual_has_the_table_that_the_command_prints": r"'\| requests \|",
+            "test_cost.py::test_the_manual_has_the_table_that_the_command_prints": r"'\| nodes \|",
             "test_cost.py::test_the_guide_to_long_retention_has_the_table": r"assert \[\['requests',",
         },
     ),
