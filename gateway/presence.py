@@ -8,6 +8,7 @@ their handlers before it sees the close.
 """
 
 from collections.abc import Callable
+from math import inf
 from typing import Final
 
 from raylog.model.runtime.clock import Clock
@@ -15,6 +16,9 @@ from raylog.protocol.framing import FrameProtocol
 
 GRACE_S: Final = 0.25
 """Longer than a working gateway takes to forward a request, and much shorter than clients' request timeouts."""
+STUCK_S: Final = 3.0
+"""For how long the gateway's own waits do not make a request late. It is longer than any regular one, such as a hold
+after a routing change, and still much shorter than clients' request timeouts."""
 _RECHECK_S: Final = GRACE_S / 5
 """The minimum time between two checks of a socket, which spares most Produce requests a system call."""
 
@@ -51,9 +55,11 @@ class Presence:
     def __init__(self, connection: FrameProtocol, clock: Clock) -> None:
         self._connection = connection
         self._clock = clock
-        self._seen_s = float("-inf")
+        self._seen_s = -inf
         """The latest time at which the client is known to have been connected."""
-        self._has_left_while_held = False
+        self._paused_s = self._resumed_s = -inf
+        """The start and end of the latest backpressure. Pauses that closely follow each other count as one."""
+        self._has_left_while_paused = False
 
     def is_late(self, api_key: int, is_abandoned: bool = False) -> bool:
         """Return whether a request of this API must no longer be forwarded.
@@ -71,10 +77,22 @@ class Presence:
             return None
         return lambda is_abandoned: self.is_late(api_key, is_abandoned)
 
-    def hold_ended(self) -> None:
-        """Note that backpressure on the connection has ended. A client that has left meanwhile gets no grace period,
-        because the delay may be why it left."""
-        self._has_left_while_held = self._connection.has_disconnected
+    def is_stuck(self, admitted_s: float, is_abandoned: bool = False) -> bool:
+        """Return whether a Produce request that was not late at ``admitted_s`` must no longer be forwarded."""
+        return is_abandoned or (self._clock.monotonic() - admitted_s >= STUCK_S and self._connection.has_disconnected)
+
+    def pause_started(self) -> None:
+        """Note that backpressure has stopped the gateway from reading the connection."""
+        now_s = self._clock.monotonic()
+        if self._is_grace_over():
+            self._paused_s = -inf
+        elif now_s - self._resumed_s > GRACE_S and not self._has_left_while_paused:
+            self._paused_s = now_s
+
+    def pause_ended(self) -> None:
+        """Note that the gateway reads the connection again. Its unread requests may be as old as the pause."""
+        self._resumed_s = self._clock.monotonic()
+        self._has_left_while_paused = self._connection.has_disconnected
 
     def observe(self) -> float:
         """Check the socket, and return the seconds since the client is last known to have been connected."""
@@ -85,4 +103,4 @@ class Presence:
         return now_s - self._seen_s
 
     def _is_grace_over(self) -> bool:
-        return self.observe() > GRACE_S or self._has_left_while_held
+        return self.is_stuck(self._paused_s) if self._has_left_while_paused else self.observe() > GRACE_S

@@ -39,7 +39,7 @@ from raylog.gateway.leaders.backlog import Backlog
 from raylog.gateway.leaders.budget import Budget, BudgetShare
 from raylog.gateway.leaders.zone_traffic import Link, ZoneTraffic
 from raylog.gateway.metrics import GatewayMetrics
-from raylog.gateway.presence import LATE_AFTER_GRACE, Presence
+from raylog.gateway.presence import LATE_AFTER_GRACE, LATE_ON_DISCONNECT, STUCK_S, Presence
 from raylog.gateway.producers.pipeline import Pipeline
 from raylog.gateway.producers.sender import ProduceSender
 from raylog.gateway.redirects.redirector import Redirector, Redirects
@@ -72,6 +72,8 @@ from raylog.protocol.wire import (
 
 _SHARE_FETCH: Final = 78
 _FETCHES: Final = (FETCH_KEY, _SHARE_FETCH)
+_ENDS_WITH_STREAM: Final = LATE_ON_DISCONNECT | {_SHARE_FETCH}
+"""The APIs that do not keep a half-closed connection open. A share fetch would lock records for an absent client."""
 _ERROR_FLAG: Final = ERROR_BIT >> 24
 """``ERROR_BIT`` in the first byte of a leader's response."""
 _LOGIN_BYTES_MAX: Final = 512 * 1024
@@ -175,6 +177,8 @@ class ClientConnection(FrameProtocol):
         """None until the first request. It is the same in all requests of a connection."""
         self._is_zone_counted = False
         self._is_gone = False
+        self._linger: asyncio.TimerHandle | None = None
+        """Closes a connection whose client has stopped sending, and has probably stopped reading too."""
 
     # Used by the server
 
@@ -324,6 +328,8 @@ class ClientConnection(FrameProtocol):
 
     def connection_closed(self, error: Exception | None) -> None:
         self._is_gone = True
+        if self._linger is not None:
+            self._linger.cancel()
         self.update_zone()
         self._gate.close()
         if self._pipeline is not None:
@@ -373,8 +379,18 @@ class ClientConnection(FrameProtocol):
         if not is_serving or int.from_bytes(frame[:2], "big") not in LATE_AFTER_GRACE:
             return False
         if not self.is_reading:
-            self.presence.hold_ended()
+            self.presence.pause_ended()
         self.frame_received(frame)
+        return True
+
+    def stream_ended(self) -> bool:
+        if any(pending.api.key in _ENDS_WITH_STREAM for pending in self._queue):
+            return False
+        if self._queue:
+            self._linger = self._loop.call_later(STUCK_S, self.close)
+        self.finish()
+        if self._sender is not None:
+            self._sender.skip_uploads()
         return True
 
     def turn_ended(self) -> None:
@@ -613,8 +629,12 @@ class ClientConnection(FrameProtocol):
     def _regulate_reading(self) -> None:
         is_authenticating = self._gate.login is not None
         if self._reading.allows(self._queue, is_writable=self.is_writable, is_authenticating=is_authenticating):
-            self.resume_reading()
+            if not self.is_reading:
+                self.presence.pause_ended()
+                self.resume_reading()
         else:
+            if self.is_reading:
+                self.presence.pause_started()
             self.pause_reading()
             if not is_authenticating:
                 self.limit_read_ahead()
@@ -633,5 +653,4 @@ class ClientConnection(FrameProtocol):
     def resume_requests(self) -> None:
         self._reading.release()
         if not self._is_gone:
-            self.presence.hold_ended()
             self._regulate_reading()

@@ -6,7 +6,7 @@ A late request gets no response. Its connection is still read to the end, becaus
 import asyncio
 from collections.abc import Coroutine, Generator
 from types import CoroutineType
-from typing import Any
+from typing import Any, Final
 
 from raylog.gateway.access.authorization import authorize
 from raylog.gateway.access.rules import HandlerResult
@@ -15,17 +15,26 @@ from raylog.gateway.presence import NEVER_LATE, Presence
 from raylog.gateway.registry import Api, Response
 from raylog.protocol.topic_produce import PRODUCE, TopicProduce
 
+_METADATA: Final = 3
+
 
 def serve_unless_late(api: Api, context: RequestContext, request: Any) -> HandlerResult:
     """Authorize and handle a request, and stop its handler if the request becomes late."""
     key = api.key
-    if key in NEVER_LATE or (key == PRODUCE and type(request) is not TopicProduce and request.acks == 0):
-        return authorize(api, context, request)  # a producer with acks=0 never repeats a request that it has sent
+    if key in NEVER_LATE or _undoes_nothing(key, request):
+        return authorize(api, context, request)
     presence = context.client.presence
     if presence.is_late(key):
         return None
     response = authorize(api, context, request)
     return _UntilLate(response, presence, key) if isinstance(response, CoroutineType) else response
+
+
+def _undoes_nothing(key: int, request: Any) -> bool:
+    """Return whether a request is harmless at any time, although others of its API are not."""
+    if key == PRODUCE:  # a producer with acks=0 never repeats a request that it has sent
+        return type(request) is not TopicProduce and request.acks == 0
+    return key == _METADATA and not (request.topics and request.allow_auto_topic_creation)
 
 
 class _UntilLate(Coroutine[Any, Any, Response]):

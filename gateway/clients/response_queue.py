@@ -6,7 +6,7 @@ flight and later responses stay in order.
 """
 
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 from raylog.gateway.registry import Api
 from raylog.protocol.gather import Part
@@ -46,6 +46,9 @@ class ResponseQueue:
 
     def __len__(self) -> int:
         return len(self._pending)
+
+    def __iter__(self) -> Iterator[PendingResponse]:
+        return iter(self._pending)
 
     def add(self, pending: PendingResponse) -> None:
         self._pending.append(pending)

@@ -132,7 +132,7 @@ class ClientServer:
         for connection in tuple(self._connections):
             connection.finish()
         deadline = self._clock.monotonic() + self._limits.close_s_max
-        # Requests with acks=0 outlive their connections.
+        # Produce requests outlive their connections.
         while (self._connections or self.in_flight.taken_bytes) and self._clock.monotonic() < deadline:
             await self._clock.sleep(_FINISH_POLL_S)
         await self.abort()

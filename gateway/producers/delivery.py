@@ -102,6 +102,7 @@ class Delivery:
 
     __slots__ = (
         "acks",
+        "admitted_s",
         "batches",
         "deadline_s",
         "frame",
@@ -132,7 +133,7 @@ class Delivery:
         """Whether any uploaded batch has ``raylog.produce.path=bucket``, which allows an early upload at any cost."""
         self.number = 0
         """The number of the request on its connection."""
-        self.deadline_s = 0.0
+        self.admitted_s = self.deadline_s = 0.0
         self.timer: asyncio.TimerHandle | None = None
         self.uploads: tuple[asyncio.Future[list[bytes]], ...] = ()
         self.batches: list[Batch] = []
@@ -177,6 +178,14 @@ class Delivery:
             ),
         )
         return partial(_encode, request, self.head)
+
+    def cancel_uploads(self) -> None:
+        """Let the batches that are not in the bucket yet go directly to their leaders."""
+        for uploaded in self.uploads:
+            uploaded.cancel()
+        self.uploads = ()
+        for batch in self.batches:
+            batch.upload = None
 
     def abandon(self) -> None:
         """Free the records of a request that will not be sent again, and whose response is no longer needed.

@@ -10,8 +10,8 @@
   treats NOT_LEADER_OR_FOLLOWER as "not written", and resends regardless of ``retries``.
 - A batch waits while its leader's limit of bytes in flight is exceeded. Pausing the connection is not enough, because
   a client may reconnect, and a request that was sent stays in memory until the leader responds.
-- A batch that is still in the gateway when its request times out is dropped. So is one whose client has disconnected,
-  except with acks=0.
+- A batch that is still in the gateway when its request times out is dropped. If its client has disconnected, that
+  happens after ``STUCK_S``, except with acks=0.
 - A slow leader gets the request's full timeout. Only idempotent batches fail sooner, if their leader also misses a
   ping while it blocks the responses of others. Their retries create no duplicates.
 """
@@ -30,7 +30,7 @@ from raylog.gateway.leaders.budget import Budget
 from raylog.gateway.leaders.leader_channel import Lane, LeaderChannel
 from raylog.gateway.leaders.leaders import Leaders
 from raylog.gateway.metrics import ApiMetrics
-from raylog.gateway.presence import Presence
+from raylog.gateway.presence import STUCK_S, Presence
 from raylog.gateway.producers.delivery import Batch, Delivery
 from raylog.gateway.producers.recompressor import RecompressionQueue, Recompressor
 from raylog.gateway.uploads.uploader import Uploader
@@ -43,7 +43,6 @@ from raylog.partition.produce_order import EARLIER_BATCH_FAILED, Chain, SendOrde
 from raylog.protocol.batch import BatchHeader
 from raylog.protocol.internal import ERROR_BIT, RequestFailedError
 from raylog.protocol.kafka.records import PartitionProduceResponse
-from raylog.protocol.topic_produce import PRODUCE
 
 _SENDS_MAX: Final = 5
 """How often a batch is sent at most. An exiting process may still accept a connection or two."""
@@ -91,7 +90,6 @@ class ProduceSender:
         self._metrics = metrics
         self._clock = clock
         self._presence = presence
-        self._late_check = presence.check_for(PRODUCE)
         self._order: SendOrder[Batch] = SendOrder()
         self._chains: dict[LeaderId, tuple[LeaderChannel, Chain]] = {}
         self._in_flight: dict[asyncio.Future[Buffer], _LeaderRequest] = {}
@@ -105,7 +103,7 @@ class ProduceSender:
         """The partitions whose batches wait for the end of a move."""
         self._awaited_budgets: set[Budget] = set()
         self._is_sending = False
-        self._is_closed = False
+        self._skips_uploads = False
         self._request = self._last_completed = 0
         self._now_s = 0.0
 
@@ -156,7 +154,7 @@ class ProduceSender:
         if not delivery.open_batches:
             delivery.respond()
             return
-        delivery.number = self._request
+        delivery.number, delivery.admitted_s = self._request, self._now_s
         delivery.deadline_s = self._now_s + delivery.timeout_ms / 1000
         self._upload(delivery, delivery.batches)
         if self._is_sending:
@@ -200,20 +198,36 @@ class ProduceSender:
             if request.leader_id in stuck and not response.done():
                 response.set_exception(RetryError(f"Leader {request.leader_id} is stuck."))
 
-    def close(self, budget: Budget) -> None:
-        """Drop the unsent batches of a client that has disconnected, because it resends them on another connection.
+    def skip_uploads(self) -> None:
+        """Send the batches of a client that has left directly to their leaders, so that they precede any retry."""
+        self._skips_uploads = True
+        for delivery in self._open_deliveries():
+            if delivery.acks and delivery.uploads:
+                delivery.cancel_uploads()
+                self._mark_ready(delivery)
+        self._send_ready()
 
-        A client with acks=0 does not, so its requests continue. They count against ``budget`` until they complete.
-        """
-        self._is_closed = True
-        for delivery in dict.fromkeys([turn.batch.delivery for turn in self._order.unsent()]):
-            if delivery.acks:
-                self._expire(delivery)
-            else:
+    def close(self, budget: Budget) -> None:
+        """Continue without the client. Its requests count against ``budget`` until they complete or are stuck."""
+        self.skip_uploads()
+        for delivery in self._open_deliveries():
+            left_s = min(delivery.deadline_s, delivery.admitted_s + STUCK_S) - self._clock.monotonic()
+            if delivery.acks and left_s <= 0:
+                self._abandon(delivery)
+            elif not delivery.response.done():
                 budget.take_until(delivery.response, len(delivery.frame))
-        for request in self._in_flight.values():
-            if request.delivery.acks:
-                request.delivery.abandon()
+                if delivery.acks:
+                    if delivery.timer is not None:
+                        delivery.timer.cancel()
+                    delivery.timer = asyncio.get_running_loop().call_later(left_s, self._abandon, delivery)
+
+    def _open_deliveries(self) -> list[Delivery]:
+        sent = [request.delivery for request in self._in_flight.values()]
+        return list(dict.fromkeys(sent + [turn.batch.delivery for turn in self._order.unsent()]))
+
+    def _abandon(self, delivery: Delivery) -> None:
+        self._expire(delivery)
+        delivery.abandon()
 
     # Sending
 
@@ -241,7 +255,7 @@ class ProduceSender:
             self._is_sending = False
 
     def _send(self, delivery: Delivery, *, is_routed: bool) -> None:
-        if not is_routed and delivery.acks and self._presence.is_late(PRODUCE):
+        if not is_routed and delivery.acks and self._presence.is_stuck(delivery.admitted_s):
             self._expire(delivery)
             return
         requests: dict[LeaderId, _LeaderRequest] = {}
@@ -317,12 +331,13 @@ class ProduceSender:
 
     def _transmit(self, request: _LeaderRequest) -> None:
         request.sent_s = self._clock.monotonic()
+        may_become_late = request.delivery.acks and not request.channel.is_open
         response = request.channel.send(
             request.delivery.encoder(request.batches),
             timeout_s=max(_RESPONSE_S_MIN, request.delivery.deadline_s - request.sent_s),
             has_records=any(batch.reference is None for batch in request.batches),
             chain=request.chain.number,
-            late_check=self._late_check if request.delivery.acks else None,
+            late_check=partial(self._presence.is_stuck, request.delivery.admitted_s) if may_become_late else None,
         )
         self._in_flight[response] = request
         response.add_done_callback(self._settle)
@@ -380,7 +395,9 @@ class ProduceSender:
     def _upload(self, delivery: Delivery, batches: list[Batch]) -> None:
         """Start uploading those of the batches that go through the bucket."""
         uploads = [(batch.leader_id, batch.upload) for batch in batches if batch.upload is not None]
-        if uploads:
+        if uploads and delivery.acks and self._skips_uploads:
+            delivery.cancel_uploads()
+        elif uploads:
             uploaded = self._uploader.submit(uploads, may_leave_early=delivery.may_leave_early)
             delivery.is_unchanged = False
             delivery.uploads += (uploaded,)
@@ -388,6 +405,8 @@ class ProduceSender:
             uploaded.add_done_callback(partial(self._uploaded, delivery, waiting))
 
     def _uploaded(self, delivery: Delivery, batches: list[Batch], uploaded: asyncio.Future[list[bytes]]) -> None:
+        if uploaded not in delivery.uploads:
+            return
         if uploaded.cancelled():
             self._expire(delivery)
             return
@@ -478,7 +497,7 @@ class ProduceSender:
         """Queue a batch to be sent again, and return whether that is still allowed."""
         turn, delivery = batch.turn, batch.delivery
         assert turn is not None
-        is_wanted = self._clock.monotonic() < delivery.deadline_s and not (self._is_closed and delivery.acks)
+        is_wanted = self._clock.monotonic() < delivery.deadline_s
         if not is_wanted or batch.sends >= _SENDS_MAX or not self._order.take_back(turn):
             return False
         self._limit_wait(delivery)

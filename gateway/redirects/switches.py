@@ -246,8 +246,6 @@ class SwitchOrder:
 
     def close(self) -> None:
         self.trial, self._trials_until_s = None, -inf
-        for hold in list(self.holds):
-            self.release(hold)
 
     def _new_drain(self, ticket: Ticket, now_s: float) -> Drain:
         arrived_bytes = self._connection.request_bytes + self._connection.unread_bytes

@@ -136,6 +136,11 @@ class FrameProtocol(asyncio.BufferedProtocol):
         """Handle a frame that was still waiting when the peer disconnected, or return False to drop it."""
         return False
 
+    def stream_ended(self) -> bool:
+        """Handle the end of the peer's frames. The peer may still be reading, so return True to keep writing until
+        ``close``. This hook is not called on an encrypted connection, which cannot be half-closed."""
+        return False
+
     def turn_ended(self) -> None:
         """Note that the next frame must wait for another turn."""
 
@@ -351,7 +356,7 @@ class FrameProtocol(asyncio.BufferedProtocol):
                 waiter.set_result(None)
 
     def eof_received(self) -> bool:
-        return False
+        return not (self.is_encrypted or self.is_closed or self._is_transport_paused) and self.stream_ended()
 
     def get_buffer(self, sizehint: int) -> memoryview:
         if self._large is not None:

@@ -246,8 +246,12 @@ class SimTransport(asyncio.Transport):
                 self._feed(self._inbox.popleft())
         finally:
             self._is_pumping = False
-        if self._ending is not None and not self._inbox and not self.is_gone:
+        is_noticed = self._ending == "reset" or not self._is_read_paused
+        if self._ending is not None and is_noticed and not self._inbox and not self.is_gone:
             error = ConnectionResetError("Connection reset by peer") if self._ending == "reset" else None
+            if error is None and self.protocol.eof_received():
+                self._ending = None
+                return
             self.is_gone = True
             self._network.open.pop(self, None)
             if self._ending == "half-closed":

@@ -105,3 +105,13 @@ def test_what_a_client_sends_just_before_it_closes_is_executed(cluster, observer
         .groups[0]
         .members
     )
+
+
+def test_a_half_closed_connection_gets_the_responses_to_its_reads(cluster, observer):
+    observer.send(3, 1, "Metadata", topics=None)
+    observer.send(15, 0, "DescribeGroups", groups=("app",))
+    observer._socket.shutdown(socket.SHUT_WR)
+    with observer._socket.makefile("rb") as stream:
+        assert b"orders" in stream.read(int.from_bytes(stream.read(4)))
+        assert b"app" in stream.read(int.from_bytes(stream.read(4)))
+        assert stream.read() == b""

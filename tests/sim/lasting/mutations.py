@@ -5,6 +5,7 @@ from unittest.mock import AsyncMock, patch
 
 from raylog.coordination.marker_fence import MarkerFence
 from raylog.gateway import presence
+from raylog.gateway.producers.sender import ProduceSender
 from raylog.leader.write.transaction_verifier import TransactionVerifier
 from raylog.model.routing import RoutingTable
 from tests.sim import kafka
@@ -24,6 +25,19 @@ def _has_remote_markers(shape: Shape) -> bool:
 @mutation(anomaly="the abandoned commit of offset", needs=_has_phase)
 def late_offset_commits_are_dropped() -> Iterator[None]:
     with patch.object(presence, "LATE_AFTER_GRACE", presence.LATE_AFTER_GRACE - {kafka.OFFSET_COMMIT.key}):
+        yield
+
+
+@mutation(anomaly="the last records of a script", needs=_has_phase)
+def admitted_batches_outlive_their_client() -> Iterator[None]:
+    """A gateway drops the batches that wait for an upload or a codec when their client leaves."""
+
+    def drop(self: ProduceSender) -> None:
+        for delivery in self._open_deliveries():
+            if delivery.acks:
+                self._expire(delivery)
+
+    with patch.object(ProduceSender, "skip_uploads", drop):
         yield
 
 

@@ -11,6 +11,7 @@ from tests.sim.kafka import Client
 from tests.sim.lasting.impatient import Committer, Emptier
 from tests.sim.lasting.processors import Processor, Recreator
 from tests.sim.lasting.requests import INPUT, create
+from tests.sim.lasting.scripts import run_scripts
 from tests.sim.loop import Process
 from tests.sim.nemesis import Nemesis
 from tests.sim.request_faults import Fault, Trap
@@ -36,6 +37,7 @@ async def run_phase(cluster: SimCluster, world: World, client: Callable[[str], C
             await asyncio.gather(*tasks)
             if all(processor.has_finished for processor in processors):
                 await people.run(recreator.check_records())
+            await people.run(run_scripts(cluster.shape, world, client("script")))
     except TimeoutError:
         world.odd(f"the lasting clients did not finish within {_PHASE_S_MAX:.0f} s")
 

@@ -14,10 +14,10 @@ INPUT = "lasting-input"
 """The topic whose offsets they commit."""
 
 
-async def create(client: Client, name: str, partitions: int, wal: str) -> None:
+async def create(client: Client, name: str, partitions: int, wal: str, configs: dict[str, str] | None = None) -> None:
     while True:
         with suppress(Gone):
-            error = await kafka.create_topic(client, name, partitions, {"raylog.wal": wal})
+            error = await kafka.create_topic(client, name, partitions, {"raylog.wal": wal, **(configs or {})})
             if error in (ErrorCode.none, ErrorCode.topic_already_exists):
                 return
         await client.rest(0.5)

@@ -8,7 +8,7 @@ import pytest
 
 from raylog.gateway.clients.late_requests import serve_unless_late
 from raylog.gateway.handlers import served_apis
-from raylog.gateway.presence import GRACE_S, LATE_AFTER_GRACE, LATE_ON_DISCONNECT, NEVER_LATE, Presence
+from raylog.gateway.presence import GRACE_S, LATE_AFTER_GRACE, LATE_ON_DISCONNECT, NEVER_LATE, STUCK_S, Presence
 from raylog.model.errors import RetryError
 
 CHANGES = sorted(LATE_AFTER_GRACE | LATE_ON_DISCONNECT)
@@ -25,9 +25,10 @@ class Client:
     def leave(self, since_s):
         self.has_disconnected, self.silent_s = True, since_s
 
-    def serve(self, key, handler, acks=1):
+    def serve(self, key, handler, acks=1, creates=True):
         context = SimpleNamespace(client=self, services=SimpleNamespace(has_acls=False, has_registry=False))
-        return serve_unless_late(SimpleNamespace(key=key, handler=handler), context, SimpleNamespace(acks=acks))
+        request = SimpleNamespace(acks=acks, topics=["t"], allow_auto_topic_creation=creates)
+        return serve_unless_late(SimpleNamespace(key=key, handler=handler), context, request)
 
 
 def test_every_api_is_classified_once():
@@ -53,6 +54,7 @@ def test_the_requests_that_are_served_depend_on_when_the_client_left():
     client.leave(GRACE_S * 2)
     assert served() == NEVER_LATE
     assert client.serve(0, lambda *_: b"written", acks=0)
+    assert client.serve(3, lambda *_: b"metadata", creates=False)
 
 
 def test_a_request_whose_connected_client_got_an_error_is_late():
@@ -62,11 +64,32 @@ def test_a_request_whose_connected_client_got_an_error_is_late():
     assert all(client.presence.is_late(key, is_abandoned=True) for key in CHANGES)
 
 
-def test_a_client_that_leaves_under_backpressure_gets_no_grace_period():
+@pytest.mark.parametrize("pauses", [1, 10])
+@pytest.mark.parametrize(("paused_s", "served"), [(STUCK_S / 2, LATE_AFTER_GRACE), (STUCK_S, set())])
+def test_backpressure_makes_requests_late_only_if_it_lasts(pauses, paused_s, served):
     client = Client()
-    client.leave(0.0)
-    client.presence.hold_ended()
+    for number in range(1, pauses + 1):
+        client.presence.pause_started()
+        client.silent_s, client.has_disconnected = paused_s * number / pauses, number > pauses / 2
+        client.presence.pause_ended()
+    assert {key for key in CHANGES if not client.presence.is_late(key)} == served
+
+
+def test_backpressure_does_not_revive_late_requests():
+    client = Client()
+    client.leave(GRACE_S * 2)
+    client.presence.pause_started()
+    client.presence.pause_ended()
     assert all(client.presence.is_late(key) for key in CHANGES)
+
+
+def test_an_admitted_batch_is_stuck_once_it_is_old_and_its_client_has_left():
+    client = Client()
+    client.silent_s = 60.0
+    assert not client.presence.is_stuck(0.0)
+    client.leave(60.0)
+    assert client.presence.is_stuck(60.0 - STUCK_S)
+    assert not client.presence.is_stuck(60.0 - STUCK_S / 2)
 
 
 @pytest.mark.parametrize("fails", [True, False])

@@ -72,6 +72,7 @@ class Channel:
     def __init__(self, outcome):
         self.outcome = outcome
         self.budget = Budget(1)
+        self.is_open = True
 
     def new_chain(self):
         return Chain(1)

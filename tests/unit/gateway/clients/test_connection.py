@@ -288,7 +288,8 @@ async def test_closing_first_responds_to_requests_in_flight(world):
         await world.client()
 
 
-async def test_a_disconnect_releases_the_clients_bytes_in_flight(world):
+async def test_a_disconnect_releases_the_clients_bytes_in_flight(world, monkeypatch):
+    monkeypatch.setattr("raylog.gateway.clients.connection.STUCK_S", 0)
     never = asyncio.Event()
 
     async def script(head, request):

@@ -101,8 +101,12 @@ async def test_a_batch_that_is_too_large_as_sent_is_refused_although_it_would_sh
     assert errors(response) == [ErrorCode.message_too_large]
 
 
-@pytest.mark.parametrize(("acks", "written"), [(0, [b"1", b"2"]), (1, [])])
-async def test_after_a_disconnect_only_batches_with_acks_0_are_written_even_at_shutdown(world, slow, acks, written):
+@pytest.mark.parametrize(("acks", "stuck_s", "written"), [(0, 0, [b"1", b"2"]), (1, 60, [b"1", b"2"]), (1, 0, [])])
+async def test_after_a_disconnect_batches_are_written_even_at_shutdown_unless_they_are_stuck(
+    world, slow, monkeypatch, acks, stuck_s, written
+):
+    for module, seconds in ("presence", stuck_s), ("producers.sender", stuck_s), ("clients.connection", 0):
+        monkeypatch.setattr(f"raylog.gateway.{module}.STUCK_S", seconds)
     leader = await world.leader(1, log())
     await world.topic("t", [1], compression_type="lz4")
     client = await world.client()

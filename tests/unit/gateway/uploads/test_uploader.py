@@ -417,8 +417,25 @@ async def test_requests_that_time_out_behind_a_stalled_upload_are_neither_kept_n
     assert [await batch_of(store, records_of(request)[0]) for request in leader.requests] == [LARGE]
 
 
+@pytest.mark.parametrize("ending", ["close", "abort", "write_eof"])
+async def test_the_batches_of_a_client_that_has_left_do_not_wait_for_their_upload(far, store, monkeypatch, ending):
+    for module in "presence", "producers.sender", "clients.connection":
+        monkeypatch.setattr(f"raylog.gateway.{module}.STUCK_S", 60)
+    leader = await far.leader(1, log())
+    await far.topic("t", [1], **BY_BUCKET)
+    client, batches = await far.client(), [batch(b"first"), batch(b"second")]
+    store.gate.clear()
+    client.send(*(produce({("t", 0): one}) for one in batches))
+    await far.until(lambda: store.puts)
+    getattr(client.writer.transport, ending)()
+    await far.until(lambda: not far.gateway._server._connections and not far.gateway._server.in_flight.taken_bytes)
+    assert [records_of(request)[0] for request in leader.requests] == batches
+
+
 @pytest.mark.parametrize(("acks", "written"), [(0, [b"first", b"second"]), (1, [b"second"])])
-async def test_a_waiting_batch_outlives_its_connection_only_with_acks_0(far, store, acks, written):
+async def test_a_stuck_batch_outlives_its_connection_only_with_acks_0(far, store, monkeypatch, acks, written):
+    for module in "presence", "producers.sender", "clients.connection":
+        monkeypatch.setattr(f"raylog.gateway.{module}.STUCK_S", 0)
     leader = await far.leader(1, log())
     await far.topic("t", [1], **BY_BUCKET)
     client = await far.client()
