@@ -39,43 +39,5 @@ class Change(NamedTuple):
     """Maps the beginning of ``file::name[parameters]`` to a regular expression that those tests' errors must match."""
 
 
-_ACCEPTED = "DID NOT RAISE .*InvalidError"
-
-CHANGES = (
-    Change(
-        "A timestamp that is not clearly a time gives the time of the write, so that retention keeps the record.",
-        {
-            "test_write_rows.py::test_records_are_copied_as_they_are": "'timestamp': 7",
-            "test_write_rows.py::test_what_would_be_lost_is_refused[row2-": _ACCEPTED,
-            "test_write_rows.py::test_what_would_be_lost_is_refused[row3-": _ACCEPTED,
-        },
-    ),
-    Change(
-        "A new group's committed offsets are accepted again, as in 0.2.",
-        {"test_data.py::test_a_clients_marker_for_no_offset_skips_no_records": _ACCEPTED},
-    ),
-    Change(
-        "Settings with which 0.2 started cause a warning instead of an error.",
-        {
-            "test_config_files.py::test_super_users_that_grant_nothing_are_rejected_only_in_the_file": _ACCEPTED,
-            "test_config_files.py::test_a_cluster_in_a_folder_named_tilde_is_not_left_behind": _ACCEPTED,
-            'test_config_files.py::test_a_toml_file_is_rejected_with_the_remedy[store = ""': _ACCEPTED,
-            'test_config_files.py::test_a_toml_file_is_rejected_with_the_remedy[store = " "': _ACCEPTED,
-            'test_config_files.py::test_a_toml_file_is_rejected_with_the_remedy[store = "$DATA': _ACCEPTED,
-            "test_config_files.py::test_a_toml_file_is_rejected_with_the_remedy[[catalog]": _ACCEPTED,
-            "test_config_files.py::test_a_toml_file_is_rejected_with_the_remedy[registry_port = 8082": _ACCEPTED,
-        },
-    ),
-    Change(
-        "server.properties may contain Raylog's top-level settings, such as store.",
-        {"test_config_files.py::test_all_rejected_settings_are_reported_together": "17 settings cannot be used"},
-    ),
-    Change(
-        "The estimate has this release's requests and CPU times, so it differs from the last release's manual.",
-        {
-            "test_cost.py::test_the_manual_has_the_table_that_the_command_prints": r"'\| nodes \|",
-            "test_cost.py::test_the_guide_to_long_retention_has_the_table": r"assert \[\['requests',",
-        },
-    ),
-)
+CHANGES: tuple[Change, ...] = ()
 """Empty this list when you add a release. A listed test that passes, fails differently or is missing is an error."""
