@@ -193,7 +193,7 @@ def _shown(name: str, value: float) -> str:
     if "ms" in words:
         return f"{value:,} ms"
     if "s" in words:
-        return f"{value:,g} s"
+        return f"{value:,g}/s" if "per" in words else f"{value:,g} s"
     return f"{value:,}"
 
 

@@ -346,6 +346,9 @@ class GarbageLimits:
     erase_after_rounds: float = 12.0
     """How many intervals an object may hold deleted records beside live ones, before the live ones are copied so that
     it can be deleted. The default erases records within 24 hours. A higher value copies less, and ``inf`` nothing."""
+    deletes_per_s: float = 2000.0
+    """The rate at which a garbage collection starts to delete objects, or a quarter of it on Google Cloud Storage. It
+    leaves the rest of the bucket's write rate to producers. Above 100 nodes, allow 20 for each node."""
 
     @property
     def erase_after_s(self) -> float:
