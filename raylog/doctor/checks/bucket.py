@@ -128,10 +128,17 @@ def leftovers_that_cost(bucket: BucketFacts) -> Iterator[Finding]:
     kept = []
     if settings.keeps_uploads and not any(rule.ends_uploads for rule in settings.rules):
         kept.append("incomplete multipart uploads")
-    evidence = "No lifecycle rule deletes them."
+    evidence = "No lifecycle rule deletes all of them."
     if _keeps_versions_forever(settings):
-        kept.append("every object that was ever deleted")
-        evidence += f" Each month of versions adds {_price_of_keeping(bucket, _MONTH_DAYS)}."
+        evidence += (
+            " Erased records can therefore stay for ever. A rule must be enabled, cover the whole prefix, have no other"
+            " filter, and retain no minimum number of versions."
+        )
+        if settings.keeps_versions:
+            kept.append("every object that was ever deleted")
+            evidence += f" Each month of versions adds {_price_of_keeping(bucket, _MONTH_DAYS)}."
+        else:
+            kept.append("any deleted objects that were written before versioning was suspended")
     if kept:
         yield Finding(
             severity=Severity.WARNING,
@@ -148,7 +155,7 @@ def versioning(bucket: BucketFacts) -> Iterator[Finding]:
     if settings is None or not settings.keeps_versions or _keeps_versions_forever(settings):
         return
     days = settings.old_version_days
-    period = "until a lifecycle rule expires them" if days is None else f"for {count(days, 'day')}"
+    period = "for ever unless a lifecycle rule expires them all" if days is None else f"for {count(days, 'day')}"
     yield Finding(
         severity=Severity.WARNING,
         what=f"Versioning keeps deleted objects {period}, and you pay for their storage.",
@@ -199,7 +206,8 @@ def full_disk(bucket: BucketFacts) -> Iterator[Finding]:
 
 def _keeps_versions_forever(settings: BucketSettings) -> bool:
     rules = settings.rules
-    return bool(settings.keeps_versions) and rules is not None and not any(rule.ends_old_versions for rule in rules)
+    has_versions = settings.keeps_versions or settings.is_versioning_suspended
+    return has_versions and rules is not None and not any(rule.ends_old_versions for rule in rules)
 
 
 def _price_of_keeping(bucket: BucketFacts, days: float) -> str:

@@ -19,9 +19,9 @@ class LifecycleRule:
     archives: bool = False
     """Whether the rule moves objects to a storage class that cannot be read directly."""
     ends_uploads: bool = False
-    """Whether the rule aborts incomplete multipart uploads."""
+    """Whether the rule aborts all of Raylog's incomplete multipart uploads."""
     ends_old_versions: bool = False
-    """Whether the rule deletes noncurrent object versions."""
+    """Whether the rule eventually deletes every noncurrent version of all of Raylog's objects."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -30,6 +30,8 @@ class BucketSettings:
 
     rules: Sequence[LifecycleRule] | None = None
     keeps_versions: bool | None = None
+    is_versioning_suspended: bool = False
+    """Whether versioning was on earlier. The objects from that time still leave a version when they are deleted."""
     old_version_days: int | None = None
     """After how many days a rule deletes the noncurrent versions of all of Raylog's objects. None also if no rule says
     so."""
@@ -44,18 +46,23 @@ class BucketSettings:
 def rules_for(rules: Sequence[Mapping[str, Any]], root: str) -> tuple[LifecycleRule, ...]:
     """Return the enabled S3 lifecycle rules that apply to any object under the key prefix ``root``. Rules that filter
     by tag are left out, because Raylog's objects have no tags."""
-    return tuple(_rule(rule) for rule in rules if rule.get("Status") == "Enabled" and _applies(rule, root))
+    return tuple(_rule(rule, root) for rule in rules if rule.get("Status") == "Enabled" and _applies(rule, root))
 
 
 def old_version_days(rules: Sequence[Mapping[str, Any]], root: str) -> int | None:
     """Return after how many days S3's lifecycle rules delete all noncurrent object versions under the key prefix
     ``root``, or None if no rule does. Where rules overlap, the shortest time applies."""
-    expirations = [
-        rule.get("NoncurrentVersionExpiration", {})
-        for rule in rules
-        if rule.get("Status") == "Enabled" and _applies(rule, root) and root.startswith(_prefix(rule))
-    ]
-    return min((one["NoncurrentDays"] for one in expirations if one.keys() == {"NoncurrentDays"}), default=None)
+    days = (_version_days(rule, root) for rule in rules if rule.get("Status") == "Enabled")
+    return min((each for each in days if each is not None), default=None)
+
+
+def _version_days(rule: Mapping[str, Any], root: str) -> int | None:
+    expiration = rule.get("NoncurrentVersionExpiration", {})
+    # Raylog writes a data key once, so a deleted object remains its key's newest noncurrent version.
+    if expiration.get("NewerNoncurrentVersions") or not _applies_to_all(rule, root):
+        return None
+    days: int | None = expiration.get("NoncurrentDays")
+    return days
 
 
 def _filter(rule: Mapping[str, Any]) -> Mapping[str, Any]:
@@ -73,13 +80,18 @@ def _applies(rule: Mapping[str, Any], root: str) -> bool:
     return root.startswith(_prefix(rule)) or _prefix(rule).startswith(root)
 
 
-def _rule(rule: Mapping[str, Any]) -> LifecycleRule:
+def _applies_to_all(rule: Mapping[str, Any], root: str) -> bool:
+    conditions = {name for name, value in _filter(rule).items() if value}
+    return conditions <= {"Prefix"} and root.startswith(_prefix(rule))
+
+
+def _rule(rule: Mapping[str, Any], root: str) -> LifecycleRule:
     expiration = rule.get("Expiration", {})
     classes = {move.get("StorageClass") for move in rule.get("Transitions", ())}
     return LifecycleRule(
         name=rule.get("ID", ""),
         expires="Days" in expiration or "Date" in expiration,
         archives=not classes.isdisjoint(_ARCHIVES),
-        ends_uploads="AbortIncompleteMultipartUpload" in rule,
-        ends_old_versions="NoncurrentVersionExpiration" in rule,
+        ends_uploads="AbortIncompleteMultipartUpload" in rule and _applies_to_all(rule, root),
+        ends_old_versions=_version_days(rule, root) is not None,
     )

@@ -213,6 +213,7 @@ class S3Store(WithoutFiles):
         return BucketSettings(
             rules=None if lifecycle is None else rules_for(lifecycle.get("Rules", ()), self._root),
             keeps_versions=None if versioning is None else versioning.get("Status") == "Enabled",
+            is_versioning_suspended=(versioning or {}).get("Status") == "Suspended",
             old_version_days=old_version_days((lifecycle or {}).get("Rules", ()), self._root),
             is_locked=None if lock is None else "Rule" in lock.get("ObjectLockConfiguration", {}),
         )

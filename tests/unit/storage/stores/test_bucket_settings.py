@@ -64,7 +64,7 @@ DELETE = {"type": "Delete"}
             [LifecycleRule(expires=True)],
         ),
         ({"action": DELETE, "condition": {"age": 30, "isLive": False}}, [LifecycleRule(ends_old_versions=True)]),
-        ({"action": DELETE, "condition": {"numNewerVersions": 2}}, [LifecycleRule(ends_old_versions=True)]),
+        ({"action": DELETE, "condition": {"numNewerVersions": 2}}, [LifecycleRule()]),
         ({"action": DELETE, "condition": {"age": 30, "matchesPrefix": ["logs/"]}}, []),
         ({"action": DELETE, "condition": {"age": 30, "matchesStorageClass": ["ARCHIVE"]}}, []),
         ({"action": DELETE, "condition": {"daysSinceCustomTime": 1}}, []),
