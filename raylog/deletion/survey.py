@@ -5,16 +5,15 @@ Only the garbage collector can find them, since an object's partitions may be on
 deletes nothing, and the order only makes leaders copy live records, so it needs none of the guards of a deletion.
 """
 
-from array import array
 from bisect import bisect_left
-from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from contextlib import suppress
+from contextlib import closing, suppress
 from functools import partial
+from itertools import chain, islice
 from typing import Final
 
 from raylog.bucket.source import Source
-from raylog.deletion.coverage import Coverage, covers, used_bytes
+from raylog.deletion.coverage import BucketCoverage, covers, used_bytes
 from raylog.leader_log.followed_log import FollowedLog
 from raylog.leader_log.references import visit_rows
 from raylog.leader_log.row_location import folder_of, object_key
@@ -72,7 +71,10 @@ async def survey_if_due(
         cores = await source.settled(sorted(led), skips_deleted=True, reads_all=True)
         cores = {at: each.core for log in source.leaders for at, each in log.state.partitions.items()} | cores
         await source.refresh_metadata()  # after the logs, so that a new topic is not mistaken for a deleted one
-        status = await _Survey(source, cores, await _read_ledger(store), now_ms, limits, logger).run()
+        with closing(BucketCoverage()) as coverage:
+            status = await _Survey(source, cores, coverage, await _read_ledger(store), now_ms, limits, logger).run()
+    except OSError as error:
+        logger.warning("cannot survey deleted records: set TMPDIR to a disk with free space", extra=fields(error=error))
     except (RetryError, NotFoundError) as error:
         logger.info("the survey of deleted records is postponed to the next round", extra=fields(reason=error))
     else:
@@ -93,6 +95,7 @@ class _Survey:
         self,
         source: Source,
         cores: Mapping[TopicPartition, Partition],
+        coverage: BucketCoverage,
         previous: ErasureLedger,
         now_ms: int,
         limits: Limits,
@@ -109,9 +112,9 @@ class _Survey:
         self._limits = limits.garbage
         self._logger = logger
         self._ledger = ErasureLedger()
-        self._coverage: defaultdict[str, Coverage] = defaultdict(Coverage)
-        self._due: dict[str, set[int]] = {}
-        """By folder, the objects that are ordered to be left if they still hold deleted records."""
+        self._coverage = coverage
+        self._due = KeySet({})
+        """The objects that are ordered to be left if they still hold deleted records."""
         self._ranges: dict[TopicPartition, tuple[int, int]] = {}
 
     async def run(self) -> ErasureStatus:
@@ -121,33 +124,44 @@ class _Survey:
         pinned = KeySet.union(pin.keys for _, pin in await list_branches(self._store))
         heads = list(self._find_heads(inherited))
         due_ms = self._now_ms - _EARLY * 1000 * self._limits.erase_after_s
-        due = KeySet.of(
-            key for key, _, since_ms in (*_pending(self._previous), *heads) if since_ms <= due_ms and key not in pinned
+        self._due = KeySet.union(  # of two sets, because the ledger's many keys need no sorting
+            KeySet.of(key for key, _, since_ms in found if since_ms <= due_ms and key not in pinned)
+            for found in (self._previous.pending(), heads)
         )
-        self._due = {folder: set(numbers) for folder, numbers in due.folders.items()}
         await visit_rows(self._store, self._cores.values(), self._add_rows)
         for log in self._source.leaders:
             for folder, number in _kept_for_replay(log):
-                self._coverage[folder].include(number)
-        for folder in sorted(self._coverage):
+                self._coverage.include(folder, number)
+        for folder in self._coverage.folders():
             await self._examine_folder(folder, inherited)
+        del self._previous  # frees its memory for the encoding
 
-        found = [*_pending(self._ledger), *heads]
-        pending = [each for each in found if each[0] not in pinned]
-        order = ErasureOrder(objects=KeySet.of(key for key, _, _ in pending if key in due), ranges=self._ranges)
-        status = ErasureStatus(
-            surveyed_ms=self._now_ms,
-            oldest_ms=min((since_ms for _, _, since_ms in pending), default=self._now_ms),
-            pending_objects=len({key for key, _, _ in pending}),
-            pending_bytes=sum(size_bytes for _, size_bytes, _ in pending),
-            pinned_bytes=sum(size_bytes for key, size_bytes, _ in found if key in pinned),
-            leaders=tuple(self._leaders_with_work(order)),
-        )
+        order, status = self._conclude(heads, pinned)
         put = partial(self._store.put, priority=Priority.BACKGROUND)
         await put(ERASURE_LEDGER_KEY, [self._ledger.encode()])
         await put(ERASURE_ORDER_KEY, [order.encode()])
         await put(ERASURE_STATUS_KEY, [status.encode()])
         return status
+
+    def _conclude(self, heads: Sequence[tuple[str, int, int]], pinned: KeySet) -> tuple[ErasureOrder, ErasureStatus]:
+        pending = KeySet.union(
+            KeySet.of(key for key, _, _ in found if key not in pinned) for found in (self._ledger.pending(), heads)
+        )
+        oldest_ms, pending_bytes, pinned_bytes = self._now_ms, 0, 0
+        for key, size_bytes, since_ms in chain(self._ledger.pending(), heads):
+            if key in pinned:
+                pinned_bytes += size_bytes
+            else:
+                oldest_ms, pending_bytes = min(oldest_ms, since_ms), pending_bytes + size_bytes
+        order = ErasureOrder(objects=KeySet.of(key for key in self._due if key in pending), ranges=self._ranges)
+        return order, ErasureStatus(
+            surveyed_ms=self._now_ms,
+            oldest_ms=oldest_ms,
+            pending_objects=len(pending),
+            pending_bytes=pending_bytes,
+            pinned_bytes=pinned_bytes,
+            leaders=tuple(self._leaders_with_work(order)),
+        )
 
     def _find_heads(self, inherited: KeySet) -> Iterator[tuple[str, int, int]]:
         """Yield the object, estimated deleted bytes and time of discovery of each row that begins below its log start
@@ -168,36 +182,31 @@ class _Survey:
     def _add_rows(self, core: Partition, rows: IndexSnapshot) -> None:
         folders = {source: folder_of(source) for source in set(rows.sources)}
         for source, number, position, size_bytes, first, last in zip(*rows.columns[:6], strict=True):
-            self._coverage[folders[source]].add(number, position, position + size_bytes)
-            if number in self._due.get(folders[source], ()):
+            self._coverage.add(folders[source], number, position, position + size_bytes)
+            due = self._due.folders.get(folders[source])
+            if due and number <= due[-1] and due[bisect_left(due, number)] == number:
                 low, high = self._ranges.get(core.partition, (first, last))
                 self._ranges[core.partition] = min(low, first), max(high, last)
 
     async def _examine_folder(self, folder: str, inherited: KeySet) -> None:
         """Add the folder's objects to the ledger. Only those that are new or partly used need a closer look."""
-        coverage = self._coverage[folder]
-        numbers = coverage.numbers()
+        objects = self._coverage.objects(folder)
         if folder in inherited.folders:
-            numbers = [number for number in numbers if numbered(folder, number) not in inherited]
-        kept_numbers, kept_sizes = self._ledger.bodies[folder] = array("Q"), array("Q")
-        for start in range(0, len(numbers), _CHUNK_OBJECTS):
-            sizes = {number: self._known_size(folder, number) for number in numbers[start : start + _CHUNK_OBJECTS]}
-            others = [number for number, size in sizes.items() if size != used_bytes(coverage.bounds(number))]
-            examined = await in_parallel(partial(self._examine, folder), others, concurrency=_READS_MAX)
-            for number, size_bytes in (sizes | dict(zip(others, examined, strict=True))).items():
+            objects = (each for each in objects if numbered(folder, each[0]) not in inherited)
+        while chunk := list(islice(objects, _CHUNK_OBJECTS)):
+            sizes = {number: self._previous.body_bytes(folder, number) for number, _ in chunk}
+            others = {number: bounds for number, bounds in chunk if sizes[number] != used_bytes(bounds)}
+            results = await in_parallel(lambda one: self._examine(folder, *one), others.items(), concurrency=_READS_MAX)
+            examined = dict(zip(others, results, strict=True))
+            for number, known_bytes in sizes.items():
+                size_bytes, use = examined.get(number, (known_bytes, None))
                 if size_bytes is not None:
-                    kept_numbers.append(number)
-                    kept_sizes.append(size_bytes)
+                    self._ledger.add(folder, number, size_bytes, use)
 
-    def _known_size(self, folder: str, number: int) -> int | None:
-        numbers, sizes = self._previous.bodies.get(folder) or (array("Q"), array("Q"))
-        place = bisect_left(numbers, number)
-        return sizes[place] if place < len(numbers) and numbers[place] == number else None
-
-    async def _examine(self, folder: str, number: int) -> int | None:
-        """Record an object's unused batches, if any. Return its size for the ledger, or None if it is unknown."""
-        key, bounds = numbered(folder, number), self._coverage[folder].bounds(number)
-        body_bytes, known = self._known_size(folder, number), self._previous.partly_used.get(key)
+    async def _examine(self, folder: str, number: int, bounds: Sequence[int]) -> tuple[int | None, PartlyUsed | None]:
+        """Return an object's size for the ledger, or None if it is unknown, and its unused batches, if any."""
+        key = numbered(folder, number)
+        body_bytes, known = self._previous.body_bytes(folder, number), self._previous.use_of(folder, number)
         since_ms, copies = (known.since_ms, known.copies) if known else (None, ())
         try:
             is_unchanged = known is not None and body_bytes == used_bytes(bounds) + known.unused_bytes
@@ -205,23 +214,22 @@ class _Survey:
                 header = decode_header(await self._get(key, 0, RECORD_BYTES), key)
                 body_bytes = 0 if header.kind is SlotKind.INDEX else header.body_bytes
                 if body_bytes <= used_bytes(bounds):
-                    return body_bytes
+                    return body_bytes, None
                 if folder == UPLOADS_PREFIX:  # its index has no offsets, and compaction copies every upload anyway
                     since_ms = self._now_ms
                 else:
                     copies = await self._unused_offsets(key, header, bounds)
         except NotFoundError:  # not written yet, or collected since
-            return None
+            return None, None
         except (CorruptError, InvalidError) as error:
             self._logger.warning("cannot check an object for deleted records", extra=fields(key=key, error=error))
-            return None
+            return None, None
         if since_ms is None:
             if not copies:
-                return used_bytes(bounds)  # the rest is exempt
+                return used_bytes(bounds), None  # the rest is exempt
             since_ms = self._watch(copies, len(known.copies) if known else 0)
         watched = copies if since_ms is None else ()
-        self._ledger.partly_used[key] = PartlyUsed(body_bytes - used_bytes(bounds), since_ms, watched)
-        return body_bytes
+        return body_bytes, PartlyUsed(body_bytes - used_bytes(bounds), since_ms, watched)
 
     def _watch(self, copies: Sequence[tuple[TopicPartition, int]], watched: int) -> int | None:
         """Return the time since which an object with these unused offsets counts as holding deleted records. If it does
@@ -276,13 +284,6 @@ class _Survey:
         core.table_offset = core.log_end_offset  # only a running leader knows how far its tables have come
         start, earlier_ms = core.log_start_offset, self._now_ms - int(1000 * self._limits.interval_s)
         return core.index.is_sealed(start) or (LINK not in configs and core.retention_start(earlier_ms) > start)
-
-
-def _pending(ledger: ErasureLedger) -> Iterator[tuple[str, int, int]]:
-    """Yield the key, unused bytes and time of discovery of each object with deleted records in its unused batches."""
-    for key, each in ledger.partly_used.items():
-        if each.since_ms is not None:
-            yield key, each.unused_bytes, each.since_ms
 
 
 def _intact_from(core: Partition) -> int:

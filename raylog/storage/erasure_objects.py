@@ -6,19 +6,23 @@ They only schedule work. If one is lost, stale or wrong, erasure is late or copi
 import json
 from array import array
 from base64 import b64decode, b64encode
-from collections.abc import Iterable, Iterator, Mapping
+from bisect import bisect_left
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import asdict, dataclass, field
+from io import BytesIO
 from typing import Any, Final, NamedTuple
 from uuid import UUID
 
 from raylog.model.errors import CorruptError, NewerFormatError, NotFoundError
 from raylog.model.ids import LeaderId, TopicId, TopicPartition
 from raylog.storage.key_set import KeySet
-from raylog.storage.keys import ERASURE_STATUS_KEY
+from raylog.storage.keys import ERASURE_STATUS_KEY, numbered
 from raylog.storage.stores.object_store import ObjectStore, Priority
 
 _VERSION: Final = 1
+_PARTLY_USED_MAX: Final = 50_000
+"""Once ``ErasureLedger.partly_used`` has this many objects, those with deleted records go to ``overflow``."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -55,8 +59,7 @@ class ErasureOrder:
     """Each partition's first and last offset in those objects."""
 
     def encode(self) -> bytes:
-        objects = {folder: _packed(numbers) for folder, numbers in self.objects.folders.items()}
-        return _encode(objects=objects, ranges=_rows(self.ranges.items()))
+        return _encode(objects=dict(self.objects.folders), ranges=_rows(self.ranges.items()))
 
     @classmethod
     def decode(cls, data: bytes) -> "ErasureOrder":
@@ -85,15 +88,49 @@ class ErasureLedger:
     partly_used: dict[str, PartlyUsed] = field(default_factory=dict)
     heads: dict[TopicPartition, tuple[int, int]] = field(default_factory=dict)
     """For each partition whose first row begins with deleted records: the log start offset and time when first seen."""
+    overflow: dict[str, tuple["array[int]", "array[int]", "array[int]"]] = field(default_factory=dict)
+    """By folder, the ascending numbers, unused bytes and times of discovery of further objects with deleted records. A
+    deleted topic may have shared every object, and an entry of ``partly_used`` takes 20 times as much memory."""
+
+    def add(self, folder: str, number: int, body_bytes: int, use: PartlyUsed | None) -> None:
+        """Record an object. Each folder's objects must be added in ascending order."""
+        if folder not in self.bodies:
+            self.bodies[folder] = array("Q"), array("Q")
+        _append(self.bodies[folder], number, body_bytes)
+        if use is None:
+            return
+        if use.since_ms is None or len(self.partly_used) < _PARTLY_USED_MAX:
+            self.partly_used[numbered(folder, number)] = use
+        else:
+            columns = self.overflow.setdefault(folder, (array("Q"), array("Q"), array("Q")))
+            _append(columns, number, max(0, use.unused_bytes), use.since_ms)
+
+    def body_bytes(self, folder: str, number: int) -> int | None:
+        row = _find(self.bodies.get(folder), number)
+        return row[0] if row else None
+
+    def use_of(self, folder: str, number: int) -> PartlyUsed | None:
+        row = _find(self.overflow.get(folder), number)
+        return PartlyUsed(row[0], row[1]) if row else self.partly_used.get(numbered(folder, number))
+
+    def pending(self) -> Iterator[tuple[str, int, int]]:
+        """Yield the key, unused bytes and time of discovery of each object with deleted records in unused batches."""
+        for key, each in self.partly_used.items():
+            if each.since_ms is not None:
+                yield key, each.unused_bytes, each.since_ms
+        for folder, columns in self.overflow.items():
+            for number, unused_bytes, since_ms in zip(*columns, strict=True):
+                yield numbered(folder, number), unused_bytes, since_ms
 
     def encode(self) -> bytes:
         return _encode(
-            bodies={folder: list(map(_packed, columns)) for folder, columns in self.bodies.items()},
+            bodies=self.bodies,
             partly_used={
                 key: [each.unused_bytes, each.since_ms, _rows((place, (offset,)) for place, offset in each.copies)]
                 for key, each in self.partly_used.items()
             },
             heads=_rows(self.heads.items()),
+            **({"overflow": self.overflow} if self.overflow else {}),
         )
 
     @classmethod
@@ -106,6 +143,10 @@ class ErasureLedger:
                     for key, (unused_bytes, since_ms, copies) in values["partly_used"].items()
                 },
                 heads=_pairs(values["heads"]),
+                overflow={
+                    folder: (_unpacked(a), _unpacked(b), _unpacked(c))
+                    for folder, (a, b, c) in values.get("overflow", {}).items()
+                },
             )
 
 
@@ -117,8 +158,24 @@ async def read_status(store: ObjectStore) -> ErasureStatus | None:
         return None
 
 
+def _append(columns: Sequence["array[int]"], *row: int) -> None:
+    for column, value in zip(columns, row, strict=True):
+        column.append(value)
+
+
+def _find(columns: Sequence["array[int]"] | None, number: int) -> list[int]:
+    """Return the other values of the row that begins with ``number``, or an empty list."""
+    if columns and (place := bisect_left(columns[0], number)) < len(columns[0]) and columns[0][place] == number:
+        return [column[place] for column in columns[1:]]
+    return []
+
+
 def _encode(**values: object) -> bytes:
-    return json.dumps({"version": _VERSION, **values}, separators=(",", ":")).encode()
+    """Encode the values piece by piece, so that only one array at a time exists as text."""
+    encoded = BytesIO()
+    for piece in json.JSONEncoder(separators=(",", ":"), default=_packed).iterencode({"version": _VERSION, **values}):
+        encoded.write(piece.encode())
+    return encoded.getvalue()
 
 
 @contextmanager
@@ -133,7 +190,7 @@ def _decoding(data: bytes) -> Iterator[dict[str, Any]]:
 
 
 def _packed(numbers: "array[int]") -> str:
-    return b64encode(numbers.tobytes()).decode()
+    return b64encode(numbers).decode()
 
 
 def _unpacked(text: str) -> "array[int]":

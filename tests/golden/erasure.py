@@ -24,6 +24,10 @@ _OBJECTS = {
         },
         heads={_PARTITION: (6, _NOW_MS)},
     ),
+    "erasure-v1-ledger-overflow.bin": ErasureLedger(
+        bodies={SEGMENTS_PREFIX: (array("Q", [_FIRST]), array("Q", [500]))},
+        overflow={SEGMENTS_PREFIX: (array("Q", [_FIRST]), array("Q", [90]), array("Q", [_NOW_MS]))},
+    ),
 }
 
 ERASURE = [
