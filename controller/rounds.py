@@ -42,6 +42,8 @@ _FIRST_AFTER = 0.1
 cluster that restarts often."""
 _PAUSE_FACTOR = 10
 """An early collection waits at least this multiple of the last round's duration."""
+_LONG_ROUND_S = 60.0
+"""A round of at least this duration counts towards the interval. Paced deletes can fill much of it."""
 
 Collect = Callable[[frozenset[TopicPartition]], Awaitable[None]]
 """Runs one garbage collection (``raylog.deletion.collector``), given the partitions that may hold records."""
@@ -273,18 +275,28 @@ async def collect_in_rounds(
     watch = _GarbageWatch(floors, clock, look_s)
     await watch.wait(interval_s * _FIRST_AFTER)
     while True:
-        began_s = clock.monotonic()
+        began_s, is_postponed = clock.monotonic(), False
         try:
             await collect(led())
         except RetryError as error:
             log.info("garbage collection postponed to the next round", extra=fields(reason=error))
             watch.known = {}  # make the next poll trigger another round
+            is_postponed = True
         except (CorruptError, NotFoundError, InvalidError) as error:
             log.error("garbage collection failed: run 'raylog store check' for details", extra=fields(error=error))
         if after_round is not None:
             with suppress(RetryError):
                 await after_round()
-        await watch.wait(interval_s, at_least_s=_PAUSE_FACTOR * (clock.monotonic() - began_s))
+        took_s = clock.monotonic() - began_s
+        await watch.wait(_pause_s(interval_s, took_s, is_postponed), at_least_s=_PAUSE_FACTOR * took_s)
+
+
+def _pause_s(interval_s: float, took_s: float, is_postponed: bool) -> float:
+    """Return the time until the next collection. A new branch or a topic's deletion interrupts a long round, which
+    must continue soon to keep up."""
+    if took_s < _LONG_ROUND_S:
+        return interval_s
+    return max(interval_s * _FIRST_AFTER, 0.0 if is_postponed else interval_s - took_s)
 
 
 class _GarbageWatch:

@@ -8,6 +8,7 @@ from typing import Final
 
 from raylog.backup.check import Report, Step, check_bucket
 from raylog.bucket.source import check_cluster
+from raylog.deletion.pace import PacedDeletes
 from raylog.model.errors import InvalidError, NotFoundError
 from raylog.model.runtime.clock import Clock, Random
 from raylog.storage.common_moment import request_snapshot
@@ -83,9 +84,9 @@ async def check_stopped(store: ObjectStore, clock: Clock, step: Callable[[str], 
             raise InvalidError(f"A cluster is running on {store.url}: stop it first.")
 
 
-async def delete_branch(store: ObjectStore) -> str:
+async def delete_branch(store: ObjectStore, paced: PacedDeletes | None = None) -> str:
     """Delete a stopped branch's objects and its pin in the parent. Return a note for the operator, which is empty
-    unless the parent may still keep objects for the branch.
+    unless the parent may still keep objects for the branch. Pass ``paced`` if a running cluster may share the bucket.
 
     Raises InvalidError if the bucket is not a branch or has branches of its own. Also raises RetryError.
     """
@@ -93,27 +94,28 @@ async def delete_branch(store: ObjectStore) -> str:
     assert isinstance(store, BranchStore)
     await _check_childless(store)
     release = await plan_release(store, link)
-    await clear(store)
+    await clear(store, paced)
     await release.carry_out()
     await store.delete([PARENT_KEY])  # last, so that an interrupted deletion can be repeated
     return release.note
 
 
-async def clear(store: ObjectStore) -> None:
+async def clear(store: ObjectStore, paced: PacedDeletes | None = None) -> None:
     """Delete all of a branch's objects except the marker object that names its parent. The metadata log is deleted
     first, so that an interruption leaves no partial cluster."""
+    delete = store.delete if paced is None else paced.delete
     listed = await first_objects(store, "", _HELD_MAX)
     if len(listed) < _HELD_MAX:
-        await store.delete(_to_clear(listed))
+        await delete(_to_clear(listed))
         return
     for prefix in (METADATA_PREFIX, ""):
         listed = []
         async for found in store.list(prefix):
             listed.append(found)
             if len(listed) == _HELD_MAX:
-                await store.delete(_to_clear(listed))
+                await delete(_to_clear(listed))
                 listed = []
-        await store.delete(_to_clear(listed))
+        await delete(_to_clear(listed))
 
 
 def _to_clear(listed: Iterable[ObjectMeta]) -> list[str]:

@@ -326,13 +326,15 @@ async def _attach(url: str, parent_url: str) -> int:
 async def _delete(url: str) -> str:
     from raylog.branches.manage import check_stopped, delete_branch
     from raylog.bucket.wal_owners import removing_default_wal
+    from raylog.deletion.pace import PacedDeletes
+    from raylog.model.limits import GarbageLimits
     from raylog.storage.stores.store_url import local_folder, opened
 
     clock, rng = SystemClock(), system_random()
     async with opened(url, "BRANCH (without --of)", clock, rng) as store:
         await check_stopped(store, clock, note)
         async with removing_default_wal(store, clock=clock, rng=rng, note=note):
-            remark = await delete_branch(store)
+            remark = await delete_branch(store, PacedDeletes(store, clock, GarbageLimits()))
     if (folder := local_folder(url)) is not None:
         _remove_empty_folders(folder)
     return remark

@@ -37,6 +37,7 @@ from raylog.deletion.listing import (
 )
 from raylog.deletion.marks import DeletedTopics, LeaderMark, mark_leader_log
 from raylog.deletion.moves import Moves
+from raylog.deletion.pace import PacedDeletes
 from raylog.deletion.pins import needed_by_branches
 from raylog.deletion.rules import Doomed, LogMark, Reason, SweepRules, plan_sweep
 from raylog.deletion.vacant_logs import checkpoint_vacant_log
@@ -140,6 +141,10 @@ class _Round:
     candidates: int = 0
     deleted_bytes: int = 0
     reasons: Counter[Reason] = field(default_factory=Counter)
+    paced: PacedDeletes = field(init=False)
+
+    def __post_init__(self) -> None:
+        self.paced = PacedDeletes(self.store, self.clock, self.limits.garbage)
 
     @property
     def aged_before_ms(self) -> int:
@@ -184,7 +189,7 @@ class _Round:
             except RetryError:
                 await store.delete(intent)
                 raise
-        await _sweep(store, doomed, self.limits.garbage.delete_keys_max)
+        await _sweep(self.paced, doomed, self.limits.garbage.delete_keys_max)
         if intent:
             await store.delete(intent)
             self.has_written_intent = True
@@ -364,14 +369,14 @@ async def _mark(
     return marks
 
 
-async def _sweep(store: ObjectStore, doomed: list[Doomed], batch_max: int) -> None:
+async def _sweep(paced: PacedDeletes, doomed: list[Doomed], batch_max: int) -> None:
     """Delete the garbage objects in ``doomed``, up to ``batch_max`` per request. Slots are deleted in ascending order,
     so that a crash leaves the rest of a log contiguous."""
     of_logs = [one.key for one in doomed if one.reason not in _OF_NO_LOG]
     for keys in _batches(of_logs, batch_max):
-        await store.delete(keys)
+        await paced.delete(keys)
     others = [one.key for one in doomed if one.reason in _OF_NO_LOG]
-    await in_parallel(store.delete, _batches(others, batch_max), concurrency=_DELETE_CONCURRENCY)
+    await in_parallel(paced.delete, _batches(others, batch_max), concurrency=_DELETE_CONCURRENCY)
 
 
 def _batches(keys: list[str], batch_max: int) -> Iterator[list[str]]:

@@ -125,3 +125,20 @@ async def test_on_a_disk_a_deferred_round_is_retried_without_further_changes():
             collect, lambda: LED, clock=clock, interval_s=200, log=role_logger("controller"), floors=floors, look_s=3
         )
     assert collected == [3, 6]
+
+
+@pytest.mark.parametrize(
+    ("took_s", "is_interrupted", "pause_s"), [(1500, False, 2100), (5000, False, 360), (600, True, 360)]
+)
+async def test_a_long_round_does_not_delay_the_next(took_s, is_interrupted, pause_s):
+    async def collect(_):
+        await clock.sleep(took_s)
+        if is_interrupted:
+            raise RetryError("A branch is being created.")
+
+    clock, log = StopAfter(3), role_logger("controller")
+    with pytest.raises(asyncio.CancelledError):
+        await collect_in_rounds(
+            collect, lambda: LED, clock=clock, interval_s=3600, log=log, floors=no_floors, look_s=None
+        )
+    assert clock.slept == [360, took_s, pause_s]
