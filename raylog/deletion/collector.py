@@ -19,7 +19,9 @@ page cannot be read, or if an adopted partition is not found. A round is idempot
 import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
+from contextlib import suppress
 from dataclasses import KW_ONLY, dataclass, field
+from itertools import compress
 from typing import Final
 
 from raylog.bucket.source import Source
@@ -189,12 +191,36 @@ class _Round:
             except RetryError:
                 await store.delete(intent)
                 raise
-        await _sweep(self.paced, doomed, self.limits.garbage.delete_keys_max)
+        doomed = await self._delete_checked(doomed)
         if intent:
             await store.delete(intent)
             self.has_written_intent = True
         self.deleted_bytes += sum(one.size_bytes for one in doomed)
         self.reasons.update(one.reason for one in doomed)
+
+    async def _delete_checked(self, doomed: list[Doomed]) -> list[Doomed]:
+        """Delete a batch that has passed all checks, and return the deleted objects.
+
+        A leader whose release has stalled rewrites its handover without reading the intents. A round that waits for its
+        pace therefore cannot rely on the listed age of a handover.
+        """
+        handovers: list[Doomed] = []
+        if self.reasons.total() + len(doomed) > self.paced.burst_keys:
+            handovers = [one for one in doomed if one.reason is Reason.UNNAMED_HANDOVER]
+            doomed = [one for one in doomed if one.reason is not Reason.UNNAMED_HANDOVER]
+        await _sweep(self.paced, doomed, self.limits.garbage.delete_keys_max)
+        if not handovers:
+            return doomed
+        are_gone = await in_parallel(self._delete_if_old, handovers, concurrency=_DELETE_CONCURRENCY)
+        return [*doomed, *compress(handovers, are_gone)]
+
+    async def _delete_if_old(self, doomed: Doomed) -> bool:
+        await self.paced.admit(1)
+        with suppress(NotFoundError):
+            if (await self.store.head(doomed.key)).modified_ms > self.candidates_before_ms:
+                return False
+            await self.store.delete([doomed.key])
+        return True
 
 
 def _without(doomed: list[Doomed], pinned: list[KeySet]) -> list[Doomed]:

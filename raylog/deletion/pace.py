@@ -33,6 +33,8 @@ class PacedDeletes:
         if store.room() is not None:
             # A disk has no request quota. If it is full, producers are waiting, and the deletion intent can expire.
             self._keys_per_s = math.inf
+        self.burst_keys = _BURST_S * self._keys_per_s
+        """A job with at most this many keys never waits."""
         self._keys_at_this_rate = 0
         self._due_s = -math.inf
         self._turn = asyncio.Lock()
@@ -42,10 +44,11 @@ class PacedDeletes:
         step = max(1, int(min(len(keys), _BURST_S * self._keys_per_s)))
         for first in range(0, len(keys), step):
             some = keys[first : first + step]
-            await self._admit(len(some))
+            await self.admit(len(some))
             await self._store.delete(some)
 
-    async def _admit(self, count: int) -> None:
+    async def admit(self, count: int) -> None:
+        """Wait until the caller may delete this many objects."""
         async with self._turn:  # otherwise all waiting calls would start together after a pause of the process
             now_s = self._clock.monotonic()
             self._due_s = max(self._due_s, now_s - _BURST_S) + count / self._keys_per_s

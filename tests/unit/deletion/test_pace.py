@@ -12,7 +12,7 @@ from raylog.deletion.pace import PacedDeletes
 from raylog.model.limits import GarbageLimits, Limits
 from raylog.storage.in_parallel import in_parallel
 from raylog.storage.key_set import KeySet
-from raylog.storage.keys import UPLOADS_PREFIX, upload_key
+from raylog.storage.keys import UPLOADS_PREFIX, handover_key, upload_key
 from raylog.storage.stores.memory_store import MemoryStore
 from raylog.storage.stores.object_store import Room
 from raylog.storage.upload import upload_number
@@ -103,3 +103,15 @@ async def test_no_restore_relies_on_an_object_that_has_awaited_its_deletion_for_
     assert not await are_retained(store, KeySet.of([last]), CLOCK.wall_ms(), CLOCK)
     assert last in store._keys
     assert (await slow).deleted == 8
+
+
+@in_virtual_time
+async def test_a_handover_that_is_rewritten_during_the_wait_stays():
+    store, keys = Metered(), [handover_key(1, number) for number in range(10)]
+    for key in keys:
+        await store.put(key, [b"x"])
+    await asyncio.sleep(2 * HOUR_S)
+    slow = asyncio.create_task(collect(store, CLOCK, Limits(garbage=GarbageLimits(deletes_per_s=1))))
+    await asyncio.sleep(5)
+    await store.put(keys[-1], [b"x"])
+    assert (await slow).deleted == 9 and store._keys == keys[-1:]
