@@ -28,6 +28,7 @@ from raylog.gateway.producers.lag import ProducerLag
 from raylog.gateway.producers.produce_path import ProducePaths
 from raylog.gateway.producers.recompressor import Recompressor
 from raylog.gateway.producers.sender import ProduceSender
+from raylog.gateway.producers.transaction_waits import TransactionWaits
 from raylog.gateway.producers.watch import ProducerWatch
 from raylog.gateway.readiness import Readiness
 from raylog.gateway.redirects.redirector import Redirector
@@ -105,6 +106,7 @@ class GatewayServices:
     producer_lag: ProducerLag
     producers: ProducerWatch
     """Detects producers whose own settings limit their throughput."""
+    transaction_waits: TransactionWaits
     readiness: Readiness
     """Whether a load balancer should send clients to this gateway."""
     logins: SaslMechanisms

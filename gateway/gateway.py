@@ -38,6 +38,7 @@ from raylog.gateway.metrics import GatewayMetrics
 from raylog.gateway.producers.lag import ProducerLag
 from raylog.gateway.producers.produce_path import ProducePaths
 from raylog.gateway.producers.recompressor import Recompressor
+from raylog.gateway.producers.transaction_waits import TransactionWaits
 from raylog.gateway.producers.watch import ProducerWatch, report_producers
 from raylog.gateway.readiness import Readiness
 from raylog.gateway.redirects.redirector import Redirects
@@ -202,6 +203,7 @@ class Gateway:
         self._producers = ProducerWatch(
             self._leaders.router, self._metrics, clock, clients_max=limits.gateway.telemetry_clients_max
         )
+        self._transaction_waits = TransactionWaits(self._leaders.router, clock)
         self._server: ClientServer | None = None
         self._tasks: list[asyncio.Task[None]] = []
         self.closed = asyncio.get_running_loop().create_future()
@@ -364,6 +366,7 @@ class Gateway:
                 self._leaders.routes, self._controller, clock, zone=endpoint.rack, clients_max=limits.client_zones_max
             ),
             producers=self._producers,
+            transaction_waits=self._transaction_waits,
             producer_lag=ProducerLag(self._limits),
             audit=self._audit,
             readiness=self.readiness,
@@ -509,6 +512,7 @@ class Gateway:
             self.closed.set_exception(error)
 
     async def _end_tasks(self) -> None:
+        self._transaction_waits.close()
         await self._recompressor.close()
         await self._uploader.close()
         tasks, self._tasks = self._tasks, []

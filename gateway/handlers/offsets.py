@@ -5,6 +5,7 @@ offsets.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
+from contextlib import nullcontext
 from dataclasses import replace
 from typing import Any, Final, TypeVar
 
@@ -85,7 +86,9 @@ async def commit(context: RequestContext, request: _Commit) -> OffsetCommitRespo
     # The slices of a transactional commit could overtake each other while the leader verifies the transaction.
     slices = _slices(known, _SLICE_PARTITIONS if isinstance(request, OffsetCommitRequest) else len(codes))
     asked = [replace(request, topics=topics) for topics in slices]
-    responses = await ask_in_order(context, request.group_id, asked, retention_ms)
+    waits = context.services.transaction_waits
+    with nullcontext() if isinstance(request, OffsetCommitRequest) else waits.measure(request):
+        responses = await ask_in_order(context, request.group_id, asked, retention_ms)
     decided = (part.error_code for response in responses for topic in response.topics for part in topic.partitions)
     return commit_response(request, [next(decided) if code is None else code for code in codes])
 

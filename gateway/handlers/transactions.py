@@ -8,7 +8,6 @@ from dataclasses import replace
 from typing import Any, Final
 
 from kio.schema.errors import ErrorCode
-from kio.schema.list_transactions.v2.response import TransactionState as ListedTransaction
 from kio.static.protocol import Payload
 
 from raylog.coordination.effects import Place, by_topic
@@ -52,6 +51,7 @@ from raylog.protocol.kafka.transactions import (
     EndTxnResponse,
     InitProducerIdRequest,
     InitProducerIdResponse,
+    ListedTransaction,
     ListTransactionsRequest,
     ListTransactionsResponse,
     PartitionResponse,
@@ -115,9 +115,10 @@ async def add_partitions_to_txn(
     if faults:
         return added(transaction, ErrorCode.operation_not_attempted, faults)
     try:
-        response: AddPartitionsToTxnResponse = await ask(
-            context, transaction.transactional_id, request, coordinators=TransactionsTopic, may_repeat=True
-        )
+        with context.services.transaction_waits.measure(transaction):
+            response: AddPartitionsToTxnResponse = await ask(
+                context, transaction.transactional_id, request, coordinators=TransactionsTopic, may_repeat=True
+            )
     except UNANSWERED as error:
         return added(transaction, coordinator_code(error))
     return response
@@ -144,7 +145,10 @@ async def add_offsets_to_txn(context: RequestContext, request: AddOffsetsToTxnRe
             topics=(AddPartitionsToTxnTopic(name=topic_name(GroupsTopic), partitions=(i32(number),)),),
         )
         asked = AddPartitionsToTxnRequest(transactions=(transaction,))
-        response = await ask(context, request.transactional_id, asked, coordinators=TransactionsTopic, may_repeat=True)
+        with context.services.transaction_waits.measure(request):
+            response = await ask(
+                context, request.transactional_id, asked, coordinators=TransactionsTopic, may_repeat=True
+            )
         code = response.results_by_transaction[0].topic_results[0].results_by_partition[0].partition_error_code
     except UNANSWERED as error:
         code = coordinator_code(error)

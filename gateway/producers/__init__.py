@@ -4,6 +4,7 @@
 - ``delivery`` holds the state of one request, and builds its response.
 - ``produce_path`` decides whether batches for other zones go through the bucket.
 - ``recompressor`` converts batches to their topic's ``compression.type``.
+- ``transaction_waits`` tells transaction coordinators how long their producers wait for responses.
 
 A producer's throughput is its number of requests in flight, times the request size, divided by the response latency.
 The client's settings determine the first two. A producer that is always at its in-flight limit with full batches has a

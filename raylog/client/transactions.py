@@ -7,6 +7,7 @@ from typing import Any
 
 from raylog.client.cluster import Cluster
 from raylog.client.connection import ask, raise_refusal
+from raylog.doctor.facts import TransactionTimeout
 from raylog.model.errors import InvalidError, RetryError
 
 _LIST, _DESCRIBE, _FIND_COORDINATOR, _INIT_PRODUCER_ID = 66, 65, 10, 22
@@ -32,6 +33,20 @@ def known_transactions(cluster: Cluster, open_only: bool = False, matching: str 
             **described.get(name, {"open_s": None, "partitions": []}),
         }
         for name, state in sorted(found.items())
+    ]
+
+
+def recent_timeouts(cluster: Cluster, within_s: int) -> list[TransactionTimeout]:
+    """Return each transactional id's last timeout, if it is this recent. Earlier releases report none."""
+    found: dict[str, Any] = {}
+    for broker in cluster.each_broker(cluster.metadata()):
+        found |= _states(ask(broker, _LIST, 1, timed_out_within_ms=1000 * within_s))
+    return [
+        TransactionTimeout(
+            transactional_id=name, timeout_ms=state.exceeded_timeout_ms, ago_s=state.timed_out_ago_ms / 1000
+        )
+        for name, state in sorted(found.items())
+        if state.exceeded_timeout_ms
     ]
 
 
@@ -72,6 +87,10 @@ def _listed(broker: Cluster, open_only: bool = False, matching: str = "") -> dic
     response = ask(broker, _LIST, version, state_filters=states, producer_id_filters=(), **pattern)
     if response.error_code.name == "invalid_regular_expression":
         raise InvalidError(f"'{matching}' is not a valid regular expression (RE2).")
+    return _states(response)
+
+
+def _states(response: Any) -> dict[str, Any]:
     if response.error_code:
         raise RetryError(f"Some transactions cannot be listed: {response.error_code.name}. Try again in a moment.")
     return {state.transactional_id: state for state in response.transaction_states}

@@ -9,6 +9,7 @@ It consists of Kafka's own requests, with these conventions:
 - To get the producer that represents a transaction in a link's source cluster, a leader sends the transaction
   coordinator an InitProducerId one version below the usual one (``JoinsInSource``).
 - Gateways also use ShareFetch to acknowledge records (``share.wire``).
+- Gateways report a producer's waits in tagged fields of DescribeTransactions (``gateway.producers.transaction_waits``).
 
 ``group_partition`` maps a group id or transactional id to its partition of the coordinator topic.
 
@@ -262,4 +263,4 @@ class ClientRequest(NamedTuple, Generic[R]):
 
 
 LEADER: Final = ClientContext(client_id="", host="", api_version=99, partition_count=1)
-"""The context for requests that originate in a leader process. They are treated like those of the newest clients."""
+"""The context for requests that originate in Raylog itself. They are treated like those of the newest clients."""

@@ -219,6 +219,15 @@ class Transaction:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class TransactionTimeout:
+    """The last of a producer's transactions that timed out."""
+
+    transactional_id: str
+    timeout_ms: int
+    ago_s: float
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Access:
     """The security settings with which the doctor connected to the cluster."""
 
@@ -276,6 +285,7 @@ class ClusterFacts:
     groups: Sequence[Group] = ()
     transactions: Sequence[Transaction] = ()
     """The open transactions."""
+    transaction_timeouts: Sequence[TransactionTimeout] = ()
     balance: Mapping[str, Any] | None = None
     """The load on each leader process and the planned partition moves, as ``raylog balance --json`` shows them."""
     down_leaders: Mapping[int, int] = field(default_factory=dict)

@@ -18,11 +18,14 @@ import trustme
 from confluent_kafka import Consumer, Producer, TopicPartition
 
 from raylog.cli.main import run
+from raylog.client.cluster import Cluster
+from raylog.client.transactions import known_transactions
 from raylog.model.limits import BalanceLimits, Limits
 from raylog.model.security import ListenerSecurity
 from tests.harness.cluster import InProcessCluster, running
 from tests.harness.console import Browser, running_console
 from tests.harness.load import until
+from tests.harness.transactions import transactional
 from tests.wire.conftest import topic_maker
 
 pytestmark = pytest.mark.long
@@ -61,6 +64,21 @@ def ill(tmp_path_factory: pytest.TempPathFactory) -> Iterator[InProcessCluster]:
 def test_a_new_cluster_has_no_findings(doctor: Doctor, tmp_path: Path) -> None:
     with running(tmp_path) as cluster:
         assert doctor(*at(cluster), "--strict", code=0) == {}
+
+
+def test_a_transaction_that_has_timed_out(doctor: Doctor, tmp_path: Path) -> None:
+    with running(tmp_path) as cluster:
+        cluster.create_topic("events", 1, {})
+        transactional(cluster.bootstrap, "idle")
+        producer = transactional(cluster.bootstrap, "billing", **{"transaction.timeout.ms": 1_000})
+        producer.begin_transaction()
+        producer.produce("events", b"open")
+        producer.flush(30)
+        client = Cluster.of(cluster.bootstrap, 30, None)
+        until(lambda: known_transactions(client)[0]["state"] == "CompleteAbort", "the transaction times out")
+        found = doctor(*at(cluster), code=0)["transactions-that-time-out"]
+    assert found["what"] == "Transactions of 'billing' have timed out."
+    assert "transaction.timeout.ms=1000." in found["evidence"]
 
 
 def test_a_leader_process_that_does_not_return(doctor: Doctor, tmp_path: Path, monkeypatch) -> None:

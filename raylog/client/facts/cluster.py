@@ -33,7 +33,7 @@ from raylog.client.lag import Lag, lags_of, total
 from raylog.client.node_metrics import read_samples
 from raylog.client.offsets import LATEST, Partition, led_partitions, list_offsets
 from raylog.client.topics import is_override, settings_of
-from raylog.client.transactions import known_transactions
+from raylog.client.transactions import known_transactions, recent_timeouts
 from raylog.doctor.facts import (
     INFO,
     TIME,
@@ -55,6 +55,8 @@ from raylog.model.config import HostPort
 from raylog.model.errors import RaylogError, RetryError
 
 _PORT: Final = 9404
+_TIMEOUTS_WITHIN_S: Final = 900
+"""How long a transaction's timeout is reported. By default, a producer that keeps timing out does so more often."""
 _TIME: Final = series(TIME)
 SECONDS: Final = 6.0
 """The default time between the doctor's two samples of the cluster. Consumers commit every 5 s, so by the second sample
@@ -291,6 +293,7 @@ def _sample_cluster(cluster: Cluster, metrics: Sequence[str] | None, seconds: fl
         queries["branches"] = lambda: branches_of(cluster)[1]
         queries["the parent of a branch"] = lambda: parent_fault_of(cluster)
         queries["producers"] = lambda: producers_of(cluster)
+        queries["transaction timeouts"] = lambda: recent_timeouts(cluster, _TIMEOUTS_WITHIN_S)
         if len({broker.zone for broker in real}) > 1:
             queries["traffic between zones"] = lambda: zone_costs_of(cluster)
     second = run_queries(queries, max(within_s, 2 * _LEADERLESS_S_MAX))
@@ -313,6 +316,7 @@ def _sample_cluster(cluster: Cluster, metrics: Sequence[str] | None, seconds: fl
         broker_settings=first.found.get("broker settings", {}),
         groups=second.found.get("groups", ()),
         transactions=first.found.get("transactions", ()),
+        transaction_timeouts=second.found.get("transaction timeouts", ()),
         balance=first.found.get("load"),
         down_leaders=second.found.get("leader processes", {}),
         links=second.found.get("links", ()),

@@ -14,6 +14,9 @@ coordinator's record is durable.
 A producer may start its next transaction while the previous one is still completing. Raylog holds that request until
 completion, whereas Kafka would make the client retry.
 
+The time in which a producer only waits for responses does not count against its transaction's timeout
+(``ProducerWaited``). No transaction is extended beyond ``transaction.max.timeout.ms``.
+
 If a transaction also involves a link's source cluster, that cluster decides the outcome. The coordinator first asks it
 to end the transaction (``EndInSource``), even after a timeout, and then adopts its decision. After a crash between
 these steps, the coordinator asks again, which is safe because ending a transaction is idempotent.
@@ -46,7 +49,7 @@ from raylog.coordination.state_log import LogSize, StateLog
 from raylog.coordination.transactions import responses
 from raylog.coordination.transactions.records import decode_key, decode_value, encode_key, encode_value
 from raylog.coordination.transactions.responses import ended, ended_already, fault, initialised, refusal
-from raylog.coordination.transactions.state import NO_PRODUCER, NO_TIME_MS, Ending, Status, Transaction
+from raylog.coordination.transactions.state import NO_PRODUCER, NO_TIME_MS, Ending, Status, TimedOut, Transaction
 from raylog.model.links import SourceProducer
 from raylog.protocol.error_codes import error_codes
 from raylog.protocol.kafka.transactions import (
@@ -90,6 +93,17 @@ class SourceDecided:
     is_commit: bool
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ProducerWaited:
+    """An event from a gateway: a producer has waited for responses during ``waited_ms`` of the last ``window_ms``."""
+
+    transactional_id: str
+    producer_id: int
+    producer_epoch: int
+    waited_ms: int
+    window_ms: int
+
+
 @dataclass(frozen=True, slots=True)
 class ExpireIds:
     """An event that expires idle transactional ids. Send it every ``expiration_check_interval_ms``."""
@@ -114,12 +128,14 @@ class SetSourceProducer:
 
 
 Request = ClientRequest[Any]
-Event = Request | MarkersAppended | MarkersWritten | SourceDecided | ExpireIds | TimerFired | Appended
+Event = Request | MarkersAppended | MarkersWritten | SourceDecided | ProducerWaited | ExpireIds | TimerFired | Appended
 
 _FIRST_VERSION_THAT_ADDS: Final = 4
 """The first AddPartitionsToTxn version whose clients expect an epoch bump at the end of each transaction (KIP-890)."""
 _FIRST_VERSION_THAT_RAISES: Final = 5
 """The first EndTxn version that bumps the producer epoch."""
+_UNSTORED_SHARE_MAX: Final = 0.25
+"""An extension is stored once it reaches this share of the timeout. The next coordinator lacks the rest."""
 
 
 @dataclass(slots=True, eq=False)
@@ -131,6 +147,11 @@ class _Entry:
     """Requests that are waiting for the transaction to complete."""
     asked: Ending | None = None
     """The outcome requested from the source cluster, while its decision is pending."""
+    reported_ms: int = NO_TIME_MS
+    """When a gateway last reported that the producer waits."""
+    stored_waited_ms: int = 0
+    timed_out: TimedOut | None = None
+    """The latest timeout since the coordinator loaded, for ``raylog doctor``."""
 
     @property
     def is_ending(self) -> bool:
@@ -191,10 +212,12 @@ class TransactionCoordinator:
                 self._complete(event.transactional_id)
             case SourceDecided():
                 self._decided(event)
+            case ProducerWaited():
+                self._extend(event)
             case ExpireIds():
                 self._expire()
             case ClientRequest(request=ListTransactionsRequest()):
-                known = [(name, entry.transaction) for name, entry in self._entries.items()]
+                known = [(name, entry.transaction, entry.timed_out) for name, entry in self._entries.items()]
                 listed = responses.listed(event.request, known, now_ms)
                 self._hold(Reply(event.token, listed), self._log.last_ref)
             case ClientRequest():
@@ -411,11 +434,33 @@ class TransactionCoordinator:
     def _complete(self, transactional_id: str) -> None:
         self._write(transactional_id, self._entries[transactional_id].transaction.complete(self._now_ms))
 
+    def _extend(self, event: ProducerWaited) -> None:
+        """Postpone a transaction's timeout by the time that its producer has waited.
+
+        Several gateways may report the same period, so a report applies only to the time since the previous one. That
+        time may exceed the report's window a little, because reports do not arrive evenly.
+        """
+        entry = self._entries.get(event.transactional_id)
+        if entry is None or entry.is_ending:
+            return
+        transaction = entry.transaction
+        if transaction.status is not Status.ONGOING or fault(event, transaction) is not ErrorCode.none:
+            return
+        period_ms = max(0, self._now_ms - max(entry.reported_ms, transaction.started_ms))
+        if period_ms > 1.5 * event.window_ms:
+            period_ms = event.window_ms
+        waited_ms = transaction.waited_ms + period_ms * event.waited_ms // event.window_ms
+        entry.transaction, entry.reported_ms = replace(transaction, waited_ms=waited_ms), self._now_ms
+        if waited_ms - entry.stored_waited_ms >= _UNSTORED_SHARE_MAX * transaction.timeout_ms:
+            self._write(event.transactional_id, entry.transaction)
+        self._follow_up(event.transactional_id, entry.transaction)
+
     def _timer_fired(self, key: TimerKey) -> None:
         entry = self._entries.get(key.group_id)
         if entry is None:
             return
         if key.kind is TimerKind.TRANSACTION and entry.transaction.status is Status.ONGOING and entry.asked is None:
+            entry.timed_out = TimedOut(self._now_ms, entry.transaction.timeout_ms)
             self._abort(key.group_id)
         elif key.kind is TimerKind.ENDING:
             waiting, entry.waiting = entry.waiting, []
@@ -436,7 +481,7 @@ class TransactionCoordinator:
         entry = self._entries.setdefault(transactional_id, _Entry(transaction))
         was_open = entry.transaction.status is Status.ONGOING
         self.open_count += transaction.status.is_open - entry.transaction.status.is_open
-        entry.transaction = transaction
+        entry.transaction, entry.stored_waited_ms = transaction, transaction.waited_ms
         entry.last_ref = self._log.append(self._effects, [_record(transactional_id, transaction)])
         if was_open and transaction.status is not Status.ONGOING:
             self._effects.append(CancelTimer(TimerKey(TimerKind.TRANSACTION, transactional_id)))
@@ -452,7 +497,7 @@ class TransactionCoordinator:
         """Start the timeout timer of an Ongoing transaction, or start writing the transaction markers of one in
         PrepareCommit or PrepareAbort. Do nothing in other states."""
         if transaction.status is Status.ONGOING:
-            left_ms = max(0, transaction.started_ms + transaction.timeout_ms - self._now_ms)
+            left_ms = max(0, transaction.deadline_ms(self.settings.timeout_ms_max) - self._now_ms)
             self._effects.append(SetTimer(TimerKey(TimerKind.TRANSACTION, transactional_id), left_ms))
         elif transaction.may_have_successor:  # occurs only while loading, so the outcome is durable
             marker = _marker(transaction)

@@ -1,10 +1,11 @@
 """The records of ``__transaction_state``, byte for byte as Kafka writes them, so that Kafka's tools can read the topic.
 
-A key consists of a version and the transactional id. Raylog adds two tagged fields to the value:
+A key consists of a version and the transactional id. Raylog adds three tagged fields to the value:
 
 - 100: the previous producer epoch (``Transaction.last_epoch``), by which the coordinator recognises a retry after a
   lost response, even across a crash.
 - 101: the id and epoch that the producer uses in a link's source cluster (``Transaction.source``).
+- 102: the time by which an ongoing transaction's timeout has been extended (``Transaction.waited_ms``).
 """
 
 import struct
@@ -96,6 +97,7 @@ _VALUE: Final = Record(
         ),
         last_epoch=Field(INT16, NO_EPOCH, tag=100),
         source=Field(Layout(_write_source, _read_source), tag=101),
+        waited_ms=Field(INT64, 0, tag=102),
     ),
     newest=1,
     written=1,

@@ -8,7 +8,7 @@ from kio.schema.errors import ErrorCode
 
 from raylog.coordination.effects import Place, by_topic
 from raylog.coordination.internal import begun_at
-from raylog.coordination.transactions.state import NO_EPOCH, NO_PRODUCER, Status, Transaction
+from raylog.coordination.transactions.state import NO_EPOCH, NO_PRODUCER, Status, TimedOut, Transaction
 from raylog.protocol.kafka.transactions import (
     AddPartitionsToTxnPartitionResult,
     AddPartitionsToTxnRequest,
@@ -128,20 +128,24 @@ def described(name: str, found: Transaction | None, error: ErrorCode = ErrorCode
 
 
 def listed(
-    request: ListTransactionsRequest, known: Iterable[tuple[str, Transaction]], now_ms: int
+    request: ListTransactionsRequest, known: Iterable[tuple[str, Transaction, TimedOut | None]], now_ms: int
 ) -> ListTransactionsResponse:
     """List the transactions that match the request's filters. An empty filter matches all. As in Kafka, the
     duration counts from a transaction's start even if it has ended."""
+    within_ms = max(0, request.timed_out_within_ms)
     found = [
         ListedTransaction(
             transactional_id=transactional_id(name),
             producer_id=producer_id(one.producer_id),
             transaction_state=one.status.text,
+            exceeded_timeout_ms=i32(timed_out.timeout_ms if within_ms and timed_out else 0),
+            timed_out_ago_ms=i32(max(0, now_ms - timed_out.at_ms) if within_ms and timed_out else 0),
         )
-        for name, one in known
+        for name, one, timed_out in known
         if (not request.state_filters or one.status.text in request.state_filters)
         and (not request.producer_id_filters or one.producer_id in request.producer_id_filters)
         and (request.duration_filter < 0 or now_ms - one.started_ms > request.duration_filter)
+        and (not within_ms or (timed_out and now_ms - timed_out.at_ms <= within_ms))
     ]
     return ListTransactionsResponse(
         throttle_time=NO_THROTTLE,

@@ -69,6 +69,13 @@ class Ending(NamedTuple):
     """The producer's new id, if its current id has run out of epochs."""
 
 
+class TimedOut(NamedTuple):
+    """When a transaction timed out, and the timeout that its producer had requested."""
+
+    at_ms: int
+    timeout_ms: int
+
+
 class InSource(NamedTuple):
     """Maps a local transactional producer to the producer id and epoch under which its writes are forwarded to a link's
     source cluster."""
@@ -99,6 +106,8 @@ class Transaction:
     partitions: frozenset[Place] = frozenset()
     updated_ms: int
     started_ms: int = NO_TIME_MS
+    waited_ms: int = 0
+    """How long the ongoing transaction's producer has waited for responses. The timeout is extended by this time."""
     raises_epoch: bool = False
     """Whether ending the current transaction bumps, or has bumped, the producer epoch (KIP-890)."""
     source: InSource | None = None
@@ -131,6 +140,10 @@ class Transaction:
         """Whether this commit's marker could also end a later transaction, which the coordinator has lost with its WAL.
         Only the repair after that loss replaces a producer id without bumping the epoch."""
         return self.status is Status.PREPARE_COMMIT and self.next_id != NO_PRODUCER and not self.raises_epoch
+
+    def deadline_ms(self, timeout_ms_max: int) -> int:
+        """Return when the ongoing transaction times out. Waits do not extend it beyond ``timeout_ms_max`` in total."""
+        return self.started_ms + max(self.timeout_ms, min(self.timeout_ms + self.waited_ms, timeout_ms_max))
 
     def includes(self, producer_epoch: int, place: Place, written_ms: int) -> bool:
         """Return whether a write of this producer belongs to this transaction, whose outcome must be decided.
@@ -167,6 +180,7 @@ class Transaction:
             status=Status.EMPTY,
             partitions=frozenset(),
             started_ms=NO_TIME_MS,
+            waited_ms=0,
             updated_ms=now_ms,
         )
 
@@ -207,6 +221,7 @@ class Transaction:
             producer_epoch=self.producer_epoch + raises_epoch,
             last_epoch=self.producer_epoch if raises_epoch else self.last_epoch,
             next_id=next_id,
+            waited_ms=0,
             started_ms=self.started_ms if self.status is Status.ONGOING else now_ms,
             updated_ms=now_ms,
             raises_epoch=raises_epoch,

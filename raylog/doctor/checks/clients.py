@@ -175,6 +175,22 @@ def long_transactions(cluster: ClusterFacts) -> Iterator[Finding]:
 
 
 @checks(ClusterFacts)
+def transactions_that_time_out(cluster: ClusterFacts) -> Iterator[Finding]:
+    if timeouts := sorted(cluster.transaction_timeouts, key=lambda one: one.ago_s):
+        last = timeouts[0]
+        yield Finding(
+            severity=Severity.WARNING,
+            about=("transactions", last.transactional_id),
+            what=f"Transactions of {some([one.transactional_id for one in timeouts])} have timed out.",
+            evidence=f"The latest, of {quoted(last.transactional_id)}, timed out {age(last.ago_s)} ago with "
+            f"transaction.timeout.ms={last.timeout_ms}. A timeout aborts the transaction and fences its producer.",
+            advice="Unless the producer had crashed, raise its transaction.timeout.ms, or commit more often. On an "
+            "object WAL, also raise batch.size, so that it sends a backlog sooner. In Kafka Streams, set "
+            "producer.transaction.timeout.ms and producer.batch.size.",
+        )
+
+
+@checks(ClusterFacts)
 def nobody_has_to_log_in(cluster: ClusterFacts) -> Iterator[Finding]:
     access, exposed = cluster.access, _exposed(cluster)
     if access is not None and exposed and not access.mechanism and not access.has_certificate:

@@ -9,13 +9,14 @@ from typing import Any, Final
 from kio.schema.errors import ErrorCode
 
 from raylog.coordination.effects import AppendMarkers, Effect, EndInSource, Place, WriteMarkers
-from raylog.coordination.internal import LEADER, ClientRequest
+from raylog.coordination.internal import LEADER, ClientContext, ClientRequest, group_partition
 from raylog.coordination.marker_requests import describe_producers, marker_codes, markers_request
 from raylog.coordination.settings import TransactionSettings
 from raylog.coordination.transactions.coordinator import (
     ExpireIds,
     MarkersAppended,
     MarkersWritten,
+    ProducerWaited,
     SourceDecided,
     TransactionCoordinator,
 )
@@ -157,6 +158,10 @@ class TransactionRuntime(CoordinatorRuntime[TransactionSettings, TransactionCoor
         """The coordinator epoch, with which partitions fence markers from a previous coordinator."""
         self._append_here = append_here
 
+    def note_wait(self, event: ProducerWaited) -> None:
+        """Extend a transaction's timeout. This bypasses backpressure, during which timers fire too."""
+        self._handle(event)
+
     def _run_effects(self, effects: list[Effect]) -> None:
         """Perform the actions that the transaction coordinator's state machine has requested.
 
@@ -219,6 +224,12 @@ class TransactionCoordinators(TopicCoordinators[TransactionSettings, Transaction
                     client, name, lambda token: ClientRequest(token, client, name, request, shares_log=True)
                 )
         raise StaleRouteError(f"This leader is not the coordinator of '{name}'.")
+
+    def note_wait(self, client: ClientContext, event: ProducerWaited) -> None:
+        """Pass a gateway's report to its coordinator, unless that coordinator is elsewhere or loading."""
+        runtime = self._runtimes.get(group_partition(event.transactional_id, client.partition_count))
+        if isinstance(runtime, TransactionRuntime):
+            runtime.note_wait(event)
 
     def _new_runtime(self, hosted: HostedPartition) -> TransactionRuntime:
         return TransactionRuntime(self._context, hosted, self._settings, self._append_here)

@@ -120,7 +120,7 @@ async def ask_for_tasks(leader: LeaderContext, call: Call) -> Payload:
     return replace(response, acceptable_recovery_lag=i64(0)) if client_of(call).api_version < 1 else response
 
 
-@handles_internal(*_BATCHED_APIS.keys() - {Api.OFFSET_FETCH, Api.ADD_PARTITIONS_TO_TXN})  # these have their own
+@handles_internal(*_BATCHED_APIS.keys() - {Api.OFFSET_FETCH, Api.ADD_PARTITIONS_TO_TXN, Api.DESCRIBE_TRANSACTIONS})
 async def ask_coordinators(leader: LeaderContext, call: Call) -> Payload:
     """Split a request by group or transactional id, send each part to its coordinator, and merge the responses."""
     request, lists = call.request, _BATCHED_APIS[call.head.api_key]

@@ -1,4 +1,4 @@
-"""Handles InitProducerId and AddPartitionsToTxn.
+"""Handles InitProducerId, AddPartitionsToTxn and DescribeTransactions.
 
 One version of InitProducerId is reserved for requests between leaders. It asks the transaction coordinator to add a
 partition or group to the producer's transaction in a link's source cluster.
@@ -11,6 +11,7 @@ from kio.static.protocol import Payload
 
 from raylog.coordination import internal
 from raylog.coordination.internal import Api, JoinsInSource
+from raylog.coordination.transactions.coordinator import ProducerWaited
 from raylog.coordination.transactions.responses import initialised, refusal
 from raylog.coordination.transactions.state import NO_PRODUCER
 from raylog.leader.context import LeaderContext
@@ -18,7 +19,11 @@ from raylog.leader.handlers.coordinators import ask_coordinator, ask_coordinator
 from raylog.leader.requests.call import Call
 from raylog.leader.requests.registry import handles
 from raylog.model.errors import InvalidError, RetryError, StaleRouteError
-from raylog.protocol.kafka.transactions import InitProducerIdResponse
+from raylog.protocol.kafka.transactions import (
+    DescribeTransactionsRequest,
+    DescribeTransactionsResponse,
+    InitProducerIdResponse,
+)
 from raylog.protocol.values import NO_THROTTLE, i16, producer_id
 from raylog.source.transactions import SourceRefusal
 
@@ -29,6 +34,24 @@ async def add_partitions_to_txn(leader: LeaderContext, call: Call) -> Payload:
         response: Payload = refusal(call.request, ErrorCode.coordinator_load_in_progress)
         return response
     return await ask_coordinators(leader, call)
+
+
+@handles_internal(Api.DESCRIBE_TRANSACTIONS)
+async def describe_transactions(leader: LeaderContext, call: Call) -> Payload:
+    """Describe transactions, or accept a gateway's report that a producer is waiting."""
+    request: DescribeTransactionsRequest = call.request
+    if not 0 < request.waited_ms <= request.window_ms:
+        return await ask_coordinators(leader, call)
+    for name in request.transactional_ids:
+        waited = ProducerWaited(
+            transactional_id=name,
+            producer_id=request.producer_id,
+            producer_epoch=request.producer_epoch,
+            waited_ms=request.waited_ms,
+            window_ms=request.window_ms,
+        )
+        leader.coordinators.transactions.note_wait(client_of(call), waited)
+    return DescribeTransactionsResponse(throttle_time=NO_THROTTLE, transaction_states=())
 
 
 @handles(Api.INIT_PRODUCER_ID, internal.JOIN_IN_SOURCE, 5)

@@ -20,15 +20,11 @@ from kio.schema.describe_producers.v0.response import (
     ProducerState,
     TopicResponse,
 )
-from kio.schema.describe_transactions.v0.request import DescribeTransactionsRequest
 from kio.schema.describe_transactions.v0.response import DescribeTransactionsResponse, TopicData, TransactionState
 from kio.schema.end_txn.v5.request import EndTxnRequest
 from kio.schema.end_txn.v5.response import EndTxnResponse
 from kio.schema.init_producer_id.v6.request import InitProducerIdRequest
 from kio.schema.init_producer_id.v6.response import InitProducerIdResponse
-from kio.schema.list_transactions.v2.request import ListTransactionsRequest
-from kio.schema.list_transactions.v2.response import ListTransactionsResponse
-from kio.schema.list_transactions.v2.response import TransactionState as ListedTransaction
 from kio.schema.write_txn_markers.v2.request import WritableTxnMarker, WriteTxnMarkersRequest
 from kio.schema.write_txn_markers.v2.response import (
     WritableTxnMarkerPartitionResult,
@@ -36,3 +32,7 @@ from kio.schema.write_txn_markers.v2.response import (
     WritableTxnMarkerTopicResult,
     WriteTxnMarkersResponse,
 )
+
+from raylog.protocol.schemas.describe_transactions_v0 import DescribeTransactionsRequest
+from raylog.protocol.schemas.list_transactions_v2 import ListTransactionsRequest, ListTransactionsResponse
+from raylog.protocol.schemas.list_transactions_v2 import TransactionState as ListedTransaction

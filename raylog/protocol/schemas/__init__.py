@@ -1,7 +1,7 @@
 """Loads the schema of any version of a Kafka message, from kio or, for versions that kio lacks, from this package.
 
 Each module here defines one version's request and response classes in kio's style. Delete a module once kio supports
-its version.
+its version, unless it adds Raylog's own tagged fields. Their tags start at 20,000, far from Kafka's.
 """
 
 from collections.abc import Mapping
@@ -16,6 +16,9 @@ OWN: Final[Mapping[tuple[int, int], str]] = {
     (18, 5): "api_versions_v5",
     (28, 6): "txn_offset_commit_v6",
     (42, 3): "delete_groups_v3",
+    (65, 0): "describe_transactions_v0",
+    (66, 1): "list_transactions_v1",
+    (66, 2): "list_transactions_v2",
     (88, 1): "streams_group_heartbeat_v1",
     (89, 1): "streams_group_describe_v1",
     (93, 0): "streams_group_topology_description_update_v0",

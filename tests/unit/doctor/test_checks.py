@@ -21,6 +21,7 @@ from raylog.doctor.facts import (
     Reachability,
     Topic,
     Transaction,
+    TransactionTimeout,
     Waiting,
     series,
 )
@@ -234,6 +235,12 @@ CASES: list[tuple[str, Any, str, Any]] = [
     ("late-groups", late(7500), "raylog groups describe billing", late(7500, name="console-consumer-42")),
     ("long-transactions", transaction("Ongoing", 301), "transactions abort payments", transaction("Ongoing", 299)),
     ("long-transactions", transaction("PrepareCommit", 90), "has ended", transaction("PrepareCommit", 9)),
+    (
+        "transactions-that-time-out",
+        ClusterFacts(transaction_timeouts=[TransactionTimeout(transactional_id="bills", timeout_ms=10_000, ago_s=5)]),
+        "5 s ago with transaction.timeout.ms=10000",
+        transaction("Ongoing", 30),
+    ),
     (
         "producers-that-their-settings-slow-down",
         producer(),

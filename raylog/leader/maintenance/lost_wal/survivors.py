@@ -12,9 +12,6 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, Final
 
-from kio.schema.describe_transactions.v0.request import DescribeTransactionsRequest
-from kio.schema.list_transactions.v1.request import ListTransactionsRequest
-
 from raylog.coordination.effects import Place
 from raylog.coordination.internal import LEADER
 from raylog.coordination.marker_requests import describe_producers, markers_request
@@ -31,6 +28,8 @@ from raylog.model.runtime.tasks import gather
 from raylog.protocol.error_codes import error_codes
 from raylog.protocol.kafka.transactions import ProducerState, TransactionState
 from raylog.protocol.markers import EndMarker
+from raylog.protocol.schemas.describe_transactions_v0 import DescribeTransactionsRequest
+from raylog.protocol.schemas.list_transactions_v1 import ListTransactionsRequest
 from raylog.protocol.values import producer_id, transactional_id
 
 _PAUSE_S_MAX: Final = 1.0

@@ -29,6 +29,7 @@ from raylog.gateway.leaders.routing import RouteFollower
 from raylog.gateway.metrics import GatewayMetrics
 from raylog.gateway.presence import Presence
 from raylog.gateway.producers.lag import ProducerLag
+from raylog.gateway.producers.transaction_waits import TransactionWaits
 from raylog.gateway.producers.watch import ProducerWatch
 from raylog.gateway.readiness import Readiness
 from raylog.model.admin import (
@@ -360,6 +361,7 @@ class Desk:
             broker=broker,
             broker_probes=BrokerProbes(self.routes, self.controller, clock, log),
             client_zones=ClientZones(self.routes, self.controller, clock, zone=BROKERS[0].rack, clients_max=10),  # type: ignore[arg-type]
+            transaction_waits=TransactionWaits(leaders.router, clock),
             producer_lag=ProducerLag(Limits()),
             producers=ProducerWatch(leaders.router, metrics, clock, clients_max=limits.telemetry_clients_max),
             clock=clock,
