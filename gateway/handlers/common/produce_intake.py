@@ -55,6 +55,7 @@ class _Intake:
         """The request's leaders, and whether each is in another zone."""
         self._linked_bytes = 0
         self._newest_ms = 0
+        self._transactional: list[BatchHeader] = []
 
     def add_topic(self, topic: TopicKey, parts: Iterable[ProducePart | PartitionProduceData]) -> None:
         batches = [self._delivery.add(topic, part.index, part.records or b"") for part in parts]
@@ -79,6 +80,9 @@ class _Intake:
         response = self._delivery.response
         now_s = self._services.clock.monotonic()
         self._services.producer_lag.received(now_s, self._sender, self._newest_ms, len(self._context.frame))
+        if self._transactional and self._delivery.acks:
+            name = self._delivery.transactional_id
+            self._services.transaction_waits.measure_produce(name, self._transactional, response)
         self._sender.submit(self._delivery)
         for leader_id in self._is_remote:
             self._hold_if_over(self._router.budget(leader_id))
@@ -113,6 +117,8 @@ class _Intake:
             self._newest_ms = max(self._newest_ms, header.max_timestamp_ms)
             if header.producer_id >= 0:
                 self._context.client.has_producer_id = True
+                if header.transactional:
+                    self._transactional.append(header)
             if is_linked:
                 self._linked_bytes += header.size_bytes
             if leader_id not in self._is_remote:
