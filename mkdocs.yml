@@ -105,6 +105,7 @@ nav:
       - design/produce-order.md
       - design/redirects.md
       - design/late-requests.md
+      - design/transaction-timeouts.md
       - design/reads.md
       - design/index-pages.md
       - design/zones.md
