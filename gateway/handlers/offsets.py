@@ -87,7 +87,7 @@ async def commit(context: RequestContext, request: _Commit) -> OffsetCommitRespo
     slices = _slices(known, _SLICE_PARTITIONS if isinstance(request, OffsetCommitRequest) else len(codes))
     asked = [replace(request, topics=topics) for topics in slices]
     waits = context.services.transaction_waits
-    with nullcontext() if isinstance(request, OffsetCommitRequest) else waits.measure(request):
+    with nullcontext() if isinstance(request, OffsetCommitRequest) else waits.measure(request, context.client.presence):
         responses = await ask_in_order(context, request.group_id, asked, retention_ms)
     decided = (part.error_code for response in responses for topic in response.topics for part in topic.partitions)
     return commit_response(request, [next(decided) if code is None else code for code in codes])

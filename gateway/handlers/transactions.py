@@ -115,7 +115,7 @@ async def add_partitions_to_txn(
     if faults:
         return added(transaction, ErrorCode.operation_not_attempted, faults)
     try:
-        with context.services.transaction_waits.measure(transaction):
+        with context.services.transaction_waits.measure(transaction, context.client.presence):
             response: AddPartitionsToTxnResponse = await ask(
                 context, transaction.transactional_id, request, coordinators=TransactionsTopic, may_repeat=True
             )
@@ -145,7 +145,7 @@ async def add_offsets_to_txn(context: RequestContext, request: AddOffsetsToTxnRe
             topics=(AddPartitionsToTxnTopic(name=topic_name(GroupsTopic), partitions=(i32(number),)),),
         )
         asked = AddPartitionsToTxnRequest(transactions=(transaction,))
-        with context.services.transaction_waits.measure(request):
+        with context.services.transaction_waits.measure(request, context.client.presence):
             response = await ask(
                 context, request.transactional_id, asked, coordinators=TransactionsTopic, may_repeat=True
             )

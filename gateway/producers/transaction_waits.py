@@ -19,12 +19,14 @@ from typing import Any, Final, NamedTuple, Protocol
 
 from raylog.coordination.internal import LEADER
 from raylog.gateway.leaders.router import Router
+from raylog.gateway.presence import Presence
 from raylog.model.errors import RetryError, StaleRouteError
 from raylog.model.routing import TransactionsTopic
 from raylog.model.runtime.clock import Clock
 from raylog.model.runtime.tasks import discard_result
 from raylog.protocol.batch import BatchHeader
 from raylog.protocol.kafka.transactions import DescribeTransactionsRequest
+from raylog.protocol.topic_produce import PRODUCE
 from raylog.protocol.values import i16, i32, i64, transactional_id
 
 _WINDOW_S: Final = 1.0
@@ -54,6 +56,8 @@ class _Producer(NamedTuple):
 @dataclass(slots=True, kw_only=True)
 class _Window:
     timer: asyncio.TimerHandle
+    presence: Presence
+    """That of the latest request's connection. A request can outlive its client."""
     started_s: float
     paused_since_s: float
     """The time of the latest request or response, or the window's start."""
@@ -67,17 +71,19 @@ class TransactionWaits:
         self._clock = clock
         self._windows: dict[_Producer, _Window] = {}
 
-    def measure_produce(self, name: str, batches: Sequence[BatchHeader], response: asyncio.Future[Any]) -> None:
+    def measure_produce(
+        self, name: str, batches: Sequence[BatchHeader], response: asyncio.Future[Any], presence: Presence
+    ) -> None:
         """Measure the wait for a Produce request of transactional id ``name``, until ``response`` is done."""
         producer = _Producer(name, batches[0].producer_id, batches[0].producer_epoch)
-        if self._requested(producer, _filling_s(batches, self._clock.wall_ms())):
+        if self._requested(producer, presence, _filling_s(batches, self._clock.wall_ms())):
             response.add_done_callback(lambda _: self._responded(producer))
 
     @contextmanager
-    def measure(self, request: TransactionalRequest) -> Iterator[None]:
+    def measure(self, request: TransactionalRequest, presence: Presence) -> Iterator[None]:
         """Measure the wait for a request that adds partitions or offsets to a transaction."""
         producer = _Producer(request.transactional_id, request.producer_id, request.producer_epoch)
-        is_measured = self._requested(producer, 0.0)
+        is_measured = self._requested(producer, presence, 0.0)
         try:
             yield
         finally:
@@ -88,13 +94,14 @@ class TransactionWaits:
         for window in self._windows.values():
             window.timer.cancel()
 
-    def _requested(self, producer: _Producer, filling_s: float) -> bool:
+    def _requested(self, producer: _Producer, presence: Presence, filling_s: float) -> bool:
         """Note a request, and return whether its producer is measured."""
         if producer not in self._windows:
             if len(self._windows) >= _PRODUCERS_MAX:
                 return False
-            self._start_window(producer, self._clock.monotonic(), in_flight=0)
+            self._start_window(producer, presence, self._clock.monotonic(), in_flight=0)
         window = self._windows[producer]
+        window.presence = presence
         window.in_flight += 1
         window.waited_s -= filling_s
         window.paused_since_s = self._clock.monotonic()
@@ -106,17 +113,19 @@ class TransactionWaits:
         window.waited_s += now_s - window.paused_since_s
         window.paused_since_s = now_s
 
-    def _start_window(self, producer: _Producer, now_s: float, *, in_flight: int) -> None:
+    def _start_window(self, producer: _Producer, presence: Presence, now_s: float, *, in_flight: int) -> None:
         timer = asyncio.get_running_loop().call_later(_WINDOW_S, self._end_window, producer)
-        self._windows[producer] = _Window(timer=timer, started_s=now_s, paused_since_s=now_s, in_flight=in_flight)
+        self._windows[producer] = _Window(
+            timer=timer, presence=presence, started_s=now_s, paused_since_s=now_s, in_flight=in_flight
+        )
 
     def _end_window(self, producer: _Producer) -> None:
         window, now_s = self._windows.pop(producer), self._clock.monotonic()
         if window.in_flight:  # the response may take longer than the whole timeout
             window.waited_s += now_s - window.paused_since_s
         if window.in_flight or window.paused_since_s > window.started_s:
-            self._start_window(producer, now_s, in_flight=window.in_flight)
-        if window.waited_s >= _WAITING_SHARE_MIN * (now_s - window.started_s):
+            self._start_window(producer, window.presence, now_s, in_flight=window.in_flight)
+        if window.waited_s >= _WAITING_SHARE_MIN * (now_s - window.started_s) and not window.presence.is_late(PRODUCE):
             self._report(producer, window.waited_s, now_s - window.started_s)
 
     def _report(self, producer: _Producer, waited_s: float, window_s: float) -> None:

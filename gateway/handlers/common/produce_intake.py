@@ -81,8 +81,8 @@ class _Intake:
         now_s = self._services.clock.monotonic()
         self._services.producer_lag.received(now_s, self._sender, self._newest_ms, len(self._context.frame))
         if self._transactional and self._delivery.acks:
-            name = self._delivery.transactional_id
-            self._services.transaction_waits.measure_produce(name, self._transactional, response)
+            name, presence = self._delivery.transactional_id, self._context.client.presence
+            self._services.transaction_waits.measure_produce(name, self._transactional, response, presence)
         self._sender.submit(self._delivery)
         for leader_id in self._is_remote:
             self._hold_if_over(self._router.budget(leader_id))

@@ -9,8 +9,6 @@ from kio.schema.describe_transactions.v0 import request as kafka_request
 from kio.schema.describe_transactions.v0.response import DescribeTransactionsResponse, TopicData, TransactionState
 from kio.static.primitive import i16, i32, i64
 
-__all__ = ["DescribeTransactionsRequest", "DescribeTransactionsResponse", "TopicData", "TransactionState"]
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DescribeTransactionsRequest(kafka_request.DescribeTransactionsRequest):
