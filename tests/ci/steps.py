@@ -82,6 +82,7 @@ _SECONDS = {
     "interop": 50,
     "interop/go_clients": 100,
     "interop/java_clients": 270,
+    "interop/java_streams_backlog": 135,
     "interop/node_clients": 100,
 }
 """Approximate durations on two fast cores, by a step's name or its beginning. They decide whether a step still

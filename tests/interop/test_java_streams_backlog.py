@@ -43,5 +43,4 @@ def test_streams_copies_a_backlog_exactly_once(java, tmp_path, monkeypatch):
         for level in ("read_committed", "read_uncommitted"):
             assert [record.key() for record in whole_log(cluster.bootstrap, "copy", [0], isolation_level=level)] == KEYS
         assert not recent_timeouts(Cluster.of(cluster.bootstrap, 30, None), 600)
-    print("DUR", durations_ms)
     assert max(durations_ms) > STREAMS_TIMEOUT_MS, "no transaction was long enough to need an extension"
