@@ -5,6 +5,7 @@
 - ``topic_tables`` commits to a topic's main table, in one of the ``modes``, and to its table of rejected records.
 - ``upserts`` is the mode that keeps the latest row of each key.
 - ``maintenance`` deletes and merges files.
+- ``bounds`` keeps the column bounds of new files true, and ``manifest_repair`` those of existing files.
 - ``topic_table`` wraps one Iceberg table and tracks the offsets that it has reached.
 - ``columns`` converts records to rows.
 - ``stored_schemas`` reads the built-in schema registry's schemas from the bucket.

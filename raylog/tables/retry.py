@@ -27,7 +27,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 from pyiceberg.expressions import And, GreaterThanOrEqual, LessThanOrEqual
-from pyiceberg.io.pyarrow import _dataframe_to_data_files, _read_all_delete_files
+from pyiceberg.io.pyarrow import _read_all_delete_files
 
 from raylog.model.errors import RetryError
 from raylog.tables.portions import Job, RowWriter, Written
@@ -223,11 +223,11 @@ class _RejectedFiles:
                     batches, start, size = [], end, 0
 
     def replace(self, old: Sequence["FileScanTask"], portions: Iterable[pa.Table], *, are_tried: bool = False) -> None:
-        table = self.rejected.table
+        target = self.rejected.target
         new = []
         for rows in filter(len, portions):
             name = UUID(self._mark + str(uuid4())[len(self._mark) :]) if are_tried else None
-            new += _dataframe_to_data_files(table.metadata, rows, table.io, name)
+            new += target.write(rows, name)
         with self.rejected.committing({}) as change, change.update_snapshot().overwrite() as swap:
             for file in new:
                 swap.append_data_file(file)

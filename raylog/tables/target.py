@@ -4,6 +4,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import Any, Final
+from uuid import UUID
 
 import pyarrow as pa
 from pyiceberg.io import FileIO
@@ -13,6 +14,7 @@ from pyiceberg.schema import Schema
 from pyiceberg.table import Table
 from pyiceberg.table.metadata import TableMetadata
 
+from raylog.tables.bounds import drop_partial_bounds
 from raylog.tables.changes import ROW_KEY
 from raylog.tables.layout import Layout
 from raylog.tables.null_collections import keep_null_collections
@@ -52,15 +54,18 @@ class Target:
         evolve(change, layout)
         return replace(self, metadata=change.table_metadata)
 
-    def write(self, rows: pa.Table) -> list[DataFile]:
-        """Write rows to new data files, without committing them."""
+    def write(self, rows: pa.Table, name: UUID | None = None) -> list[DataFile]:
+        """Write rows to new data files, without committing them. Their names contain ``name``, if it is given."""
         if not len(rows):
             return []
         present = set(rows.column_names)
         for field in self.metadata.schema().as_arrow():
             if field.name not in present:  # the table may be partitioned by it
                 rows = rows.append_column(field.name, pa.nulls(len(rows), field.type))
-        return list(_dataframe_to_data_files(self.metadata, rows, self.io))
+        files = list(_dataframe_to_data_files(self.metadata, rows, self.io, name))
+        for file in files:
+            drop_partial_bounds(self.io, file)
+        return files
 
     def check(self) -> None:
         """Write and delete a row of nulls. If this raises too, a failed write was not caused by a record."""

@@ -29,7 +29,7 @@ from pyiceberg.exceptions import (
 )
 from pyiceberg.expressions import GreaterThanOrEqual
 from pyiceberg.table.snapshots import Operation, Summary
-from pyiceberg.table.update import AddSnapshotUpdate, RemoveSnapshotsUpdate
+from pyiceberg.table.update import AddSnapshotUpdate, RemoveSnapshotsUpdate, SetPropertiesUpdate
 
 from raylog.model.errors import InvalidError, RetryError
 from raylog.model.ids import TopicId
@@ -46,6 +46,8 @@ Identifier = tuple[str, ...]
 MERGE: Final = {"raylog.merge": "true"}
 """The snapshot properties of an overwrite that changes no rows."""
 TIDIED: Final = "raylog.tidied-ms"
+BOUNDS_CHECKED: Final = "raylog.bounds-checked"
+"""The sequence number of the last snapshot whose column bounds are known to be true."""
 _PARTITIONING: Final = "raylog.partitioning"
 """The time unit that was last applied to the partition spec. Any other partition field is the user's."""
 _TIME_UNITS: Final = ("hour", "day", "month", "year")
@@ -286,6 +288,12 @@ class TopicTable:
         }
 
 
+def has_checked_bounds(table: "Table") -> bool:
+    """Return whether the column bounds of all current files are known to be true."""
+    current = table.current_snapshot()
+    return current is None or table.properties.get(BOUNDS_CHECKED) == str(current.sequence_number or 0)
+
+
 def _append(change: "Transaction", files: Iterable["DataFile"]) -> None:
     with change._append_snapshot_producer({}) as snapshot:
         for file in files:
@@ -296,7 +304,8 @@ class _NoRetryCatalog:
     """Wraps a pyiceberg catalog to change how tables are committed.
 
     A conflicting commit raises RetryError, because pyiceberg's automatic retry would duplicate records. Commits that
-    only merge files are labelled ``replace``, so that incremental readers can skip them.
+    only merge files are labelled ``replace``, so that incremental readers can skip them. A snapshot that follows a
+    checked one advances ``BOUNDS_CHECKED``, because its new files were checked when they were written.
     """
 
     def __init__(self, catalog: "Catalog") -> None:
@@ -306,8 +315,12 @@ class _NoRetryCatalog:
         return getattr(self._catalog, name)
 
     def commit_table(self, table: "Table", requirements: Any, updates: Iterable[Any]) -> Any:
+        changes = list(map(_replacing, updates))
+        added = [one.snapshot for one in changes if isinstance(one, AddSnapshotUpdate)]
+        if added and has_checked_bounds(table):
+            changes.append(SetPropertiesUpdate(updates={BOUNDS_CHECKED: str(added[-1].sequence_number or 0)}))
         try:
-            return self._catalog.commit_table(table, requirements, tuple(map(_replacing, updates)))
+            return self._catalog.commit_table(table, requirements, tuple(changes))
         except CommitFailedException as error:
             raise ConflictError(f"The table has changed since it was opened: {error}") from error
 

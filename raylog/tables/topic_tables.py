@@ -17,13 +17,14 @@ from raylog.model.settings.topic_config import TopicConfig
 from raylog.tables.catalog import Namespace
 from raylog.tables.columns import REJECTED, Columns
 from raylog.tables.maintenance import begin_if_due
+from raylog.tables.manifest_repair import repair_manifests
 from raylog.tables.modes import Appends, Mode
 from raylog.tables.portions import INFRASTRUCTURE_ERRORS, Job, LayoutChange, Written, write_records
 from raylog.tables.retry import Retry
 from raylog.tables.stored_layout import evolve
 from raylog.tables.target import Shape
 from raylog.tables.tasks import IN_PROCESS, Tasks
-from raylog.tables.topic_table import Owner, TopicTable, table_name
+from raylog.tables.topic_table import Identifier, Owner, TopicTable, table_name
 from raylog.tables.upserts import journal
 from raylog.tables.upserts.mode import Upserts, set_mode
 from raylog.values.schema_registry import SchemaRegistry
@@ -67,17 +68,17 @@ class TopicTables:
         """The shapes that this committer has given the main table."""
         self._refused: list[tuple[Shape, str]] = []
         name, first = table_name(topic), self._columns().first
-        table, place = TopicTable.find(catalog, (*namespace, name), owner)
+        table, place = self._find((*namespace, name))
         self.main = table or TopicTable.create(catalog, place, owner, first)
         self._is_behind = False
         set_mode(self.main, settings.table_mode)
         if settings.table_mode == "upsert":
-            table, place = TopicTable.find(catalog, (*namespace, name + journal.SUFFIX), owner)
+            table, place = self._find((*namespace, name + journal.SUFFIX))
             table = table or TopicTable.create(catalog, place, owner, journal.SCHEMA)
             self._mode = Upserts(settings, table, self._expects_late_changes)
         self._mode.prepare(self.main)
         self.retry = Retry(self, settings.table_retry, tasks)
-        self.rejected, self._rejected_identifier = TopicTable.find(catalog, (*namespace, name + REJECTED_SUFFIX), owner)
+        self.rejected, self._rejected_identifier = self._find((*namespace, name + REJECTED_SUFFIX))
         self._already_rejected: Mapping[int, pa.Array] = {}
         if self.rejected is not None:
             self._appends.prepare(self.rejected)
@@ -86,6 +87,12 @@ class TopicTables:
             is_ahead = any(offset > self.offsets.get(one, 0) for one, offset in self.rejected.offsets.items())
             if is_ahead and not self.main.rebase():
                 raise RetryError("Another writer has changed the table while it was being opened.")
+
+    def _find(self, identifier: Identifier) -> tuple[TopicTable | None, Identifier]:
+        table, place = TopicTable.find(self._catalog, identifier, self._owner)
+        if table is not None:
+            repair_manifests(table)  # before the key search of upserts relies on them
+        return table, place
 
     @property
     def offsets(self) -> Mapping[int, int]:

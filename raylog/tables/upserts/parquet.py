@@ -20,6 +20,7 @@ from pyiceberg.table.delete_file_index import PATH_FIELD_ID
 from pyiceberg.table.locations import load_location_provider
 
 from raylog.model.errors import InvalidError
+from raylog.tables.bounds import drop_partial_bounds
 from raylog.tables.changes import ROW_KEY
 from raylog.tables.target import Target
 
@@ -185,7 +186,9 @@ def write_beside(target: Target, file: DataFile, parts: Iterable[pa.Table]) -> l
             writer.write(pa.Table.from_batches([projected(batch, stored) for batch in part.to_batches()]))
             del part  # free it before the next one is read
             part = next(waiting, None)
-    return [_beside(file, output, DataFileContent.DATA, writer.result().to_serialized_dict())]
+    new = _beside(file, output, DataFileContent.DATA, writer.result().to_serialized_dict())
+    drop_partial_bounds(target.io, new)
+    return [new]
 
 
 def _beside(file: DataFile, output: OutputFile, content: DataFileContent, metrics: dict[str, object]) -> DataFile:

@@ -4,10 +4,10 @@ pyiceberg cannot write delete files, so this module relies on two of its private
 """
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
-from functools import lru_cache
+from functools import lru_cache, partial
 from itertools import pairwise
 from typing import Final
 from uuid import uuid4
@@ -22,6 +22,7 @@ from pyiceberg.manifest import (
     ManifestEntryStatus,
     ManifestFile,
     ManifestWriterV2,
+    write_manifest,
     write_manifest_list,
 )
 from pyiceberg.table import Table, Transaction
@@ -125,13 +126,32 @@ class Files:
         else:
             operation = Operation.DELETE
         removed = set() if operation == Operation.APPEND else delta.removed | self.obsolete_deletes(delta)
-        snapshot = _SnapshotWriter(self._metadata, self, added, removed).write(operation)
-        main = self._metadata.refs.get(MAIN_BRANCH)
-        branch = {"type": "branch", **(main.model_dump() if main else {}), "snapshot-id": snapshot.snapshot_id}
-        transaction._apply(
-            (AddSnapshotUpdate(snapshot=snapshot), SetSnapshotRefUpdate(ref_name=MAIN_BRANCH, **branch)),
-            (AssertRefSnapshotId(ref=MAIN_BRANCH, snapshot_id=snapshot.parent_snapshot_id),),
-        )
+        new = NewSnapshot(self._metadata, self.io)
+        new.add_to(transaction, operation, self._manifests(new, added, removed), self._counts(added, removed))
+
+    def _manifests(self, new: "NewSnapshot", added: Iterable[DataFile], removed: Set[str]) -> list[ManifestFile]:
+        kept = []
+        groups: dict[tuple[int, bool], list[ManifestEntry]] = defaultdict(list)
+        for file in added:
+            entry = ManifestEntry.from_args(status=ManifestEntryStatus.ADDED, data_file=file)
+            groups[file.spec_id, file.content == DataFileContent.DATA].append(entry)
+        for manifest, entries in self.entries.items():
+            if not entries:
+                continue
+            if len(self.entries) >= _MANIFESTS_MAX or any(one.data_file.file_path in removed for one in entries):
+                groups[manifest.partition_spec_id, manifest.content == ManifestContent.DATA] += entries
+            else:
+                kept.append(manifest)
+        return [new.write_manifest(spec_id, entries, removed) for (spec_id, _), entries in groups.items()] + kept
+
+    def _counts(self, added: Iterable[DataFile], removed: Set[str]) -> dict[str, str]:
+        counts, schema, specs = SnapshotSummaryCollector(), self._metadata.schema(), self._metadata.specs()
+        for file in added:
+            counts.add_file(file, schema, specs[file.spec_id])
+        for file in (entry.data_file for entries in self.entries.values() for entry in entries):
+            if file.file_path in removed:
+                counts.remove_file(file, schema, specs[file.spec_id])
+        return dict(counts.build())
 
 
 @contextmanager
@@ -194,70 +214,58 @@ class _DeleteManifestWriter(ManifestWriterV2):  # type: ignore[misc]
         return {**super()._meta, "content": "deletes"}
 
 
-class _SnapshotWriter:
-    def __init__(self, metadata: TableMetadata, files: Files, added: list[DataFile], removed: set[str]) -> None:
+class NewSnapshot:
+    """Writes the metadata files of the snapshot that follows a table's current one."""
+
+    def __init__(self, metadata: TableMetadata, io: FileIO) -> None:
         self._metadata = metadata
-        self._io = files.io
-        self._entries = files.entries
-        self._added = added
-        self._removed = removed
+        self._io = io
         self._snapshot_id = metadata.new_snapshot_id()
         self._compression = metadata.properties.get("write.avro.compression-codec", "gzip")
 
-    def write(self, operation: Operation) -> Snapshot:
-        parent_id, number = self._metadata.current_snapshot_id, self._metadata.next_sequence_number()
-        manifests, output = self._manifests(), self._new_output(f"snap-{self._snapshot_id}")
-        with write_manifest_list(2, output, self._snapshot_id, parent_id, number, self._compression) as writer:
-            writer.add_manifests(manifests)
-        return Snapshot(
-            snapshot_id=self._snapshot_id,
-            parent_snapshot_id=parent_id,
-            sequence_number=number,
-            manifest_list=output.location,
-            summary=self._summary(operation),
-            schema_id=self._metadata.current_schema_id,
-        )
-
-    def _new_output(self, kind: str) -> OutputFile:
-        locations = load_location_provider(self._metadata.location, self._metadata.properties)
-        return self._io.new_output(locations.new_metadata_location(f"{kind}-{uuid4()}.avro"))
-
-    def _manifests(self) -> list[ManifestFile]:
-        kept = []
-        groups: dict[tuple[int, bool], list[ManifestEntry]] = defaultdict(list)
-        for file in self._added:
-            entry = ManifestEntry.from_args(status=ManifestEntryStatus.ADDED, data_file=file)
-            groups[file.spec_id, file.content == DataFileContent.DATA].append(entry)
-        for manifest, entries in self._entries.items():
-            if not entries:
-                continue
-            if len(self._entries) >= _MANIFESTS_MAX or any(one.data_file.file_path in self._removed for one in entries):
-                groups[manifest.partition_spec_id, manifest.content == ManifestContent.DATA] += entries
-            else:
-                kept.append(manifest)
-        return [self._write(spec_id, entries, is_data=is_data) for (spec_id, is_data), entries in groups.items()] + kept
-
-    def _write(self, spec_id: int, entries: Iterable[ManifestEntry], *, is_data: bool) -> ManifestFile:
-        kind = ManifestWriterV2 if is_data else _DeleteManifestWriter
+    def write_manifest(
+        self, spec_id: int, entries: Sequence[ManifestEntry], removed: Set[str] = frozenset()
+    ) -> ManifestFile:
+        """Write a manifest of either data files or delete files. An entry without a snapshot id adds its file."""
+        is_data = entries[0].data_file.content == DataFileContent.DATA
+        kind = partial(write_manifest, self._metadata.format_version) if is_data else _DeleteManifestWriter
         spec, schema = self._metadata.specs()[spec_id], self._metadata.schema()
         with kind(spec, schema, self._new_output("manifest"), self._snapshot_id, self._compression) as writer:
             for entry in entries:
                 if entry.snapshot_id is None:
                     writer.add(entry)
-                elif entry.data_file.file_path in self._removed:
+                elif entry.data_file.file_path in removed:
                     writer.delete(entry)
                 else:
                     writer.existing(entry)
         return writer.to_manifest_file()
 
-    def _summary(self, operation: Operation) -> Summary:
-        counts, schema, specs = SnapshotSummaryCollector(), self._metadata.schema(), self._metadata.specs()
-        for file in self._added:
-            counts.add_file(file, schema, specs[file.spec_id])
-        for file in (entry.data_file for entries in self._entries.values() for entry in entries):
-            if file.file_path in self._removed:
-                counts.remove_file(file, schema, specs[file.spec_id])
+    def add_to(
+        self, transaction: Transaction, operation: Operation, manifests: list[ManifestFile], counts: Mapping[str, str]
+    ) -> None:
+        """Make this the current snapshot. ``counts`` are its summary's figures for added and removed files."""
+        parent_id, number = self._metadata.current_snapshot_id, self._metadata.next_sequence_number()
+        version, output = self._metadata.format_version, self._new_output(f"snap-{self._snapshot_id}")
+        with write_manifest_list(version, output, self._snapshot_id, parent_id, number, self._compression) as writer:
+            writer.add_manifests(manifests)
         parent = self._metadata.current_snapshot()
         # pyiceberg refuses to calculate the totals of a replace snapshot.
-        totals = update_snapshot_summaries(Summary(Operation.OVERWRITE, **counts.build()), parent and parent.summary)
-        return Summary(operation, **totals.additional_properties)
+        totals = update_snapshot_summaries(Summary(Operation.OVERWRITE, **counts), parent and parent.summary)
+        snapshot = Snapshot(
+            snapshot_id=self._snapshot_id,
+            parent_snapshot_id=parent_id,
+            sequence_number=number,
+            manifest_list=output.location,
+            summary=Summary(operation, **totals.additional_properties),
+            schema_id=self._metadata.current_schema_id,
+        )
+        main = self._metadata.refs.get(MAIN_BRANCH)
+        branch = {"type": "branch", **(main.model_dump() if main else {}), "snapshot-id": self._snapshot_id}
+        transaction._apply(
+            (AddSnapshotUpdate(snapshot=snapshot), SetSnapshotRefUpdate(ref_name=MAIN_BRANCH, **branch)),
+            (AssertRefSnapshotId(ref=MAIN_BRANCH, snapshot_id=parent_id),),
+        )
+
+    def _new_output(self, kind: str) -> OutputFile:
+        locations = load_location_provider(self._metadata.location, self._metadata.properties)
+        return self._io.new_output(locations.new_metadata_location(f"{kind}-{uuid4()}.avro"))
