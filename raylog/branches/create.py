@@ -122,7 +122,7 @@ async def create_branch(
             records.append(RetentionDefaultsSet(bucket=location_of(parent.url), configs=None))
         link = ParentLink(number=begun.number, url=parent.url, keys=keys, cluster_id=source.metadata.cluster_id)
         unsure = begun.unsure if at_ms is None else unflushed.unsure
-        await _write(target, begun, begun.unsure - unsure, link, records, clock, rng)
+        await _write(target, begun, begun.unsure - unsure, link, records, kept, clock, rng)
     return Created(
         moment_ms=begun.moment_ms,
         cluster_id=cluster_id,
@@ -307,14 +307,15 @@ async def _write(
     completed: frozenset[LeaderId],
     origin: ParentLink,
     metadata: list[Record],
+    kept: Collection[Work],
     clock: Clock,
     rng: Random,
 ) -> None:
     """Write a new branch's initial objects to ``target``: the marker object that names its parent, and its logs'
     checkpoints. If this fails, delete them again.
 
-    If the snapshot may lack unflushed records, its open transactions and group offsets are repaired first.
-    ``completed`` holds the leaders whose unflushed records were added to it.
+    The snapshot's open transactions and group offsets are repaired first. ``completed`` holds the leaders whose
+    unflushed records were added to it.
     """
     try:
         await put_marker(target, origin, rng)
@@ -322,9 +323,10 @@ async def _write(
         raise InvalidError(f"Another branch is being created in {target.url}: choose another location.") from error
 
     async def write_state() -> None:
-        if begun.unsure:
-            # Even if unflushed records were added: that relied on the leaders' clocks, which may be skewed.
-            await make_consistent(begun.source, target, begun.unsure, clock, rng, completed=completed)
+        # The completed leaders remain unsure, because adding their records relied on clocks, which may be skewed.
+        await make_consistent(
+            begun.source, target, begun.unsure, clock, rng, completed=completed, keeps_links=Work.LINKS in kept
+        )
         await _write_logs(target, begun.source, metadata)
 
     # Cancelling a PUT does not recall it, so it could arrive after the rollback. An interruption waits for the writes.

@@ -1,5 +1,5 @@
 """Ends the transactions that were open when a snapshot was taken for a branch, a backup or a topic restore. They would
-otherwise hang, because no coordinator of the copy would end them."""
+otherwise stall ``read_committed`` consumers: until they time out, or for ever if no coordinator knows of them."""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -28,18 +28,24 @@ from raylog.partition.producer_state import ProducerSnapshot
 from raylog.protocol.batch import headers, list_headers
 from raylog.protocol.markers import EndMarker
 from raylog.protocol.records import Record, encode_batch, read_pairs
+from raylog.storage.in_parallel import in_parallel
 from raylog.storage.keys import segment_key
 from raylog.storage.segment import encode_segment, segment_number
 from raylog.storage.slot_format import WRITER_ID_BYTES
 from raylog.storage.stores.object_store import ObjectStore, Priority
 
 _READS_MAX: Final = 16
+_COORDINATORS_MAX: Final = 8
+"""The number of coordinators' logs that are read concurrently."""
 _PORTION_BYTES: Final = 4 << 20
+
+_Coordinator = tuple[Partition, Mapping[bytes, Transaction]]
+"""A partition of ``__transaction_state``, and its transactions by record key."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Commit:
-    """A transaction that is in PrepareCommit in a snapshot."""
+    """A transaction that is in PrepareCommit in a snapshot, or that a link's source cluster may have committed."""
 
     transaction: Transaction
     coordinator: Place
@@ -54,7 +60,7 @@ class Commit:
         a replayed batch has the time of its replay.
         """
         one = self.transaction
-        epoch = one.producer_epoch - one.raises_epoch
+        epoch = one.producer_epoch - (one.raises_epoch and one.status.is_ending)
         if place not in one.partitions or producer_epoch > epoch:
             return False
         if one.raises_epoch and producer_epoch == epoch:
@@ -72,40 +78,39 @@ async def make_consistent(
     rng: Random,
     *,
     completed: frozenset[LeaderId] = frozenset(),
+    keeps_links: bool = True,
 ) -> None:
-    """Repair the transactions and group offsets of an incomplete snapshot. ``unsure`` holds the leaders whose unflushed
-    records may be missing from it, and ``completed`` those of them whose records were added by their append times. This
-    updates the replayed state in ``source``, and writes the new records to the bucket ``target``.
+    """Repair the transactions and group offsets of a snapshot. ``unsure`` holds the leaders whose unflushed records may
+    be missing from it, and ``completed`` those of them whose records were added by their append times. This updates the
+    replayed state in ``source``, and writes the new records to the bucket ``target``.
 
-    - Open transactions are aborted and their producers fenced, unless their commit is in progress. If left open, they
-      could hang, because their coordinator may have finished them or may not know of them.
+    - Open transactions are aborted and their producers fenced, unless their commit is in progress.
     - A coordinator's producer epochs are raised to those that the partitions have seen. If it gave out such an epoch
       again, a partition would acknowledge the new producer's batches as duplicates, without writing them.
     - Committed offsets beyond a partition's log end are lowered to that end.
-    - Linked topics are not changed, because their source cluster controls them.
+    - With ``keeps_links``, linked topics and the transactions that write to them are left to their source cluster.
     """
     source.assign_moving()  # a moving partition may be a coordinator, or have open transactions
     topics, cores, ends = source.metadata.topics, [], {}
     for log in source.leaders:
         for partition, led in log.state.partitions.items():
-            if (topic := topics.get(partition.topic_id)) is not None and not topic.link:
+            if (topic := topics.get(partition.topic_id)) is not None and not (topic.link and keeps_links):
                 cores.append(led.core)
                 if log.leader_id in unsure:
                     ends[topic.name, partition.partition] = led.core.high_watermark
-    coordinators = [core for core in cores if core.topic_name == TransactionsTopic]
-    spared = await committing(source, coordinators, unsure - completed)
-    changes = {
-        core.partition: list(
-            _repaired_offsets(_place(core), await coordinator_records(source.store, core), spared, ends)
-        )
-        for core in cores
-        if core.topic_name == GroupsTopic
-    }
+    coordinators = await _read_transactions(source, (core for core in cores if core.topic_name == TransactionsTopic))
+    spared = _commits(source, coordinators, unsure - completed, keeps_links=keeps_links)
     epochs = _epochs_min(cores, spared)
-    for core in coordinators:
-        changes[core.partition] = list(
-            _producer_fences(await coordinator_records(source.store, core), epochs, clock.wall_ms())
-        )
+    changes = {
+        core.partition: list(_producer_fences(known, spared, epochs, clock.wall_ms())) for core, known in coordinators
+    }
+
+    async def repair_offsets(core: Partition) -> None:
+        log = await coordinator_records(source.store, core)
+        changes[core.partition] = list(_repaired_offsets(_place(core), log, spared, ends))
+
+    groups = [core for core in cores if core.topic_name == GroupsTopic]
+    await in_parallel(repair_offsets, groups, concurrency=_COORDINATORS_MAX)
     await end_transactions(target, cores, clock, rng, Limits(), spared=spared, changes=changes)
 
 
@@ -121,16 +126,18 @@ def _epochs_min(cores: Iterable[Partition], spared: Mapping[int, Commit]) -> dic
     return epochs
 
 
-def _producer_fences(log: Iterable[KeyValue], epochs_min: Mapping[int, int], now_ms: int) -> Iterator[KeyValue]:
-    """Yield ``__transaction_state`` records that abort the ongoing transactions in ``log`` and fence their producers,
-    as a transaction timeout would. The records also raise producer epochs to ``epochs_min``.
+def _producer_fences(
+    known: Mapping[bytes, Transaction], spared: Mapping[int, Commit], epochs_min: Mapping[int, int], now_ms: int
+) -> Iterator[KeyValue]:
+    """Yield ``__transaction_state`` records that abort the ongoing transactions in ``known`` and fence their
+    producers, as a transaction timeout would. The records also raise producer epochs to ``epochs_min``.
 
     Repairing a snapshot aborts these transactions' records in the data partitions. Without fencing, a producer could
-    reconnect and commit the remainder of its transaction. A transaction is skipped if a link's source cluster decides
-    its outcome.
+    reconnect and commit the remainder of its transaction. A transaction is skipped if it is left to a link's source
+    cluster.
     """
-    for key, transaction in _transactions(log):
-        if transaction.is_decided_by_source:
+    for key, transaction in known.items():
+        if transaction.is_decided_by_source and transaction.producer_id in spared:
             continue
         fenced = transaction
         if fenced.status is Status.ONGOING:
@@ -141,19 +148,24 @@ def _producer_fences(log: Iterable[KeyValue], epochs_min: Mapping[int, int], now
             yield KeyValue(key, transaction_records.encode_value(fenced))
 
 
-def _transactions(log: Iterable[KeyValue]) -> Iterator[tuple[bytes, Transaction]]:
-    for key, value in dict(log).items():
-        if value is not None and transaction_records.decode_key(key):
-            yield key, transaction_records.decode_value(value)
+async def _read_transactions(source: Source, cores: Iterable[Partition]) -> list[_Coordinator]:
+    async def read(core: Partition) -> _Coordinator:
+        return core, {
+            key: transaction_records.decode_value(value)
+            for key, value in dict(await coordinator_records(source.store, core)).items()
+            if value is not None and transaction_records.decode_key(key)
+        }
+
+    return await in_parallel(read, list(cores), concurrency=_COORDINATORS_MAX)
 
 
 def _repaired_offsets(
     coordinator: Place, log: Iterable[KeyValue], spared: Mapping[int, Commit], ends: Mapping[tuple[str, int], int]
 ) -> Iterator[KeyValue]:
-    """Yield ``__consumer_offsets`` records that repair the group offsets in a snapshot that may lack unflushed records.
+    """Yield ``__consumer_offsets`` records that repair the group offsets in a snapshot.
 
     An offset beyond its partition's log end offset, given in ``ends``, is lowered to that end. Pending transactional
-    offsets are deleted, except those of the transactions in ``spared``, whose commits are in progress.
+    offsets are deleted, except those of the transactions in ``spared``.
     """
     groups = LiveGroups()
     for record in log:
@@ -242,6 +254,12 @@ async def committing(
 ) -> dict[int, Commit]:
     """Return the transactions in PrepareCommit in the given ``__transaction_state`` partitions, by producer id.
     ``unsure`` holds the leaders whose unflushed records may be missing from ``source``."""
+    return _commits(source, await _read_transactions(source, coordinators), unsure, keeps_links=False)
+
+
+def _commits(
+    source: Source, coordinators: Iterable[_Coordinator], unsure: frozenset[LeaderId], *, keeps_links: bool
+) -> dict[int, Commit]:
     incomplete = frozenset(
         Place(topic.name, number)
         for topic in source.metadata.topics.values()
@@ -250,9 +268,9 @@ async def committing(
     )
     return {
         one.producer_id: Commit(transaction=one, coordinator=_place(core), incomplete=incomplete)
-        for core in coordinators
-        for _, one in _transactions(await coordinator_records(source.store, core))
-        if one.status is Status.PREPARE_COMMIT
+        for core, known in coordinators
+        for one in known.values()
+        if one.status is Status.PREPARE_COMMIT or (keeps_links and one.is_decided_by_source)
     }
 
 

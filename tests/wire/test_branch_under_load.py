@@ -10,7 +10,6 @@ from dataclasses import replace
 from random import Random
 
 import pytest
-from confluent_kafka import Producer
 
 from raylog.backup.copy import copy_and_check
 from raylog.branches.create import create_branch
@@ -223,11 +222,6 @@ def test_both_clusters_have_all_that_they_must_and_the_branch_nothing_later(make
 
         branch = make_cluster(tmp_path / "other", store_url=url, wal={wal: "object:"}, **options)
         place = Place(branch.bootstrap)
-        # As its application does when it starts there. This aborts the transaction that was open.
-        successor = Producer(
-            {"bootstrap.servers": branch.bootstrap, "log_level": 0, "transactional.id": "raylog-lab-load-1-producer-0"}
-        )
-        successor.init_transactions(_PATIENCE_S)
         read_all(place, at_once, PARTS, _PATIENCE_S)
         with Collector(url), loaded(place, second, "-again"):
             pass

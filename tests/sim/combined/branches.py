@@ -2,11 +2,15 @@
 
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from random import Random
 
 from raylog.branches.create import create_branch
 from raylog.branches.detach import detach_branch
 from raylog.branches.manage import delete_branch, release_branch
+from raylog.bucket.open_transactions import committing
+from raylog.bucket.source import Source
 from raylog.model.errors import InvalidError
+from raylog.model.routing import TransactionsTopic
 from raylog.storage.keys import METADATA_PREFIX
 from raylog.storage.stores.branch_store import BranchStore
 from tests.sim.combined.environment import Environment, Violation
@@ -55,6 +59,7 @@ async def create(estate: Estate, parent: Site, bucket: Place, moment: Moment | N
             raise Violation(f"a promised branch of {parent} is refused: {error}") from error
         env.trace.event("no-branch", error)
         return None
+    await _check_no_open_transaction(env, bucket)
     site = Site(env, bucket, parent, Bond.BRANCH)
     if moment is None:
         site.inherit(parent.topics, fork_since(parent, began_s, created.unsure))
@@ -66,6 +71,22 @@ async def create(estate: Estate, parent: Site, bucket: Place, moment: Moment | N
         site.fork.is_atomic = False
     env.trace.event("branched", f"{site} from {parent}: {site.fork}")
     return site
+
+
+async def _check_no_open_transaction(env: Environment, bucket: Place) -> None:
+    """Only commits in progress may be open in a new branch. This reads the bucket, because the workload's producer
+    would end its predecessor's transaction before a consumer stalls."""
+
+    async def without_faults(url: str) -> BranchStore:
+        return BranchStore(env.places.buckets[url].objects, without_faults)
+
+    source = Source(await without_faults(bucket.url), clock=env.clock, rng=Random(env.seed), limits=env.limits.log)
+    await source.refresh()
+    cores = [core for one in source.metadata.topics.values() for _, core in source.partitions(one) if core is not None]
+    commits = await committing(source, [core for core in cores if core.topic_name == TransactionsTopic], frozenset())
+    for core in cores:
+        if any(one.transaction_first_offset >= 0 and one.producer_id not in commits for one in core.producers()):
+            raise Violation(f"a new branch has an open transaction in {core.topic_name}-{core.partition.partition}")
 
 
 async def detach(estate: Estate, site: Site) -> None:

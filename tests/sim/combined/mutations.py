@@ -7,7 +7,7 @@ from unittest.mock import patch
 
 from raylog.backup import copy, first_start, objects
 from raylog.backup.target import Target
-from raylog.branches import deleted_topic, detach, manage, unflushed
+from raylog.branches import create, deleted_topic, detach, manage, unflushed
 from raylog.bucket import parent_link
 from raylog.bucket.source import Source
 from raylog.controller.admin import inherited_retention, past_topics
@@ -182,9 +182,23 @@ def a_restore_finds_moving_partitions() -> Iterator[None]:
     yield from _patched((deleted_topic._Search, "_find_unled", _resolves_to(None)))
 
 
-@mutation(anomaly=f"is partial|{_DAMAGE}", combined=True, directed="combined/moving_coordinator")
+@mutation(
+    anomaly=f"is partial|has an open transaction|{_DAMAGE}", combined=True, directed="combined/moving_coordinator"
+)
 def a_branch_reads_moving_coordinators() -> Iterator[None]:
     yield from _patched((Source, "assign_moving", _returns(None)))
+
+
+@mutation(anomaly="has an open transaction", combined=True)
+def a_complete_branch_aborts_open_transactions() -> Iterator[None]:
+    """Only a snapshot that may lack unflushed records is repaired."""
+    make_consistent = create.make_consistent
+
+    async def if_unsure(source: Source, target: Any, unsure: Any, *tools: Any, **options: Any) -> None:
+        if unsure:
+            await make_consistent(source, target, unsure, *tools, **options)
+
+    yield from _patched((create, "make_consistent", if_unsure))
 
 
 @mutation(anomaly="stalls", combined=True, directed="combined/idle_coordinator")
