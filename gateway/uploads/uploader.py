@@ -32,6 +32,7 @@ from raylog.model.runtime.tasks import wait_and_discard
 from raylog.model.settings.broker_config import BrokerConfig
 from raylog.model.settings.topic_config import ProducePath
 from raylog.model.settings.zone_prices import zone_prices
+from raylog.storage.batch_window import SMALL_OBJECT_BYTES
 from raylog.storage.flush_pace import Trigger, UploadPace
 from raylog.storage.reference import as_last, as_urgent, encode_reference
 from raylog.storage.upload import UploadBatch
@@ -159,6 +160,9 @@ class Uploader:
         upload.entries[references] = entry
         upload.may_leave_early |= may_leave_early
         upload.size_bytes += entry.size_bytes
+        if may_leave_early and upload.size_bytes < SMALL_OBJECT_BYTES:
+            for _, batch in batches:
+                self._pace.add_small((batch.records,), batch.header.attributes)
         if self._timer is None:
             self._timer = self._loop.call_soon(self._tick)
         elif upload.size_bytes >= min(self._max_bytes, self._pace.recheck_at_bytes):

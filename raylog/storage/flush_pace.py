@@ -10,8 +10,8 @@ first entry. With an object WAL, producers wait for the PUT, and every PUT costs
    immediately, which serves an occasional record, a transaction or a group's rebalance. Where PUTs are free, the
    savings never run out, and a producer that sends one full batch at a time is exempt from rule 4.
 3. **Blocked producers.** An object that holds everything that its producers can send without a response
-   (``send_window``) is flushed immediately, outside the budget. For an upload, the gateway passes this finding on to
-   the leaders, as an *urgent* reference.
+   (``send_window``, or ``batch_window`` for a small object) is flushed immediately, outside the budget. For an upload,
+   the gateway passes this finding on to the leaders, as an *urgent* reference.
 4. **Spacing.** Flushes by rules 2 and 3 are a sixth of the interval apart, and urgent ones half of it. A new leader's
    first slot waits for a tenth, because the clients that were waiting for that leader all arrive together.
 5. **Size.** A full object is flushed immediately.
@@ -21,9 +21,12 @@ The callers apply the last two rules and the first slot's wait.
 """
 
 import math
+from collections.abc import Sequence
 from enum import Enum, auto
 from typing import Final
 
+from raylog.model.runtime.buffers import Buffer
+from raylog.storage.batch_window import FULL_BATCH_BYTES_MIN, BatchWindow
 from raylog.storage.send_window import SendWindow
 from raylog.storage.upload_rounds import UploadRounds
 from raylog.storage.wals.wal import FlushPolicy
@@ -41,8 +44,6 @@ _UPLOAD_FILL: Final = 1 / 3
 lingers, and steadily sends two requests per interval. Those are over a third of the interval apart."""
 _LOW_THROUGHPUT_FILL_S: Final = 4.0
 """Throughput is low if it takes this long to reach ``max_bytes``: by default, below 2 MiB/s."""
-_FULL_BATCH_BYTES_MIN: Final = 8 * 1024
-"""Half the default batch size of kafka-python and aiokafka."""
 
 
 class Trigger(Enum):
@@ -61,6 +62,7 @@ class _Pace:
         self._interval_s = policy.interval_ms / 1000
         self._low_bytes_per_s = policy.max_bytes / _LOW_THROUGHPUT_FILL_S
         self._window = SendWindow(self._interval_s, policy.early_bytes, fill * self._interval_s)
+        self._batch_window = BatchWindow(self._interval_s, policy.early_bytes)
         self._spent_until_s = -math.inf
         """The time up to which the budget has been spent. Any time since then is savings."""
         self._last_bytes = 0
@@ -70,6 +72,11 @@ class _Pace:
         self.last_cut_s = -math.inf
         self.recheck_at_bytes = math.inf
         """Call ``due_at_s`` again when this many bytes are buffered, because the flush may then be due earlier."""
+
+    def add_small(self, parts: Sequence[Buffer], attributes: int) -> None:
+        """Note a batch that leaves the buffer below ``SMALL_OBJECT_BYTES``, and update ``recheck_at_bytes``."""
+        if not self._policy.has_free_puts and self._batch_window.add(parts, attributes):
+            self.recheck_at_bytes = 0.0
 
     def _schedule(
         self,
@@ -86,14 +93,19 @@ class _Pace:
         complete_at_s = window.complete_at_s(
             now_s, first_entry_s=first_entry_s, waiting_bytes=waiting_bytes, in_flight_bytes=in_flight_bytes
         )
+        may_be_early = spends_savings and not window.should_keep_filling(now_s, waiting_bytes)
+        if may_be_early:
+            complete_at_s = self._batch_window.complete_at_s(
+                now_s, waiting_bytes=waiting_bytes, in_flight_bytes=in_flight_bytes
+            )
         self.recheck_at_bytes = window.complete_bytes_min if waiting_bytes < window.complete_bytes_min else math.inf
         self._has_overlapped |= in_flight_bytes > 0
         has_savings = self._policy.has_free_puts or self._spent_until_s <= first_entry_s
         self._due = regular_s, Trigger.INTERVAL
         if complete_at_s is not None:
             self._due = max(spaced_s, complete_at_s), Trigger.BLOCKED
-        elif spends_savings and has_savings and not window.should_keep_filling(now_s, waiting_bytes):
-            if self._policy.has_free_puts and waiting_bytes >= _FULL_BATCH_BYTES_MIN and not self._has_overlapped:
+        elif may_be_early and has_savings and not self._batch_window.should_keep_filling(now_s, waiting_bytes):
+            if self._policy.has_free_puts and waiting_bytes >= FULL_BATCH_BYTES_MIN and not self._has_overlapped:
                 spaced_s = self.last_cut_s
             # Batches arrive in bursts, so the previous object's size also counts as throughput.
             early_s = max(spaced_s, self.last_cut_s + max(waiting_bytes, self._last_bytes) / self._low_bytes_per_s)
@@ -107,6 +119,7 @@ class _Pace:
         is_blocked = trigger is Trigger.BLOCKED
         if self.last_cut_s > -math.inf:  # a first upload spans only part of an interval, so it understates the load
             self._window.cut(now_s, first_entry_s=first_entry_s, size_bytes=size_bytes, is_complete=is_blocked)
+        self._batch_window.cut(now_s, size_bytes=size_bytes, is_complete=is_blocked)
         if not is_blocked:
             # An aligned flush may borrow from the next interval. A forced one leaves no debt.
             limit_s = now_s + self._interval_s * (2 if trigger is Trigger.INTERVAL else 1)

@@ -75,6 +75,8 @@ class Flusher:
         self._buffer = buffer
         self._usual_policy = self._policy = policy
         self._pace = FlushPace(policy)
+        if policy.immediate:
+            buffer.on_small = lambda batch: self._pace.add_small(batch.parts, batch.attributes)
         self._gather_s = gather_s
         self._in_flight_max = in_flight_max
         self._clock = clock

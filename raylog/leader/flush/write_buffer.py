@@ -18,6 +18,7 @@ from raylog.leader.flush.slot_draft import PartitionRuns, Run, SlotDraft
 from raylog.model.ids import LeaderEpoch, Lsn, ProducerId, TopicPartition
 from raylog.model.runtime.buffers import Buffer
 from raylog.partition.outcomes import PlacedBatch
+from raylog.storage.batch_window import SMALL_OBJECT_BYTES
 from raylog.storage.data_object import IndexRow, ProducerRow, SlotMeta
 from raylog.storage.slot_events import SlotEvent, TransactionsChanged
 from raylog.storage.slot_format import RECORD_BYTES
@@ -97,6 +98,8 @@ class WriteBuffer:
         self.before_adding: Callable[..., None] | None = None
         """A hook with which a snapshot closes the current slot on time. It is called before anything is added to the
         buffer, and may close the slot unless it is called with ``is_event=True``, for a metadata event."""
+        self.on_small: Callable[[PlacedBatch], None] | None = None
+        """A hook for each batch that leaves ``size_bytes`` below ``SMALL_OBJECT_BYTES``, unless it is in an upload."""
 
     @property
     def has_events(self) -> bool:
@@ -179,6 +182,9 @@ class WriteBuffer:
             self.held_bytes += size_bytes
         draft.size_bytes += size_bytes
         draft.last_lsn = self._last_lsn = lsn
+        if self.size_bytes < SMALL_OBJECT_BYTES and size_bytes and self.on_small is not None:
+            for batch in batches:
+                self.on_small(batch)
 
     @property
     def last_lsn(self) -> Lsn:

@@ -36,7 +36,7 @@ class FlushPolicy:
     immediate: bool
     early_bytes: int = 32 << 10
     """With ``immediate``, a buffer of at least this size is flushed early if its producers are all waiting for
-    responses."""
+    responses. A full batch counts as 32 KiB in a buffer that is smaller than that."""
     upload_bytes_max: int = 16 << 20
     """The size at which gateways start another upload. By default it exceeds ``max_bytes``, because with three zones a
     node uploads twice as much as it writes to slots."""

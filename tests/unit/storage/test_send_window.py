@@ -11,6 +11,7 @@ from random import Random
 
 import pytest
 
+from raylog.storage.batch_window import SMALL_OBJECT_BYTES
 from raylog.storage.flush_pace import FlushPace
 from raylog.storage.wals.wal import FlushPolicy
 
@@ -94,6 +95,8 @@ class Run:
         if not self._waiting:
             self._first_entry_s = self._now_s
         self._waiting.append(number)
+        if self._bytes(self._waiting) < SMALL_OBJECT_BYTES:
+            self._pace.add_small((bytes(self._producers[number].request_bytes),), 0)
         self._look()
         self._send(number)
 
@@ -143,11 +146,22 @@ class Run:
         ([JAVA_12_PARTITIONS], 2.4),
         ([JAVA_1_PARTITION], 2.8),
         ([Producer(request_bytes=MIB // 4, under_way_max=1)], 2.8),
+        ([Producer(request_bytes=9000, under_way_max=1)], 2.8),
+        ([Producer(request_bytes=9000, under_way_max=1)] * 3, 2.8),
         ([JAVA_1_PARTITION] * 10, 2.4),
         ([JAVA_12_PARTITIONS, Producer(request_bytes=16 * KIB, every_s=0.01, away_s=0.05)], 2.0),
         ([JAVA_1_PARTITION] + [Producer(request_bytes=16 * KIB, from_s=10.0)] * 5, 2.4),
     ],
-    ids=["12 partitions", "1 partition", "one request", "10 producers", "near and far", "more come"],
+    ids=[
+        "12 partitions",
+        "1 partition",
+        "one request",
+        "1 batch",
+        "3 batches",
+        "10 producers",
+        "near and far",
+        "more come",
+    ],
 )
 def test_a_producer_with_a_full_send_window_does_not_wait_for_the_interval(
     producers: list[Producer], faster: float
@@ -164,6 +178,12 @@ def test_producers_that_never_block_cause_no_extra_slots(request_bytes: int) -> 
     steady = [Producer(request_bytes=request_bytes, under_way_max=1 << 30, every_s=every_s) for every_s in (0.02, 0.05)]
     held = Run(*steady, early_bytes=MAX_BYTES).outcome
     assert Run(*steady).outcome.slots <= held.slots * 1.01
+
+
+@pytest.mark.parametrize("every_s", [0.05, 0.08, 0.1])
+def test_a_lingering_producer_of_full_batches_causes_no_extra_slots(every_s: float) -> None:
+    steady = Producer(request_bytes=8 * KIB, under_way_max=1 << 30, every_s=every_s)
+    assert Run(steady).outcome.slots <= Run(steady, early_bytes=MAX_BYTES).outcome.slots * 1.03
 
 
 def test_single_records_cost_no_more_puts_though_their_producers_wait() -> None:
@@ -192,7 +212,7 @@ def test_no_earlier_load_slows_down_a_later_burst(seed, put_s):
 
 
 @pytest.mark.parametrize(
-    ("has_free_puts", "request_bytes", "slots_per_s"), [(True, 100, 24), (True, 16 * KIB, 90), (False, 16 * KIB, 4)]
+    ("has_free_puts", "request_bytes", "slots_per_s"), [(True, 100, 24), (True, 16 * KIB, 90), (False, 4 * KIB, 4)]
 )
 def test_one_request_at_a_time_waits_for_the_budget_only_if_puts_cost_money(has_free_puts, request_bytes, slots_per_s):
     run = Run(Producer(request_bytes=request_bytes, under_way_max=1), has_free_puts=has_free_puts, put_s=0.01)
