@@ -11,8 +11,8 @@ from bench import frame, report
 from bench.client_settings.programs import PROGRAMS, Settings, missing_tools
 from bench.measures import topic_of
 from bench.servers import RaylogServer, Server
+from raylog.storage.flush_pace import SAVED_S_MAX
 
-_PARTITIONS: Final = 12
 _MIB: Final = 1 << 20
 
 
@@ -21,6 +21,13 @@ class _Case(NamedTuple):
     words: str
     """The settings as the table shows them."""
     settings: Settings
+    partitions: int = 12
+    warm_up_s: float = 3.0
+
+
+def _one_partition(library: str) -> _Case:
+    """Return a case whose low rate lets the leader spend its saved PUTs. The warm-up outlasts them."""
+    return _Case(library, "default settings, one partition", {}, partitions=1, warm_up_s=2 * SAVED_S_MAX)
 
 
 _LARGE: Final = {"batch.size": str(_MIB), "linger.ms": "100"}
@@ -42,8 +49,10 @@ _CASES: Final = (
     _Case("kafkajs", "100 messages in each `send()`, one after the other", {"messagesPerSend": 100, "sendsAtOnce": 1}),
     _Case("kafkajs", "1,000 messages in each `send()`, 5 at once", {"messagesPerSend": 1000, "sendsAtOnce": 5}),
     _Case("aiokafka", "default settings", {}),
+    _one_partition("aiokafka"),
     _Case("aiokafka", "`max_batch_size=262144`", {"max_batch_size": 256 << 10}),
     _Case("kafka-python", "default settings", {}),
+    _one_partition("kafka-python"),
     _Case("kafka-python", "`batch_size=1000000` `linger_ms=100`", {"batch_size": 1_000_000, "linger_ms": 100}),
 )
 
@@ -88,8 +97,8 @@ def client_settings(
 
 def _measure(server: Server, case: _Case, seconds: float) -> float:
     program, _ = PROGRAMS[case.library]
-    with topic_of(server, _PARTITIONS) as topic:
-        return program(server.bootstrap, topic, _PARTITIONS, case.settings, seconds)
+    with topic_of(server, case.partitions) as topic:
+        return program(server.bootstrap, topic, case.partitions, case.settings, case.warm_up_s, seconds)
 
 
 def _matching(names: list[str], only: list[str] | None) -> list[str]:

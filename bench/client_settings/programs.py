@@ -20,15 +20,16 @@ _INTEROP: Final = _HERE.parent.parent / "tests" / "interop"
 _BUILD_S_MAX: Final = 600
 _RUN_S_MAX: Final = 120
 RECORD_BYTES: Final = 1000
-_WARM_UP_S: Final = 3.0
 
 Settings = Mapping[str, Any]
-Program = Callable[[str, str, int, Settings, float], float]
+Program = Callable[[str, str, int, Settings, float, float], float]
 """Runs a producer and returns the acknowledged bytes per second. The arguments are the server's address, the topic, its
-partition count, the client's settings and the duration in seconds. Raises ServerError."""
+partition count, the client's settings and the seconds to warm up and to measure. Raises ServerError."""
 
 
-def _java(bootstrap: str, topic: str, _partitions: int, settings: Settings, _seconds: float) -> float:
+def _java(
+    bootstrap: str, topic: str, _partitions: int, settings: Settings, _warm_up_s: float, _seconds: float
+) -> float:
     return (
         java_tools.produce(bootstrap, topic, record_bytes=RECORD_BYTES, settings=settings).records_per_s * RECORD_BYTES
     )
@@ -38,13 +39,13 @@ def _json_program(command: Callable[[], Sequence[str]], environment: Mapping[str
     """Wrap a command that takes its arguments as JSON, and prints the acknowledged record count and the elapsed
     seconds."""
 
-    def run(bootstrap: str, topic: str, partitions: int, settings: Settings, seconds: float) -> float:
+    def run(bootstrap: str, topic: str, partitions: int, settings: Settings, warm_up_s: float, seconds: float) -> float:
         arguments = {
             "bootstrap": bootstrap,
             "topic": topic,
             "partitions": partitions,
             "record_bytes": RECORD_BYTES,
-            "warm_up_s": _WARM_UP_S,
+            "warm_up_s": warm_up_s,
             "seconds": seconds,
             "settings": settings,
         }
