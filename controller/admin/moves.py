@@ -7,10 +7,11 @@ redirected. Afterwards, the target must adopt the partition before it can move a
 """
 
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 
 from kio.schema.errors import ErrorCode
 
-from raylog.controller.admin.topics import Refused, as_record, check_replicas, newly_assigned
+from raylog.controller.admin.topics import Refused, as_record, check_replicas
 from raylog.controller.metadata.entities import LeaderState, PartitionState, TopicState
 from raylog.controller.metadata.records import (
     Departure,
@@ -40,9 +41,8 @@ def move_partitions(state: MetadataState, moves: Sequence[Move]) -> tuple[tuple[
                 check_replicas(state, move.replicas)
             topic = _topic_of(state, move)
             destinations += _destination(state, topic, move, loads)
-            if move.replicas:
-                factor, present = topic.replication_factor, topic.partitions[move.partition].replicas
-                assigned += newly_assigned(topic.topic_id, move.partition, move.replicas, factor, present)
+            if move.replicas and move.replicas != topic.partitions[move.partition].replicas:
+                assigned.append(ReplicaList(topic.topic_id, move.partition, move.replicas))
         except Refused as refusal:
             code, message = refusal.code, str(refusal)
         results.append(
@@ -116,14 +116,14 @@ def _target(
 ) -> LeaderId:
     if move.to_leader is not None:
         return _named(state, topic, present, move.to_leader, loads)
+    home = state.leaders[present.leader_id]
+    if move.replicas:
+        for broker_id in move.replicas:
+            with suppress(Refused):
+                return _on_broker(state, home, topic, broker_id, loads)
+        return present.leader_id  # Kafka's tools cannot know that some brokers have no leaders, only gateways
     if move.to_broker is not None:
-        refusals = []
-        for broker_id in move.replicas or (move.to_broker,):  # some brokers have no leaders, only gateways
-            try:
-                return _on_broker(state, state.leaders[present.leader_id], topic, broker_id, loads)
-            except Refused as refusal:
-                refusals.append(refusal)
-        raise refusals[0]
+        return _on_broker(state, home, topic, move.to_broker, loads)
     if present.moving_to is None:
         raise Refused(
             ErrorCode.no_reassignment_in_progress, "The partition is not moving, or has left its leader already."

@@ -96,18 +96,6 @@ def check_replicas(state: MetadataState, replicas: Sequence[BrokerId]) -> None:
         raise _refused(f"the broker {repeated} more than once")
 
 
-def newly_assigned(
-    topic_id: TopicId, number: int, replicas: Replicas, replication_factor: int, present: Replicas = ()
-) -> list[ReplicaList]:
-    """Return the change to store when a client assigns a partition's replicas manually.
-
-    The list has one entry, or is empty if the stored assignment (``present``) needs no change. If the replication
-    factor is 1 and the client names a single replica, any manual assignment is cleared instead.
-    """
-    named = () if len(replicas) == replication_factor == 1 else replicas
-    return [] if named == present else [ReplicaList(topic_id, number, named)]
-
-
 def as_record(assigned: Sequence[ReplicaList]) -> tuple[Record, ...]:
     return (ReplicasAssigned(assigned=tuple(assigned)),) if assigned else ()
 
@@ -154,12 +142,7 @@ def create_topic(
         replication_factor=factor,
         link=link,
     )
-    assigned = [
-        each
-        for number, replicas in sorted(topic.assignments.items())
-        if not internal
-        for each in newly_assigned(topic_id, number, replicas, factor)
-    ]
+    assigned = [] if internal else [ReplicaList(topic_id, *each) for each in sorted(topic.assignments.items())]
     result = TopicResult(
         name=topic.name, topic_id=topic_id, partitions=count, configs=configs, replication_factor=factor
     )
@@ -181,7 +164,7 @@ def add_partitions(
     state: MetadataState, rules: ClusterRules, name: str, total: int, assignments: Sequence[Replicas] | None = None
 ) -> Decision[TopicResult]:
     """Return the metadata records that grow a topic to ``total`` partitions, and the result for the client.
-    ``assignments`` lists the replicas of each new partition, and defaults to those of partition 0.
+    ``assignments`` lists the replicas of each new partition. By default, each has as many as partition 0.
 
     Raises Refused if the request is invalid, for example if ``total`` is not an increase.
     """
@@ -198,7 +181,9 @@ def add_partitions(
             f"The topic '{name}' currently has {present} partition(s); {total} would not be an increase.",
         )
     _check_partition_count(rules, total)
-    lists = [topic.partitions[0].replicas] * (total - present) if assignments is None else assignments
+    first = topic.partitions[0].replicas
+    default = () if len(first) == topic.replication_factor else first
+    lists = [default] * (total - present) if assignments is None else assignments
     if len(lists) != total - present:
         raise Refused(
             ErrorCode.invalid_replica_assignment,
@@ -213,9 +198,7 @@ def add_partitions(
     placement = place(state, rules, state.wal_class(topic), total - present, dedicated=dedicated, own=own)
     added = PartitionsAdded(topic_id=topic.topic_id, leaders=placement.leaders)
     assigned = [
-        each
-        for number, replicas in enumerate(lists, start=present)
-        for each in newly_assigned(topic.topic_id, number, replicas, topic.replication_factor)
+        ReplicaList(topic.topic_id, number, replicas) for number, replicas in enumerate(lists, present) if replicas
     ]
     result = TopicResult(name=name, topic_id=topic.topic_id, partitions=total, configs=topic.configs)
     return Decision((*placement.added, added, *as_record(assigned)), result)

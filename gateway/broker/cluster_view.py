@@ -13,8 +13,10 @@ Any gateway can serve any partition, so Metadata may advertise any broker as the
    broker on the leader's node again (``gateway.leaders.reach``).
 
 Metadata shows as many replicas as the user requested, because Kafka's tools check the count. All replicas are in sync.
-The advertised leader comes first, unless a user has assigned the replicas in another order. If there are fewer brokers
-than replicas, brokers are repeated, so that clients never see a nonexistent broker.
+If there are fewer brokers than replicas, brokers are repeated, so that clients never see a nonexistent broker.
+
+The advertised leader comes first, unless a user has assigned the replicas. Tools repeat an assignment until they read
+it back, so every zone sees it unchanged, even if it lacks that zone's leader. Clients route by the leader alone.
 """
 
 from collections.abc import Sequence
@@ -69,23 +71,20 @@ def in_sync_min(table: RoutingTable, topic: TopicRoute) -> int:
     return 1 if text is None else min(int(text), REPLICAS_SHOWN_MAX)
 
 
-def _replicas(routes: RouteIndex, first: BrokerId, named: Sequence[BrokerId], count: int) -> tuple[BrokerId, ...]:
+def _replicas(routes: RouteIndex, leader: BrokerId, named: Sequence[BrokerId], count: int) -> tuple[BrokerId, ...]:
     """Return the ``count`` broker ids that Metadata advertises as a partition's replicas.
 
-    The list starts with ``first``, the advertised leader. It continues with the brokers that a user has assigned
-    (``named``), if they exist, and then with other brokers. Brokers are repeated if there are too few.
-
-    If the user's assignment already contains ``first``, that broker is not moved to the front, because the user expects
-    to read back the same order.
+    The list starts with the brokers that a user has assigned (``named``), if they exist. It continues with ``leader``,
+    the advertised leader, and then with other brokers. Brokers are repeated if there are too few.
     """
-    if count == 1:
-        return (first,)
+    if count == 1 and not named:
+        return (leader,)
     live, places = routes.brokers, routes.broker_places
     own = [broker for broker in named if broker in places]
-    begin = places[first]
+    begin = places[leader]
     others = (live[(begin + step) % len(live)].broker_id for step in range(len(live)))
     each: dict[BrokerId, None] = {}
-    for broker in chain(own if first in own else (first, *own), others):
+    for broker in chain(own, others):
         each[broker] = None
         if len(each) == count:
             break

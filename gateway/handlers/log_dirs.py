@@ -4,7 +4,7 @@ from typing import Final
 
 from kio.schema.errors import ErrorCode
 
-from raylog.gateway.broker.cluster_view import broker_of
+from raylog.gateway.broker.cluster_view import broker_of, partition_view
 from raylog.gateway.context import RequestContext
 from raylog.gateway.registry import handles
 from raylog.model.errors import RetryError, StaleRouteError
@@ -30,8 +30,8 @@ async def describe_log_dirs(context: RequestContext, request: DescribeLogDirsReq
     (v5: cordoned directories, of which Raylog has none).
 
     Clients query every broker and sum the sizes, so each partition is reported only by the broker that Metadata
-    advertises as its leader. The sizes come from the leader processes. If one does not respond, its partitions are
-    omitted, as for an offline disk.
+    advertises as its leader, or by its first replica if an assignment lacks that broker. The sizes come from the leader
+    processes. If one does not respond, its partitions are omitted, as for an offline disk.
     """
     by_dir: dict[str, dict[str, list[DescribeLogDirsPartition]]] = {}
     for response in await _ask_leaders(context, request, context.head.api_version):
@@ -75,7 +75,12 @@ def _is_own(context: RequestContext, name: str, partition: int) -> bool:
     topic = context.router.topic(name)
     if topic is None or partition >= len(topic.partitions):
         return False
-    return broker_of(context.shown_routes, topic, partition, is_pinned=True) == context.shown_broker.broker_id
+    owner: int = broker_of(context.shown_routes, topic, partition, is_pinned=True)
+    if topic.partitions[partition].replicas:  # some clients ask only the replicas
+        replicas = partition_view(context.shown_routes, topic, partition, is_pinned=True).replica_nodes
+        if replicas and owner not in replicas:
+            owner = replicas[0]
+    return owner == context.shown_broker.broker_id
 
 
 _DESCRIBE_VERSION: Final = 4

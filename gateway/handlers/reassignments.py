@@ -40,7 +40,8 @@ async def alter_partition_reassignments(
 
     The target is the node of the first listed broker that has a leader process of the partition's WAL class. If the
     partition's current leader is on that node, the partition stays there. Otherwise it moves to the node's leader with
-    the fewest partitions. Afterwards, Metadata shows all listed brokers as its replicas.
+    the fewest partitions. If no listed broker has such a leader, the partition stays where it is. Afterwards, Metadata
+    shows exactly the listed brokers as its replicas.
 
     Instead of brokers, a request may list a single leader process, as ``LEADER_REPLICAS`` plus its id. A null list
     cancels a move in progress. As in Kafka, the response is sent once the request is durable, and
@@ -180,8 +181,8 @@ _UNCLEAN = 1
 async def elect_leaders(context: RequestContext, request: ElectLeadersRequest) -> ElectLeadersResponse:
     """ElectLeaders (key 43), versions 0-2: KIP-183, KIP-460.
 
-    Any broker serves any partition, so the current leader is always the preferred one, and listed partitions get
-    ELECTION_NOT_NEEDED, as in Kafka. The controller reassigns leaderless partitions automatically.
+    Any broker serves any partition, so listed partitions get ELECTION_NOT_NEEDED, even if the advertised leader is not
+    their first replica. The controller reassigns leaderless partitions automatically.
 
     Kafka operators rebalance leaders with a preferred election for all partitions, and that works here too. The
     controller immediately starts the moves that its next load check would make, and the response lists the affected

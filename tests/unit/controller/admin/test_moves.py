@@ -93,7 +93,7 @@ def test_a_broker_stands_for_the_least_loaded_leader_of_the_class_on_its_node(st
 
 def test_named_replicas_are_kept_and_the_first_that_can_leads(state):
     """No leader of the class is on broker 3."""
-    for replicas, leader_id in (((3, 2, 1), 3), ((1, 2), 1), ((1, 2, 3, 1), 1), ((1,), 1)):
+    for replicas, leader_id in (((3, 2, 1), 3), ((1, 2), 1), ((1, 2, 3, 1), 1), ((1,), 1), ((3,), 1)):
         [move] = [Move(topic="t", partition=0, to_broker=BrokerId(replicas[0]), replicas=replicas)]
         records, [result] = move_partitions(state, [move])
         assert result.error_code == ErrorCode.none
@@ -101,7 +101,7 @@ def test_named_replicas_are_kept_and_the_first_that_can_leads(state):
             state.apply(record)
         partition = state.partition(FIRST)
         assert (partition.moving_to or partition.leader_id) == leader_id
-        assert partition.replicas == (replicas if len(replicas) > 1 else ())
+        assert partition.replicas == replicas
         assert move_partitions(state, [move])[0] == ()
 
 

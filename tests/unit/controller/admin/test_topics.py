@@ -209,9 +209,9 @@ def test_named_replicas_are_kept_and_more_partitions_have_as_many(state):
     for total, assignments in ((3, None), (4, [(1,)])):
         for record in add_partitions(state, RULES, "orders", total, assignments).records:
             state.apply(record)
-    assert replicas_of(state) == [(2, 1), (1, 2), (2, 1), (1,)]
+    assert replicas_of(state) == [(2, 1), (1, 2), 2, (1,)]
     create(state, name="plain", partitions=-1, assignments={0: (2,)})
-    assert replicas_of(state, "plain") == [1]
+    assert replicas_of(state, "plain") == [(2,)]
 
 
 @pytest.mark.parametrize(

@@ -82,7 +82,7 @@ def test_assigned_replicas_stay_with_a_relieved_broker(zone):
     route = PartitionRoute(leader_id=1, epoch_base=0, adopted=True)
     topic = TopicRoute(topic_id=UUID(int=1), name="t", partitions=(route, replace(route, replicas=(1,))))
     routes = RouteIndex(replace(TABLE, partners={(1, "east"): (2,)}))
-    assert [partition_view(routes, topic, index, zone).replica_nodes for index in range(2)] == [(2,), (1,)]
+    assert [partition_view(routes, topic, index, zone).leader_id for index in range(2)] == [2, 1]
 
 
 def seen_from(own, *, lost=(), leaders=(), lasts=False):
@@ -139,14 +139,15 @@ def test_a_single_replica_is_the_broker_that_its_clients_are_sent_to():
         (3, (), (3,), (3, 3, 3)),
         (3, (), (2, 3), (3, 2, 3)),
         (1, (2, 3, 1), (1, 2, 3, 4), (2, 3, 1)),
-        (1, (2, 1), (1, 2, 3, 4), (3, 2)),
+        (1, (2, 1), (1, 2, 3, 4), (2, 1)),
         (1, (3, 2), (1, 3, 4), (3, 4)),
-        (3, (1,), (1, 2, 3, 4), (3,)),
+        (3, (1,), (1, 2, 3, 4), (1,)),
+        (1, (1,), (2, 3, 4), (3,)),
+        (1, (2, 1), (1, 3, 4), (1, 3)),
     ],
 )
 def test_as_many_replicas_are_shown_as_were_asked_for(factor, named, live, shown):
-    """First the one by the leader, then those that were named and are there, then others; all again where there are too
-    few."""
+    """The assigned brokers that exist come first, then the leader, then others. Too few brokers are repeated."""
     route = PartitionRoute(leader_id=LeaderId(3), epoch_base=0, adopted=True, replicas=named)
     topic = TopicRoute(topic_id=TopicId(UUID(int=1)), name="t", partitions=(route,), replication_factor=factor)
     table = replace(TABLE, brokers=tuple(broker for broker in BROKERS if broker.broker_id in live))
