@@ -1,13 +1,14 @@
 """``raylog transactions``: shows and aborts producers' transactions, on any Kafka (KIP-664)."""
 
-from typing import Annotated
+from typing import Annotated, Any
 
 import typer
 
 from raylog.cli.options import Json, on_cluster
 from raylog.cli.output import note, print_json, print_table
-from raylog.client.cluster import Cluster
+from raylog.client.cluster import Cluster, raise_first
 from raylog.client.transactions import abort_transaction, known_transactions
+from raylog.model.errors import RetryError
 
 transactions = typer.Typer(help="Show producers' transactions, and abort those that are stuck.", no_args_is_help=True)
 
@@ -37,7 +38,14 @@ def list_transactions(
 
     Consumers with isolation.level=read_committed do not read past an open transaction.
     """
-    rows = known_transactions(cluster, open_only, matching)
+    errors: list[RetryError] = []
+    rows = known_transactions(cluster, open_only, matching, errors)
+    if rows or not errors:
+        _print(rows, open_only=open_only, json=json)
+    raise_first(errors)
+
+
+def _print(rows: list[dict[str, Any]], *, open_only: bool, json: bool) -> None:
     if json:
         return print_json(rows)
     print_table(

@@ -5,7 +5,7 @@ from dataclasses import replace
 from datetime import timedelta
 from typing import Any
 
-from raylog.client.cluster import Cluster
+from raylog.client.cluster import Cluster, raise_first
 from raylog.client.connection import ask, raise_refusal
 from raylog.doctor.facts import TransactionTimeout
 from raylog.model.errors import InvalidError, RetryError
@@ -17,12 +17,17 @@ _TRANSACTION = 1
 _TRIES = 50
 
 
-def known_transactions(cluster: Cluster, open_only: bool = False, matching: str = "") -> list[dict[str, Any]]:
-    """Return the transactional ids and their states, with the age and partitions of each open transaction."""
+def known_transactions(
+    cluster: Cluster, open_only: bool = False, matching: str = "", errors: list[RetryError] | None = None
+) -> list[dict[str, Any]]:
+    """Return the transactional ids and their states, with the age and partitions of each open transaction.
+
+    An unavailable coordinator raises RetryError. With ``errors``, it is added there, and the others' ids are returned.
+    """
     found: dict[str, Any] = {}
     described: dict[str, dict[str, Any]] = {}
     for broker in cluster.each_broker(cluster.metadata()):
-        listed = _listed(broker, open_only, matching)
+        listed = _listed(broker, open_only, matching, errors)
         found |= listed
         described |= _described(broker, [name for name, state in listed.items() if state.transaction_state in _OPEN])
     return [
@@ -56,7 +61,9 @@ def abort_transaction(cluster: Cluster, transactional_id: str) -> None:
     Raises InvalidError if the id is unknown or the coordinator rejects the request. Raises RetryError if the
     coordinator is unavailable or the abort does not finish in time.
     """
-    if not any(transactional_id in _listed(broker) for broker in cluster.each_broker(cluster.metadata())):
+    errors: list[RetryError] = []
+    if not any(transactional_id in _listed(each, errors=errors) for each in cluster.each_broker(cluster.metadata())):
+        raise_first(errors)
         raise InvalidError(f"There is no transactional id '{transactional_id}': see 'raylog transactions list'.")
     (found,) = ask(
         cluster, _FIND_COORDINATOR, 4, key_type=_TRANSACTION, coordinator_keys=(transactional_id,)
@@ -80,7 +87,9 @@ def abort_transaction(cluster: Cluster, transactional_id: str) -> None:
     raise RetryError("The transaction is still being aborted. 'raylog transactions list' shows when it is done.")
 
 
-def _listed(broker: Cluster, open_only: bool = False, matching: str = "") -> dict[str, Any]:
+def _listed(
+    broker: Cluster, open_only: bool = False, matching: str = "", errors: list[RetryError] | None = None
+) -> dict[str, Any]:
     """Return the transactions that one broker coordinates, by transactional id."""
     version, pattern = (2, {"transactional_id_pattern": matching}) if matching else (0, {})
     states = _OPEN if open_only else ()
@@ -92,7 +101,10 @@ def _listed(broker: Cluster, open_only: bool = False, matching: str = "") -> dic
 
 def _states(response: Any) -> dict[str, Any]:
     if response.error_code:
-        raise RetryError(f"Some transactions cannot be listed: {response.error_code.name}. Try again in a moment.")
+        error = RetryError(f"Some transactions cannot be listed: {response.error_code.name}. Try again in a moment.")
+        if errors is None:
+            raise error
+        errors.append(error)
     return {state.transactional_id: state for state in response.transaction_states}
 
 
