@@ -2,16 +2,16 @@
 their dead letters. It works with any Kafka cluster."""
 
 from functools import partial
-from typing import Annotated
+from typing import Annotated, Any
 
 import typer
 
 from raylog.cli.options import TIME_HELP, Json, Yes, confirm, on_cluster, settings_to_change
 from raylog.cli.output import note, print_json, print_rows, print_settings, print_table, progress
-from raylog.client.cluster import Cluster
+from raylog.client.cluster import Cluster, raise_first
 from raylog.client.group_moves import move, planned_moves
 from raylog.client.group_settings import alter_group_settings, group_settings
-from raylog.client.groups import Group, by_name, delete_groups, description, no_group, rows_of
+from raylog.client.groups import Group, by_name, delete_groups, description, group_listing, no_group, rows_of
 from raylog.client.redrive import ROUNDS_MAX
 from raylog.doctor.findings import age
 from raylog.model.errors import InvalidError
@@ -28,7 +28,13 @@ def list_groups(cluster: Cluster, json: Json = False) -> None:
 
     The column 'lag' counts the records after the group's committed offsets, and 'behind' is the age of the oldest one.
     """
-    rows = rows_of(cluster)
+    listing = group_listing(cluster)
+    if listing.groups or not listing.errors:
+        _print_groups(rows_of(cluster, listing.groups), json=json)
+    raise_first(listing.errors)
+
+
+def _print_groups(rows: list[dict[str, Any]], *, json: bool) -> None:
     if json:
         return print_json(rows)
     print_table(
@@ -45,7 +51,7 @@ def describe(cluster: Cluster, names: Names, json: Json = False) -> None:
 
     The column 'lag' counts the records after the committed offset, and 'behind' is the age of the oldest one.
     """
-    found = by_name(cluster)
+    found = by_name(cluster, *names)
     described = [description(cluster, found.get(name, Group(name=name))) for name in names]
     if json:
         return print_json(described)
@@ -74,7 +80,7 @@ def describe(cluster: Cluster, names: Names, json: Json = False) -> None:
 @on_cluster(10, any_kafka=True)
 def delete(cluster: Cluster, names: Names, yes: Yes = False, json: Json = False) -> None:
     """Delete groups and their committed offsets. The groups must have no active members."""
-    existing = by_name(cluster)
+    existing = by_name(cluster, *names)
     for name in names:
         if name not in existing:
             raise no_group(name)
@@ -176,7 +182,7 @@ def reset_offsets(
         raise InvalidError("Specify the new offsets: either --to (earliest, latest, an offset or a time) or --by N.")
     if bool(topic) == all_topics:
         raise InvalidError("Specify which offsets to reset: either --topic TOPIC or --all-topics.")
-    group = by_name(cluster).get(name, Group(name=name))
+    group = by_name(cluster, name).get(name, Group(name=name))
     planned = planned_moves(cluster, group, topic or (), to, by)
     if not planned:
         raise InvalidError(f"The group '{name}' has no committed offsets: specify topics with --topic.")

@@ -16,7 +16,7 @@ from raylog.cli.standby_text import replication_lines
 from raylog.client.brokers import describe_real_cluster
 from raylog.client.cluster import Cluster
 from raylog.client.controller import balance_of, followed_source
-from raylog.client.groups import all_groups
+from raylog.client.groups import group_listing
 from raylog.client.moves import moves_in_progress
 from raylog.client.offsets import begin_and_end, led_partitions
 from raylog.model.errors import RaylogError
@@ -44,7 +44,8 @@ def status(
 ) -> None:
     """Show the cluster's brokers, topics, record counts and groups.
 
-    Exits with status 1 if a partition has no leader. With --address, this is not checked.
+    Exits with status 1 if a partition has no leader that responds, or if some groups cannot be listed. The tables then
+    show what is available. With --address, this is not checked.
     """
     if address is not None:
         return show_nodes(address, json=json)
@@ -53,7 +54,7 @@ def status(
         print_json(report)
     else:
         _print(report)
-    if report["leaderless"]:
+    if report["leaderless"] or report["groups_error"]:
         raise typer.Exit(1)
 
 
@@ -62,7 +63,8 @@ def _fetch_status(cluster: Cluster, *, show_all: bool) -> dict[str, Any]:
     metadata = cluster.metadata()
     names = sorted(name for name in metadata.topics if show_all or not name.startswith("__"))
     led = [place for place in led_partitions(metadata) if show_all or not place[0].startswith("__")]
-    offsets = begin_and_end(cluster, led)
+    offsets = begin_and_end(cluster, led, only_known=True)
+    listing = group_listing(cluster)
     topics = []
     for name in names:
         numbers = metadata.topics[name].partitions
@@ -84,7 +86,8 @@ def _fetch_status(cluster: Cluster, *, show_all: bool) -> dict[str, Any]:
             for node in described.brokers
         ],
         "topics": topics,
-        "groups": [{"group": group.name, "state": group.state} for group in all_groups(cluster)],
+        "groups": [{"group": group.name, "state": group.state} for group in listing.groups],
+        "groups_error": str(listing.errors[0]) if listing.errors else None,
         "missing_nodes": _missing_nodes(cluster),
         "follows": _follows(cluster),
         "moving": moves_in_progress(cluster),
@@ -130,12 +133,15 @@ def _print(report: dict[str, Any]) -> None:
         [(row["name"], row["partitions"], row["records"], row["appended"], row["leaderless"]) for row in topics],
         empty="There are no topics yet. Create one with 'raylog topics create NAME'.",
     )
-    print_table(("group", "state"), [(row["group"], row["state"]) for row in groups], empty="There are no groups.")
+    if groups or not report["groups_error"]:
+        print_table(("group", "state"), [(row["group"], row["state"]) for row in groups], empty="There are no groups.")
     if moving:
         print_table(
             ("moving", "from leader", "to leader"),
             [(f"{row['topic']}:{row['partition']}", row["from_leader"], row["to_leader"]) for row in moving],
         )
+    if report["groups_error"]:
+        note("raylog: Some groups may be missing, because a coordinator did not respond. Run 'raylog doctor'.")
     if report["leaderless"]:
         note(f"raylog: {report['leaderless']} partitions have no leader. If this persists, check the cluster's logs.")
 

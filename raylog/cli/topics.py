@@ -2,7 +2,7 @@
 
 import shlex
 from contextlib import suppress
-from typing import Annotated
+from typing import Annotated, Any
 
 import typer
 
@@ -30,7 +30,7 @@ from raylog.client.topics import (
     is_override,
     settings_of,
 )
-from raylog.model.errors import InvalidError, RaylogError
+from raylog.model.errors import InvalidError, RaylogError, RetryError
 from raylog.model.runtime.clock import SystemClock
 from raylog.model.settings.topic_config import TABLE, TABLE_RETRY, has_table
 
@@ -120,6 +120,13 @@ def create(
 def describe(cluster: Cluster, names: Topics, json: Json = False) -> None:
     """Show each topic's id and settings, and each partition's leader and offsets."""
     described = [describe_topic(cluster, name) for name in names]
+    _print_described(described, json=json)
+    rows = [row for topic in described for row in topic["partitions"]]
+    if silent := sum(row["leader"] is not None and row["end"] is None for row in rows):
+        raise RetryError(f"The leaders of {silent} of {len(rows)} partitions did not respond: run 'raylog doctor'.")
+
+
+def _print_described(described: list[dict[str, Any]], *, json: bool) -> None:
     if json:
         return print_json(described)
     for topic in described:

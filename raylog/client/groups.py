@@ -43,30 +43,43 @@ class Group:
     state: str = "unknown"
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class GroupListing:
+    groups: list[Group]
+    """The groups of the coordinators that responded, sorted by name."""
+    errors: list[RaylogError]
+    """The error of each broker whose list is incomplete."""
+    brokers: int
+
+    def require_any_broker(self) -> None:
+        """Raise an error unless at least one broker has listed all its groups."""
+        if len(self.errors) == self.brokers:
+            raise_first(self.errors)
+
+
+def group_listing(cluster: Cluster) -> GroupListing:
+    """List the groups that the user is authorised to see, even if some coordinators stay unavailable."""
+    brokers = {broker.bootstrap: broker for broker in cluster.each_broker(cluster.metadata())}
+    found: dict[str, Group] = {}
+
+    def ask_broker(address: str) -> RaylogError | None:
+        try:
+            response = ask(brokers[address], _LIST, newest_version(cluster, address, _LIST, _LIST_VERSION_MAX))
+        except RaylogError as error:
+            return error
+        found.update({group.name: group for group in map(_listed, response.groups)})
+        return response_error(cluster, response, "The list of groups is incomplete") if response.error_code else None
+
+    outcomes = retry_transient(lambda left: {each: ask_broker(each) for each in left}, brokers, cluster.timeout_s)
+    errors = [error for error in outcomes.values() if error is not None]
+    return GroupListing(groups=[found[name] for name in sorted(found)], errors=errors, brokers=len(brokers))
+
+
 def all_groups(cluster: Cluster) -> list[Group]:
     """Return the groups that the user is authorised to see, sorted by name."""
-    brokers = {broker.bootstrap: broker for broker in cluster.each_broker(cluster.metadata())}
-    listed = retry_transient(
-        lambda left: {address: _groups_of(cluster, brokers[address]) for address in left}, brokers, cluster.timeout_s
-    )
-    responses = [own for own in listed.values() if not isinstance(own, RaylogError)]
-    if not responses:
-        raise_first(listed.values())
-    found = {group.name: group for own in responses for group in own}
-    return [found[name] for name in sorted(found)]
-
-
-def _groups_of(cluster: Cluster, broker: Cluster) -> list[Group] | RaylogError:
-    """Send ListGroups to one broker, and return its groups. An error is returned instead of raised."""
-    try:
-        response = ask(broker, _LIST, newest_version(cluster, broker.bootstrap, _LIST, _LIST_VERSION_MAX))
-    except RaylogError as error:
-        return error
-    return (
-        response_error(cluster, response, "The list of groups")
-        if response.error_code
-        else list(map(_listed, response.groups))
-    )
+    listing = group_listing(cluster)
+    listing.require_any_broker()
+    return listing.groups
 
 
 def _listed(group: Any) -> Group:
@@ -191,9 +204,9 @@ def _assigned(group: Any, member: Any) -> Iterator[Partition]:
 # Views for the CLI and the console
 
 
-def rows_of(cluster: Cluster) -> list[dict[str, Any]]:
-    """Return a summary row for each group: its state, protocol and total lag."""
-    found = all_groups(cluster)
+def rows_of(cluster: Cluster, groups: Sequence[Group] | None = None) -> list[dict[str, Any]]:
+    """Return a summary row for each of these groups, or of all: its state, protocol and total lag."""
+    found = all_groups(cluster) if groups is None else groups
     lags = lags_of(cluster, readable_positions(cluster, found))
     rows = []
     for group in found:
@@ -203,8 +216,13 @@ def rows_of(cluster: Cluster) -> list[dict[str, Any]]:
     return rows
 
 
-def by_name(cluster: Cluster) -> dict[str, Group]:
-    return {group.name: group for group in all_groups(cluster)}
+def by_name(cluster: Cluster, *wanted: str) -> dict[str, Group]:
+    """Return the groups by name. If the ``wanted`` ones are among them, other coordinators may be unavailable."""
+    listing = group_listing(cluster)
+    found = {group.name: group for group in listing.groups}
+    if not (wanted and found.keys() >= set(wanted)):
+        listing.require_any_broker()
+    return found
 
 
 def description(cluster: Cluster, group: Group) -> dict[str, Any]:

@@ -39,7 +39,7 @@ def lags_of(cluster: Cluster, positions: Mapping[str, Mapping[Partition, Positio
     partitions = {partition for own in positions.values() for partition in own}
     leaders = _leaders(cluster, partitions)
     begins = list_offsets(cluster, leaders, EARLIEST, only_known=True)
-    ends = list_offsets(cluster, leaders, LATEST, only_known=True)
+    ends = list_offsets(cluster, begins, LATEST, only_known=True)
 
     def first(partition: Partition, offset: int) -> Place:
         """Return (partition, offset) at which a group would resume: its committed ``offset``, or the log start offset

@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from raylog.client.cluster import Cluster, no_topic, raise_first
 from raylog.client.connection import ask
-from raylog.model.errors import InvalidError, RaylogError
+from raylog.model.errors import InvalidError, RaylogError, RetryError
 
 if TYPE_CHECKING:
     from concurrent.futures import Future
@@ -72,7 +72,7 @@ def list_offsets(
     With ``only_known``, unavailable partitions are omitted instead of raising an error. With ``read_committed``, a
     partition ends at its last stable offset.
     """
-    from confluent_kafka import IsolationLevel, TopicPartition
+    from confluent_kafka import OFFSET_INVALID, IsolationLevel, TopicPartition
     from confluent_kafka.admin import OffsetSpec
 
     asked = [TopicPartition(topic, number) for topic, number in partitions]
@@ -87,18 +87,25 @@ def list_offsets(
     responses = cluster.request_each(
         request, asked, lambda place: f"Partition {place.topic}-{place.partition}", needs_leaders=True
     )
+    for at, own in responses.items():
+        # If the request to one of several brokers fails, librdkafka reports no error for that broker's partitions.
+        if not isinstance(own, RaylogError) and own.offset == OFFSET_INVALID:
+            responses[at] = RetryError(
+                f"The leader of partition {at.topic}-{at.partition} did not respond: run 'raylog doctor'."
+            )
     if not only_known:
         raise_first(responses.values())
     return {(at.topic, at.partition): own.offset for at, own in responses.items() if not isinstance(own, RaylogError)}
 
 
 def begin_and_end(
-    cluster: Cluster, partitions: Iterable[Partition], *, read_committed: bool = False
+    cluster: Cluster, partitions: Iterable[Partition], *, only_known: bool = False, read_committed: bool = False
 ) -> dict[Partition, tuple[int, int]]:
-    """Return each partition's log start offset and end offset. ``read_committed`` is as in ``list_offsets``."""
+    """Return each partition's log start offset and end offset. The options are as in ``list_offsets``."""
     places = list(partitions)
-    begins, ends = (list_offsets(cluster, places, at, read_committed=read_committed) for at in (EARLIEST, LATEST))
-    return {place: (begins[place], ends[place]) for place in places}
+    begins = list_offsets(cluster, places, EARLIEST, only_known=only_known, read_committed=read_committed)
+    ends = list_offsets(cluster, begins, LATEST, only_known=only_known, read_committed=read_committed)
+    return {place: (begins[place], ends[place]) for place in places if place in ends}
 
 
 def stored_sizes(cluster: Cluster, metadata: "ClusterMetadata") -> dict[Partition, int]:

@@ -83,7 +83,7 @@ def describe_topic(cluster: Cluster, name: str) -> dict[str, Any]:
         f"Topic '{name}'",
     )
     led = [(name, partition.id) for partition in topic.partitions if partition.leader is not None]
-    offsets = begin_and_end(cluster, led)
+    offsets = begin_and_end(cluster, led, only_known=True)
     rows = []
     for partition in sorted(topic.partitions, key=lambda partition: int(partition.id)):
         begin, end = offsets.get((name, partition.id), (None, None))

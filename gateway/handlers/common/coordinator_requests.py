@@ -21,12 +21,13 @@ from kio.static.protocol import Payload
 
 from raylog.coordination.internal import INTERNAL_VERSIONS, ClientContext, group_partition
 from raylog.gateway.context import RequestContext
+from raylog.gateway.leaders.router import ask_together
 from raylog.gateway.registry import Response
 from raylog.model.errors import RetryError, StaleRouteError
 from raylog.model.ids import LeaderId
 from raylog.model.routing import GroupsTopic
 from raylog.model.runtime.buffers import Buffer
-from raylog.model.runtime.tasks import discard_result, gather
+from raylog.model.runtime.tasks import discard_result
 from raylog.protocol.internal import RequestFailedError
 from raylog.protocol.refusals import refused
 from raylog.protocol.wire import is_plain_success, read_response
@@ -238,17 +239,22 @@ async def ask_all_coordinators(context: RequestContext, request: Payload, coordi
 
     async def ask_leader(leader_id: LeaderId) -> Any:
         expected = tuple(number for number, leader in enumerate(leaders) if leader == leader_id)
-        try:
-            client_id = _packed_client_id(context, coordinators, expected_partitions=expected)
-            return await context.router.send(
-                leader_id, request, client_id=client_id, timeout_s=RESPONSE_S_MAX, version=version
-            )
-        except RequestFailedError as error:
-            return refused(request, coordinator_code(error))
-        except UNANSWERED:
-            return refused(request, ErrorCode.coordinator_not_available)
+        client_id = _packed_client_id(context, coordinators, expected_partitions=expected)
+        return await context.router.send(
+            leader_id, request, client_id=client_id, timeout_s=RESPONSE_S_MAX, version=version
+        )
 
-    return await gather(*map(ask_leader, sorted(set(leaders))))
+    def or_refusal(response: Any) -> Any:
+        if isinstance(response, RequestFailedError):
+            return refused(request, coordinator_code(response))
+        if isinstance(response, UNANSWERED):
+            return refused(request, ErrorCode.coordinator_not_available)
+        if isinstance(response, BaseException):
+            raise response
+        return response
+
+    responses = await ask_together(context.router, {each: ask_leader(each) for each in sorted(set(leaders))})
+    return list(map(or_refusal, responses.values()))
 
 
 def partition_count(context: RequestContext, coordinators: str = GroupsTopic) -> int:

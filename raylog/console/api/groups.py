@@ -105,7 +105,7 @@ def delete(request: ApiRequest) -> Any:
 
 def _requested_group(request: ApiRequest) -> Group:
     name = request.names["group"]
-    return by_name(request.cluster).get(name, Group(name=name))
+    return by_name(request.cluster, name).get(name, Group(name=name))
 
 
 @handles("GET", "/groups/{group}/letters")
