@@ -8,7 +8,9 @@ from typing import Final
 from kio.schema.errors import ErrorCode
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
 
+from raylog.gateway.outages import OUTAGE_S, WATCHED_APIS, Outages
 from raylog.model.runtime.buffered_metrics import BufferedHistogram
+from raylog.model.runtime.clock import Clock
 from raylog.protocol.wire import api_name
 
 _LATENCY_BUCKETS_S: Final = (0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30)
@@ -71,6 +73,21 @@ class GatewayMetrics:
             "raylog_gateway_error_answers",
             "Responses that contain a Kafka error code, by error name.",
             ["api", "error"],
+        )
+        outage_s = counter(
+            "raylog_gateway_outage_seconds",
+            "Seconds in which a request failed, hung or was given up, after its partition, group or client had had no "
+            f"success for {OUTAGE_S:g} s. Clients' own mistakes do not count.",
+            ["api"],
+        )
+        self.outages = {key: Outages() for key in sorted(WATCHED_APIS)}
+        # The series start at 0, or Prometheus would miss their first increase.
+        self._outage_series = {key: outage_s.labels(api_name(key)) for key in self.outages}
+        self._heartbeat_s = gauge(
+            "raylog_gateway_heartbeat_time_seconds",
+            "The oldest of the times at which the node's gateways last updated their metrics, in seconds since 1970. "
+            "It is 0 while a gateway starts.",
+            multiprocess_mode="livemin",
         )
         self.throttled_s = counter(
             "raylog_gateway_throttled_seconds",
@@ -174,3 +191,11 @@ class GatewayMetrics:
     def publish(self) -> None:
         for api in self.apis.values():
             api.publish()
+
+    def publish_health(self, clock: Clock) -> None:
+        """Update the heartbeat, and count the past second for each API that has an outage."""
+        self._heartbeat_s.set(clock.wall_ms() / 1000)
+        now_s = clock.monotonic()
+        for key, outages in self.outages.items():
+            if outages.poll(now_s):
+                self._outage_series[key].inc()

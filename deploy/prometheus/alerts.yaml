@@ -4,6 +4,48 @@ groups:
   - name: raylog
     interval: 15s
     rules:
+      # One alert covers all APIs and nodes, because a client's retries may alternate between them.
+      - alert: RaylogRequestsFailing
+        expr: sum by (job, namespace) (increase(raylog_gateway_outage_seconds_total[90s])) > 0
+        for: 3m
+        labels:
+          severity: critical
+        annotations:
+          summary: Producers or consumers have been failing for minutes
+          description: >-
+            Their requests fail or hang, on at least one partition or group. raylog_gateway_outage_seconds_total shows
+            the APIs and nodes. Run 'raylog doctor --probe', and check the bucket, the WAL volumes and the network.
+
+      # The next three rules cover the clients whose requests no gateway sees.
+      - alert: RaylogGatewayStalled
+        expr: raylog_node_time_seconds - raylog_gateway_heartbeat_time_seconds > 60
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "A gateway on {{ $labels.instance }} hangs or cannot start"
+          description: Its clients get no responses. Check its log. If it hangs, kill it, and Ray restarts it.
+
+      - alert: RaylogNodeUnreachable
+        expr: up == 0 and on (job, namespace, instance) last_over_time(raylog_node_info[1d])
+        for: 3m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The node {{ $labels.instance }} does not respond to Prometheus"
+          description: >-
+            Clients may not reach it either, and its failures are not reported. Run 'raylog status'. If you have drained
+            or removed the node, remove it from Prometheus's targets.
+
+      - alert: RaylogConnectionsRefused
+        expr: increase(raylog_gateway_refused_connections_total{reason="limit"}[90s]) > 0
+        for: 3m
+        labels:
+          severity: critical
+        annotations:
+          summary: "A gateway on {{ $labels.instance }} has too many connections, and refuses new ones"
+          description: Look for a client that leaks connections, add gateways, or raise gateway.connections_max.
+
       # In this rule and the next, last_over_time keeps the alert firing while the controller restarts or moves.
       - alert: RaylogOfflinePartitions
         expr: last_over_time(max by (job, namespace) (raylog_controller_unadopted_partitions)[1m:15s]) > 0

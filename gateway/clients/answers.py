@@ -48,7 +48,7 @@ def _with_codes(entity: Any, sent: Mapping[ErrorCode, ErrorCode]) -> Any:
 
 BUFFERS: Final = (bytes, memoryview, bytearray)
 """The types of a response that is already encoded, such as a frame from a leader."""
-_NO_ERRORS: Final[AbstractSet[ErrorCode]] = frozenset()
+NO_ERRORS: Final[AbstractSet[ErrorCode]] = frozenset()
 
 
 def encode_for_client(
@@ -61,7 +61,7 @@ def encode_for_client(
     if isinstance(response, FetchOutcome):
         return _encode_fetch(head, response, 0)
     if response is None:
-        return (), _NO_ERRORS
+        return (), NO_ERRORS
     if isinstance(response, EncodedResponse):
         if all(API_ERRORS[head.api_key].sent(code, head.api_version) is code for code in response.codes):
             return with_correlation_id(response.frame, head.correlation_id, request=False), response.codes

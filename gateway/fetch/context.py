@@ -8,6 +8,7 @@ from raylog.gateway.leaders.leaders import Leaders
 from raylog.gateway.leaders.router import Router
 from raylog.gateway.leaders.routing import RouteIndex
 from raylog.gateway.leaders.zone_traffic import node_zone
+from raylog.gateway.outages import Outages
 from raylog.gateway.zone_cache.peers import ZonePeers
 from raylog.model.ids import LeaderId
 from raylog.model.limits import GatewayLimits
@@ -28,6 +29,7 @@ class FetchServices:
         block_cache: BlockCache,
         *,
         peers: ZonePeers,
+        outages: Outages,
         store_url: str,
         limits: GatewayLimits,
         clock: Clock,
@@ -36,6 +38,7 @@ class FetchServices:
     ) -> None:
         self.leaders = leaders
         self.block_cache = block_cache
+        self.outages = outages
         self._store_url = store_url
         self._far: tuple[RouteIndex | None, frozenset[LeaderId]] = None, frozenset()
         self.limits = limits

@@ -9,6 +9,7 @@ import logging
 import traceback
 from collections import defaultdict
 from contextlib import contextmanager
+from dataclasses import replace
 from functools import cache
 from pathlib import Path
 from random import Random
@@ -73,14 +74,18 @@ class Site:
         assert not self._loop.errors
         return self.series, self.expected
 
-    async def start(self, job="raylog", *, follow="", configs=()):
-        """Start a cluster of two nodes with default limits, and return it with a client."""
+    async def start(self, job="raylog", *, follow="", configs=(), **features):
+        """Start a cluster of two nodes with default limits, and return it with a client.
+
+        ``features`` replace fields of its ``Shape``.
+        """
         shape = Shape(
             wal_classes=("object",),
             leaders_rest=True,
             limits=Limits(),
             broker_configs={"offsets.topic.num.partitions": "2", **dict(configs)},
         )
+        shape = replace(shape, **features)
         parts = Infrastructure(network=self._network, bucket=self._places.bucket(job), wal_buckets=())
         settings = Settings(deployment_id=job, run_dir=Path(job), follow=follow)
         cluster = self._clusters[job] = Deployment(self._loop, job, shape, self._trace, parts, settings)
@@ -104,7 +109,12 @@ class Site:
 
     def _scrape(self):
         for job, cluster in self._clusters.items():
-            for gateway in (each for each in cluster.gateways if not each.is_dead):
+            for gateway in cluster.gateways[: cluster.shape.gateways]:
+                # Prometheus is in the clients' network. A thread serves the metrics, even if the event loop hangs.
+                is_up = not gateway.is_dead and not self._network.is_silent("clients", gateway.node)
+                self.series["up", (("job", job), ("instance", gateway.node))][len(self.expected)] = int(is_up)
+                if not is_up:
+                    continue
                 collectors = RoleMetrics(self._folder_of(gateway)), NodeMetrics(cluster._roles.clock(gateway))
                 for sample in (one for each in collectors for family in each.collect() for one in family.samples):
                     labels = (("job", job), ("instance", gateway.node), *sample.labels.items())

@@ -10,6 +10,7 @@ import subprocess
 import textwrap
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from functools import partial
 from random import Random
 from unittest.mock import patch
 
@@ -21,10 +22,12 @@ from raylog.bucket.source import Source
 from raylog.bucket.split_reader import SplitReader
 from raylog.leader.write.produce import ProduceRequests
 from raylog.model.admin import ConfigAlteration, ConfigChange, Move
+from raylog.model.limits import GatewayLimits, Limits
 from raylog.model.runtime.clock import SystemClock
 from raylog.model.runtime.logs import role_logger
 from raylog.tables.catalog import open_catalog
 from raylog.tables.rounds import TableRound
+from tests.containers.lasting_faults import LASTING, Probes
 from tests.containers.scraped_cluster import SCRAPE_S, simulate
 from tests.deploy.manifests import DEPLOY
 from tests.sim import kafka
@@ -32,6 +35,7 @@ from tests.sim import kafka
 _RULES = DEPLOY / "prometheus" / "alerts.yaml"
 _OUTAGE = ("RaylogOfflinePartitions", "RaylogLeaderProcessesDown")
 _OFFLINE = "raylog_controller_unadopted_partitions"
+_OUTAGE_SECONDS = "raylog_gateway_outage_seconds_total"
 _SCENARIOS = {}
 
 
@@ -93,6 +97,62 @@ async def restarts_and_moves(site):
         await asyncio.sleep(1)
         assert site.latest(_OFFLINE) == [0]
     assert await write(site, client)
+
+
+@fires()
+async def partitions_keep_moving_under_clients(site):
+    cluster, _ = await healthy(site)
+    probes = Probes(site, cluster, pause_s=2)
+    probes.start(probes.write, probes.read, probes.follow, probes.look_up, probes.commit)
+    for number in range(40):
+        await move(cluster, number % 2)
+        await asyncio.sleep(2)
+    assert site.latest("raylog_gateway_error_answers_total"), "the clients have noticed the moves"
+    assert set(site.latest(_OUTAGE_SECONDS)) == {0}
+
+
+@fires()
+async def clients_make_mistakes_and_wait_for_records(site):
+    cluster, client = await healthy(site)
+    probes = Probes(site, cluster, timeout_s=60)
+    probes.start(partial(probes.follow, wait_ms=45_000))
+    part, batch = kafka.Part("events", 0), kafka.batch_of(["x"], site.clock.wall_ms())
+    wrong = {kafka.Part("missing", 0): batch, kafka.Part("events", 9): batch, part: batch[:-1] + b"?"}
+    for _ in range(12):
+        connection = await client.connection()
+        for place, records in wrong.items():
+            assert kafka.produce_outcome(await kafka.send_batch(connection, place, records))[0]
+        assert (await kafka.fetch(client, {part: 99}))[part].error is ErrorCode.offset_out_of_range
+        assert (await client.ask(kafka.HEARTBEAT, "Heartbeat", group_id="g", generation_id=1, member_id="m")).error_code
+        with pytest.raises(kafka.Gone):  # the client's timeout is shorter than the wait that it asks for
+            await kafka.fetch(client, {part: 1}, wait_ms=10_000)
+        with pytest.raises(kafka.Gone):  # a script exits without waiting for its response
+            connection = await client.connection()
+            await connection.answer(kafka.send_batch(connection, kafka.Part("events", 3), batch), 0.005)
+        await asyncio.sleep(2)
+    assert set(site.latest(_OUTAGE_SECONDS)) == {0}
+
+
+@fires("RaylogRequestsFailing")
+async def a_short_and_a_long_bucket_outage(site):
+    cluster, _ = await healthy(site)
+    probes = Probes(site, cluster)
+    probes.start(probes.write)
+    cluster.bucket.go_away(60)
+    await site.expect(for_s=180)
+    cluster.bucket.go_away(270)
+    await site.expect("RaylogRequestsFailing", within_s=240)
+    await site.expect(within_s=135)
+
+
+@fires("RaylogConnectionsRefused")
+async def a_client_leaks_connections(site):
+    _, client = await site.start(limits=Limits(gateway=GatewayLimits(connections_max=2)))
+    firing = asyncio.ensure_future(site.expect("RaylogConnectionsRefused", within_s=255))
+    while not firing.done():
+        await client.connect(kafka.Connection)
+        await asyncio.sleep(10)
+    await site.expect(within_s=105)
 
 
 @fires(*_OUTAGE)
@@ -283,7 +343,7 @@ def promtool(*arguments):
 
 def input_series(scraped, scrapes):
     """Yield the scraped series that the rules mention. As in Prometheus, one that a scrape lacks becomes stale."""
-    mentioned = set(re.findall(r"raylog_\w+", _RULES.read_text("utf-8")))
+    mentioned = {"up", *re.findall(r"raylog_\w+", _RULES.read_text("utf-8"))}
     for (name, labels), samples in scraped.items():
         if name in mentioned:
             selector = ",".join(f"{label}={json.dumps(value)}" for label, value in labels)
@@ -302,12 +362,24 @@ def expectation(query, scrape, alerts):
 @pytest.mark.parametrize("scenario", _SCENARIOS)
 def test_alerts_follow_the_fault(scenario, tmp_path):
     scraped, expected = simulate(scenario, tmp_path)
-    series = list(input_series(scraped, len(expected)))
     firing = 'ALERTS{alertstate="firing"}'
     checks = [expectation(firing, scrape, alerts) for scrape, alerts in enumerate(expected) if alerts is not None]
     checks.append(expectation(f"count_over_time({firing}[1d])", len(expected) - 1, _SCENARIOS[scenario]))
+    evaluate(checks, scraped, len(expected), tmp_path)
+
+
+@pytest.mark.parametrize("fault", LASTING, ids=lambda fault: fault.inject.__name__)
+def test_an_alert_fires_if_clients_fail_for_five_minutes(fault, tmp_path):
+    scraped, scrapes = simulate(fault.run, tmp_path)
+    name, expected = fault.alert or "RaylogRequestsFailing", [fault.alert] if fault.alert else []
+    check = expectation(f'ALERTS{{alertstate="firing",alertname="{name}"}}', len(scrapes) - 1, expected)
+    evaluate([check], scraped, len(scrapes), tmp_path)
+
+
+def evaluate(checks, scraped, scrapes, folder):
+    series = list(input_series(scraped, scrapes))
     test = {"interval": f"{SCRAPE_S}s", "input_series": series, "promql_expr_test": checks}
-    path = tmp_path / "test.json"
+    path = folder / "test.json"
     path.write_text(json.dumps({"rule_files": [str(_RULES)], "evaluation_interval": f"{SCRAPE_S}s", "tests": [test]}))
     promtool("test", "rules", path)
 
@@ -315,7 +387,8 @@ def test_alerts_follow_the_fault(scenario, tmp_path):
 def test_every_alert_has_a_fault():
     promtool("check", "rules", _RULES)
     shipped = {rule["alert"] for group in yaml.safe_load(_RULES.read_bytes())["groups"] for rule in group["rules"]}
-    assert shipped == {alert for alerts in _SCENARIOS.values() for alert in alerts}
+    tested = {alert for alerts in _SCENARIOS.values() for alert in alerts}
+    assert shipped == tested | {fault.alert for fault in LASTING if fault.alert}
 
 
 def test_the_guides_command_wraps_the_rules_for_the_prometheus_operator():

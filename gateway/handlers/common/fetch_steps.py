@@ -5,6 +5,7 @@ have exhausted the memory budget, the fetch gets a small response (``answer_byte
 fetch memory without making any client wait for slow readers.
 """
 
+from collections.abc import Hashable
 from functools import partial
 
 from kio.schema.errors import ErrorCode
@@ -18,8 +19,9 @@ from raylog.gateway.fetch.sessions import FetchSession
 from raylog.gateway.fetch.subscribed import Subscribed
 from raylog.gateway.fetch.subscription import Subscription
 from raylog.gateway.handlers.common.fetch_redirect import redirects_fetch
+from raylog.gateway.outages import CLUSTER_ERRORS
 from raylog.model.acls import Operation, Resource
-from raylog.protocol.fetch_codec import NO_SESSION, RawFetch
+from raylog.protocol.fetch_codec import NO_SESSION, PartitionResult, RawFetch
 
 
 async def serve_fetch(context: RequestContext, request: RawFetch) -> FetchOutcome:
@@ -49,12 +51,16 @@ async def _serve(
         subscription.is_kept = False
     if context.client.zone is not None and await redirects_fetch(context, context.client.zone, request, subscription):
         responses = subscription.refuse_all(ErrorCode.not_leader_or_follower)
+        redirected = set(responses)
     else:
         responses = await _collect_within_budget(fetch_context, request, subscription)
+        redirected = set()
         for stray in await context.client.redirector.check_fetch(context.client_id, subscription):
+            redirected.add(stray)
             responses[stray] = failed_partition(stray.position.partition, ErrorCode.not_leader_or_follower)
     filled = await fill_in(fetch_context, responses)
     results = {entry: filled[entry.position.key] for entry in responses}
+    _report_outcomes(fetch_context, subscription, results, redirected)
     if not context.client.listener.is_load_balanced:
         for entry, result in results.items():
             if size_bytes := len(result.records):
@@ -67,6 +73,30 @@ async def _serve(
     else:
         outcome.add_changes(subscription, results)
     return outcome
+
+
+def _report_outcomes(
+    context: FetchContext,
+    subscription: Subscription,
+    results: dict[Subscribed, PartitionResult],
+    redirected: set[Subscribed],
+) -> None:
+    """Tell ``gateway.outages`` which positions could be read. A quiet partition has no result."""
+    outages = context.services.outages
+    for entry, result in results.items():
+        if result.has_error and result.error_code in CLUSTER_ERRORS and entry not in redirected:
+            outages.failed(_subject(entry), context.services.clock.monotonic())
+        elif outages.failing and len(result.records):
+            outages.succeeded(_subject(entry))
+    if outages.failing:
+        for entry in subscription.changed:
+            if entry not in results:
+                outages.succeeded(_subject(entry))
+
+
+def _subject(entry: Subscribed) -> Hashable:
+    """Include the offset, because a partition's newest records may be readable while those in the bucket are not."""
+    return entry.position.key, entry.position.fetch_offset
 
 
 async def _collect_within_budget(
