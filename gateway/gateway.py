@@ -59,6 +59,7 @@ from raylog.model.runtime.logs import fields, role_logger
 from raylog.model.runtime.tasks import wait_for_cancelled
 from raylog.model.security import OPEN, ListenerSecurity
 from raylog.model.settings.listeners import Listener
+from raylog.protocol.fetch_codec import FETCH_KEY
 from raylog.protocol.frame_memory import FrameMemory
 from raylog.protocol.node_listener import OtherNodes
 from raylog.protocol.sockets import bound_socket
@@ -345,6 +346,7 @@ class Gateway:
                 self._leaders,
                 self._block_cache,
                 peers=self._peers,
+                outages=self._metrics.outages[FETCH_KEY],
                 store_url=self._store.url,
                 limits=limits,
                 clock=clock,
@@ -490,6 +492,7 @@ class Gateway:
             asked = self._clock.monotonic()
             await self._clock.sleep(_PUBLISH_S)
             self._metrics.loop_lag_s.observe(max(0.0, self._clock.monotonic() - asked - _PUBLISH_S))
+            self._metrics.publish_health(self._clock)
             self._publish()
 
     def _publish(self) -> None:

@@ -7,6 +7,7 @@
 """
 
 import asyncio
+import math
 from collections.abc import Awaitable, Coroutine, Set
 from dataclasses import dataclass, field
 from functools import partial
@@ -24,11 +25,12 @@ from raylog.gateway.authentication.mechanisms import (
 )
 from raylog.gateway.authentication.tls import certificate_user
 from raylog.gateway.broker.connection_zone import ConnectionZone
-from raylog.gateway.clients.answers import BUFFERS, decode_for_change, encode_for_client, encode_throttled
+from raylog.gateway.clients.answers import BUFFERS, NO_ERRORS, decode_for_change, encode_for_client, encode_throttled
 from raylog.gateway.clients.client_log import ClientLog
 from raylog.gateway.clients.gates import HandlerLimit, LoginGate, ReadingRule
 from raylog.gateway.clients.late_requests import serve_unless_late
 from raylog.gateway.clients.quotas import QuotaUsage
+from raylog.gateway.clients.request_watch import RequestWatch
 from raylog.gateway.clients.response_queue import PendingResponse, ResponseQueue
 from raylog.gateway.context import GatewayServices, RequestContext
 from raylog.gateway.fetch.responses import FetchOutcome
@@ -165,6 +167,7 @@ class ClientConnection(FrameProtocol):
         self._limits = limits
         self._recogniser = ProduceRecogniser(shared.produce_shapes)
         self._queue = ResponseQueue()
+        self._watch = RequestWatch(shared.metrics.outages, self._queue, services.clock)
         self._backlog = Backlog(turns, self._queue, limits.straggler_s_max)
         self.router = services.leaders.router.for_client(self._backlog)
         self._reading = ReadingRule(limits)
@@ -206,6 +209,9 @@ class ClientConnection(FrameProtocol):
     def fail_blocking_requests(self, now: float) -> None:
         if self._sender is not None:
             self._sender.fail_blocking_requests(now)
+
+    def report_if_overdue(self, now: float) -> None:
+        self._watch.check_oldest(self.host, now, has_left=self._is_gone)
 
     def update_zone(self) -> None:
         """Look up the client's zone again, and attribute the connection's bytes to it in the traffic statistics.
@@ -255,6 +261,7 @@ class ClientConnection(FrameProtocol):
                 services.recompressor,
                 self._backlog,
                 metrics,
+                self._shared.metrics.outages[PRODUCE],
                 self._clock,
                 self.presence,
             )
@@ -330,6 +337,7 @@ class ClientConnection(FrameProtocol):
         self._is_gone = True
         if self._linger is not None:
             self._linger.cancel()
+        self.report_if_overdue(self._clock.monotonic())
         self.update_zone()
         self._gate.close()
         if self._pipeline is not None:
@@ -399,10 +407,12 @@ class ClientConnection(FrameProtocol):
 
     def resume_writing(self) -> None:
         self.unsent_responses.give_back()
+        self._watch.unblocked_s = self._clock.monotonic()
         super().resume_writing()
         self._regulate_reading()
 
     def pause_writing(self) -> None:
+        self._watch.unblocked_s = math.inf
         super().pause_writing()
         self._regulate_reading()
 
@@ -456,6 +466,7 @@ class ClientConnection(FrameProtocol):
     def _dispatch(self, api: Api, head: RequestHead, frame: Buffer, request: Any) -> None:
         context = RequestContext(self._services, self, head, frame)
         pending = self._enqueue(api, head, len(frame))
+        pending.request = request
         if api.key == PRODUCE:
             is_usual = self._pipeline is not None and type(request) is TopicProduce
             pending.batches = len(request.parts) if is_usual else self._ensure_pipeline(head).record_request(request)
@@ -534,6 +545,7 @@ class ClientConnection(FrameProtocol):
 
     def _response_ready(self, pending: PendingResponse, context: RequestContext, response: Response) -> None:
         head, redirector = pending.head, self.redirector
+        codes = NO_ERRORS
         if redirector.closing.is_throttling and head.api_key == PRODUCE:
             pending.throttled_until_s = max(pending.throttled_until_s, redirector.closing.throttle(pending.received_s))
         try:
@@ -554,6 +566,8 @@ class ClientConnection(FrameProtocol):
             failure.__cause__ = error
             self._failed(pending, failure)
             return
+        self._watch.responded(pending, codes, self.host)
+        pending.request = None
         self._send_ready()
 
     def _note_errors(self, pending: PendingResponse, codes: Set[ErrorCode]) -> None:
@@ -568,6 +582,7 @@ class ClientConnection(FrameProtocol):
         if not ready:
             return
         now = self._clock.monotonic()
+        self._watch.responded_s = now
         request_bytes, hints = 0, self.redirector.hints
         for pending in ready:
             buffers = pending.buffers or ()

@@ -7,6 +7,7 @@ flight and later responses stay in order.
 
 from collections import deque
 from collections.abc import Iterator, Sequence
+from typing import Any
 
 from raylog.gateway.registry import Api
 from raylog.protocol.gather import Part
@@ -16,7 +17,7 @@ from raylog.protocol.wire import RequestHead
 class PendingResponse:
     """The queue entry of a request whose response has not been sent yet."""
 
-    __slots__ = ("api", "batches", "buffers", "head", "received_s", "size_bytes", "throttled_until_s")
+    __slots__ = ("api", "batches", "buffers", "head", "received_s", "request", "size_bytes", "throttled_until_s")
 
     def __init__(self, api: Api, head: RequestHead, size_bytes: int, received_s: float) -> None:
         self.api = api
@@ -24,6 +25,8 @@ class PendingResponse:
         self.size_bytes = size_bytes
         """The size of the request."""
         self.received_s = received_s
+        self.request: Any = None
+        """The decoded request, until its response is ready."""
         self.batches = 0
         """The number of record batches in the request."""
         self.buffers: Sequence[Part] | None = None
@@ -53,6 +56,9 @@ class ResponseQueue:
     def add(self, pending: PendingResponse) -> None:
         self._pending.append(pending)
         self.size_bytes += pending.size_bytes
+
+    def oldest(self) -> PendingResponse | None:
+        return self._pending[0] if self._pending else None
 
     def take_ready(self) -> list[PendingResponse]:
         """Remove and return the finished responses at the front of the queue, up to the first unfinished request."""

@@ -199,6 +199,7 @@ class ClientServer:
         for connection in tuple(self._connections):
             if has_zones:
                 connection.update_zone()
+            connection.report_if_overdue(now)
             if _is_over(connection.closing_since_s, now, _CLOSING_S):
                 connection.abort()
             elif _is_over(connection.arriving.since_s, now, limits.request_s_max):

@@ -30,6 +30,7 @@ from raylog.gateway.leaders.budget import Budget
 from raylog.gateway.leaders.leader_channel import Lane, LeaderChannel
 from raylog.gateway.leaders.leaders import Leaders
 from raylog.gateway.metrics import ApiMetrics
+from raylog.gateway.outages import CLUSTER_ERRORS, Outages
 from raylog.gateway.presence import STUCK_S, Presence
 from raylog.gateway.producers.delivery import Batch, Delivery
 from raylog.gateway.producers.recompressor import RecompressionQueue, Recompressor
@@ -78,6 +79,7 @@ class ProduceSender:
         recompressor: Recompressor,
         backlog: Backlog,
         metrics: ApiMetrics,
+        outages: Outages,
         clock: Clock,
         presence: Presence,
     ) -> None:
@@ -88,6 +90,7 @@ class ProduceSender:
         self._recompressions: RecompressionQueue | None = None
         self._backlog = backlog
         self._metrics = metrics
+        self._outages = outages
         self._clock = clock
         self._presence = presence
         self._order: SendOrder[Batch] = SendOrder()
@@ -509,6 +512,8 @@ class ProduceSender:
         batch.leave_order()
         assert turn is not None
         self._order.complete(turn)
+        if self._outages.failing:
+            self._outages.succeeded(turn.partition)
         self._mark_next(turn)
         self._last_completed = max(self._last_completed, turn.request)
 
@@ -516,6 +521,8 @@ class ProduceSender:
         """Give a batch a retriable error, and with it the unsent batches that would overtake its retry."""
         turn = batch.turn
         assert turn is not None
+        if result.error_code in CLUSTER_ERRORS:
+            self._outages.failed(turn.partition, self._clock.monotonic())
         behind = self._order.fail(turn)
         _set_failure(batch, result)
         for later in behind:
