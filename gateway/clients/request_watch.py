@@ -39,7 +39,7 @@ class RequestWatch:
         # The errors of Produce and Fetch are reported by partition, without those that only redirect a client.
         if codes and key not in (PRODUCE, FETCH_KEY) and not CLUSTER_ERRORS.isdisjoint(codes):
             outages.failed(_subject(pending, host), self._clock.monotonic())
-        elif outages.failing:
+        elif outages.failing and pending.buffers:  # a late request gets no response
             outages.succeeded(_subject(pending, host))
 
     def check_oldest(self, host: str, now_s: float, *, has_left: bool) -> None:

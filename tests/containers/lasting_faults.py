@@ -47,6 +47,7 @@ class Probes:
 
     async def _repeat(self, request, gateway, index):
         client = kafka.Client("probe", [self._cluster.gateway_address(gateway)], Random(1), AppendTimes())
+        await asyncio.sleep(gateway * self._pause_s / 2)  # two gateways' clients share each transactional id
         while True:
             with suppress(kafka.Gone):
                 connection = await client.connection()
@@ -99,6 +100,9 @@ class LastingFault:
     async def run(self, site):
         cluster, client = await site.start(**self.shape)
         await kafka.ensure_topic(client, "events", 2, cluster.shape.topic_configs)
+        if self.request == "begin_transactions":  # this creates the coordinators' topic
+            await client.ask(kafka.Api(10, 4), "FindCoordinator", key_type=1, coordinator_keys=("t",))
+        await asyncio.sleep(10)
         probes = Probes(site, cluster, timeout_s=self.timeout_s)
         for index in range(2):
             assert not error_codes(await probes.write(await client.connection(), index))
@@ -147,7 +151,7 @@ def the_bucket_is_unavailable(cluster):
     cluster.bucket.go_away(_FOR_EVER_S)
 
 
-@lasts("go_away", shape={"wal_classes": ("zones",)})
+@lasts("go_away", shape={"wal_classes": ("zones",)}, alert=None)
 def two_zonal_buckets_are_unavailable(cluster):
     for bucket in cluster.wal_buckets[:2]:
         bucket.go_away(_FOR_EVER_S)
@@ -158,9 +162,14 @@ def one_node_loses_the_bucket(cluster):
     cluster.bucket.cut_off("node-1", _FOR_EVER_S)
 
 
-@lasts("_weather set_weather answer_lost late_put")
+@lasts("_weather set_weather answer_lost")
 def the_bucket_loses_its_responses(cluster):
-    cluster.bucket.set_weather(FaultModel(answer_lost=0.5, late_put=0.5))
+    cluster.bucket.set_weather(FaultModel(answer_lost=1.0))
+
+
+@lasts("late_put")
+def the_buckets_writes_arrive_late(cluster):
+    cluster.bucket.set_weather(FaultModel(late_put=1.0, late_s_max=100 * _FOR_EVER_S))
 
 
 @lasts("disk_bytes")
@@ -173,9 +182,15 @@ def objects_are_missing(cluster):
     cluster.bucket.is_hidden = lambda sender, key: sender.kind == "gateway"
 
 
-@lasts("stir", shape={"wal_classes": ("file",)})
+@lasts("stir", shape={"wal_classes": ("file",)}, alert=None)
 def one_disk_hangs(cluster):
     cluster.disks[1].delay_s = lambda: _FOR_EVER_S
+
+
+@lasts("stir", shape={"wal_classes": ("file",)})
+def one_disk_hangs_without_the_bucket(cluster):
+    one_disk_hangs(cluster)
+    the_bucket_is_unavailable(cluster)
 
 
 @lasts("disturb_a_request _stall_produce_path arm")

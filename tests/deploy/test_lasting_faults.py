@@ -1,6 +1,6 @@
 """Every kind of fault in the simulation has a run that shows its alert.
 
-The kinds are read from the classes that inject faults. A new member of these fails the test until it has a run in
+The kinds are read from the classes that inject faults. A new method of these fails the test until it has a run in
 ``tests/containers/lasting_faults.py``, or is listed here.
 """
 
