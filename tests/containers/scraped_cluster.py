@@ -24,6 +24,7 @@ from raylog.model.runtime.unexpected import ExceptionFilter
 from tests.harness.clocks import LoopClock
 from tests.sim import kafka
 from tests.sim.append_times import AppendTimes
+from tests.sim.bucket import Bucket
 from tests.sim.cluster import Infrastructure
 from tests.sim.combined.deployment import Deployment
 from tests.sim.combined.places import Places
@@ -86,7 +87,8 @@ class Site:
             broker_configs={"offsets.topic.num.partitions": "2", **dict(configs)},
         )
         shape = replace(shape, **features)
-        parts = Infrastructure(network=self._network, bucket=self._places.bucket(job), wal_buckets=())
+        zonal = [Bucket(self._loop, Random(zone), self._trace) for zone in "abc"]
+        parts = Infrastructure(network=self._network, bucket=self._places.bucket(job), wal_buckets=zonal)
         settings = Settings(deployment_id=job, run_dir=Path(job), follow=follow)
         cluster = self._clusters[job] = Deployment(self._loop, job, shape, self._trace, parts, settings)
         for node in shape.nodes:
