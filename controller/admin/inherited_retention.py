@@ -105,5 +105,5 @@ def record_retention_defaults(context: Context) -> None:
     version allows it."""
     configs = {name: value for name, value in context.rules.broker_configs.items() if name in _DEFAULTS}
     record, metadata = RetentionDefaultsSet(bucket=location_of(context.store.url), configs=configs), context.metadata
-    if metadata.version >= RETENTION_DEFAULTS_SINCE and record != metadata.planned.retention_defaults:
+    if metadata.planned_version >= RETENTION_DEFAULTS_SINCE and record != metadata.planned.retention_defaults:
         metadata.submit([record])

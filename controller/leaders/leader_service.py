@@ -102,7 +102,7 @@ class LeaderService:
         self._assignments = leaders.assignments
 
     async def register_leader(self, endpoint: LeaderEndpoint) -> LeaderAssignments:
-        if endpoint.metadata_version < self._metadata.version:
+        if endpoint.metadata_version < self._metadata.planned_version:
             raise InvalidError(
                 f"Node '{endpoint.node_id}' runs an earlier Raylog, but this cluster's upgrade is finished: upgrade "
                 "the node."

@@ -69,7 +69,9 @@ class MetadataLog:
         role_log: RoleLogger,
     ) -> None:
         self.version = version
-        """The metadata version, which determines the records that may be written. Finishing an upgrade raises it."""
+        """The durable metadata version, which determines the features that the cluster may use."""
+        self.planned_version = version
+        """The metadata version of the next slot, which determines the records that may be submitted."""
         self._planned = state.copy()
         self._durable = state
         self._applied_slot = log.acknowledged_slot
@@ -121,7 +123,7 @@ class MetadataLog:
 
         Raises InvalidError if a record needs a newer metadata version than the cluster uses.
         """
-        records = as_of(records, self.version)
+        records = as_of(records, self.planned_version)
         for record in records:
             self._planned.apply(record)
         self._queue.extend(records)
@@ -132,11 +134,11 @@ class MetadataLog:
     def check(self, records: Sequence[Record]) -> None:
         """Raise InvalidError if a record needs a newer metadata version than the cluster uses. Unlike ``submit``, this
         writes nothing."""
-        as_of(records, self.version)
+        as_of(records, self.planned_version)
 
     def raise_version(self) -> None:
         """Switch to the newest metadata version, after which an earlier Raylog cannot read the log."""
-        self.version = METADATA_VERSION
+        self.planned_version = METADATA_VERSION
         # Any record will do, because the version is stored with its slot.
         self.submit([BrokersConfigured(configs=self.planned.broker_configs)])
 
@@ -185,14 +187,14 @@ class MetadataLog:
             await self._work.wait()
             self._work.clear()
             records, self._queue = self._queue, []
-            position = self._submitted
+            position, version = self._submitted, self.planned_version
             started_s = self._clock.monotonic()
-            slot = await self._log.append((), encode_records(records, self.version), priority=Priority.LEADERSHIP)
+            slot = await self._log.append((), encode_records(records, version), priority=Priority.LEADERSHIP)
             self._slot_seconds.observe(self._clock.monotonic() - started_s)
             changes = MetadataChanges()
             for record in records:
                 self._durable.apply(record, changes)
-            self._committed, self._applied_slot = position, slot
+            self._committed, self._applied_slot, self.version = position, slot, version
             on_commit(slot, records, changes)
             self.notify_waiters()
             while self._waiting and self._waiting[0][0] <= position:

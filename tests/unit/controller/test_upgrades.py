@@ -1,5 +1,6 @@
 """Until an upgrade is finished, the earlier version can read the metadata log."""
 
+import asyncio
 import json
 from dataclasses import replace
 
@@ -80,6 +81,33 @@ async def test_a_leader_of_the_earlier_version_leads_until_the_end_of_the_upgrad
     await earlier.finish_upgrade()
     with pytest.raises(InvalidError, match="'node-a' runs an earlier Raylog"):
         await earlier.register_leader(leader)
+
+
+async def test_no_role_gets_the_new_version_before_it_is_durable(cluster, earlier, leader_endpoint, monkeypatch):
+    """The upgrade is finished while an earlier slot is in flight, and its own slot is delayed."""
+    await earlier.create_topics([NewTopic(name="orders", partitions=2)])
+    held, put = asyncio.Queue(), cluster.store.put_if_absent
+
+    async def put_when_released(*arguments, **options):
+        held.put_nowait(release := asyncio.Event())
+        await release.wait()
+        await put(*arguments, **options)
+
+    async def told():
+        routes, assignments = await earlier.watch_routes(0), await earlier.watch_assignments(1, 1, -1)
+        return routes.metadata_version, assignments.seals_rows
+
+    monkeypatch.setattr(cluster.store, "put_if_absent", put_when_released)
+    registration = asyncio.ensure_future(earlier.register_leader(leader_endpoint(2, port=7100)))
+    earlier_slot = await held.get()
+    finish = asyncio.ensure_future(earlier.finish_upgrade())
+    earlier_slot.set()
+    own_slot = await held.get()
+    before = await told()
+    monkeypatch.undo()
+    own_slot.set()
+    await asyncio.gather(registration, finish)
+    assert (before, await told()) == ((METADATA_VERSION_MIN, False), (METADATA_VERSION, True))
 
 
 async def test_a_new_cluster_has_the_newest_version(cluster):
