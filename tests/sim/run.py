@@ -43,6 +43,7 @@ from tests.sim.subscribers.phase import run_quiet_phase
 from tests.sim.subscribers.polls import checked_polls
 from tests.sim.subscribers.subscriber import Habits, Subscriber
 from tests.sim.trace import Trace
+from tests.sim.upgrade import upgrade_midway
 
 RECOVERY_S_MAX = 90.0
 """After the last fault, every partition must accept writes and reads again within this time."""
@@ -184,6 +185,9 @@ class Run:
             return
         tasks = [people.run(client.run()) for client in self._clients()]
         tasks.append(people.run(self._create_more()))
+        if self.shape.metadata_version is not None and self._trouble is random_trouble:
+            rng = Random(f"{self.seed}/upgrade")
+            tasks.append(asyncio.ensure_future(upgrade_midway(self.cluster, self.world, rng, self.trouble_s)))
         branching = people.run(branch_once(self, Random(f"{self.seed}/branch"))) if self.shape.has_branch else None
         await self._trouble(self)
         self.world.is_over = True

@@ -7,6 +7,7 @@ from enum import Enum, auto
 from random import Random
 from typing import Any
 
+from raylog.model.features import BRANCHES_SINCE, GROUPS_SINCE, METADATA_VERSION, METADATA_VERSION_MIN, ZONE_PATHS_SINCE
 from raylog.model.limits import (
     BalanceLimits,
     CompactionLimits,
@@ -213,8 +214,13 @@ class Shape:
     @property
     def topic_configs(self) -> dict[str, str]:
         """The settings that all topics share."""
-        configs = {"raylog.produce.path": self.produce_path} if self.has_zones else {}
+        is_implicit = self.produce_path == "auto" and self.predates(ZONE_PATHS_SINCE)  # allowed only as the default
+        configs = {"raylog.produce.path": self.produce_path} if self.has_zones and not is_implicit else {}
         return configs | ({"message.timestamp.type": "LogAppendTime"} if self.has_append_times else {})
+
+    def predates(self, metadata_version: int) -> bool:
+        """Return whether the cluster starts below this metadata version."""
+        return (self.metadata_version or METADATA_VERSION) < metadata_version
 
     def zone_of(self, node: str) -> str | None:
         return f"zone-{self.nodes.index(node) // self.nodes_per_zone}" if self.has_zones else None
@@ -236,6 +242,7 @@ class Shape:
             shape = draw(shape, Random(f"{seed}/{draw.__name__}"))
         if "/" not in seed:
             shape = _with_extremes(shape, Random(f"{seed}/extremes"))
+            shape = shape if is_plain else _with_upgrade(shape, Random(f"{seed}/old upgrades"))
         access = AccessShape.drawn(seed)
         return replace(shape, access=access, broker_configs=shape.broker_configs | access.broker_configs)
 
@@ -454,6 +461,17 @@ def _with_extremes(shape: Shape, rng: Random) -> Shape:
         return shape
     leader = replace(shape.limits.leader, producers_max=rng.choice((12, 16)))
     return replace(shape, has_crowd=True, limits=replace(shape.limits, leader=leader))
+
+
+def _with_upgrade(shape: Shape, rng: Random) -> Shape:
+    """Start some clusters at an earlier metadata version that allows their clients and initial settings."""
+    needs = (
+        (GROUPS_SINCE, shape.has_consumer_groups or shape.has_share_groups or shape.has_streams_groups),
+        (BRANCHES_SINCE, shape.has_branch),
+        (ZONE_PATHS_SINCE, shape.second_produce_path == "auto"),
+    )
+    oldest = max((version for version, is_needed in needs if is_needed), default=METADATA_VERSION_MIN)
+    return replace(shape, metadata_version=rng.randrange(oldest, METADATA_VERSION)) if rng.random() < 0.2 else shape
 
 
 def _with_pages(shape: Shape, rng: Random) -> Shape:
