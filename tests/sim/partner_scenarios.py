@@ -2,11 +2,10 @@
 
 import asyncio
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import replace
 from itertools import product
 
-from raylog.model.errors import RetryError
 from raylog.model.features import PARTNERS_SINCE
 from raylog.storage.keys import UPLOADS_PREFIX
 from tests.sim.cut_scenarios import Follower
@@ -15,6 +14,7 @@ from tests.sim.loop import Process
 from tests.sim.nemesis import Nemesis, partner_nodes
 from tests.sim.run import Run
 from tests.sim.shape import Shape, limits
+from tests.sim.upgrade import finish_upgrade
 
 PARTNERS_SHAPE = Shape(
     gateways=6,
@@ -99,11 +99,7 @@ async def finished_upgrade(run: Run) -> None:
         cluster.pause(rng.choice(cluster.gateways_of(node)), rng.uniform(0.0, 1.5))
         if rng.random() < 0.5:
             cluster.loop.later(rng.uniform(0.0, 0.3), cluster.kill, cluster.controller)
-        while True:
-            with suppress(RetryError):
-                await cluster.seat.call("finish_upgrade")
-                break
-            await asyncio.sleep(0.2)
+        await finish_upgrade(cluster)
         await _until_partners_serve(run, producers)
         run.trace.event("upgraded", await _next_uploader(run, producers))
         await asyncio.sleep(2.0)

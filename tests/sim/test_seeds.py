@@ -95,7 +95,7 @@ def test_nothing_is_lost_whatever_happens() -> None:
     outcomes = list(run_seeds(map(str, range(SEEDS))))
     seen = _events_of_sound(outcomes)
     assert 0.6 * sum(outcome.sent for outcome in outcomes) < sum(outcome.acknowledged for outcome in outcomes)
-    assert all(seen[what] >= 3 for what in TROUBLE), seen
+    assert all(seen[what] >= 3 for what in (*TROUBLE, "upgraded")), seen
 
 
 @pytest.mark.long
