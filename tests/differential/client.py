@@ -68,6 +68,8 @@ class Client:
 
     def __init__(self, name: str, address: str, began_ms: int) -> None:
         self.name = name
+        self.half_closes = False
+        """Whether it shuts down its sending side after each request, as ``nc -N`` does."""
         host, port = address.rsplit(":", 1)
         self._address = (host, int(port))
         self._began_ms = began_ms
@@ -93,12 +95,18 @@ class Client:
         frame = encode(api, version, mapped(request, self._outgoing))
         for _ in attempts():
             received = self._exchange(frame)
+            assert received or not self.half_closes, f"{self.name} has not responded to {api.name} after a half-close."
             response = decode(api, version, received) if received else {"error_code": "CONNECTION_CLOSED"}
-            if not received or (api is Api.PRODUCE and errors(response)):
+            if not received or self.half_closes or (api is Api.PRODUCE and errors(response)):
                 self.close()  # or else Raylog would hold back later batches until the failed one is retried
             if not (retries and errors(response) & TRANSIENT):
                 break
         return mapped(response, self._incoming)
+
+    def send_and_close(self, api: Api, request: Message, version: int) -> None:
+        """Send a request, and close the connection without reading the response."""
+        self._connected().sendall(encode(api, version, mapped(request, self._outgoing)))
+        self.close()
 
     def close(self) -> None:
         """Close the connection. The next request opens another."""
@@ -106,10 +114,16 @@ class Client:
             self._socket.close()
             self._socket = None
 
-    def _exchange(self, frame: bytes) -> bytes:
+    def _connected(self) -> socket.socket:
         self._socket = self._socket or socket.create_connection(self._address, PATIENCE_S)
-        self._socket.sendall(frame)
-        with self._socket.makefile("rb") as file:
+        return self._socket
+
+    def _exchange(self, frame: bytes) -> bytes:
+        connection = self._connected()
+        connection.sendall(frame)
+        if self.half_closes:
+            connection.shutdown(socket.SHUT_WR)
+        with connection.makefile("rb") as file:
             return file.read(int.from_bytes(file.read(4)))
 
     def _outgoing(self, field: str, value: Any) -> Any:

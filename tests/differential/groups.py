@@ -59,7 +59,7 @@ class Groups:
         rng, (topic, partition) = self._rng, self._topics.place()
         version = self._pair.version(Api.OFFSET_FETCH)
         topics = None if rng.random() < 0.3 and version > 1 else [topic.key | {"partition_indexes": [partition]}]
-        request = _fetch_request(rng.choice(self.all), topics) | {"require_stable": rng.random() < 0.5}
+        request = fetch_request(rng.choice(self.all), topics) | {"require_stable": rng.random() < 0.5}
         self._pair.read(Api.OFFSET_FETCH, request, version, _without_repeats)
 
     def join_or_leave(self) -> None:
@@ -91,7 +91,7 @@ class Groups:
         """Wait until the coordinators have dropped a deleted topic's offsets, which they do in the background."""
 
         def is_gone() -> bool:
-            requests = [_fetch_request(group, None) for group in self.all]
+            requests = [fetch_request(group, None) for group in self.all]
             found = [client.ask(Api.OFFSET_FETCH, request, 9) for client in self._pair.clients for request in requests]
             return ("name", topic.name) not in leaves(found)
 
@@ -100,11 +100,11 @@ class Groups:
     def compare_all(self) -> None:
         for group in self.all:
             self._pair.read(
-                Api.OFFSET_FETCH, _fetch_request(group, None) | {"require_stable": True}, 9, _without_repeats
+                Api.OFFSET_FETCH, fetch_request(group, None) | {"require_stable": True}, 9, _without_repeats
             )
 
 
-def _fetch_request(group: Group, topics: list[Message] | None) -> Message:
+def fetch_request(group: Group, topics: list[Message] | None) -> Message:
     wanted = {"group_id": group.id, "topics": topics}
     return wanted | {"groups": [wanted]}
 

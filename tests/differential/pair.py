@@ -1,6 +1,7 @@
 """Sends each request to both systems, and compares the responses."""
 
 from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import replace
 from itertools import count
 from random import Random
@@ -78,6 +79,16 @@ class Pair:
         if len(self.findings) > known and _effect(kafka) != _effect(raylog):
             raise Diverged
         return kafka
+
+    @contextmanager
+    def half_closing(self) -> Iterator[None]:
+        """Half-close the connection after each request of the block."""
+        self.trace("The next step half-closes its connections.")
+        self.kafka.half_closes = self.raylog.half_closes = True
+        try:
+            yield
+        finally:
+            self.kafka.half_closes = self.raylog.half_closes = False
 
     def compare(self, exchange: Exchange, kafka: Any, raylog: Any) -> None:
         self.comparisons += 1

@@ -7,6 +7,7 @@ from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import dataclass
 from random import Random
 
+from tests.differential.closing import ClosingClients
 from tests.differential.groups import Groups
 from tests.differential.logs import Logs
 from tests.differential.pair import Diverged, Pair
@@ -19,6 +20,7 @@ from tests.differential.transactions import Transactions
 from tests.differential.wide import WideRequests
 
 _STEPS = 350
+_SLOW_BUCKET_STEPS = 70
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -61,6 +63,9 @@ def _run_steps(pair: Pair) -> None:
     transactions, logs = Transactions(pair, topics, producers, groups), Logs(pair, topics, producers)
     wide = WideRequests(pair, topics, producers, groups)
     removal, sessions = Removal(pair, topics, producers, logs), Sessions(pair, topics)
+    reads = (logs.fetch, logs.list_offset, logs.describe_producers, groups.fetch, topics.describe)
+    writes = (producers.produce_plain, producers.produce_idempotent, wide.produce, groups.commit)
+    closing = ClosingClients(pair, topics, producers, groups, reads + writes)
 
     def delete_topic() -> None:
         if topic := topics.delete():
@@ -92,6 +97,9 @@ def _run_steps(pair: Pair) -> None:
         wide.produce: 4,
         wide.list_offsets: 1,
         wide.commit: 1,
+        closing.half_close: 4,
+        closing.produce_and_close: 2,
+        closing.commit_and_close: 1,
         topics.try_creation: 1,
         topics.create: 0.5,
         topics.add_partitions: 0.5,
@@ -104,7 +112,11 @@ def _run_steps(pair: Pair) -> None:
     weights = [
         weight * rng.choice((0, 0.3, 1, 1, 1, 2, 6)) for weight in steps.values()
     ]  # each seed has its own emphasis
-    for step in rng.choices(list(steps), weights, k=_STEPS):
+    drawn = rng.choices(list(steps), weights, k=_SLOW_BUCKET_STEPS if pair.subject.has_slow_bucket else _STEPS)
+    if pair.subject.has_slow_bucket:  # a close then precedes the write, so every such seed tries it
+        drawn += [closing.half_close, closing.produce_and_close, closing.commit_and_close] * 4
+        rng.shuffle(drawn)
+    for step in drawn:
         step()
     sessions.close()
     sessions.disconnect()

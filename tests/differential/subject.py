@@ -6,17 +6,26 @@ from pathlib import Path
 from random import Random
 from tempfile import TemporaryDirectory
 from typing import Any
+from unittest.mock import patch
 
+from raylog.gateway import presence
+from raylog.gateway.clients import connection
+from raylog.gateway.producers import sender
 from raylog.model.limits import CompactionLimits, IndexLimits, LeaderLimits, Limits
 from tests.differential.client import PATIENCE_S, wait_for
 from tests.differential.kafka import SHARED_SETTINGS
 from tests.harness.cluster import InProcessCluster, running
 
 _NEVER_S = 86_400
+_SLOW_BUCKET = {"store_url": "memory://?latency=s3-standard", "zones": ("a", "b", "c"), "leaders_per_class": 2}
+"""The client uses the gateway of the first zone, and the leaders are in the others."""
+_FREE_REQUESTS = {"raylog.price.writes.1000": "0", "raylog.price.reads.1000": "0"}
+"""At these prices, a gateway uploads even the smallest batch."""
 
 
 class Subject:
-    def __init__(self, cluster: InProcessCluster, rng: Random) -> None:
+    def __init__(self, cluster: InProcessCluster, rng: Random, *, has_slow_bucket: bool) -> None:
+        self.has_slow_bucket = has_slow_bucket
         self.address = cluster.bootstrap
         self._cluster = cluster
         self._rng = rng
@@ -86,8 +95,21 @@ async def _maintain(parts: Any) -> None:
 
 
 @contextmanager
+def _patient_gateways() -> Iterator[None]:
+    """Keep a busy machine from making requests late. The simulation checks these time limits."""
+    with (
+        patch.multiple(presence, GRACE_S=PATIENCE_S, STUCK_S=PATIENCE_S),
+        patch.object(connection, "STUCK_S", PATIENCE_S),
+        patch.object(sender, "STUCK_S", PATIENCE_S),
+    ):
+        yield
+
+
+@contextmanager
 def running_subject(seed: int) -> Iterator[Subject]:
-    """Start a cluster with a file WAL for an even seed, and with an object WAL for an odd one."""
+    """Start a cluster with a file WAL for an even seed, and with an object WAL for an odd one. Every sixth seed has a
+    slow bucket and three zones."""
+    has_slow_bucket = seed % 6 == 5
     rng = Random(f"subject {seed}")
     limits = Limits(
         leader=LeaderLimits(sequence_grace_s=0.01),
@@ -102,5 +124,7 @@ def running_subject(seed: int) -> Iterator[Subject]:
         url = "object:?interval_ms=1" if seed % 2 else f"file://{folder}/wal?capacity=1GiB&segment=1MiB"
         wal = url.partition(":")[0]
         options = {"wal": {wal: url}, "default_wal": wal, "limits": limits, "broker_configs": settings}
-        with running(Path(folder), seed=seed, **options) as cluster:
-            yield Subject(cluster, rng)
+        if has_slow_bucket:
+            options |= _SLOW_BUCKET | {"broker_configs": settings | _FREE_REQUESTS}
+        with _patient_gateways(), running(Path(folder), seed=seed, **options) as cluster:
+            yield Subject(cluster, rng, has_slow_bucket=has_slow_bucket)

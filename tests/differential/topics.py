@@ -103,6 +103,9 @@ class Topics:
             self._pair.await_metadata()
         self._describe(topic.name)
 
+    def describe(self) -> None:
+        self._describe(self.place()[0].name)
+
     def alter(self) -> None:
         self.configure(self.current(self.place()[0]), effective_settings(self._rng))
 
