@@ -8,10 +8,10 @@ dirty part begins. Records keep their offsets, which leaves gaps.
 
 As in Kafka:
 
-- A log is **due** if its dirty ratio exceeds ``min.cleanable.dirty.ratio``, or any dirty run is older than
-  ``max.compaction.lag.ms``. Like Kafka's active segment, the dirty part is left alone until it reaches
-  ``segment.bytes`` (or ``cleaning_bytes``, if smaller) or is older than ``segment.ms``. Cleaning stops at the first
-  dirty run with a record newer than ``min.compaction.lag.ms``. Timestamps can be in any order.
+- A log is **due** if its dirty ratio exceeds ``min.cleanable.dirty.ratio``, or its first dirty batch or any dirty run
+  is older than ``max.compaction.lag.ms``. Like Kafka's active segment, the dirty part is left alone until it reaches
+  ``segment.bytes`` (or ``cleaning_bytes``, if smaller) or its first batch is older than ``segment.ms``. Cleaning stops
+  at the first dirty run with a record newer than ``min.compaction.lag.ms``. Timestamps can be in any order.
 - **Tombstones** (records without a value) are kept for ``delete.retention.ms`` after the first cleaning that sees them,
   so that consumers that started earlier still read them. The batch stores this delete horizon (KIP-534). A horizon
   that exceeds 64 bits is not stored, so the tombstones stay until the setting is lowered.
@@ -49,12 +49,15 @@ from raylog.partition.copied import marker_in
 from raylog.partition.offset_index import SEGMENT, IndexEntry, IndexSnapshot
 from raylog.partition.outcomes import NO_OFFSET, AbortedTransaction
 from raylog.partition.producer_state import ProducerSnapshot
+from raylog.partition.row_slices import RowStart, start_ms
 from raylog.protocol.batch import DELETE_HORIZON, BatchHeader, emptied, with_transactional
 from raylog.protocol.record_spans import RecordSpan, batch_of, can_store_horizon, find_records
 from raylog.storage.segment import CLEANED_LEVEL, is_cleaned
 
 DIGEST_BYTES = 16
 """Longer keys are compared by a digest of this size, as in Kafka."""
+_SPLIT_SPAN_MS_MIN = 3_600_000
+"""Rows that span less are not split, or a short ``segment.ms`` would have every row copied."""
 
 
 @sent()
@@ -85,25 +88,6 @@ class CleaningPlan:
         return sum(row.size_bytes for row in self.rows)
 
 
-class DirtyAge:
-    """Remembers the oldest timestamp of a log's dirty part. Object compaction merges old runs with newer ones, so the
-    index alone would postpone ``max.compaction.lag.ms`` with every merge."""
-
-    __slots__ = ("_first_offset", "_oldest_ms")
-
-    def __init__(self) -> None:
-        self._first_offset = NO_OFFSET
-        self._oldest_ms = 0
-
-    def oldest_ms(self, first_offset: int, timestamps: Sequence[int]) -> int:
-        """Take note of the dirty runs, which begin at ``first_offset``, and return their oldest timestamp so far. Runs
-        without a positive timestamp count only if there are no others."""
-        if first_offset != self._first_offset:
-            self._first_offset, self._oldest_ms = first_offset, 0
-        self._oldest_ms = min((each for each in (self._oldest_ms, *timestamps) if each > 0), default=0)
-        return self._oldest_ms
-
-
 def plan_cleaning(
     partition: TopicPartition,
     index: IndexSnapshot,
@@ -113,27 +97,26 @@ def plan_cleaning(
     limits: CompactionLimits,
     avoid: Collection[ObjectId] = (),
     stable_offset: int | None = None,
-    age: DirtyAge | None = None,
+    dirty_start: RowStart | None = None,
 ) -> CleaningPlan | None:
     """Return a log compaction job for the partition, or None if none is due. Also return None if the job would need one
     of the unreadable objects in ``avoid``.
 
     The job covers only runs that lie entirely below ``stable_offset``, the last stable offset. Pass None to apply no
-    such limit. ``age`` carries the partition's state from one call to the next.
+    such limit. ``dirty_start`` is the start of the row that ``row_to_date`` has returned.
     """
     assert index.sealed is None
-    _, _, _, sizes, first_offsets, last_offsets, timestamps, *_ = index.columns
+    _, _, _, sizes, _, last_offsets, timestamps, *_ = index.columns
     end = len(sizes) if stable_offset is None else bisect_left(last_offsets, stable_offset)
     clean = min(end, cleaned_rows(index))
-    oldest_ms = now_ms
-    if clean < len(sizes) and config.max_lag_ms != UNLIMITED:
-        oldest_ms = (age or DirtyAge()).oldest_ms(first_offsets[clean], timestamps[clean:])
     if config.min_lag_ms:
         end = _first_row_after(now_ms - config.min_lag_ms, timestamps, clean, end)
     if clean == end:
         return None
     clean_bytes, dirty_bytes = sum(sizes[:clean]), sum(sizes[clean:end])
-    age_ms = now_ms - timestamps[clean]
+    began_ms = _began_ms(index, clean, dirty_start)
+    oldest_ms = now_ms if config.max_lag_ms == UNLIMITED else _oldest_ms(began_ms, timestamps[clean:])
+    age_ms = now_ms - began_ms
     is_enough = dirty_bytes >= min(config.segment_bytes, limits.cleaning_bytes) or age_ms >= config.segment_ms
     is_dirty = dirty_bytes > config.dirty_ratio_min * (clean_bytes + dirty_bytes)
     if not (is_enough and is_dirty) and now_ms - oldest_ms <= config.max_lag_ms:
@@ -148,18 +131,61 @@ def plan_cleaning(
     return None if avoid and not plan.sources.isdisjoint(avoid) else plan
 
 
-def next_check_ms(index: IndexSnapshot, config: CleaningConfig, age: DirtyAge, now_ms: int) -> float:
+def next_check_ms(index: IndexSnapshot, config: CleaningConfig, dirty_start: RowStart | None, now_ms: int) -> float:
     """Return the earliest time at which a log that is not due may become due without a change, or infinity."""
     clean = cleaned_rows(index)
     if not (timestamps := index.columns[6][clean:]):
         return math.inf
-    times_ms = [timestamps[0] + config.segment_ms]
+    began_ms = _began_ms(index, clean, dirty_start)
+    times_ms = [began_ms + config.segment_ms]
     if config.max_lag_ms != UNLIMITED:
-        times_ms.append(age.oldest_ms(index.columns[4][clean], timestamps) + config.max_lag_ms + 1)
+        times_ms.append(_oldest_ms(began_ms, timestamps) + config.max_lag_ms + 1)
     if config.min_lag_ms:
         row = _first_row_after(now_ms - config.min_lag_ms, timestamps, 0, len(timestamps))
         times_ms += (each + config.min_lag_ms for each in timestamps[row : row + 1])
     return min((each for each in times_ms if each > now_ms), default=math.inf)
+
+
+def row_to_date(index: IndexSnapshot, config: CleaningConfig, dirty_start: RowStart | None) -> IndexEntry | None:
+    """Return the first dirty row, if the time of its first batch is unknown and could make the log due."""
+    clean = cleaned_rows(index)
+    rows = index.rows(clean, clean + 1)
+    return rows[0] if rows and start_ms(rows[0], dirty_start) is None and _awaits_time(index, config, clean) else None
+
+
+def row_to_split(
+    index: IndexSnapshot, config: CleaningConfig, dirty_start: RowStart | None, now_ms: int
+) -> IndexEntry | None:
+    """Return the row at which the minimum lag stops cleaning, if it may span more time than a Kafka segment would."""
+    clean, timestamps = cleaned_rows(index), index.columns[6]
+    young = _first_row_after(now_ms - config.min_lag_ms, timestamps, clean, len(timestamps))
+    if young == len(timestamps) or not _awaits_time(index, config, clean):
+        return None
+    (row,) = index.rows(young, young + 1)
+    began_ms = _began_ms(index, clean, dirty_start) if young == clean else timestamps[young - 1]
+    return row if row.record_count > 1 and row.max_timestamp_ms - began_ms >= split_span_ms(config) else None
+
+
+def split_span_ms(config: CleaningConfig) -> int:
+    return max(_SPLIT_SPAN_MS_MIN, min(config.segment_ms, config.max_lag_ms))
+
+
+def _awaits_time(index: IndexSnapshot, config: CleaningConfig, clean: int) -> bool:
+    """Return whether the log becomes due without further records."""
+    sizes = index.columns[3]
+    return config.max_lag_ms != UNLIMITED or sum(sizes[clean:]) > config.dirty_ratio_min * sum(sizes)
+
+
+def _began_ms(index: IndexSnapshot, clean: int, dirty_start: RowStart | None) -> int:
+    """Return the time of the first dirty batch, or that of its row while it is unknown."""
+    (row,) = index.rows(clean, clean + 1)
+    began_ms = start_ms(row, dirty_start)
+    return row.max_timestamp_ms if began_ms is None else min(began_ms, row.max_timestamp_ms)
+
+
+def _oldest_ms(began_ms: int, timestamps: Sequence[int]) -> int:
+    """Return the dirty part's oldest time. Runs without a positive timestamp count only if there are no others."""
+    return min((each for each in (began_ms, *timestamps) if each > 0), default=0)
 
 
 def _first_row_after(time_ms: int, timestamps: Sequence[int], start: int, end: int) -> int:

@@ -24,7 +24,7 @@ class CleaningConfig:
     segment_bytes: int = 1 << 30
     """``segment.bytes``: the dirty part of the log becomes eligible for cleaning at this size."""
     segment_ms: int = 604_800_000
-    """``segment.ms``: the dirty part also becomes eligible at this age."""
+    """``segment.ms``: the dirty part also becomes eligible at this age. It bounds retention's delay too."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -2,10 +2,10 @@
 
 - **Time** (``retention.ms``): rows are deleted as long as their newest record has expired. As in Kafka, an unexpired
   row protects all later rows, and a row without a timestamp does not expire.
-- **Size** (``retention.bytes``): rows are deleted as long as the remaining rows still total at least that size. So a
-  partition keeps up to one row (about 1 MiB) more than the setting, and never less.
+- **Size** (``retention.bytes``): rows are deleted as long as the remaining rows still total at least that size.
 
 Only the index is considered, so unflushed records do not count. Nothing at or above ``end_offset`` is deleted.
+``raylog.partition.first_row`` applies the same rules within the first remaining row.
 """
 
 from collections.abc import Iterable

@@ -3,7 +3,6 @@
 import json
 import math
 from collections.abc import Iterator
-from copy import copy
 
 from raylog.leader.leader import Leader
 from raylog.leader.log.checkpoints import snapshot_of
@@ -89,7 +88,7 @@ def _log_compaction(parts: LeaderParts, hosted: HostedPartition) -> bool:
         return False
     until_ms = int(min(cleaning._work._deadlines.get(hosted), 2**62)) - 1
     end_offset = min(core.last_stable_offset, core.held_from())
-    rules = {"limits": cleaning._limits, "stable_offset": end_offset, "age": copy(hosted.dirty_age)}
+    rules = {"limits": cleaning._limits, "stable_offset": end_offset, "dirty_start": hosted.dirty_start}
     return bool(plan_cleaning(core.partition, core.index.snapshot(), core.config.cleaning, now_ms=until_ms, **rules))
 
 

@@ -14,6 +14,7 @@ from typing import Final
 from raylog.leader.environment import Environment
 from raylog.leader.log.checkpoints import Checkpoints
 from raylog.leader.maintenance.compactor import CLEANING_WORK, CompactionJob, Compactor
+from raylog.leader.maintenance.dirty_rows import DirtyRows
 from raylog.leader.maintenance.log_cleaner import clean_together
 from raylog.leader.maintenance.retention import Retention
 from raylog.leader.maintenance.rewrites import Rewrites
@@ -58,6 +59,7 @@ class Cleaning:
         self._avoid: dict[TopicPartition, set[ObjectId]] = {}
         """The input objects of each partition in which a job found a corrupt batch."""
         self._work = partitions.work_list(lambda hosted: self._avoid.pop(hosted.partition, None))
+        self._dirty_rows = DirtyRows(environment, checkpoints, rewrites, stopped, self._work.add)
         self.round = asyncio.Lock()
         """Held during a round, outside which no rows are held. Acquire it before ``Rewrites.turn``."""
         self.is_busy = False
@@ -86,10 +88,21 @@ class Cleaning:
         """Return the partitions that are due, each with the last offset to clean. The small ones come first, in the
         order in which objects store them."""
         due = {}
-        async for hosted in yielding(self._work.take(self._clock.wall_ms()), self._clock):
+
+        def add_if_due(hosted: HostedPartition) -> bool:
             if plan := self._plan(hosted, hosted.core.last_stable_offset):
                 topic_id, number = hosted.partition
                 due[not self._is_small(plan), topic_id.int, number] = hosted, plan.rows[-1].last_offset
+            return plan is not None
+
+        unread = [
+            hosted
+            async for hosted in yielding(self._work.take(self._clock.wall_ms()), self._clock)
+            if self._is_cleanable(hosted) and not add_if_due(hosted) and self._dirty_rows.need_reading(hosted)
+        ]
+        await self._dirty_rows.prepare(unread)
+        async for hosted in yielding(unread, self._clock):
+            add_if_due(hosted)
         return [due[place] for place in sorted(due)]
 
     async def _hold(self, due: Sequence[tuple[HostedPartition, int]]) -> deque[HostedPartition]:
@@ -134,13 +147,19 @@ class Cleaning:
     def _is_small(self, plan: CleaningPlan) -> bool:
         return plan.size_bytes <= min(self._limits.own_bytes_max // CLEANING_WORK, self._limits.segment_bytes)
 
-    def _plan(self, hosted: HostedPartition, end_offset: int) -> CleaningPlan | None:
-        """Return a job for rows below ``end_offset``. If none is due, schedule the partition's next visit."""
+    def _is_cleanable(self, hosted: HostedPartition) -> bool:
         core, partition = hosted.core, hosted.partition
         # Coordinators trim their own logs (docs/decisions/0005).
         if not core.config.compacted or hosted.topic_name in COORDINATED_TOPICS or core.index.sealed is not None:
-            return None
-        if hosted.is_serving and self._rewrites.may_swap(partition) and self._stopped.allows(Work.CLEANING, partition):
+            return False
+        return (
+            hosted.is_serving and self._rewrites.may_swap(partition) and self._stopped.allows(Work.CLEANING, partition)
+        )
+
+    def _plan(self, hosted: HostedPartition, end_offset: int) -> CleaningPlan | None:
+        """Return a job for rows below ``end_offset``. If none is due, schedule the partition's next visit."""
+        core, partition = hosted.core, hosted.partition
+        if self._is_cleanable(hosted):
             with self._stopped.guard(Work.CLEANING, partition):
                 index, config, now_ms = core.index.snapshot(), core.config.cleaning, self._clock.wall_ms()
                 plan = plan_cleaning(
@@ -150,13 +169,13 @@ class Cleaning:
                     now_ms=now_ms,
                     limits=self._limits,
                     avoid=self._avoid.get(partition, ()),
-                    age=hosted.dirty_age,
+                    dirty_start=hosted.dirty_start,
                     stable_offset=min(end_offset, core.held_from()),
                 )
                 if plan is not None:
                     aborted = core.aborted_transactions(core.log_start_offset, core.last_stable_offset)
                     return replace(plan, aborted=aborted, producers=last_batches(core.producers()))
-                self._work.add_at(hosted, next_check_ms(index, config, hosted.dirty_age, now_ms))
+                self._work.add_at(hosted, next_check_ms(index, config, hosted.dirty_start, now_ms))
         return None
 
     async def _run_large_job(self, plan: CleaningPlan) -> int:

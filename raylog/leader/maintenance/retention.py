@@ -1,7 +1,7 @@
 """Enforces retention by periodically advancing each partition's log start offset past its expired records.
 
-``raylog.partition.retention`` computes the new offset, which is logged with the same durable event as for
-DeleteRecords. Objects remain until the garbage collector finds them unreferenced.
+``raylog.partition.retention`` and ``raylog.partition.first_row`` compute the new offset, which is logged with the same
+durable event as for DeleteRecords. Objects remain until the garbage collector finds them unreferenced.
 """
 
 import asyncio
@@ -13,6 +13,7 @@ from contextlib import asynccontextmanager
 from typing import Final, NamedTuple
 
 from raylog.leader.environment import Environment
+from raylog.leader.maintenance.row_times import CONCURRENT_ROWS, RowTimes
 from raylog.leader.maintenance.stopped_work import StoppedWork, Work
 from raylog.leader.partitions.hosted import HostedPartition, HostedPartitions
 from raylog.leader.read.batch_reader import BatchReader
@@ -26,12 +27,14 @@ from raylog.model.runtime.logs import fields
 from raylog.model.runtime.tasks import gather
 from raylog.model.settings.broker_config_keys import BROKER_CONFIGS
 from raylog.partition.config import PartitionConfig
+from raylog.partition.first_row import Cut, slice_ms
 from raylog.partition.offset_index import SEGMENT, STAMPED_UPLOAD, UPLOAD, IndexEntry
 from raylog.partition.outcomes import NO_TIMESTAMP_MS
 from raylog.partition.partition import Partition
 from raylog.partition.retention import UNLIMITED
+from raylog.partition.row_slices import batch_time_ms, start_ms
 from raylog.protocol.batch import headers
-from raylog.protocol.record_spans import newest_timestamp_ms
+from raylog.storage.in_parallel import in_parallel
 from raylog.storage.index_page import PageRef
 from raylog.storage.keys import numbered
 from raylog.storage.stores.object_store import ObjectStore
@@ -99,7 +102,10 @@ class RecordAges:
         If they prove newer, their timestamp in the index is corrected. Raises RetryError if the bucket is unavailable.
         """
         target = await self._open_start(hosted, now_ms)
-        root = hosted.core.index.sealed
+        index = hosted.core.index
+        if target > hosted.core.log_start_offset and (deleted := index.row_of(target)):
+            hosted.first_row.follow(index[deleted - 1].last_offset, index[deleted - 1].max_timestamp_ms)
+        root = index.sealed
         if root is None or not hosted.core.config.deletable or not root.first_offset <= target <= root.last_offset:
             return target
         return await self._sealed_start(hosted, root, target, now_ms)
@@ -139,6 +145,7 @@ class RecordAges:
                 is_due = await self._newest_ms(hosted, entry) < old_ms
             if not is_due:
                 break
+            hosted.first_row.follow(entry.last_offset, entry.max_timestamp_ms)
             start, left_bytes = entries.popleft().last_offset + 1, left_bytes - entry.size_bytes
         return start
 
@@ -225,20 +232,14 @@ def _is_held(core: Partition, offset: int, later_bytes: int) -> bool:
 
 
 def _newest_of(batches: Buffer) -> int:
-    newest_ms = NO_TIMESTAMP_MS
-    for header in headers(batches):
-        try:
-            newest_ms = max(newest_ms, newest_timestamp_ms(batches, header))
-        except CorruptError:  # the producer's compressed data is unreadable, so trust the header
-            newest_ms = max(newest_ms, header.max_timestamp_ms)
-    return newest_ms
+    return max((batch_time_ms(batches, header) for header in headers(batches)), default=NO_TIMESTAMP_MS)
 
 
 CHECK_INTERVAL = "log.retention.check.interval.ms"
 
 
 def _next_expiry_ms(core: Partition) -> float:
-    """Return the wall-clock time before which retention has nothing more to do, unless the partition changes."""
+    """Return the wall-clock time before which retention deletes no whole row, unless the partition changes."""
     index, config = core.index, core.config
     if index.is_sealed(core.log_start_offset) or index.undated():
         return 0  # unknown until the first rows are unsealed, or all have timestamps
@@ -266,6 +267,7 @@ class Retention:
         stopped: StoppedWork,
     ) -> None:
         self._ages = RecordAges(environment.store, reader)
+        self._times = RowTimes(environment.store)
         self._work = partitions.work_list()
         self._enforcing = asyncio.Lock()
         """Makes a check wait for the partitions that a concurrent check has taken from the work list."""
@@ -306,16 +308,8 @@ class Retention:
         moves: list[_Move] = []
         count = 0
         async with self._enforcing:
-            async for hosted in yielding(self._work.take(self._clock.wall_ms()), self._clock):
-                # A linked partition keeps everything the source has, since groups may move here with its offsets.
-                if hosted.is_linked or not self._stopped.allows(Work.RETENTION, hosted.partition):
-                    continue
-                with self._stopped.guard(Work.RETENTION, hosted.partition):
-                    move = _Move(hosted, hosted.core.config, await self._target(hosted))
-                    if move.target > hosted.core.log_start_offset:
-                        moves.append(move)
-                    else:
-                        self._work.add_at(hosted, _next_expiry_ms(hosted.core))
+            async for move in self._due_moves():
+                moves.append(move)
                 if len(moves) == _MOVES_PER_SLOT_MAX:
                     count += await self._move(moves)
                     moves = []
@@ -323,6 +317,56 @@ class Retention:
         if count:
             self._logger.info("retention removed expired records", extra=fields(partitions=count))
         return count
+
+    async def _due_moves(self) -> AsyncIterator[_Move]:
+        """Visit the work list. The partitions whose first row must be read come last, and are read concurrently."""
+        unread = []
+        async for hosted in yielding(self._work.take(self._clock.wall_ms()), self._clock):
+            # A linked partition keeps everything the source has, since groups may move here with its offsets.
+            if hosted.is_linked or not self._stopped.allows(Work.RETENTION, hosted.partition):
+                continue
+            due = None
+            with self._stopped.guard(Work.RETENTION, hosted.partition):
+                config = hosted.core.config
+                if (target := await self._target(hosted)) is None:
+                    continue
+                move = _Move(hosted, config, target)
+                if isinstance(cut := self._cut(move), Cut):
+                    due = self._extended(move, cut)
+                else:
+                    unread.append(move)
+            if due:
+                yield due
+        async for first in yielding(range(0, len(unread), CONCURRENT_ROWS), self._clock):
+            some = unread[first : first + CONCURRENT_ROWS]
+            for move in filter(None, await in_parallel(self._read_and_extend, some, concurrency=CONCURRENT_ROWS)):
+                yield move
+
+    def _cut(self, move: _Move) -> Cut | IndexEntry:
+        return move.hosted.first_row.cut(move.hosted.core, move.target, self._clock.wall_ms())
+
+    def _extended(self, move: _Move, cut: Cut) -> _Move | None:
+        """Return the move to the cut. If that would delete nothing, schedule the partition's next visit instead."""
+        if cut.offset > move.hosted.core.log_start_offset:
+            return move._replace(target=cut.offset)
+        self._work.add_at(move.hosted, min(cut.next_ms, _next_expiry_ms(move.hosted.core)))
+        return None
+
+    async def _read_and_extend(self, move: _Move) -> _Move | None:
+        """Extend a move into the first retained row. If that is unreadable, the rows before it are still deleted."""
+        hosted, first = move.hosted, move.hosted.first_row
+        with self._stopped.guard(Work.RETENTION, hosted.partition):
+            try:
+                if isinstance(row := self._cut(move), IndexEntry) and start_ms(row, first.start) is None:
+                    first.start = await self._times.start(hosted, row)
+                if isinstance(row := self._cut(move), IndexEntry):
+                    slices, _ = await self._times.slices(hosted, row, slice_ms(move.config))
+                    first.set_slices(row, move.config, slices)
+            except (CorruptError, NotFoundError, RetryError) as error:
+                self._postpone(hosted, error)
+            cut = self._cut(move)
+            return self._extended(move, cut if isinstance(cut, Cut) else Cut(move.target, next_ms=0))
+        return None
 
     @asynccontextmanager
     async def paused(self, partition: TopicPartition) -> AsyncIterator[None]:
@@ -355,19 +399,22 @@ class Retention:
         await gather(*map(asyncio.shield, written))
         return len(written)
 
-    async def _target(self, hosted: HostedPartition) -> int:
-        """Return the log start offset that retention requires, or the current one if the records' age cannot be
+    async def _target(self, hosted: HostedPartition) -> int | None:
+        """Return the log start offset after deleting all whole rows that are due, or None if the records' age cannot be
         verified. This also repairs missing or wrong timestamps in the partition's index."""
         try:
             await self._ages.fill_missing_timestamps(hosted)
             return await self._ages.retention_start(hosted, self._clock.wall_ms())
         except (CorruptError, NotFoundError, RetryError) as error:
-            self._logger.warning(
-                "cannot determine the age of records, so they are kept",
-                extra=fields(topic=hosted.topic_name, partition=hosted.partition.partition, error=error),
-            )
-            self._work.add(hosted)
-            return hosted.core.log_start_offset
+            self._postpone(hosted, error)
+            return None
+
+    def _postpone(self, hosted: HostedPartition, error: Exception) -> None:
+        self._logger.warning(
+            "cannot determine the age of records, so they are kept",
+            extra=fields(topic=hosted.topic_name, partition=hosted.partition.partition, error=error),
+        )
+        self._work.add(hosted)
 
     async def _interval_has_passed(self) -> bool:
         """Sleep until the next retention check is due, and return True. Return False early if the check interval is

@@ -11,9 +11,11 @@ from raylog.model.ids import TopicId, TopicPartition
 from raylog.model.links import FOLLOWED, LINK
 from raylog.model.load import weight
 from raylog.model.runtime.clock import Clock
-from raylog.partition.cleaning import DirtyAge
 from raylog.partition.config import PartitionConfig
+from raylog.partition.first_row import FirstRow
+from raylog.partition.offset_index import IndexEntry
 from raylog.partition.partition import Partition
+from raylog.partition.row_slices import RowStart
 
 _PATIENCE_S: Final = 5.0
 _OFFSETS_MAX: Final = 1000
@@ -157,7 +159,11 @@ class HostedPartition:
     markers, and different sequence numbers for transactional producers."""
     source_start_offset: int = 0
     """The log start offset in a link's source cluster, if following it waits for the topic's Iceberg table."""
-    dirty_age: DirtyAge = field(default_factory=DirtyAge)
+    first_row: FirstRow = field(default_factory=FirstRow)
+    dirty_start: RowStart | None = None
+    """The first batch that log compaction has not cleaned, if it has been read."""
+    indivisible: tuple[IndexEntry, int] | None = None
+    """The last row that log compaction could not split, and the time span of the slices that it wanted."""
     _ahead: ReadAhead | None = None
 
     def mark_changed(self) -> None:

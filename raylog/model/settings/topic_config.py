@@ -233,7 +233,8 @@ TOPIC_CONFIGS: Final = table(
     _key("segment.jitter.ms", _L, 0, _NO_SEGMENT_FILES, _NONE, at_least(0),
          ("log.roll.jitter.ms", "log.roll.jitter.hours")),
     _key("segment.ms", _L, 7 * _DAY_MS,
-         "New records in a compacted topic are cleaned when they are older than this, however few there are.",
+         "New records in a compacted topic are cleaned when they are older than this, however few there are. "
+         "Expired records wait for newer ones for at most this long, and never for more than an hour.",
          check=at_least(1), synonyms=("log.roll.ms", "log.roll.hours")),
     _key("unclean.leader.election.enable", _B, "false", _NO_REPLICAS, _NONE,
          synonyms=("unclean.leader.election.enable",)),

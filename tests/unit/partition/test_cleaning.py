@@ -9,10 +9,11 @@ from hypothesis import strategies as st
 
 from raylog.model.ids import LeaderId, TopicId, TopicPartition
 from raylog.model.limits import CompactionLimits
-from raylog.partition.cleaning import CleaningPlan, DirtyAge, plan_cleaning
+from raylog.partition.cleaning import CleaningPlan, plan_cleaning
 from raylog.partition.config import CleaningConfig
 from raylog.partition.offset_index import SEGMENT, IndexEntry, OffsetIndex
 from raylog.partition.outcomes import AbortedTransaction
+from raylog.partition.row_slices import RowStart
 from raylog.protocol.batch import (
     DELETE_HORIZON,
     HEADER_BYTES,
@@ -43,13 +44,13 @@ def index(*rows: tuple[int, int, int, int]) -> OffsetIndex:
     return made
 
 
-def plan(rows: OffsetIndex, avoid=(), age=None, now_ms=NOW_MS, **config: float) -> CleaningPlan | None:
+def plan(rows: OffsetIndex, avoid=(), dirty_start=None, now_ms=NOW_MS, **config: float) -> CleaningPlan | None:
     return plan_cleaning(
         PARTITION,
         rows.snapshot(),
         CleaningConfig(**config),  # type: ignore[arg-type]
         now_ms=now_ms,
-        age=age,
+        dirty_start=dirty_start,
         limits=LIMITS,
         avoid=avoid,
     )
@@ -118,7 +119,7 @@ def test_the_maximum_lag_counts_from_the_oldest_dirty_run_with_a_timestamp(ages_
 
 
 def test_merging_runs_does_not_postpone_the_maximum_lag():
-    settings = {"age": DirtyAge(), "max_lag_ms": 50, "dirty_ratio_min": 1.0}
+    settings = {"dirty_start": RowStart(0, NOW_MS - 50), "max_lag_ms": 50, "dirty_ratio_min": 1.0}
     assert plan(index(*aged(50, 0)), **settings) is None
     assert planned(plan(index(MERGED_ROW), now_ms=NOW_MS + 1, **settings)) == (0, 1)
     assert plan(index(CLEAN_ROW, SLOT_ROW), now_ms=NOW_MS + 2, **settings) is None
