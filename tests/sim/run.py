@@ -39,6 +39,7 @@ from tests.sim.operations import OPERATIONS
 from tests.sim.producer.applications import Producers
 from tests.sim.producer.crowd import Crowd
 from tests.sim.shape import SECOND_TOPIC, Shape
+from tests.sim.slow_topics import run_slow_phase
 from tests.sim.subscribers.phase import run_quiet_phase
 from tests.sim.subscribers.polls import checked_polls
 from tests.sim.subscribers.subscriber import Habits, Subscriber
@@ -210,6 +211,8 @@ class Run:
             await run_phase(self.cluster, self.world, self.client, Random(f"{self.seed}/lasting"))
         if self.shape.has_quiet_phase and self._trouble is random_trouble:
             await run_quiet_phase(self.cluster, self.world, self.client, Random(f"{self.seed}/quiet"))
+        if self.shape.has_slow_phase and self._trouble is random_trouble:
+            await run_slow_phase(self.cluster, self.world, self.client, Random(f"{self.seed}/slow"))
 
     def _clients(self) -> list[Any]:
         rng, world = self.rng, self.world

@@ -172,6 +172,8 @@ class Shape:
     """The workload includes a consumer of ``tests.sim.subscribers``."""
     has_quiet_phase: bool = False
     """The run ends with the phase of ``tests.sim.subscribers``."""
+    has_slow_phase: bool = False
+    """The run ends with the months of ``tests.sim.slow_topics``."""
     processing_s_max: float = 0.0
     """How long a member of a consumer group (KIP-848) may take between a fetch and its commit."""
     access: AccessShape = field(default_factory=AccessShape)
@@ -243,6 +245,7 @@ class Shape:
         if "/" not in seed:
             shape = _with_extremes(shape, Random(f"{seed}/extremes"))
             shape = shape if is_plain else _with_upgrade(shape, Random(f"{seed}/old upgrades"))
+            shape = replace(shape, has_slow_phase=Random(f"{seed}/months").random() < 0.1)
         access = AccessShape.drawn(seed)
         return replace(shape, access=access, broker_configs=shape.broker_configs | access.broker_configs)
 
