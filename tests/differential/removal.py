@@ -66,7 +66,7 @@ class Removal:
         rng = self._rng
         # The age of a record without a timestamp depends on the other records in its segment.
         ages_ms = (LONG_MAX,) if topic.times == "odd" else (*[HOUR_MS] * 4, DAY_MS, 2**31, LONG_MAX)
-        by_time = {"cleanup.policy": "delete", "retention.ms": rng.choice(ages_ms)}
+        by_time = {"cleanup.policy": "delete", "retention.ms": rng.choice(ages_ms), "segment.ms": 1}
         sizes_bytes = (0, 0, 1, 2**32, LONG_MAX) if topic.was_recompressed else (0, 1, 500, 2000)
         by_size = {"cleanup.policy": "delete", "retention.bytes": rng.choice(sizes_bytes)}
         lag_ms = rng.choice((0, rng.choice(ages_ms)))
@@ -93,7 +93,9 @@ class Removal:
         faults = {
             "has lost": lost,
             "has changed": [place for place, record in raylog.items() if expected.get(place, record) != record],
-            "wrongly keeps": [place for place in raylog.keys() - kafka.keys() if _must_go(topic, place, raylog)],
+            "wrongly keeps": [
+                place for place in raylog.keys() - kafka.keys() if _must_go(topic, place, before, raylog)
+            ],
         }
         for fault, places in faults.items():
             if places:
@@ -110,12 +112,15 @@ def _must_stay(topic: Topic, place: tuple[int, int, int], kafka: Records, raylog
     return any(other[:2] == place[:2] and other < place and record["key"] == key for other, record in raylog.items())
 
 
-def _must_go(topic: Topic, place: tuple[int, int, int], raylog: Records) -> bool:
+def _must_go(topic: Topic, place: tuple[int, int, int], before: Records, raylog: Records) -> bool:
     """An open transaction protects the other records of its segment, and tombstones need further cleanings."""
     partition = place[0]
     is_stable = (partition, COMMITTED, topic.ends[partition] - 1) in raylog
     is_cleaned = topic.removal.get("min.compaction.lag.ms") == "0" and raylog[place]["value"] is not None
-    return is_stable and (is_cleaned or topic.removal.get("retention.bytes") == "0")
+    # Undated records age differently, and a new record that DeleteRecords has removed still protects its segment.
+    is_dated = topic.times in ("ordinary", "backfill") and (partition, UNCOMMITTED, 0) in before
+    is_expired = is_dated and "retention.ms" in topic.removal
+    return is_stable and (is_cleaned or is_expired or topic.removal.get("retention.bytes") == "0")
 
 
 def _records(client: Client, topic: Topic) -> Records:

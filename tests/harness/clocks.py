@@ -102,7 +102,8 @@ class LoopClock:
         self._up_s = up_s
 
     def wall_ms(self) -> int:
-        return 1_800_000_000_000 + self._wall_skew_ms + int(self.monotonic() * 1000)
+        skipped_ms = getattr(self._loop, "skipped_ms", 0)  # only the simulation's loop skips time
+        return 1_800_000_000_000 + skipped_ms + self._wall_skew_ms + int(self.monotonic() * 1000)
 
     def monotonic(self) -> float:
         return (self._loop or asyncio.get_running_loop()).time()

@@ -149,6 +149,8 @@ class SimLoop(VirtualLoop):
         self._trace = trace
         self._serial = 0
         self._is_over = False
+        self.skipped_ms = 0
+        """How far all wall clocks have jumped ahead of the loop's time."""
         self.network: Any = None
         self.system_calls: Callable[[], AbstractContextManager[object]] = nullcontext
         """Returns the context that replaces system calls while the loop runs."""

@@ -1,12 +1,16 @@
-"""Guards against retention that deletes more than a topic's settings allow."""
+"""Guards against retention that deletes more than a topic's settings allow, or less than they require."""
 
 from collections.abc import Iterator
 from contextlib import AbstractContextManager
 from unittest.mock import patch
 
+from raylog.leader.maintenance.dirty_rows import DirtyRows
+from raylog.leader.maintenance.retention import Retention
 from raylog.partition import partition_view
+from raylog.partition.first_row import Cut, FirstRow
 from raylog.partition.retention import retained_from
 from tests.sim.detection.mutation import mutation
+from tests.sim.shape import Shape
 
 
 def _halved(limit: str) -> AbstractContextManager[object]:
@@ -25,4 +29,26 @@ def retention_keeps_its_size() -> Iterator[None]:
 @mutation(anomaly=r"^lost writes: .* retention is \d+ ms")
 def retention_keeps_its_duration() -> Iterator[None]:
     with _halved("retention_ms"):
+        yield
+
+
+def _has_slow_phase(shape: Shape) -> bool:
+    return shape.has_slow_phase
+
+
+@mutation(anomaly="^late time retention", needs=_has_slow_phase)
+def slow_topics_expire_within_a_row() -> Iterator[None]:
+    with patch.object(FirstRow, "cut", lambda _, core, offset, now_ms: Cut(offset)):
+        yield
+
+
+@mutation(anomaly="^late log compaction", needs=_has_slow_phase)
+def slow_topics_are_cleaned_by_their_first_batch() -> Iterator[None]:
+    with patch.object(DirtyRows, "need_reading", lambda *_: False):
+        yield
+
+
+@mutation(anomaly="has outlived its retention", combined=True)
+def retention_runs_in_every_cluster() -> Iterator[None]:
+    with patch.object(Retention, "_extended", lambda self, move, _: self._work.add(move.hosted)):
         yield

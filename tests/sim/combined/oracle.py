@@ -53,6 +53,13 @@ def check_complete(topics: Iterable[Topic], logs: Mapping[Part, Records], now_s:
             yield f"a transaction is partial: it has {present[transaction]} without {values}"
 
 
+def check_expired(topic: Topic, logs: Mapping[Part, Records], now_s: float) -> Iterator[str]:
+    """Find records that are still served, although they had expired at ``now_s``."""
+    expired = {write.value for write, _ in topic.allowed() if write.sent_s + topic.retention_s < now_s}
+    for part in topic.parts:
+        yield from (f"{part}@{offset} has outlived its retention" for offset, value in logs[part] if value in expired)
+
+
 def check_offset(topic: Topic, part: Part, group: str, offset: int) -> Iterator[str]:
     """Find a committed offset that is stale, lost or foreign, or that would make the group skip records."""
     allowed = _allowed_offsets(topic, part.index, group, math.inf, math.inf)

@@ -7,6 +7,7 @@ from raylog.model.errors import RaylogError
 from tests.sim.combined import steps
 from tests.sim.combined.environment import Environment, Violation
 from tests.sim.combined.estate import Estate
+from tests.sim.combined.expiry import check_retention
 from tests.sim.combined.faults import SiteNemesis
 from tests.sim.combined.features import Feature
 from tests.sim.combined.plan import Plan
@@ -94,5 +95,6 @@ async def _check_and_stop(site: Site) -> None:
     env = site.env
     await site.audit()
     await check_collected(site)
+    await check_retention(site)
     await site.stop(in_order=True)
     await env.check_whole(site.bucket, str(site))
