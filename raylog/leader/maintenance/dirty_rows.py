@@ -45,9 +45,10 @@ class DirtyRows:
 
     def need_reading(self, hosted: HostedPartition) -> bool:
         """Return whether a partition that does not appear due may be due after ``prepare``."""
+        row = None
         with self._stopped.guard(Work.CLEANING, hosted.partition):
-            return bool(_to_date(hosted) or self._to_split(hosted))
-        return False
+            row = _to_date(hosted) or self._to_split(hosted)
+        return row is not None
 
     async def prepare(self, partitions: Sequence[HostedPartition]) -> None:
         """Date and split these partitions' rows. Raises FencedError if this leader has been replaced."""

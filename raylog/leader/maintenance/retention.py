@@ -354,7 +354,7 @@ class Retention:
 
     async def _read_and_extend(self, move: _Move) -> _Move | None:
         """Extend a move into the first retained row. If that is unreadable, the rows before it are still deleted."""
-        hosted, first = move.hosted, move.hosted.first_row
+        hosted, first, due = move.hosted, move.hosted.first_row, None
         with self._stopped.guard(Work.RETENTION, hosted.partition):
             try:
                 if isinstance(row := self._cut(move), IndexEntry) and start_ms(row, first.start) is None:
@@ -365,8 +365,8 @@ class Retention:
             except (CorruptError, NotFoundError, RetryError) as error:
                 self._postpone(hosted, error)
             cut = self._cut(move)
-            return self._extended(move, cut if isinstance(cut, Cut) else Cut(move.target, next_ms=0))
-        return None
+            due = self._extended(move, cut if isinstance(cut, Cut) else Cut(move.target, next_ms=0))
+        return due
 
     @asynccontextmanager
     async def paused(self, partition: TopicPartition) -> AsyncIterator[None]:
