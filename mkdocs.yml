@@ -103,6 +103,7 @@ nav:
   - Internals:
       - project/ARCHITECTURE.md
       - design/produce-order.md
+      - design/validation.md
       - design/redirects.md
       - design/late-requests.md
       - design/transaction-timeouts.md

@@ -18,13 +18,14 @@ from raylog.gateway.fetch.context import FetchContext
 from raylog.gateway.fetch.planned_reads import fill_in
 from raylog.gateway.fetch.share_sessions import ShareCursor
 from raylog.gateway.fetch.subscription import Subscription
+from raylog.model.errors import CorruptError
 from raylog.model.ids import TopicPartition
 from raylog.model.runtime.buffers import Buffer
 from raylog.protocol.batch import BatchHeader, headers
 from raylog.protocol.fetch_codec import FETCH_KEY, PartitionResult, Position, RawFetch, fetch_codec
 from raylog.protocol.gather import RecordsParts
 from raylog.protocol.markers import hidden_batches
-from raylog.protocol.records import decode_records
+from raylog.protocol.records import stored_records
 
 _VERSION: Final = 17
 """The version of the Fetch requests sent to leaders."""
@@ -176,7 +177,11 @@ def _runs(records: Buffer, header: BatchHeader) -> Iterator[Offsets]:
     if header.record_count == header.last_offset_delta + 1:
         yield header.base_offset, header.last_offset
         return
-    offsets = [record.offset for record in decode_records(records, header)] if header.record_count else []
+    try:
+        offsets = [record.offset for record in stored_records(records, header)] if header.record_count else []
+    except CorruptError:  # deliver it like any other malformed batch, until the delivery limit
+        yield header.base_offset, header.last_offset
+        return
     for _, together in groupby(enumerate(offsets), lambda each: each[1] - each[0]):
         run = [offset for _, offset in together]
         yield run[0], run[-1]

@@ -1,4 +1,5 @@
 """Recompresses batches in threads, for topics whose ``compression.type`` differs from the producer's codec.
+Batches that are too large to validate on the event loop take the same path, but keep their codec.
 
 - A batch keeps its position in the order of its connection and partition while it waits (``sender``).
 - Each connection's batches are converted in arrival order, in *steps* of about a megabyte. Connections take turns.
@@ -32,8 +33,10 @@ from raylog.model.runtime.tasks import start_background, wait_for_cancelled
 from raylog.model.runtime.unexpected import report
 from raylog.model.settings.topic_config import TopicConfig
 from raylog.protocol.batch import BatchHeader
-from raylog.protocol.batch_checks import RecordsError
-from raylog.protocol.recompression import CODECS, Recompressed, Target, recompress
+from raylog.protocol.batch_checks import RecordsError, Validated, validate_records
+from raylog.protocol.batch_sample import BatchSample
+from raylog.protocol.recompression import CODECS, Target, recompress
+from raylog.protocol.records import MAX_UNCOMPRESSED_BYTES
 
 _STEP_BYTES: Final = 1 << 20
 """A step ends with the batch that takes its uncompressed size above this."""
@@ -72,10 +75,13 @@ class Recompressor:
         self._copies: dict[LeaderId | None, Budget] = defaultdict(partial(Budget, limits.leader_bytes_max))
         self._copies[None] = Budget(limits.linked_bytes_max)  # a slow source cluster must not delay other topics
 
+    def new_sample(self) -> BatchSample:
+        return BatchSample(self._limits.validated_share_min)
+
     def job(self, batch: Batch, header: BatchHeader, settings: TopicConfig) -> _Job:
         assert batch.route is not None
         target = Target(
-            codec=CODECS[settings.compression_type],
+            codec=CODECS.get(settings.compression_type, header.codec),
             level=settings.compression_level,
             batch_bytes_max=min(settings.max_message_bytes, self._limits.request_bytes_max),
             plain_bytes_max=self._limits.recompression_bytes_max,
@@ -85,11 +91,12 @@ class Recompressor:
             batch.records, header, target, self._copies[None if LINK in batch.route.configs else batch.leader_id]
         )
 
-    def replace_records(self, batch: Batch, copy: Recompressed) -> None:
+    def replace_records(self, batch: Batch, received: BatchHeader, copy: Validated) -> None:
         """Give a batch its converted records, and decide whether they go through the bucket."""
         assert batch.route is not None
-        self._received_bytes.inc(len(batch.records))
-        self._made_bytes.inc(len(copy.records))
+        if copy.header.codec != received.codec:
+            self._received_bytes.inc(len(batch.records))
+            self._made_bytes.inc(len(copy.records))
         batch.records = copy.records
         route = self._router.topic_by_id(batch.route.topic_id)
         error, leader_id = self._router.leader_of(route, batch.index)
@@ -109,9 +116,10 @@ class RecompressionQueue:
     ``on_step`` gets the batches of each finished step. Each has either new records or, as its result, an error.
     """
 
-    def __init__(self, shared: Recompressor, on_step: Callable[[list[Batch]], None]) -> None:
+    def __init__(self, shared: Recompressor, sample: BatchSample, on_step: Callable[[list[Batch]], None]) -> None:
         self.backlog = Budget(_BACKLOG_BYTES_MAX)
         self._shared = shared
+        self._sample = sample
         self._on_step = on_step
         self._jobs: OrderedDict[Batch, _Job] = OrderedDict()
         self._is_running = False
@@ -157,10 +165,13 @@ class RecompressionQueue:
             finished.append(batch)
             if isinstance(outcome, _Refusal):
                 batch.result = batch.refusal(outcome.code, outcome.message)
+                self._sample.has_found_fault = True
             else:
+                if job.target.codec == job.header.codec and outcome.records is not job.records:
+                    self._sample.has_found_fault = True
                 job.copies.take(len(outcome.records))
                 batch.on_outcome = partial(_free_copy, job.copies, len(outcome.records))
-                self._shared.replace_records(batch, outcome)
+                self._shared.replace_records(batch, job.header, outcome)
         self._on_step(finished)
 
 
@@ -169,13 +180,20 @@ def _free_copy(copies: Budget, size_bytes: int, batch: Batch) -> None:
     copies.give_back(size_bytes)
 
 
-def _convert(jobs: Sequence[_Job]) -> list[Recompressed | _Refusal]:
+def _outcome(job: _Job) -> Validated:
+    if job.target.codec != job.header.codec:
+        return recompress(job.records, job.header, job.target)
+    keeps_times = job.target.keeps_times
+    return validate_records(job.records, job.header, keeps_times=keeps_times, plain_bytes_max=MAX_UNCOMPRESSED_BYTES)
+
+
+def _convert(jobs: Sequence[_Job]) -> list[Validated | _Refusal]:
     """Convert the first jobs, as many as make one step. A refusal ends the step, because its cost is unknown."""
-    outcomes: list[Recompressed | _Refusal] = []
+    outcomes: list[Validated | _Refusal] = []
     plain_bytes = 0
     try:
         for job in jobs:
-            outcomes.append(copy := recompress(job.records, job.header, job.target))
+            outcomes.append(copy := _outcome(job))
             plain_bytes += copy.plain_bytes
             if plain_bytes > _STEP_BYTES:
                 break

@@ -269,14 +269,15 @@ class _Records:
         batch: Column = np.repeat(np.arange(len(counts)), counts)
         """The batch of each record."""
         offset = _column(header.base_offset for header in self._headers)[batch]
+        place = np.arange(len(batch)) - (np.cumsum(counts) - counts)[batch]
         if not self.is_decoded:
-            offset += np.arange(len(batch)) - (np.cumsum(counts) - counts)[batch]
+            offset += place
             wanted = self._wanted(batch, offset)
             return self._assemble(batch[wanted], {"offset": offset[wanted]})
         starts = np.array(self._starts) + np.array(self._begins)[batch]
         fields = RecordFields(b"".join(self._plain), starts + _ATTRIBUTES_BYTES)
         timestamp = self._timestamps(batch, fields.varints())
-        offset += fields.varints()
+        offset += self._possible_deltas(batch, place, fields.varints())
         wanted = self._wanted(batch, offset)
         fields.select(wanted)
         made = {"offset": offset[wanted], "timestamp": timestamp.take(pa.array(wanted))}
@@ -287,6 +288,14 @@ class _Records:
         if "headers" in self._schema.names:
             made["headers"] = fields.headers()
         return self._assemble(batch[wanted], made)
+
+    def _possible_deltas(self, batch: Column, place: Column, declared: Column) -> Column:
+        """Return ``records.possible_delta`` for each record."""
+        gaps = _column(header.last_offset_delta + 1 - header.record_count for header in self._headers)
+        if not gaps.any():
+            return place
+        earlier = (np.cumsum(gaps) - gaps)[batch]
+        return place + np.maximum.accumulate(earlier + np.clip(declared - place, 0, gaps[batch])) - earlier
 
     def _wanted(self, batch: Column, offset: Column) -> Column:
         """Return the indices of the records whose offsets were requested. A batch may extend beyond the requested

@@ -22,7 +22,7 @@ from raylog.coordination.share.partition import Verdict
 from raylog.model.config import HostPort
 from raylog.model.errors import InvalidError, RaylogError, RetryError
 from raylog.protocol.batch import headers
-from raylog.protocol.records import decode_records
+from raylog.protocol.records import stored_records
 from raylog.protocol.values import ms
 
 RecordId = tuple[int, int]
@@ -181,7 +181,7 @@ class ShareMember:
         }
         for header in headers(partition.records or b""):
             time_type = TIMESTAMP_LOG_APPEND_TIME if header.log_append_time else TIMESTAMP_CREATE_TIME
-            for record in decode_records(partition.records, header):
+            for record in stored_records(partition.records, header):
                 if record.offset in deliveries:
                     message = Message(
                         topic=self._topic,

@@ -16,7 +16,7 @@ from raylog.client.topic_fetcher import Fetched, TopicFetcher
 from raylog.model.errors import RetryError
 from raylog.protocol.batch import BatchHeader
 from raylog.protocol.markers import decode_marker
-from raylog.protocol.records import decode_records
+from raylog.protocol.records import stored_records
 
 
 class Uncommitted(NamedTuple):
@@ -81,7 +81,7 @@ class _Scan:
 def _offsets(data: bytes, header: BatchHeader) -> Sequence[int]:
     offsets = range(header.base_offset, header.last_offset + 1)
     is_compacted = len(offsets) != header.record_count
-    return [record.offset for record in decode_records(data, header)] if is_compacted else offsets
+    return [record.offset for record in stored_records(data, header)] if is_compacted else offsets
 
 
 class UncommittedTally:

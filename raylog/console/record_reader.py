@@ -29,7 +29,7 @@ from raylog.console.search_decoder import SearchDecoder, may_have_schema_ids
 from raylog.model.errors import CorruptError, InvalidError, RetryError
 from raylog.protocol.batch import HEADER_BYTES, BatchHeader, read_header
 from raylog.protocol.compression import decompress
-from raylog.protocol.records import MAX_UNCOMPRESSED_BYTES, Record, decode_records
+from raylog.protocol.records import MAX_UNCOMPRESSED_BYTES, Record, stored_records
 
 _BYTES_MAX: Final = 8 << 20
 _PARTITION_BYTES_MAX: Final = 1 << 20
@@ -199,7 +199,7 @@ def records_in(
         try:
             if may_have is not None and not may_have(_decompressed(batches, header)):
                 continue
-            records = [Found(partition, each, False, header.transactional) for each in decode_records(batches, header)]
+            records = [Found(partition, each, False, header.transactional) for each in stored_records(batches, header)]
         except CorruptError:
             broken = Record(timestamp_ms=header.max_timestamp_ms, offset=header.base_offset)
             records = [Found(partition, broken, is_broken=True, is_transactional=header.transactional)]

@@ -19,7 +19,7 @@ from raylog.partition.outcomes import NO_EPOCH, NO_OFFSET, NO_TIMESTAMP_MS, List
 from raylog.partition.partition import Partition
 from raylog.partition.tail import RUN_BYTES_MAX
 from raylog.protocol.batch import BatchHeader, headers
-from raylog.protocol.records import Record, decode_records
+from raylog.protocol.records import Record, stored_records
 
 LATEST: Final = -1
 EARLIEST: Final = -2
@@ -206,7 +206,7 @@ def first_record_in(batches: Buffer, offset: int) -> tuple[ListedOffset | None, 
 
 def _records(records: Buffer, header: BatchHeader) -> list[Record]:
     try:
-        return decode_records(records, header)
+        return stored_records(records, header)
     except CorruptError:
         # Brokers accept batches that a producer compressed incorrectly, so the search must not fail on one. Use the
         # header's offset and timestamp instead.

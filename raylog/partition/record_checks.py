@@ -1,9 +1,9 @@
 """Validates a produced batch against its topic's settings. The gateway has already checked the CRC, counts and lengths.
 
 Timestamps are validated using the maximum in the batch header. If that is far from the current time, the gateway has
-verified it against the records. Records are decoded only if the topic is compacted, which requires keys, or limits how
-old timestamps may be. They are also decoded when the header shows that some must be rejected, so that the response can
-identify them (KIP-467).
+verified it against the records. Records are scanned only if the topic is compacted, which requires keys, or limits how
+old timestamps may be. They are decoded only if some may have to be rejected, so that the response can identify them
+(KIP-467).
 """
 
 from typing import Final
@@ -16,6 +16,7 @@ from raylog.model.settings.config_key import UNLIMITED
 from raylog.partition.config import PartitionConfig
 from raylog.partition.outcomes import NO_TIMESTAMP_MS, RecordFault, Rejected
 from raylog.protocol.batch import CONTROL, LOG_APPEND_TIME, BatchHeader
+from raylog.protocol.record_scan import plain_records, scan_records
 from raylog.protocol.records import decode_records
 from raylog.storage.reference import KEYS_CHECKED, OLDEST_CHECKED
 
@@ -78,11 +79,15 @@ def check_header(header: BatchHeader, config: PartitionConfig, now_ms: int) -> R
 
 
 def _check_records(records: Buffer, header: BatchHeader, config: PartitionConfig, now_ms: int) -> Rejected | None:
+    oldest, newest = now_ms - config.timestamp_before_max_ms, now_ms + config.timestamp_after_max_ms
     try:
+        scan = scan_records(plain_records(records, header), header)
+        is_timely = config.log_append_time or (oldest <= scan.oldest_ms and scan.newest_ms <= newest)
+        if is_timely and not header.log_append_time and (scan.has_all_keys or not config.compacted):
+            return None
         decoded = decode_records(records, header)
     except CorruptError as error:
         return Rejected(ErrorCode.invalid_record, str(error))
-    oldest, newest = now_ms - config.timestamp_before_max_ms, now_ms + config.timestamp_after_max_ms
     faults: list[RecordFault] = []
     of_time = ""
     for place, record in enumerate(decoded):

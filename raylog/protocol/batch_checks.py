@@ -1,18 +1,15 @@
-"""Validates a produced batch before it is sent to a leader process. It applies the rules of Kafka's ``LogValidator`` at
-a lower cost.
+"""Validates a produced batch before it is sent to a leader process, by the rules of Kafka's ``LogValidator``.
 
-Kafka reads every record of every batch. Raylog checks only the header, the CRC and the first records, and scans the
-whole batch only if it is suspect: its first records disagree with the header, or its max timestamp is missing or far
-from the current time. Retention and searches by time depend on that timestamp, but some clients omit it (Sarama before
-1.45.1) or compute it from only some records (kafkajs). As in Kafka, the correct value is written into the header with a
-new CRC, so that all later readers, including consumers, can rely on it.
+``validate`` checks the header and the CRC of every batch. ``validate_records`` reads the records of those that
+``batch_sample`` selects.
 
-With correct clients, batches are therefore copied and scanned only when old records are loaded, as by MirrorMaker.
-Faults after the first records of an unsuspicious batch go undetected, but they affect only that topic's consumers. A
-batch with more than ``READ_RECORDS_MAX`` records is not scanned even if it is suspect.
+Retention and searches by time depend on a batch's max timestamp, but some clients omit it (Sarama before 1.45.1) or
+compute it from only some records (kafkajs). As in Kafka, the correct value is written into the header with a new CRC,
+so that all later readers, including consumers, can rely on it.
 """
 
-from typing import Final
+from dataclasses import replace
+from typing import Final, NamedTuple
 
 from kio.schema.errors import ErrorCode
 
@@ -22,6 +19,7 @@ from raylog.protocol.batch import (
     CODEC_MASK,
     CONTROL,
     HEADER_BYTES,
+    LOG_APPEND_TIME,
     MAGIC,
     MAGIC_POSITION,
     TRANSACTIONAL,
@@ -29,17 +27,14 @@ from raylog.protocol.batch import (
     has_valid_crc,
     list_headers,
     read_header,
+    with_records,
 )
-from raylog.protocol.compression import ZSTD
-from raylog.protocol.record_spans import corrected, is_suspect
+from raylog.protocol.compression import ZSTD, ExpansionError, has_kafkas_framing
+from raylog.protocol.record_scan import Scan, checked_newest_ms, numbered, plain_records, scan_records
 
 _FIRST_VERSION_WITH_ZSTD: Final = 7
 """The first version of Produce that allows zstd (KIP-110)."""
-READ_RECORDS_MAX: Final = 1_000_000
-"""The header of a batch with more records than this is trusted, because a scan would stall other clients."""
 _RECORD_BYTES_MIN: Final = 7
-_RECORDS_PER_BYTE_MAX: Final = 8
-"""Each record has a different offset delta, which no compressor stores in less than a bit."""
 
 
 class RecordsError(InvalidError):
@@ -50,33 +45,54 @@ class RecordsError(InvalidError):
         self.error_code = error_code
 
 
-def accept(
-    records: Buffer | None,
-    *,
-    max_batch_bytes: int,
-    api_version: int,
-    now_ms: int,
-    keeps_times: bool,
-    codec: int | None = None,
-) -> tuple[Buffer, BatchHeader]:
-    """Validate one partition's batch of a Produce request, and return the batch and header to append.
+class Validated(NamedTuple):
+    """A batch whose records have been read."""
 
-    If the max timestamp or the records' offset deltas are found to be wrong, the result is a repaired copy. Otherwise
-    the batch is not copied. ``keeps_times`` is false if the leader process will override the timestamps with
-    LogAppendTime. Raises ``RecordsError``, with Kafka's error code, if the batch is invalid.
+    records: Buffer
+    header: BatchHeader
+    plain_bytes: int
 
-    ``codec`` is the topic's, if it has one. The records of a batch in another codec are left to ``recompression``.
+
+def validate_records(batch: Buffer, header: BatchHeader, *, keeps_times: bool, plain_bytes_max: int) -> Validated:
+    """Check every record of a batch that has passed ``validate``. Return the same batch, or a repaired copy.
+
+    ``keeps_times`` is false if the leader process will override the timestamps with LogAppendTime. Raises
+    ``RecordsError`` as ``read_records`` does.
     """
-    header = validate(records, max_batch_bytes=max_batch_bytes, api_version=api_version)
-    assert records is not None
-    if codec is not None and codec != header.codec:
-        return records, header
+    plain, scan = read_records(batch, header, plain_bytes_max)
+    if header.codec and not scan.is_numbered:
+        raise RecordsError(ErrorCode.invalid_record, "The offset deltas of a compressed batch must count up from 0.")
+    made = header
+    if keeps_times and (scan.newest_ms != header.max_timestamp_ms or header.log_append_time):
+        made = replace(header, attributes=header.attributes & ~LOG_APPEND_TIME, max_timestamp_ms=scan.newest_ms)
+    if not scan.is_numbered:  # Kafka accepts this too, but stores the wrong offsets
+        batch, header = with_records(made, numbered(plain, header))
+    elif made is not header:
+        batch, header = with_records(made, memoryview(batch)[header.position + HEADER_BYTES : header.end])
+    return Validated(batch, header, len(plain))
+
+
+def read_records(batch: Buffer, header: BatchHeader, plain_bytes_max: int) -> tuple[bytes, Scan]:
+    """Decompress and scan a produced batch's records.
+
+    Raises ``RecordsError`` with INVALID_RECORD if they are malformed, or with MESSAGE_TOO_LARGE if they expand beyond
+    ``plain_bytes_max``.
+    """
     try:
-        if not is_suspect(records, header, now_ms, keeps_times=keeps_times) or header.record_count > READ_RECORDS_MAX:
-            return records, header
-        return corrected(records, header) or (records, header)
+        plain = plain_records(batch, header, plain_bytes_max)
+        scan = scan_records(plain, header)
+        checked_newest_ms(scan)
+    except ExpansionError:
+        message = f"A record batch exceeds {plain_bytes_max} bytes once decompressed: send smaller batches."
+        raise RecordsError(ErrorCode.message_too_large, message) from None
     except CorruptError as error:
-        raise RecordsError(ErrorCode.invalid_record, str(error)) from error
+        raise RecordsError(ErrorCode.invalid_record, str(error)) from None
+    if header.codec and not has_kafkas_framing(
+        header.codec, memoryview(batch)[header.position + HEADER_BYTES : header.end]
+    ):
+        message = "Java clients cannot read this batch: gzip needs its header, and lz4 one frame of independent blocks."
+        raise RecordsError(ErrorCode.invalid_record, message)
+    return plain, scan
 
 
 def validate(records: Buffer | None, *, max_batch_bytes: int, api_version: int = 13) -> BatchHeader:
@@ -141,11 +157,7 @@ def _validate_header(header: BatchHeader) -> None:
     if header.attributes & TRANSACTIONAL and header.producer_id < 0:
         raise RecordsError(ErrorCode.invalid_record, "A transactional batch has no producer id.")
     count, body_bytes = header.record_count, header.size_bytes - HEADER_BYTES
-    if header.attributes & CODEC_MASK:  # a smaller count that is implausible makes the batch suspect
-        is_possible = count <= READ_RECORDS_MAX or count <= body_bytes * _RECORDS_PER_BYTE_MAX
-    else:
-        is_possible = count * _RECORD_BYTES_MIN <= body_bytes
-    if not is_possible:
+    if not header.codec and count * _RECORD_BYTES_MIN > body_bytes:
         raise RecordsError(
             ErrorCode.invalid_record, f"A batch of {header.size_bytes} bytes cannot hold {count} records."
         )

@@ -25,7 +25,15 @@ CODEC_NAMES: Final = {NONE: "none", GZIP: "gzip", SNAPPY: "snappy", LZ4: "lz4", 
 
 _XERIAL_MAGIC = b"\x82SNAPPY\x00"
 _XERIAL_HEADER_BYTES = 16
+_XERIAL_BLOCK_BYTES_MIN: Final = 512
+"""A smaller block counts as this large, so that the size limit also bounds the time that tiny blocks take."""
 _MAGIC: Final = {GZIP: b"\x1f\x8b", LZ4: b"\x04\x22\x4d\x18", ZSTD: b"\x28\xb5\x2f\xfd"}
+_LZ4_FLAGS_AT: Final = 4
+_LZ4_HEADER_BYTES: Final = 7
+_LZ4_INDEPENDENT_BLOCKS: Final = 0x20
+_LZ4_BLOCK_CHECKSUMS: Final = 0x10
+_LZ4_CONTENT_SIZE: Final = 0x08
+_LZ4_CONTENT_CHECKSUM: Final = 0x04
 _I32 = struct.Struct(">i")
 _DEFAULT_LEVELS: Final = {GZIP: -1, LZ4: 9, ZSTD: 3}
 _GZIP_WINDOW_BITS: Final = 16 + zlib.MAX_WBITS
@@ -61,6 +69,22 @@ def may_be_compressed(codec: int, data: Buffer) -> bool:
         return True
     size = _snappy_size(data)
     return len(data) <= 32 + size + size // 6  # snappy's own bound
+
+
+def has_kafkas_framing(codec: int, data: Buffer) -> bool:
+    """Return whether Kafka and its Java consumer can read data that ``decompress`` has read. They take no zlib stream
+    for gzip, and of lz4 only a single frame of independent blocks."""
+    if codec in (GZIP, LZ4) and not may_be_compressed(codec, data):
+        return False
+    return codec != LZ4 or (bool(data[_LZ4_FLAGS_AT] & _LZ4_INDEPENDENT_BLOCKS) and _lz4_frame_bytes(data) == len(data))
+
+
+def _lz4_frame_bytes(data: Buffer) -> int:
+    flags = data[_LZ4_FLAGS_AT]
+    at = _LZ4_HEADER_BYTES + (8 if flags & _LZ4_CONTENT_SIZE else 0)
+    while size := int.from_bytes(data[at : at + 4], "little") & 0x7FFF_FFFF:
+        at += size + (8 if flags & _LZ4_BLOCK_CHECKSUMS else 4)
+    return at + (8 if flags & _LZ4_CONTENT_CHECKSUM else 4)
 
 
 def compress(codec: int, data: Buffer, level: int | None = None) -> Buffer:
@@ -104,7 +128,7 @@ def _snappy(data: Buffer, max_bytes: int) -> bytes:
         if not 0 <= size <= len(view) - position:
             raise CorruptError(f"A snappy block of {size} bytes does not fit into its batch.")
         blocks.append(_snappy_block(view[position : position + size], left))
-        left -= len(blocks[-1])
+        left -= max(len(blocks[-1]), _XERIAL_BLOCK_BYTES_MIN)
         position += size
     return b"".join(blocks)
 

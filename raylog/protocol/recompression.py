@@ -6,16 +6,15 @@ codec it arrives in.
 """
 
 from dataclasses import dataclass, replace
-from typing import Final, NamedTuple
+from typing import Final
 
 from kio.schema.errors import ErrorCode
 
-from raylog.model.errors import CorruptError
 from raylog.model.runtime.buffers import Buffer
 from raylog.protocol.batch import CODEC_MASK, DELETE_HORIZON, HEADER_BYTES, LOG_APPEND_TIME, BatchHeader, with_records
-from raylog.protocol.batch_checks import READ_RECORDS_MAX, RecordsError
-from raylog.protocol.compression import CODEC_NAMES, NONE, ExpansionError, compress, decompress
-from raylog.protocol.record_spans import checked_records
+from raylog.protocol.batch_checks import RecordsError, Validated, read_records
+from raylog.protocol.compression import CODEC_NAMES, NONE, compress
+from raylog.protocol.record_scan import numbered
 
 CODECS: Final = {"uncompressed" if codec == NONE else name: codec for codec, name in CODEC_NAMES.items()}
 """The codec for each value of ``compression.type`` except ``producer``."""
@@ -36,13 +35,7 @@ class Target:
     """False if the leader process overrides the timestamps with LogAppendTime."""
 
 
-class Recompressed(NamedTuple):
-    records: bytes
-    header: BatchHeader
-    plain_bytes: int
-
-
-def recompress(batch: Buffer, header: BatchHeader, target: Target) -> Recompressed:
+def recompress(batch: Buffer, header: BatchHeader, target: Target) -> Validated:
     """Return a copy of a batch in the target's codec. The batch must have passed ``batch_checks.validate``.
 
     Raises RecordsError with INVALID_RECORD if the records are malformed, or with MESSAGE_TOO_LARGE.
@@ -50,26 +43,17 @@ def recompress(batch: Buffer, header: BatchHeader, target: Target) -> Recompress
     plain_bytes_max = target.plain_bytes_max
     if target.codec == NONE:
         plain_bytes_max = min(plain_bytes_max, target.batch_bytes_max)
-    body, newest_ms = memoryview(batch)[header.position + HEADER_BYTES : header.end], header.max_timestamp_ms
-    try:
-        plain = bytes(decompress(header.codec, body, max_bytes=plain_bytes_max))
-        if header.record_count <= READ_RECORDS_MAX:
-            plain, newest_ms = checked_records(plain, header)
-    except ExpansionError:
-        raise _too_large(plain_bytes_max, "once decompressed") from None
-    except CorruptError as error:
-        raise RecordsError(ErrorCode.invalid_record, str(error)) from None
+    plain, scan = read_records(batch, header, plain_bytes_max)
+    if not scan.is_numbered:
+        plain = numbered(plain, header)
     packed = compress(target.codec, plain, target.level if len(plain) <= _LEVEL_BYTES_MAX else None)
     if HEADER_BYTES + len(packed) > target.batch_bytes_max:
-        raise _too_large(target.batch_bytes_max, "once converted")
+        raise RecordsError(
+            ErrorCode.message_too_large,
+            f"A record batch exceeds {target.batch_bytes_max} bytes once converted for the topic's compression.type: "
+            "send smaller batches.",
+        )
     # On a LogAppendTime topic, the producer's timestamp type stays for the leader process to check.
     dropped = CODEC_MASK | DELETE_HORIZON | (LOG_APPEND_TIME if target.keeps_times else 0)
-    made = replace(header, attributes=header.attributes & ~dropped | target.codec, max_timestamp_ms=newest_ms)
-    return Recompressed(*with_records(made, packed), len(plain))
-
-
-def _too_large(bytes_max: int, when: str) -> RecordsError:
-    return RecordsError(
-        ErrorCode.message_too_large,
-        f"A record batch exceeds {bytes_max} bytes {when} for the topic's compression.type: send smaller batches.",
-    )
+    made = replace(header, attributes=header.attributes & ~dropped | target.codec, max_timestamp_ms=scan.newest_ms)
+    return Validated(*with_records(made, packed), len(plain))

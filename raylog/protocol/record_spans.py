@@ -3,8 +3,7 @@
 - For log compaction, ``find_records`` locates each record, and ``batch_of`` builds a new batch from a subset by copying
   their bytes. Records keep their offsets, and the new batch covers the same offset range as the old one. Timestamps are
   re-encoded only when a delete horizon (KIP-534) replaces the base timestamp.
-- For Produce, ``is_suspect`` cheaply checks a batch against its header, and ``corrected`` repairs the few batches that
-  are suspect.
+- Not every produced batch is validated, so a stored one may be malformed. ``renumbered`` repairs its offsets.
 """
 
 from collections.abc import Sequence
@@ -13,13 +12,14 @@ from typing import Final, NamedTuple
 
 from raylog.model.errors import CorruptError
 from raylog.model.runtime.buffers import Buffer
-from raylog.protocol.batch import CODEC_MASK, DELETE_HORIZON, HEADER_BYTES, LOG_APPEND_TIME, BatchHeader, with_records
-from raylog.protocol.compression import compress, decompress, may_be_compressed
-from raylog.protocol.records import MAX_UNCOMPRESSED_BYTES
+from raylog.protocol.batch import DELETE_HORIZON, BatchHeader, with_records
+from raylog.protocol.compression import compress
+from raylog.protocol.record_scan import checked_newest_ms, numbered, plain_records, scan_records
 from raylog.protocol.varints import append_varint, read_varint, wrapped
 
 _ATTRIBUTES_BYTES: Final = 1
 _INT64_LIMIT: Final = 2**63
+_NO_TIMESTAMP_MS: Final = -1
 
 
 class RecordSpan(NamedTuple):
@@ -40,30 +40,23 @@ class RecordSpan(NamedTuple):
 
 def find_records(batch: Buffer, header: BatchHeader) -> tuple[bytes, list[RecordSpan]]:
     """Decompress a batch and locate its records, without verifying the CRC. Return the uncompressed bytes, and a list
-    with each record's byte range, offset and key. Raises CorruptError if the records are malformed."""
-    body = memoryview(batch)[header.position + HEADER_BYTES : header.end]
-    plain = bytes(decompress(header.codec, body, max_bytes=MAX_UNCOMPRESSED_BYTES))
+    with each record's byte range, offset and key. Raises CorruptError if the records are malformed or wrongly
+    numbered."""
+    plain = plain_records(batch, header)
+    if not scan_records(plain, header).is_numbered:
+        raise CorruptError("The offsets of a batch's records are out of order, or outside the batch.")
     spans: list[RecordSpan] = []
     at = 0
-    try:
-        for _ in range(header.record_count):
-            size, start = read_varint(plain, at)
-            timestamp_delta, after_timestamp = read_varint(plain, start + _ATTRIBUTES_BYTES)
-            offset_delta, at = read_varint(plain, after_timestamp)
-            key_bytes, key_start = read_varint(plain, at)
-            value_start = key_start + max(key_bytes, 0)
-            value_bytes, at = read_varint(plain, value_start)
-            key = None if key_bytes < 0 else plain[key_start:value_start]
-            end = start + size
-            if not at <= end <= len(plain):
-                raise CorruptError(f"A record of {size} bytes overruns its batch, or its key overruns the record.")
-            offset = header.base_offset + offset_delta
-            spans.append(RecordSpan(start, end, offset, timestamp_delta, after_timestamp, key, value_bytes >= 0))
-            at = end
-    except IndexError:
-        raise CorruptError("A batch ends before its records.") from None
-    if at != len(plain):
-        raise CorruptError(f"A batch has more bytes than its {header.record_count} records.")
+    for _ in range(header.record_count):
+        size, start = read_varint(plain, at)
+        timestamp_delta, after_timestamp = read_varint(plain, start + _ATTRIBUTES_BYTES)
+        offset_delta, at = read_varint(plain, after_timestamp)
+        key_bytes, key_start = read_varint(plain, at)
+        value_start = key_start + max(key_bytes, 0)
+        value_bytes, _ = read_varint(plain, value_start)
+        key = None if key_bytes < 0 else plain[key_start:value_start]
+        at, offset = start + size, header.base_offset + offset_delta
+        spans.append(RecordSpan(start, at, offset, timestamp_delta, after_timestamp, key, value_bytes >= 0))
     return plain, spans
 
 
@@ -115,82 +108,15 @@ def batch_of(
     return with_records(made, body)[0]
 
 
-TRUSTED_SKEW_MS: Final = 300_000
-"""A max timestamp this close to the current time is trusted. If it is wrong, searches by time and retention are off by
-at most this much. Producers time out older batches (librdkafka after 5 minutes, Java after 2), so an outage does not
-cause full scans."""
-_FIRST_RECORDS: Final = 2
-"""The number of leading records to check, which is enough to detect a client that numbers its records incorrectly."""
-_NO_TIMESTAMP_MS: Final = -1
-_NO_DELTA: Final = -(2**63)
-
-
-class _Scan(NamedTuple):
-    newest_delta: int
-    """The largest timestamp, relative to the header's base."""
-    is_numbered: bool
-    """Whether the records' offsets are 0, 1, 2 and so on."""
-
-
-def is_suspect(batch: Buffer, header: BatchHeader, now_ms: int, *, keeps_times: bool) -> bool:
-    """Return whether a produced batch needs a full scan, because its records may disagree with its header. This reads
-    only the header and the start of the first records, whatever the batch's size.
-
-    ``keeps_times`` means that the topic keeps the producer's timestamps (CreateTime). A batch then also needs a scan if
-    its max timestamp is missing, far from the current time, or marked as LogAppendTime.
-
-    Raises CorruptError if the uncompressed size of a snappy batch cannot be read.
-    """
-    attributes, newest_ms = header.attributes, header.max_timestamp_ms
-    if keeps_times and (attributes & LOG_APPEND_TIME or not -TRUSTED_SKEW_MS <= newest_ms - now_ms <= TRUSTED_SKEW_MS):
-        return True
-    at, end = header.position + HEADER_BYTES, header.end
-    if attributes & CODEC_MASK:
-        return header.record_count > end - at or not may_be_compressed(
-            attributes & CODEC_MASK, memoryview(batch)[at:end]
-        )
-    place = 0
-    try:
-        while at < end and place < _FIRST_RECORDS:
-            size, at = read_varint(batch, at)
-            delta, number_at = read_varint(batch, at + _ATTRIBUTES_BYTES)
-            if delta and keeps_times and header.base_timestamp_ms + delta > newest_ms:
-                return True
-            if size < 0 or batch[number_at] != place << 1:
-                return True
-            at += size
-            place += 1
-    except (IndexError, CorruptError):
-        return True
-    return at > end or (at == end) != (place == header.record_count)
-
-
-def corrected(batch: Buffer, header: BatchHeader) -> tuple[bytes, BatchHeader] | None:
-    """Repair a produced batch as a Kafka broker would. Return the new batch and its header, or None if no repair is
-    needed.
-
-    In the result, the max timestamp matches the records, the timestamp type is CreateTime, and offsets count up from 0.
-    Raises CorruptError if the records cannot be read or their number differs from the header's.
-    """
-    body: Buffer = memoryview(batch)[header.position + HEADER_BYTES : header.end]
-    plain = bytes(decompress(header.codec, body, max_bytes=MAX_UNCOMPRESSED_BYTES))
-    numbered, newest_ms = checked_records(plain, header)
-    if numbered is not plain:
-        body = compress(header.codec, numbered)
-    elif newest_ms == header.max_timestamp_ms and not header.log_append_time:
-        return None
-    return with_records(
-        replace(header, attributes=header.attributes & ~LOG_APPEND_TIME, max_timestamp_ms=newest_ms), body
-    )
-
-
-def checked_records(plain: bytes, header: BatchHeader) -> tuple[bytes, int]:
-    """Check a produced batch's uncompressed records. Return them, renumbered if necessary, and their max timestamp.
-
-    Raises CorruptError if they cannot be read or their number differs from the header's.
-    """
-    scan = _scan(plain, header.record_count)
-    return plain if scan.is_numbered else _numbered(plain, header.record_count), _newest_ms(header, scan)
+def renumbered(batch: Buffer, header: BatchHeader) -> tuple[Buffer, BatchHeader]:
+    """Return a stored batch, or a repaired copy if its records are wrongly numbered. Raises CorruptError if they are
+    malformed."""
+    if not header.record_count:
+        return batch, header
+    plain = plain_records(batch, header)
+    if scan_records(plain, header).is_numbered:
+        return batch, header
+    return with_records(header, compress(header.codec, numbered(plain, header)))
 
 
 def newest_timestamp_ms(batch: Buffer, header: BatchHeader) -> int:
@@ -199,77 +125,4 @@ def newest_timestamp_ms(batch: Buffer, header: BatchHeader) -> int:
     if they are malformed."""
     if header.log_append_time:
         return header.max_timestamp_ms
-    body = memoryview(batch)[header.position + HEADER_BYTES : header.end]
-    plain = bytes(decompress(header.codec, body, max_bytes=MAX_UNCOMPRESSED_BYTES))
-    return _newest_ms(header, _scan(plain, header.record_count))
-
-
-def _newest_ms(header: BatchHeader, scan: _Scan) -> int:
-    newest_ms = header.base_timestamp_ms + scan.newest_delta
-    if newest_ms >= _INT64_LIMIT:
-        raise CorruptError("A record's timestamp does not fit into 64 bits.")
-    return max(newest_ms, _NO_TIMESTAMP_MS)
-
-
-def _scan(plain: bytes, count: int) -> _Scan:
-    """Scan a batch's uncompressed records. Return their largest timestamp delta, and whether their offset deltas count
-    up from 0. Raises CorruptError unless ``plain`` holds exactly ``count`` records.
-
-    One- and two-byte varints are decoded inline, which takes a third of the time for batches of small records.
-    """
-    at, newest_delta, is_numbered = 0, _NO_DELTA, True
-    try:
-        for place in range(count):
-            size = plain[at]
-            at += 1
-            if size >= 0x80:
-                size = size & 0x7F | plain[at] << 7
-                at += 1
-                if size >= 0x4000:
-                    size, at = read_varint(plain, at - 2)
-                    size <<= 1
-            end = at + (size >> 1)
-            delta = plain[at + 1]
-            at += 2
-            if delta >= 0x80:
-                delta = delta & 0x7F | plain[at] << 7
-                at += 1
-            if delta >= 0x4000:
-                delta, at = read_varint(plain, at - 2)
-            else:
-                delta = (delta >> 1) ^ -(delta & 1)
-            if delta > newest_delta:
-                newest_delta = delta
-            number = plain[at]
-            if number >= 0x80:
-                number = number & 0x7F | plain[at + 1] << 7
-            if number >= 0x4000:
-                number = read_varint(plain, at)[0] << 1
-            if number != place << 1:
-                is_numbered = False
-            if size & 1 or end <= at:
-                raise CorruptError(f"Record {place} of a batch has an invalid length.")
-            at = end
-    except IndexError:
-        raise CorruptError("A batch ends before its records.") from None
-    if at != len(plain):
-        raise CorruptError(f"The size of a batch does not match the {count} records that its header declares.")
-    return _Scan(newest_delta, is_numbered)
-
-
-def _numbered(plain: bytes, count: int) -> bytes:
-    """Return the records renumbered with offset deltas that count up from 0."""
-    records = bytearray()
-    at = 0
-    for place in range(count):
-        size, start = read_varint(plain, at)
-        _, after_timestamp = read_varint(plain, start + 1)
-        _, after_offset = read_varint(plain, after_timestamp)
-        at = start + size
-        number = bytearray()
-        append_varint(number, place)
-        append_varint(records, after_timestamp - start + len(number) + at - after_offset)
-        records += plain[start:after_timestamp]
-        records += number
-        records += plain[after_offset:at]
-    return bytes(records)
+    return checked_newest_ms(scan_records(plain_records(batch, header), header))

@@ -90,25 +90,46 @@ def decode_records(
     reader = FieldReader(decompress(header.codec, body, max_bytes=max_bytes))
     try:
         found = [_read_record(reader, header) for _ in range(header.record_count)]
-    except (IndexError, UnicodeDecodeError) as error:
+    except IndexError as error:
         raise CorruptError(f"A record of a batch cannot be read: {error}.") from error
     if not reader.at_end:
         raise CorruptError(f"A batch has more bytes than its {header.record_count} records.")
     return found
 
 
+def possible_delta(header: BatchHeader, place: int, declared: int, previous: int) -> int:
+    """Return the offset delta of a batch's record number ``place``, even if its producer has numbered it wrongly.
+
+    That is the closest to ``declared`` that follows the ``previous`` record's, and leaves an offset of the batch for
+    each later record. Unless log compaction has left gaps, it is ``place``, as the Produce response implied.
+    """
+    return min(max(declared, previous + 1), header.last_offset_delta + 1 - header.record_count + place)
+
+
+def stored_records(batch: Buffer, header: BatchHeader, *, max_bytes: int = MAX_UNCOMPRESSED_BYTES) -> list[Record]:
+    """Decode a batch that may not have been validated, so that no record takes another's offset. Raises
+    CorruptError."""
+    records, delta = decode_records(batch, header, max_bytes=max_bytes), -1
+    for place, record in enumerate(records):
+        delta = possible_delta(header, place, record.offset - header.base_offset, delta)
+        if record.offset != header.base_offset + delta:
+            records[place] = replace(record, offset=header.base_offset + delta)
+    return records
+
+
 def read_pairs(batch: Buffer, header: BatchHeader) -> list[tuple[int, bytes | None, bytes | None]]:
     """Return the offset, key and value of each record in a batch. This is all that a coordinator needs, and takes a
-    fifth of the time of ``decode_records``. Raises CorruptError."""
+    fifth of the time of ``stored_records``. Raises CorruptError."""
     body = memoryview(batch)[header.position + HEADER_BYTES : header.end]
     data = bytes(decompress(header.codec, body, max_bytes=MAX_UNCOMPRESSED_BYTES))
-    found, at = [], 0
+    found, at, delta = [], 0, -1
     try:
-        for _ in range(header.record_count):
+        for place in range(header.record_count):
             size, at = read_varint(data, at)
             end = at + size
             _, at = read_varint(data, at + 1)  # skip the attributes and the timestamp
-            delta, at = read_varint(data, at)
+            declared, at = read_varint(data, at)
+            delta = place if declared == place > delta else possible_delta(header, place, declared, delta)
             key_bytes, at = read_varint(data, at)
             key = data[at : at + key_bytes] if key_bytes >= 0 else None
             value_bytes, at = read_varint(data, at + max(key_bytes, 0))
@@ -171,4 +192,4 @@ def _read_record_header(reader: FieldReader) -> RecordHeader:
     name = reader.nullable_bytes()
     if name is None:
         raise CorruptError("A record header has no name.")
-    return name.decode(), reader.nullable_bytes()
+    return name.decode(errors="replace"), reader.nullable_bytes()

@@ -84,9 +84,9 @@ class FieldReader:
 
     def nullable_bytes(self) -> bytes | None:
         size = self.varint()
-        if size == -1:
+        if size < 0:
             return None
-        if not 0 <= size <= self._end - self._position:
+        if size > self._end - self._position:
             raise CorruptError(f"A field of {size} bytes does not fit into its record.")
         start = self._position
         self._position += size

@@ -5,6 +5,7 @@ from dataclasses import dataclass, replace
 from raylog.protocol.batch import CODEC_MASK, HEADER_BYTES, has_valid_crc, headers, read_header, with_records
 from raylog.protocol.records import Record, compressed, decode_records, encode_batch
 from tests.differential.messages import Message
+from tests.harness.damaged_batches import damaged
 
 ABORT = bytes(4)
 """The key of an abort marker."""
@@ -22,6 +23,10 @@ class Batch:
     header: tuple[tuple[str, int], ...] = ()
     """Wrong values for fields of the header."""
     is_damaged: bool = False
+    """Whether the checksum is wrong."""
+    damage: str | None = None
+    """A fault inside the batch, from ``tests.harness.damaged_batches``."""
+    damaged_record: int = 0
 
     def encoded(self, producer_id: int) -> bytes:
         batch = encode_batch(
@@ -31,7 +36,10 @@ class Batch:
             base_sequence=self.sequence,
             attributes=self.attributes,
         )
-        batch = compressed(batch, self.codec)
+        if self.damage:
+            batch = damaged(batch, self.damage, self.codec, self.damaged_record)
+        else:
+            batch = compressed(batch, self.codec)
         batch = with_records(replace(read_header(batch), **dict(self.header)), batch[HEADER_BYTES:])[0]
         return batch[:-1] + bytes([batch[-1] ^ self.is_damaged])
 

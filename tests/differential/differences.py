@@ -11,6 +11,7 @@ from typing import Any
 from raylog.protocol.batch import LOG_APPEND_TIME
 from tests.differential.client import NOW
 from tests.differential.messages import Api, Message, errors, first, leaves
+from tests.harness.damaged_batches import MISNUMBERED, UNREADABLE
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -71,6 +72,11 @@ def _codes(response: Message) -> list[str]:
     return sorted(value for name, value in leaves(response) if name == "error_code")
 
 
+def _has_refused_damage(exchange: Exchange) -> bool:
+    is_refused = exchange.api is Api.PRODUCE and exchange.raylog_errors == {"INVALID_RECORD"}
+    return is_refused and first(exchange.request, "records").damage in (*UNREADABLE, *MISNUMBERED)
+
+
 def _has_two_faults(exchange: Exchange, mismatch: Mismatch) -> bool:
     """Return whether Raylog has named a fault that Kafka would check only after the one that it has named."""
     if exchange.api is Api.LIST_OFFSETS:
@@ -79,6 +85,10 @@ def _has_two_faults(exchange: Exchange, mismatch: Mismatch) -> bool:
             and exchange.request["start"] < 0
             and bool(exchange.raylog_errors)
         )
+    if _has_refused_damage(exchange) and exchange.failed_with(*_INVALID_BATCH):
+        (result,) = exchange.response["responses"][0]["partition_responses"]
+        if result.get("record_errors") or exchange.failed_with("INVALID_TIMESTAMP"):
+            return True
     if mismatch.field == "record_errors":
         return not (mismatch.kafka and mismatch.raylog) and _codes(exchange.response) != _codes(
             exchange.raylog_response
@@ -162,6 +172,16 @@ DIFFERENCES = (
             and e.failed_with("UNKNOWN_SERVER_ERROR")
             and first(e.request, "records").records[0].timestamp_ms < -1
         ),
+    ),
+    Difference(
+        "Malformed records get INVALID_RECORD, even where Kafka gives UNKNOWN_SERVER_ERROR.",
+        lambda e, _: _has_refused_damage(e) and e.failed_with("UNKNOWN_SERVER_ERROR"),
+    ),
+    Difference(  # ``Producers`` sends no such batch
+        "A compressed record with a wrong length is rejected. Kafka stores it, although consumers cannot read it.",
+    ),
+    Difference(  # ``Producers`` sends no such batch
+        "Wrong offset deltas in an uncompressed batch are corrected. Kafka stores them.",
     ),
     Difference(
         "A group that never had a member is removed with its last offset. Kafka removes it at its next periodic check.",

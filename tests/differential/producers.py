@@ -6,6 +6,7 @@ from itertools import count
 from uuid import UUID
 
 from raylog.protocol.batch import CONTROL, LOG_APPEND_TIME, TRANSACTIONAL
+from raylog.protocol.compression import GZIP, NONE
 from raylog.protocol.records import Record
 from tests.differential.batches import Batch
 from tests.differential.client import TIMEOUT_MS
@@ -13,6 +14,7 @@ from tests.differential.messages import Api, Message, errors, first
 from tests.differential.pair import Pair
 from tests.differential.settings import BATCH_BYTES_MAX, DAY_MS, HOUR_MS, INT_MAX, LONG_MAX
 from tests.differential.topics import Topic, Topics
+from tests.harness.damaged_batches import DAMAGES, MALFORMED, MISNUMBERED
 
 EPOCH_MAX = 2**15 - 1
 _BACKFILL_RECORDS = 25
@@ -62,6 +64,20 @@ class Producers:
         elif rng.random() < 0.03 and not self._topics.current(topic).can_remove:  # Kafka's cleaner would fail on it
             batch = replace(batch, records=(Record(key=b"k0", timestamp_ms=-2),))
         self.send(topic, partition, batch)
+        if rng.random() < 0.3:
+            self.send(topic, partition, self._with_damage(self.batch(topic)))
+
+    def _with_damage(self, batch: Batch) -> Batch:
+        """Damage a record or the compression, but not so that Kafka would store a batch that misleads its consumers."""
+        rng = self._rng
+        damage, codec, place = rng.choice(DAMAGES), batch.codec, rng.randrange(len(batch.records))
+        if damage in MISNUMBERED:
+            codec = codec or GZIP
+        elif damage in ("length too high", "length too low"):
+            codec = NONE
+        elif damage in MALFORMED and codec:
+            place = -1  # Kafka ignores the lengths of compressed records, so the next one could make up for the damage
+        return replace(batch, damage=damage, codec=codec, damaged_record=place)
 
     def produce_idempotent(self) -> None:
         rng, producer = self._rng, self._rng.choice(self.idempotent)

@@ -22,6 +22,7 @@ from raylog.model.limits import Limits
 from raylog.model.runtime.clock import SystemClock, system_random
 from raylog.model.runtime.logs import role_logger
 from raylog.protocol.batch import HEADER_BYTES, headers, with_records
+from raylog.protocol.batch_sample import BatchSample
 from raylog.protocol.records import Record, encode_batch
 from raylog.registry.http_client import HttpRegistry
 from raylog.storage.stores.store_url import open_store
@@ -139,8 +140,11 @@ def test_values_in_avro_name_their_schemas_which_change(shared_cluster, new_topi
 
 
 @pytest.mark.parametrize("schema", ["bytes", "json"])
-def test_a_batch_that_cannot_be_read_stops_no_table(shared_cluster, new_topic, catalog: Any, schema: str) -> None:
-    """Its producer has written it so. Gateways check only the first records of a batch."""
+def test_a_batch_that_cannot_be_read_stops_no_table(
+    shared_cluster, new_topic, monkeypatch, catalog: Any, schema: str
+) -> None:
+    """Its producer has written it so. Gateways validate only a sample of the batches."""
+    monkeypatch.setattr(BatchSample, "selects", lambda *_, **__: False)
     topic = new_topic(1, raylog_wal="object", raylog_table_schema=schema)
     now_ms = SystemClock().wall_ms()
     batch = encode_batch([Record(value=b'{"a": 1}', timestamp_ms=now_ms)] * 9)

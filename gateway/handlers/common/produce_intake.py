@@ -5,6 +5,7 @@ Every batch passes through this module, so it is compiled. ``gateway.handlers.pr
 
 import asyncio
 from collections.abc import Iterable
+from typing import Final
 
 from kio.schema.errors import ErrorCode
 
@@ -19,12 +20,15 @@ from raylog.model.routing import TopicRoute
 from raylog.model.runtime.buffers import Buffer
 from raylog.model.settings.topic_config import TopicConfig
 from raylog.protocol.batch import BatchHeader, read_header
-from raylog.protocol.batch_checks import RecordsError, accept
+from raylog.protocol.batch_checks import RecordsError, validate, validate_records
 from raylog.protocol.kafka.records import PartitionProduceData, ProduceRequest, ProduceResponse, TopicKey, topic_key
 from raylog.protocol.recompression import CODECS
 from raylog.protocol.timeouts import leader_timeout_ms
 from raylog.protocol.topic_produce import ProducePart, TopicProduce
 from raylog.protocol.values import to_ms
+
+_INLINE_BYTES_MAX: Final = 1 << 20
+"""How many uncompressed bytes of a request are validated on the event loop. Further batches go to a thread."""
 
 
 def deliver(
@@ -56,6 +60,7 @@ class _Intake:
         self._linked_bytes = 0
         self._newest_ms = 0
         self._transactional: list[BatchHeader] = []
+        self._inline_bytes_left = _INLINE_BYTES_MAX
 
     def add_topic(self, topic: TopicKey, parts: Iterable[ProducePart | PartitionProduceData]) -> None:
         batches = [self._delivery.add(topic, part.index, part.records or b"") for part in parts]
@@ -105,8 +110,13 @@ class _Intake:
             if error:
                 self._add_unroutable(batch, error)
                 continue
-            header = self._validate(batch, settings, codec)
-            if header is None:
+            try:
+                header, needs_thread = self._validate(batch, settings, codec)
+            except RecordsError as refused:
+                batch.result = batch.refusal(refused.error_code, str(refused))
+                continue
+            if header.transactional and self._delivery.transactional_id is None:  # it would bypass that id's ACLs
+                batch.result = batch.refusal(ErrorCode.transactional_id_authorization_failed)
                 continue
             redirect = redirector.check_batch(self._sender, route.name, batch, header=header)
             if not self._sender.admit(batch, header, redirect):
@@ -123,7 +133,7 @@ class _Intake:
                 self._linked_bytes += header.size_bytes
             if leader_id not in self._is_remote:
                 self._is_remote[leader_id] = self._router.is_in_other_zone(leader_id)
-            if codec is not None and codec != header.codec:
+            if needs_thread:
                 self._sender.recompressions.add(batch, header, settings)
                 self._delivery.is_recompressed, self._delivery.is_unchanged = True, False
             elif self._is_remote[leader_id]:
@@ -139,26 +149,30 @@ class _Intake:
         else:
             self._sender.admit(batch, header, error)
 
-    def _validate(self, batch: Batch, settings: TopicConfig, codec: int | None) -> BatchHeader | None:
-        """Return the batch's header, or reject the batch. A wrong max timestamp or offset delta is corrected."""
+    def _validate(self, batch: Batch, settings: TopicConfig, codec: int | None) -> tuple[BatchHeader, bool]:
+        """Return the batch's header, and whether a thread must still validate or convert its records. A wrong max
+        timestamp or offset delta is corrected. Raises RecordsError."""
+        records, version = batch.records, self._context.head.api_version
+        header = validate(records, max_batch_bytes=settings.max_message_bytes, api_version=version)
+        if codec is not None and codec != header.codec:
+            return header, True
+        sample, keeps_times = self._sender.sample, not settings.log_append_time
+        if not sample.selects(records, header, self._now_ms, compacted=settings.compacted, keeps_times=keeps_times):
+            return header, False
+        if header.size_bytes > self._inline_bytes_left:
+            return header, True
         try:
-            accepted, header = accept(
-                batch.records,
-                max_batch_bytes=settings.max_message_bytes,
-                api_version=self._context.head.api_version,
-                now_ms=self._now_ms,
-                keeps_times=not settings.log_append_time,
-                codec=codec,
-            )
+            valid = validate_records(records, header, keeps_times=keeps_times, plain_bytes_max=self._inline_bytes_left)
         except RecordsError as error:
-            batch.result = batch.refusal(error.error_code, str(error))
-            return None
-        if header.transactional and self._delivery.transactional_id is None:  # it would bypass that id's ACLs
-            batch.result = batch.refusal(ErrorCode.transactional_id_authorization_failed)
-            return None
-        if accepted is not batch.records:
-            batch.records, self._delivery.is_unchanged = accepted, False
-        return header
+            self._inline_bytes_left = 0  # the attempt may have used them all
+            if error.error_code is ErrorCode.message_too_large:
+                return header, True
+            sample.has_found_fault = True
+            raise
+        self._inline_bytes_left -= max(valid.plain_bytes, header.size_bytes)
+        if valid.records is not records:
+            batch.records, self._delivery.is_unchanged, sample.has_found_fault = valid.records, False, True
+        return valid.header, False
 
     def _hold_if_over(self, budget: Budget) -> None:
         if budget.is_over:

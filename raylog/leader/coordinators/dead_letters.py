@@ -32,7 +32,7 @@ from raylog.model.settings.topic_config import TAKES_DEAD_LETTERS, effective, ta
 from raylog.protocol.batch import HEADER_BYTES, headers
 from raylog.protocol.compression import GZIP
 from raylog.protocol.dead_letters import DeadLetter, letter_record, size_bytes_max
-from raylog.protocol.records import Record, compressed, decode_records, encode_batch
+from raylog.protocol.records import Record, compressed, encode_batch, stored_records
 from raylog.protocol.values import i16, i32, i64, ms, records
 from raylog.storage.read_plan import decode_read_plan, is_read_plan
 
@@ -109,7 +109,7 @@ def records_in(data: Buffer, first: int, last: int) -> FoundRecords:
             break
         found.end = header.last_offset + 1
         try:
-            records = [] if header.control else decode_records(data, header, max_bytes=_UNCOMPRESSED_BYTES_MAX)
+            records = [] if header.control else stored_records(data, header, max_bytes=_UNCOMPRESSED_BYTES_MAX)
         except CorruptError:
             # The group's members cannot read this batch either, which may be why its delivery failed.
             continue

@@ -11,12 +11,14 @@ from typing import Final
 from raylog.leader.maintenance.segment_writer import SegmentWriter
 from raylog.leader.partitions.hosted import HostedPartition
 from raylog.leader_log.run_reader import read_rows
+from raylog.model.errors import CorruptError
 from raylog.model.ids import TopicPartition
 from raylog.model.runtime.clock import Random
 from raylog.partition.evacuation import level_after
 from raylog.partition.offset_index import IndexEntry
 from raylog.protocol.batch import BatchHeader, emptied, headers
-from raylog.protocol.record_spans import batch_of, find_records
+from raylog.protocol.compression import ExpansionError
+from raylog.protocol.record_spans import batch_of, find_records, renumbered
 from raylog.protocol.varints import append_varint, read_varint
 from raylog.storage.segment import segment_number
 from raylog.storage.slot_events import Clean, CleanedSegment, Swap, SwapPart, SwapRow
@@ -110,7 +112,10 @@ def first_batch_from(run: bytes, offset: int) -> tuple[bytes, int]:
 
 
 def _cut(run: bytes, header: BatchHeader, offset: int) -> bytes:
-    """Return a batch that begins at ``offset``. Its records keep their offsets, timestamps and sequence numbers."""
+    """Return a batch that begins at ``offset``. Its records keep their offsets, timestamps and sequence numbers.
+
+    A malformed batch cannot be divided, and its deleted records must go, so it loses all of them.
+    """
     skipped, sequence = offset - header.base_offset, header.base_sequence
     shorter = replace(
         header,
@@ -118,7 +123,12 @@ def _cut(run: bytes, header: BatchHeader, offset: int) -> bytes:
         last_offset_delta=header.last_offset_delta - skipped,
         base_sequence=sequence if sequence < 0 else (sequence + skipped) % _SEQUENCES,
     )
-    plain, spans = find_records(run, header) if header.record_count else (b"", [])
+    try:
+        plain, spans = find_records(*renumbered(run, header)) if header.record_count else (b"", [])
+    except ExpansionError:
+        raise  # consumers may be able to read it
+    except CorruptError:
+        return emptied(shorter)
     records, kept = bytearray(), []
     for span in (span for span in spans if span.offset >= offset):
         start = len(records)

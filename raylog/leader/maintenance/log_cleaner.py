@@ -4,6 +4,9 @@ The first pass over a partition collects the keys of the dirty part and the tran
 one filters the records. If the keys spill to disk, a pass in between collects those of the clean part. However long the
 log is, memory holds only the offset map, the ranges being read and one output segment. ``raylog.partition.cleaning``
 decides which records survive.
+
+A faulty producer's batch must not affect other records. Wrong offsets are repaired before they are used. A batch that
+cannot be read stays as it is, and supersedes no record.
 """
 
 import asyncio
@@ -19,14 +22,19 @@ from raylog.leader.maintenance.spilled_offsets import SpilledOffsets
 from raylog.leader_log.run_reader import read_rows
 from raylog.model.errors import CorruptError, NotFoundError
 from raylog.model.ids import TopicPartition
+from raylog.model.runtime.buffers import Buffer
+from raylog.model.runtime.logs import fields, role_logger
 from raylog.model.runtime.tasks import wait_and_discard
 from raylog.partition.cleaning import BatchFilter, CleaningPlan, UnmarkedCommits
 from raylog.partition.offset_index import IndexEntry
-from raylog.protocol.batch import headers, read_header
+from raylog.protocol.batch import BatchHeader, headers, read_header
+from raylog.protocol.record_spans import renumbered
 from raylog.storage.in_parallel import in_parallel
 from raylog.storage.segment import next_number
 from raylog.storage.slot_events import Clean, CleanedSegment, SwapPart, SwapRow
 from raylog.storage.slot_format import RECORD_BYTES
+
+_log = role_logger("leader")
 
 _READ_BYTES: Final = 8 * 1024 * 1024
 """The largest byte range to read in one request."""
@@ -122,6 +130,11 @@ async def _surviving(writer: SegmentWriter, plan: CleaningPlan, read: _Read) -> 
                 async for runs in clean_part:
                     await run(None, scan.add_clean_keys, runs)
             await run(None, latest.find_survivors)
+        if scan.unreadable:
+            _log.warning(
+                "log compaction keeps batches that it cannot read",
+                extra=fields(partition=plan.partition, batches=scan.unreadable, last_at=scan.unreadable_offset),
+            )
         rows = plan.rows[: scan.rows]
         batch_filter = BatchFilter(plan, latest, scan.unmarked, rows[-1].last_offset)
         async with aclosing(read(rows)) as everything:
@@ -136,7 +149,7 @@ class _Scan:
         self._clean_rows = plan.clean_rows
         self._latest = latest
         self.unmarked = UnmarkedCommits(latest, plan.rows[plan.clean_rows].first_offset)
-        self.rows = 0
+        self.rows = self.unreadable = self.unreadable_offset = 0
 
     def add(self, runs: _Runs) -> bool:
         """Scan the next runs, and return whether the offset map had room for all of them."""
@@ -146,7 +159,7 @@ class _Scan:
             for header in headers(batches):
                 self.unmarked.add(batches, header)
                 if self.rows >= self._clean_rows:
-                    self._latest.add(batches, header)
+                    self._add_keys(batches, header)
             self.rows += 1
         return True
 
@@ -154,7 +167,31 @@ class _Scan:
         for batches in runs.values():
             self._latest.make_room()
             for header in headers(batches):
-                self._latest.add(batches, header)
+                self._add_keys(batches, header)
+
+    def _add_keys(self, batches: bytes, header: BatchHeader) -> None:
+        try:
+            _with_repair(self._latest.add, batches, header)
+        except CorruptError:
+            self.unreadable += 1
+            self.unreadable_offset = header.base_offset
+
+
+def _with_repair(
+    read: Callable[[Buffer, BatchHeader], Buffer | None], batches: bytes, header: BatchHeader
+) -> Buffer | None:
+    """Pass a batch to ``read``, and again with repaired offsets if that fails. Raises CorruptError."""
+    try:
+        return read(batches, header)
+    except CorruptError:
+        return read(*renumbered(batches, header))
+
+
+def _cleaned_batch(batch_filter: BatchFilter, batches: bytes, header: BatchHeader) -> Buffer | None:
+    try:
+        return _with_repair(batch_filter.cleaned, batches, header)
+    except CorruptError:
+        return batches[header.position : header.end]
 
 
 def _cleaned(batch_filter: BatchFilter, runs: _Runs) -> list[_Batch]:
@@ -166,7 +203,7 @@ def _cleaned(batch_filter: BatchFilter, runs: _Runs) -> list[_Batch]:
         _with_row(bytes(batch), source)
         for source, batches in runs.items()
         for header in headers(batches)
-        if (batch := batch_filter.cleaned(batches, header)) is not None
+        if (batch := _cleaned_batch(batch_filter, batches, header)) is not None
     ]
 
 

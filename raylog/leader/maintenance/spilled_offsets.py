@@ -42,9 +42,8 @@ class SpilledOffsets(LatestOffsets):
         """For each range, the file position and the number of entries of each spill, alternating."""
         self._survivors: Iterator[int] = iter(())
         self._next: int | None = None
-        self._batch = range(0)
         self._kept: set[int] = set()
-        """The survivors among the offsets in ``_batch``."""
+        """The survivors in the current batch."""
 
     @property
     def has_spilled(self) -> bool:
@@ -65,7 +64,7 @@ class SpilledOffsets(LatestOffsets):
         self._next = next(self._survivors, None)
 
     def seek(self, header: BatchHeader) -> None:
-        self._batch, self._kept = range(header.base_offset, header.last_offset + 1), set()
+        self._kept = set()
         while self._next is not None and self._next <= header.last_offset:
             self._kept.add(self._next)
             self._next = next(self._survivors, None)
@@ -73,8 +72,7 @@ class SpilledOffsets(LatestOffsets):
     def has_later(self, record: RecordSpan) -> bool:
         if self._file is None:
             return super().has_later(record)
-        # A faulty client can number a record outside its batch. Such a record is kept.
-        return record.offset not in self._kept and record.offset in self._batch
+        return record.offset not in self._kept
 
     def close(self) -> None:
         if self._file is not None:

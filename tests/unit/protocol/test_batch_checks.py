@@ -2,17 +2,22 @@
 
 import struct
 from collections.abc import Callable
+from contextlib import suppress
+from itertools import product
+from random import Random
 
+import lz4.frame
 import pytest
 from crc32c import crc32c
 from hypothesis import given
 from hypothesis import strategies as st
 from kio.schema.errors import ErrorCode
 
-from raylog.protocol.batch import LOG_APPEND_TIME, BatchHeader, has_valid_crc, read_header
-from raylog.protocol.batch_checks import RecordsError, accept, validate
-from raylog.protocol.compression import CODEC_NAMES, NONE, SNAPPY, compress
+from raylog.protocol.batch import LOG_APPEND_TIME, BatchHeader, has_valid_crc, read_header, with_records
+from raylog.protocol.batch_checks import RecordsError, validate, validate_records
+from raylog.protocol.compression import CODEC_NAMES, LZ4, NONE, SNAPPY, compress
 from raylog.protocol.records import Record, compressed, decode_records, encode_batch
+from tests.harness.damaged_batches import MISNUMBERED, UNREADABLE, UNUSUAL, damaged
 
 MAX_BYTES = 1_048_588
 
@@ -143,9 +148,9 @@ def sent(*ages_ms: int, codec: int = NONE, attributes: int = 0, **fields: int) -
     return whole
 
 
-def accepted(records: bytes, **kwargs: int) -> tuple[bytes, BatchHeader]:
-    asked = {"max_batch_bytes": MAX_BYTES, "api_version": 9, "now_ms": NOW_MS, "keeps_times": True, **kwargs}
-    taken, header = accept(records, **asked)
+def accepted(records: bytes, *, keeps_times: bool = True) -> tuple[bytes, BatchHeader]:
+    header = validate(records, max_batch_bytes=MAX_BYTES)
+    taken, header, _ = validate_records(records, header, keeps_times=keeps_times, plain_bytes_max=MAX_BYTES)
     assert header == read_header(taken)
     assert has_valid_crc(taken, header)
     return bytes(taken), header
@@ -153,7 +158,7 @@ def accepted(records: bytes, **kwargs: int) -> tuple[bytes, BatchHeader]:
 
 @pytest.mark.parametrize("codec", CODEC_NAMES)
 class TestLargestTimestamp:
-    def test_is_trusted_if_recent_and_the_batch_is_unchanged(self, codec: int) -> None:
+    def test_is_kept_if_right_and_the_batch_is_unchanged(self, codec: int) -> None:
         batch = sent(5, 0, 7, codec=codec)
         assert accepted(batch)[0] is batch
 
@@ -200,7 +205,6 @@ def test_records_that_do_not_match_the_declared_codec_are_refused(codec: int, ma
 @pytest.mark.parametrize("codec", CODEC_NAMES)
 @pytest.mark.parametrize("counted", [1, 3])
 def test_more_or_fewer_records_than_the_header_says_are_refused(codec: int, counted: int) -> None:
-    """This applies to batches that are scanned in full. In other batches, only the first two records are checked."""
     batch = sent(DAY_MS, DAY_MS, codec=codec, record_count=counted, last_offset_delta=counted - 1)
     with pytest.raises(RecordsError) as refused:
         accepted(batch)
@@ -228,13 +232,37 @@ def test_a_batch_of_the_smallest_records_is_accepted(codec: int, count: int) -> 
     assert accepted(batch)[0] is batch
 
 
-@pytest.mark.parametrize("codec", [NONE, 1])
-def test_records_get_consecutive_offsets(codec: int) -> None:
-    """Kafka also renumbers the records of compressed batches."""
+@pytest.mark.parametrize("damage", [*UNREADABLE, *MISNUMBERED, *UNUSUAL])
+def test_damaged_records_are_refused_where_kafka_refuses_them(damage: str) -> None:
+    for codec, place in product(CODEC_NAMES, (0, 2, 4)):
+        batch = damaged(sent(0, 0, 0, 0, 0), damage, codec, place)
+        if damage in UNUSUAL or (damage in MISNUMBERED and codec == NONE):
+            assert [record.offset for record in decode_records(accepted(batch)[0])] == [0, 1, 2, 3, 4]
+            continue
+        with pytest.raises(RecordsError) as refused:
+            accepted(batch)
+        assert refused.value.error_code is ErrorCode.invalid_record
+
+
+def test_a_batch_with_any_byte_changed_is_refused_or_readable() -> None:
+    good = encode_batch([Record(key=b"k", value=b"v", headers=(("h", b"1"), ("i", None))), Record()] * 2)
+    for position, byte in product(range(61, len(good)), (0, 1, 2, 3, 4, 0x7E, 0x80, 0xFF)):
+        with suppress(RecordsError):
+            taken, _ = accepted(changed(good, position, "B", byte))
+            assert [record.offset for record in decode_records(taken)] == [0, 1, 2, 3]
+
+
+@pytest.mark.parametrize("option", ["store_size", "block_checksum", "content_checksum"])
+def test_the_optional_fields_of_an_lz4_frame_are_accepted(option: str) -> None:
+    plain = encode_batch([Record(value=Random(1).randbytes(70_000) + bytes(70_000))], attributes=LZ4)
+    body = lz4.frame.compress(plain[61:], block_linked=False, **{"store_size": False, option: True})
+    batch, _ = with_records(read_header(plain), body)
+    assert accepted(batch)[0] is batch
+
+
+def test_uncompressed_records_get_consecutive_offsets() -> None:
     numbered_wrongly = [Record(value=b"v" * n, timestamp_ms=NOW_MS - DAY_MS, offset=5 + 70 * n) for n in range(200)]
-    plain = encode_batch(numbered_wrongly)
-    batch = changed(plain[:61] + bytes(compress(codec, plain[61:])), 8, "i", 0)
-    batch = changed(changed(changed(batch, 8, "i", len(batch) - 12), 23, "i", 199), 21, "h", codec)
+    batch = changed(encode_batch(numbered_wrongly), 23, "i", 199)
     taken, _ = accepted(batch)
     assert [(record.offset, record.value) for record in decode_records(taken)] == [(n, b"v" * n) for n in range(200)]
 

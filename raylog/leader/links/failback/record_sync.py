@@ -22,6 +22,7 @@ from raylog.leader.links.failback.steps import (
     JOINED_BYTES_MAX,
     Hidden,
     Visible,
+    acceptable,
     is_same_but_cut,
     is_same_end,
     joined,
@@ -38,14 +39,17 @@ from raylog.leader.tasks import Tasks
 from raylog.model.errors import CorruptError, InvalidError, RaylogError, RetryError, StaleRouteError
 from raylog.model.ids import TopicPartition
 from raylog.model.links import Copied, SourceProducer
+from raylog.model.runtime.buffers import Buffer
 from raylog.model.runtime.clock import Clock
+from raylog.model.runtime.logs import fields, role_logger
 from raylog.partition.copied import batch_before
-from raylog.protocol.batch import headers
+from raylog.protocol.batch import headers, read_header
 from raylog.source.cluster import SourceCluster
 from raylog.source.records import Fetches, Place, Wanted, ends_of, write
 from raylog.source.transactions import SourceTransactions
 
 _T = TypeVar("_T")
+_log = role_logger("leader")
 
 _PRODUCERS: Final = 8
 """The number of producers that write markers concurrently, since each marker takes several round trips."""
@@ -276,7 +280,17 @@ class SyncedPartition:
         if is_same_but_cut(own, theirs, core.log_start_offset, response[0].log_start_offset):
             return True
         aborted, _ = await self._reader.aborted(self.hosted, own.base_offset, end_offset)  # one batch is in one page
-        return is_same_end(own, theirs, aborted)
+        if is_same_end(own, theirs, aborted):
+            return True
+        return is_same_end(read_header(await self._acceptable(read[own.position : own.end])), theirs, aborted)
+
+    async def _acceptable(self, read: Buffer) -> bytes:
+        may_expand = any(header.codec for header in headers(read))
+        batches, malformed = await asyncio.to_thread(acceptable, read) if may_expand else acceptable(read)
+        if malformed:
+            where = fields(partition=self._place, batches=len(malformed), last_at=malformed[-1])
+            _log.warning("malformed batches are not replicated to the source cluster", extra=where)
+        return batches
 
     async def _replicate_next(self) -> None:
         core, offset = self.hosted.core, self.source_end_offset
@@ -284,7 +298,7 @@ class SyncedPartition:
         aborted, end_offset = await self._reader.aborted(self.hosted, offset, core.last_stable_offset)
         start_offset = max(offset, core.log_start_offset)
         read = await self._reader.read(self.hosted, start_offset, end_offset, _READ_BYTES)
-        found = steps(read, offset, start_offset, aborted)
+        found = steps(await self._acceptable(read), offset, start_offset, aborted)
         for run in runs(joined(found) if core.config.max_message_bytes >= JOINED_BYTES_MAX else found):
             await (self._fill_with_markers(run) if isinstance(run, Hidden) else self._send_all(run))
             if not self._may_continue:

@@ -10,6 +10,7 @@
 - **Transactions** are sent only after they have ended, so committed records need no transaction in the source.
 - **Hidden offsets** belong to markers, aborted records, and records removed by log compaction or deletion. A producer
   cannot skip offsets, so each of them is filled with a transaction marker in the source.
+- **A faulty producer's batch**, which the source would reject, is repaired or else hidden (``acceptable``).
 """
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
@@ -17,6 +18,7 @@ from dataclasses import replace
 from itertools import groupby, islice
 from typing import Final, NamedTuple
 
+from raylog.model.errors import CorruptError
 from raylog.model.runtime.buffers import Buffer
 from raylog.partition.outcomes import AbortedTransaction
 from raylog.protocol.batch import (
@@ -24,11 +26,14 @@ from raylog.protocol.batch import (
     HEADER_BYTES,
     TRANSACTIONAL,
     BatchHeader,
+    emptied,
     headers,
     patched,
     read_header,
     with_records,
 )
+from raylog.protocol.compression import ExpansionError, compress, has_kafkas_framing
+from raylog.protocol.record_scan import numbered, plain_records, scan_records
 from raylog.protocol.records import Record, decode_records, encode_batch
 
 _IDS: Final = 1 << 62
@@ -71,6 +76,26 @@ class Hidden(NamedTuple):
 
     offset: int
     end_offset: int
+
+
+def acceptable(records: Buffer) -> tuple[bytes, list[int]]:
+    """Return local batches in a form that passes the source's validation, and the base offsets of those that had to be
+    emptied because their records are malformed."""
+    batches: list[Buffer] = []
+    malformed = []
+    for header in headers(records):
+        batch: Buffer = memoryview(records)[header.position : header.end]
+        try:
+            plain = plain_records(records, header)
+            if not (scan_records(plain, header).is_numbered and has_kafkas_framing(header.codec, batch[HEADER_BYTES:])):
+                batch, _ = with_records(header, compress(header.codec, numbered(plain, header)))
+        except ExpansionError:
+            pass  # Kafka has no such limit
+        except CorruptError:
+            batch = emptied(header)
+            malformed.append(header.base_offset)
+        batches.append(batch)
+    return b"".join(batches), malformed
 
 
 def steps(
@@ -238,6 +263,6 @@ def _from_offset(records: Buffer, header: BatchHeader, offset: int) -> Visible:
 
 def _runs(records: Sequence[Record]) -> Iterator[Visible]:
     """Yield one batch for each range of records with consecutive offsets."""
-    for _, numbered in groupby(enumerate(records), key=lambda each: each[1].offset - each[0]):
-        run = [record for _, record in numbered]
+    for _, together in groupby(enumerate(records), key=lambda each: each[1].offset - each[0]):
+        run = [record for _, record in together]
         yield _encoded(run, run[0].offset)

@@ -153,7 +153,8 @@ async def test_a_record_numbered_outside_its_batch_removes_no_other_key():
     batches[0], _ = with_records(replace(read_header(batches[0]), last_offset_delta=2), batches[0][HEADER_BYTES:])
     await put_slot(writer.store, 1, [(log, batch) for batch in batches])
     log.apply(await clean_log(writer, log.plan(), CLEANED_LEVEL << 60))
-    assert await log.read(writer.store) == batches
+    kept = [(record.offset, record.key) for record in replayed(await log.read(writer.store))]
+    assert kept == [(0, b"0"), (1, b"1"), (2, b"900"), (3, b"3"), (4, b"4")]
 
 
 async def test_damaged_and_missing_runs_fail_only_their_own_partitions():

@@ -1,0 +1,42 @@
+"""A real consumer gets every acknowledged record, whatever a faulty producer sends in between."""
+
+from contextlib import closing
+from datetime import timedelta
+from itertools import product
+
+import pytest
+from confluent_kafka import Consumer, TopicPartition
+from kio.schema.errors import ErrorCode
+
+from raylog.model.runtime.clock import SystemClock
+from raylog.protocol.compression import CODEC_NAMES, NONE
+from raylog.protocol.records import Record, compressed, encode_batch
+from tests.harness.damaged_batches import MISNUMBERED, UNREADABLE, damaged
+from tests.harness.group_connection import Connection
+
+pytestmark = pytest.mark.long
+
+
+def write(connection, topic, batch):
+    part = connection.part(0, 9, "PartitionProduceData", index=0, records=batch)
+    data = connection.part(0, 9, "TopicProduceData", name=topic, partition_data=(part,))
+    response = connection.ask(0, 9, "Produce", acks=-1, timeout=timedelta(seconds=20), topic_data=(data,))
+    return response.responses[0].partition_responses[0].error_code
+
+
+@pytest.mark.parametrize("wal", ["file", "object"])
+def test_a_consumer_reads_to_the_end(shared_cluster, new_topic, wal):
+    topic = new_topic(1, raylog_wal=wal)
+    batch = encode_batch([Record(key=b"k", value=b"v", timestamp_ms=SystemClock().wall_ms())] * 4)
+    for codec, damage in product(CODEC_NAMES, (*UNREADABLE, *MISNUMBERED, None)):
+        with closing(Connection(shared_cluster.bootstrap)) as connection:
+            error = write(connection, topic, damaged(batch, damage, codec) if damage else compressed(batch, codec))
+        is_stored = damage is None or (damage in MISNUMBERED and codec == NONE)
+        assert error is (ErrorCode.none if is_stored else ErrorCode.invalid_record), (codec, damage)
+    count = 4 * (len(CODEC_NAMES) + len(MISNUMBERED))
+    settings = {"bootstrap.servers": shared_cluster.bootstrap, "group.id": topic, "enable.auto.commit": False}
+    with closing(Consumer(settings)) as consumer:
+        consumer.assign([TopicPartition(topic, 0, 0)])
+        assert [(each.offset(), each.value()) for each in consumer.consume(count, 30)] == [
+            (n, b"v") for n in range(count)
+        ]
