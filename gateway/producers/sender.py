@@ -87,6 +87,7 @@ class ProduceSender:
         self._channels = leaders.channels
         self._uploader = uploader
         self._recompressor = recompressor
+        self.sample = recompressor.new_sample()
         self._recompressions: RecompressionQueue | None = None
         self._backlog = backlog
         self._metrics = metrics
@@ -114,7 +115,7 @@ class ProduceSender:
     def recompressions(self) -> RecompressionQueue:
         """The queue for admitted batches that must change their codec before they are sent."""
         if self._recompressions is None:
-            self._recompressions = RecompressionQueue(self._recompressor, self._recompressed)
+            self._recompressions = RecompressionQueue(self._recompressor, self.sample, self._recompressed)
         return self._recompressions
 
     @property

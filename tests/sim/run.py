@@ -29,6 +29,7 @@ from tests.sim.clients import NOT_NOW, Consumer, Deleter, World
 from tests.sim.cluster import SimCluster
 from tests.sim.consumer_members import ConsumerMember, Uses
 from tests.sim.extreme_topics import ExtremeTopic
+from tests.sim.faulty_producer import run_faulty_phase
 from tests.sim.kafka import Client, Found, Gone, Part
 from tests.sim.lasting.phase import run_phase
 from tests.sim.loop import Deadlock, Process, SimLoop, forgotten
@@ -211,6 +212,8 @@ class Run:
             await run_phase(self.cluster, self.world, self.client, Random(f"{self.seed}/lasting"))
         if self.shape.has_quiet_phase and self._trouble is random_trouble:
             await run_quiet_phase(self.cluster, self.world, self.client, Random(f"{self.seed}/quiet"))
+        if self._trouble is random_trouble:
+            await people.run(run_faulty_phase(self.shape, self.world, self.client, Random(f"{self.seed}/damage")))
         if self.shape.has_slow_phase and self._trouble is random_trouble:
             await run_slow_phase(self.cluster, self.world, self.client, Random(f"{self.seed}/slow"))
 
