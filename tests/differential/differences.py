@@ -85,7 +85,7 @@ def _has_two_faults(exchange: Exchange, mismatch: Mismatch) -> bool:
             and exchange.request["start"] < 0
             and bool(exchange.raylog_errors)
         )
-    if _has_refused_damage(exchange) and exchange.failed_with(*_INVALID_BATCH):
+    if exchange.failed_with(*_INVALID_BATCH) and _has_refused_damage(exchange):
         (result,) = exchange.response["responses"][0]["partition_responses"]
         if result.get("record_errors") or exchange.failed_with("INVALID_TIMESTAMP"):
             return True
@@ -175,7 +175,7 @@ DIFFERENCES = (
     ),
     Difference(
         "Malformed records get INVALID_RECORD, even where Kafka gives UNKNOWN_SERVER_ERROR.",
-        lambda e, _: _has_refused_damage(e) and e.failed_with("UNKNOWN_SERVER_ERROR"),
+        lambda e, _: e.failed_with("UNKNOWN_SERVER_ERROR") and _has_refused_damage(e),
     ),
     Difference(  # ``Producers`` sends no such batch
         "A compressed record with a wrong length is rejected. Kafka stores it, although consumers cannot read it.",
