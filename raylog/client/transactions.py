@@ -96,10 +96,10 @@ def _listed(
     response = ask(broker, _LIST, version, state_filters=states, producer_id_filters=(), **pattern)
     if response.error_code.name == "invalid_regular_expression":
         raise InvalidError(f"'{matching}' is not a valid regular expression (RE2).")
-    return _states(response)
+    return _states(response, errors)
 
 
-def _states(response: Any) -> dict[str, Any]:
+def _states(response: Any, errors: list[RetryError] | None = None) -> dict[str, Any]:
     if response.error_code:
         error = RetryError(f"Some transactions cannot be listed: {response.error_code.name}. Try again in a moment.")
         if errors is None:
