@@ -60,6 +60,8 @@ class Presence:
         self._paused_s = self._resumed_s = -inf
         """The start and end of the latest backpressure. Pauses that closely follow each other count as one."""
         self._has_left_while_paused = False
+        self._turn_s = -inf
+        """The end of the latest turn that left requests waiting which were not late yet."""
 
     def is_late(self, api_key: int, is_abandoned: bool = False) -> bool:
         """Return whether a request of this API must no longer be forwarded.
@@ -87,14 +89,22 @@ class Presence:
         if self._is_grace_over():
             self._paused_s = -inf
         elif now_s - self._resumed_s > GRACE_S and not self._has_left_while_paused:
-            self._paused_s = now_s
+            self._paused_s = self._seen_s
 
     def pause_ended(self) -> None:
         """Note that the gateway reads the connection again. Its unread requests may be as old as the pause."""
         self._resumed_s = self._clock.monotonic()
         self._has_left_while_paused = self._connection.has_disconnected
 
-    def observe(self) -> float:
+    def turn_ended(self) -> None:
+        """Renew the grace period of the requests that wait for the next turn, because the gateway is making progress.
+
+        This also checks the socket, which a TLS transport may close before that turn.
+        """
+        if not self._is_grace_over():
+            self._turn_s = self._clock.monotonic()
+
+    def _observe(self) -> float:
         """Check the socket, and return the seconds since the client is last known to have been connected."""
         now_s = self._clock.monotonic()
         if now_s - self._seen_s > _RECHECK_S:
@@ -103,4 +113,7 @@ class Presence:
         return now_s - self._seen_s
 
     def _is_grace_over(self) -> bool:
-        return self.is_stuck(self._paused_s) if self._has_left_while_paused else self.observe() > GRACE_S
+        if self._has_left_while_paused:
+            return self.is_stuck(self._paused_s)
+        absent_s = self._observe()
+        return absent_s > GRACE_S and (absent_s >= STUCK_S or self._clock.monotonic() - self._turn_s > GRACE_S)

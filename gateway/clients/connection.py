@@ -402,8 +402,7 @@ class ClientConnection(FrameProtocol):
         return True
 
     def turn_ended(self) -> None:
-        if self.is_encrypted:  # a TLS transport may close the socket before the next turn
-            self.presence.observe()
+        self.presence.turn_ended()
 
     def resume_writing(self) -> None:
         self.unsent_responses.give_back()

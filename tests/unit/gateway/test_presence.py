@@ -83,6 +83,19 @@ def test_backpressure_does_not_revive_late_requests():
     assert all(client.presence.is_late(key) for key in CHANGES)
 
 
+@pytest.mark.parametrize(
+    ("gaps_s", "served"),
+    [([0.125] * 23, LATE_AFTER_GRACE), ([0.125] * 24, set()), ([0.125, 0.5, 0.125], set())],
+    ids=["busy", "stuck", "suspended"],
+)
+def test_a_burst_is_served_while_its_turns_follow_each_other(gaps_s, served):
+    client = Client()
+    for gap_s in gaps_s:
+        client.presence.turn_ended()
+        client.leave(client.silent_s + gap_s)
+    assert {key for key in CHANGES if not client.presence.is_late(key)} == served
+
+
 def test_an_admitted_batch_is_stuck_once_it_is_old_and_its_client_has_left():
     client = Client()
     client.silent_s = 60.0
