@@ -392,7 +392,9 @@ class FrameProtocol(asyncio.BufferedProtocol):
         size_bytes, self._unsent_bytes = self._unsent_bytes, 0
         transport = self._transport
         if unsent and transport is not None and not self.is_closed:
-            if self._has_backlog and self.reads_to_end and not self._is_reset:
+            # A failed write discards the unread frames. With TLS, a short read does not show that there are none.
+            may_have_unread = self._has_backlog or not self.is_reading or self._tls is not None
+            if may_have_unread and self.reads_to_end and not self._is_reset:
                 connection = transport.get_extra_info("socket")
                 self._is_reset = connection is not None and system.is_reset(connection)
             if self._is_reset:

@@ -1,8 +1,10 @@
 """A burst that a client sends just before it closes is executed, although the gateway has paused the connection."""
 
+import asyncio
 import random
 import socket
 import ssl
+import struct
 from contextlib import ExitStack, contextmanager, suppress
 
 import pytest
@@ -112,3 +114,26 @@ def test_records_without_acks_are_written_behind_a_backlog_of_recompression(serv
             for size in sizes:
                 produce(client, topic, data[:size])
         assert_eventually(lambda: end_offset(observer, topic) == len(sizes), "every record is written")
+
+
+def test_a_response_to_a_reset_connection_does_not_discard_its_paused_requests(served):
+    cluster, connect = served
+    assert not cluster.create_topic("reset", 1, {"retention.ms": "-1"}).error_code
+    with connect() as observer, ExitStack() as stack:
+        until(lambda: end_offset(observer, "reset") == 0, "the partition is served")
+        connections = cluster.gateway()._server._connections
+        others = set(connections)
+        client = stack.enter_context(connect())
+        (connection,) = set(connections) - others
+
+        async def respond_after_the_reset():
+            connection.pause_requests()
+            for _ in range(3):
+                produce(client, "reset", b"last")
+            client._socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+            stack.close()
+            connection.write_now([bytes(4)])
+            asyncio.get_running_loop().call_soon(connection.resume_requests)
+
+        cluster.run(respond_after_the_reset())
+        assert_eventually(lambda: end_offset(observer, "reset") == 3, "every record is written")
