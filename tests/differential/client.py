@@ -56,6 +56,9 @@ class _Aliases:
         self._alias_of = alias_of
         self._aliases: dict[Any, Any] = {}
 
+    def __contains__(self, real: Any) -> bool:
+        return real in self._aliases
+
     def alias(self, real: Any) -> Any:
         return self._aliases.setdefault(real, self._alias_of(len(self._aliases) + 1))
 
@@ -101,6 +104,8 @@ class Client:
                 self.close()  # or else Raylog would hold back later batches until the failed one is retried
             if not (retries and errors(response) & TRANSIENT):
                 break
+        if api is Api.DESCRIBE_PRODUCERS:
+            response = mapped(response, self._without_strangers)
         return mapped(response, self._incoming)
 
     def send_and_close(self, api: Api, request: Message, version: int) -> None:
@@ -131,6 +136,10 @@ class Client:
             return value.encoded(self._producers.real(value.producer_id))
         aliases = self._aliases_of(field, value)
         return aliases.real(value) if aliases else value
+
+    def _without_strangers(self, field: str, value: Any) -> Any:
+        """Hide the ids of other seeds' producers in Kafka's internal topics, which would use up aliases."""
+        return UNISSUED if field == "producer_id" and value not in self._producers else value
 
     def _incoming(self, field: str, value: Any) -> Any:
         if field == "records":
