@@ -23,13 +23,13 @@ async def dedicate_leaders(cluster: SimCluster, rng: Random) -> None:
     """Switch topics between dedicated and shared leader processes."""
     while True:
         await asyncio.sleep(rng.uniform(1.0, 5.0))
-        await _alter_a_topic(cluster, rng, "raylog.leader", ("dedicated", "shared"), event="wants")
+        await alter_a_topic(cluster, rng, "raylog.leader", ("dedicated", "shared"), event="wants")
 
 
 async def change_produce_paths(cluster: SimCluster, rng: Random) -> None:
     while True:
         await asyncio.sleep(rng.uniform(0.1, 1.0))
-        await _alter_a_topic(cluster, rng, "raylog.produce.path", PRODUCE_PATHS, event="path")
+        await alter_a_topic(cluster, rng, "raylog.produce.path", PRODUCE_PATHS, event="path")
 
 
 async def change_codecs(cluster: SimCluster, rng: Random) -> None:
@@ -98,7 +98,7 @@ async def disturb_wal_buckets(cluster: SimCluster, rng: Random, pause_s_max: flo
         await asyncio.sleep(seconds)
 
 
-async def _alter_a_topic(cluster: SimCluster, rng: Random, key: str, values: tuple[str, ...], *, event: str) -> None:
+async def alter_a_topic(cluster: SimCluster, rng: Random, key: str, values: tuple[str, ...], *, event: str) -> None:
     name, value = rng.choice(sorted(cluster.shape.topics)), rng.choice(values)
     cluster.trace.event(event, f"{name} {value}")
     alteration = ConfigAlteration(resource_type=2, name=name, changes=(ConfigChange(key=key, op=0, value=value),))

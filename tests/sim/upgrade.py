@@ -16,9 +16,10 @@ from raylog.storage.keys import METADATA_PREFIX, log_prefix
 from tests.golden.objects import parts_of
 from tests.sim.clients import World
 from tests.sim.cluster import SimCluster
+from tests.sim.operations import alter_a_topic
 from tests.sim.request_faults import Fault, Trap
 
-_CHECK_S = 0.05
+_CHECK_S = 0.02
 
 
 async def upgrade_midway(cluster: SimCluster, world: World, rng: Random, trouble_s: float) -> None:
@@ -26,9 +27,11 @@ async def upgrade_midway(cluster: SimCluster, world: World, rng: Random, trouble
     check = asyncio.ensure_future(_check_until_durable(cluster, world))
     await asyncio.sleep(rng.uniform(0.2, 0.8) * trouble_s)
     cluster.trace.event("upgrading", f"from metadata version {cluster.shape.metadata_version}")
+    # The slot of another change is often still in flight.
+    change = asyncio.ensure_future(alter_a_topic(cluster, rng, "flush.messages", ("1",), event="setting"))
+    await asyncio.sleep(rng.uniform(0.005, 0.015))
     _disturb(cluster, rng)
-    await finish_upgrade(cluster)
-    await check
+    await asyncio.gather(finish_upgrade(cluster), change, check)
     while not all(is_upgraded for _, is_upgraded in _roles(cluster)):
         await world.clock.sleep(_CHECK_S)
     cluster.trace.event("upgraded")
@@ -70,6 +73,8 @@ def _is_durable(cluster: SimCluster) -> bool:
 
 def _roles(cluster: SimCluster) -> Iterator[tuple[str, bool]]:
     """Yield each running role that the upgrade affects, and whether it uses the new version."""
+    if (controller := cluster.controller) is not None and not controller.is_dead and controller.role is not None:
+        yield controller.name, controller.role._context.metadata.version == METADATA_VERSION
     for process in cluster.gateways:
         if not process.is_dead and process.role is not None:
             yield process.name, process.role._leaders.routes.table.metadata_version == METADATA_VERSION
