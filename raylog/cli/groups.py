@@ -8,7 +8,7 @@ import typer
 
 from raylog.cli.options import TIME_HELP, Json, Yes, confirm, on_cluster, settings_to_change
 from raylog.cli.output import note, print_json, print_rows, print_settings, print_table, progress
-from raylog.client.cluster import Cluster, raise_first
+from raylog.client.cluster import Cluster
 from raylog.client.group_moves import move, planned_moves
 from raylog.client.group_settings import alter_group_settings, group_settings
 from raylog.client.groups import Group, by_name, delete_groups, description, group_listing, no_group, rows_of
@@ -29,9 +29,11 @@ def list_groups(cluster: Cluster, json: Json = False) -> None:
     The column 'lag' counts the records after the group's committed offsets, and 'behind' is the age of the oldest one.
     """
     listing = group_listing(cluster)
-    if listing.groups or not listing.errors:
+    if listing.groups or len(listing.errors) < listing.brokers:
         _print_groups(rows_of(cluster, listing.groups), json=json)
-    raise_first(listing.errors)
+    listing.require_any_broker()
+    if listing.errors:
+        note(f"raylog: {listing.errors[0]}")
 
 
 def _print_groups(rows: list[dict[str, Any]], *, json: bool) -> None:

@@ -16,7 +16,7 @@ from raylog.cli.standby_text import replication_lines
 from raylog.client.brokers import describe_real_cluster
 from raylog.client.cluster import Cluster
 from raylog.client.controller import balance_of, followed_source
-from raylog.client.groups import group_listing
+from raylog.client.groups import GroupListing, group_listing
 from raylog.client.moves import moves_in_progress
 from raylog.client.offsets import begin_and_end, led_partitions
 from raylog.model.errors import RaylogError
@@ -44,27 +44,27 @@ def status(
 ) -> None:
     """Show the cluster's brokers, topics, record counts and groups.
 
-    Exits with status 1 if a partition has no leader that responds, or if some groups cannot be listed. The tables then
-    show what is available. With --address, this is not checked.
+    Exits with status 1 if a partition has no leader that responds, or if no broker can list its groups. The tables
+    then show what is available. With --address, this is not checked.
     """
     if address is not None:
         return show_nodes(address, json=json)
-    report = _fetch_status(cluster, show_all=show_all)
+    listing = group_listing(cluster)
+    report = _fetch_status(cluster, listing, show_all=show_all)
     if json:
         print_json(report)
     else:
         _print(report)
-    if report["leaderless"] or report["groups_error"]:
+    if report["leaderless"] or len(listing.errors) == listing.brokers:
         raise typer.Exit(1)
 
 
-def _fetch_status(cluster: Cluster, *, show_all: bool) -> dict[str, Any]:
+def _fetch_status(cluster: Cluster, listing: GroupListing, *, show_all: bool) -> dict[str, Any]:
     described = describe_real_cluster(cluster)
     metadata = cluster.metadata()
     names = sorted(name for name in metadata.topics if show_all or not name.startswith("__"))
     led = [place for place in led_partitions(metadata) if show_all or not place[0].startswith("__")]
     offsets = begin_and_end(cluster, led, only_known=True)
-    listing = group_listing(cluster)
     topics = []
     for name in names:
         numbers = metadata.topics[name].partitions
