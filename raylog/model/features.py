@@ -7,7 +7,7 @@ upgrade finish``. Until then it writes nothing that the earlier Raylog cannot re
 from dataclasses import dataclass
 from typing import Final
 
-METADATA_VERSION: Final = 14
+METADATA_VERSION: Final = 15
 """The newest metadata version."""
 METADATA_VERSION_MIN: Final = 5
 """The oldest metadata version that Raylog can write, used by Raylog 0.1."""
@@ -39,6 +39,9 @@ PARTNERS_SINCE: Final = 14
 """The first version with partner brokers, and in which all roles support the paths and reports that build on them."""
 UPSERTS_SINCE: Final = 14
 """The first version with the settings of upsert tables. Earlier table tasks would ignore them and append."""
+CUTS_SINCE: Final = 15
+"""The first version in which gateways give an overloaded producer's backlog back. Earlier controllers lack the calls
+that keep its batches in order across brokers."""
 
 FEATURES_BY_VERSION: Final = {
     6: "manual replica assignments, replication factors, per-broker settings, client metrics subscriptions",
@@ -53,6 +56,7 @@ FEATURES_BY_VERSION: Final = {
     "backups that know the retention defaults of the configuration file",
     14: "partner brokers, which balance the gateways and keep the requests per byte constant as the cluster grows; "
     "upsert tables and raylog.table.transform",
+    15: "redirects for producers with a backlog, so that added nodes relieve an overloaded cluster",
 }
 """The features that each metadata version introduces."""
 
