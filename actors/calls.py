@@ -23,9 +23,14 @@ from raylog.model.errors import (
 from raylog.model.route_deltas import RouteDelta
 from raylog.model.routing import RoutingTable
 
-WIRE_NAMES: Final = {"watch_routes": "watch_route_deltas", "watch_legacy_routes": "watch_routes"}
-"""The calls that are sent under another name. Earlier releases send ``watch_routes`` and cannot read a ``RouteDelta``,
-so that name keeps its meaning between processes."""
+WIRE_NAMES: Final = {
+    "watch_routes": "watch_route_deltas",
+    "watch_legacy_routes": "watch_routes",
+    "sync_switches": "sync_switch_reports",
+    "sync_legacy_switches": "sync_switches",
+}
+"""The calls that are sent under another name. Earlier releases send ``watch_routes`` and ``sync_switches`` in
+their legacy forms, so these names keep their meaning between processes."""
 PORT_NAMES: Final = {sent: name for name, sent in WIRE_NAMES.items()}
 _PICKLES_MAX: Final = 32
 

@@ -1,62 +1,124 @@
-"""Tells a producer's new gateway when its previous gateways have written the producer's earlier batches.
+"""Passes each gateway's waits and cuts on to all others, and tells it when they have acted on them.
 
-The state is in memory, and every call repeats the gateway's whole part of it, so a lost call does no harm.
+The state is only in memory. A gateway takes part from its first report on, which it sends as soon as a client that may
+need its order kept has connected. ``gateway.redirects.order`` has the rules.
 """
 
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Callable
+from dataclasses import dataclass
+from math import inf
 from typing import Final
 
-from raylog.model.broker_switches import NO_TICKET, ClientKey, SwitchReply, Ticket
-from raylog.model.runtime.clock import Clock
+from raylog.controller.context import Context
+from raylog.model.broker_switches import ClientKey, SwitchNotice, SwitchReport, Wait, WaitId
+from raylog.model.limits import stretch
 
 SILENT_S_MAX: Final = 5.0
-"""A gateway that has not called for this long may have exited, and no longer delays the others."""
+"""A gateway whose report is overdue by this long has exited or hangs, and no longer delays the others."""
+START_S: Final = 3.0
+"""The time that gateways get to find a new controller."""
+_SILENT_CALLS: Final = 4
+"""Silence counts only once another gateway has made this many calls, because the controller itself may be slow."""
 
 
 @dataclass(slots=True)
-class _Client:
-    drained: dict[str, Ticket] = field(default_factory=dict)
-    """By gateway, the last ticket for which it has drained the client's connections."""
-    awaited: Ticket = NO_TICKET
+class _Member:
+    report: SwitchReport
+    calls_s: tuple[float, ...]
+    due_s: float
+    """Since when its next report is awaited."""
+
+
+class SwitchBoard:
+    """The state machine. ``version`` rises whenever all gateways have something to learn."""
+
+    def __init__(self, version: int, now_s: float) -> None:
+        self.version = self._first_version = version
+        self._complete_s = now_s + START_S
+        self.members: dict[str, _Member] = {}
+        self._waits: dict[WaitId, tuple[int, Wait]] = {}
+        """Each wait, cut and ended cut is stored with the version that published it."""
+        self._cuts: dict[ClientKey, int] = {}
+        self._ended: dict[ClientKey, int] = {}
+
+    def sync(self, report: SwitchReport, now_s: float, is_lost: Callable[[str], bool]) -> SwitchNotice:
+        """Take a gateway's report. ``is_lost`` tells whether a node is known to be gone."""
+        known = self.members.get(report.gateway)
+        if known is not None and report.number < known.report.number:
+            return SwitchNotice(version=report.version)
+        calls_s = (*(known.calls_s[1:] if known else (-inf,) * (_SILENT_CALLS - 1)), now_s)
+        self.members = {
+            name: one
+            for name, one in self.members.items()
+            if calls_s[0] - one.due_s <= SILENT_S_MAX and not is_lost(one.report.node_id)
+        }
+        self.members[report.gateway] = _Member(report, calls_s, inf)
+        self._publish()
+        is_complete = now_s >= self._complete_s and (calls_s[0] > -inf or now_s >= self._complete_s + SILENT_S_MAX)
+        seen = min(self._seen(one.report) for one in self.members.values()) if is_complete else 0
+        self._ended = {client: version for client, version in self._ended.items() if version > seen}
+        for one in self.members.values():
+            if one.report.version != self.version or one.report.waits or one.report.undrained or one.report.cuts:
+                one.due_s = min(one.due_s, now_s)
+        return self._notice(report, seen)
+
+    def _seen(self, report: SwitchReport) -> int:
+        """Return the report's version, unless that is another controller's."""
+        return report.version if self._first_version <= report.version <= self.version else 0
+
+    def _publish(self) -> None:
+        new, reports = self.version + 1, [one.report for one in self.members.values()]
+        waits = {wait.wait_id: self._waits.get(wait.wait_id) or (new, wait) for one in reports for wait in one.waits}
+        cuts = {client: self._cuts.get(client, new) for one in reports for client in one.cuts}
+        if not waits.keys() <= self._waits.keys() or cuts.keys() != self._cuts.keys():
+            self.version = new
+        self._ended |= {client: new for client in self._cuts if client not in cuts}
+        self._waits, self._cuts = waits, cuts
+
+    def _notice(self, report: SwitchReport, seen_by_all: int) -> SwitchNotice:
+        undrained = {wait_id for one in self.members.values() for wait_id in one.report.undrained}
+        granted = [
+            wait.wait_id
+            for wait in report.waits
+            if self._waits[wait.wait_id][0] <= seen_by_all
+            and wait.wait_id not in undrained
+            and wait.client not in self._cuts
+        ]
+        seen = self._seen(report)
+        return SwitchNotice(
+            version=self.version,
+            waits=tuple(wait for version, wait in self._waits.values() if version > seen),
+            granted=frozenset(granted),
+            cutting=tuple(self._cuts),
+            announced=frozenset(client for client in report.cuts if self._cuts[client] <= seen_by_all),
+            paused=frozenset((*self._cuts, *self._ended)),
+        )
 
 
 class BrokerSwitches:
-    def __init__(self, clock: Clock) -> None:
-        self._clock = clock
-        self._ticket = clock.wall_ms() * 1000  # above the tickets of the previous controller
-        self._clients: dict[ClientKey, _Client] = {}
-        self._gateways: dict[str, tuple[float, list[ClientKey]]] = {}
-        """The time and the clients of each gateway's last call, oldest first."""
+    """Serves the board to the gateways."""
 
-    async def sync_switches(
-        self, gateway: str, drained: Mapping[ClientKey, Ticket], waits: Sequence[tuple[ClientKey, Ticket]]
-    ) -> SwitchReply:
-        now_s = self._clock.monotonic()
-        self._ticket = max([self._ticket, *drained.values()]) + 1
-        self._replace(gateway, drained, now_s)
-        while self._gateways and now_s - self._gateways[oldest := next(iter(self._gateways))][0] > SILENT_S_MAX:
-            self._replace(oldest, {}, now_s)
-        tickets = [self._wait(gateway, key, ticket or self._ticket) for key, ticket in waits]
-        return {
-            key: awaited for key, done in drained.items() if (awaited := self._clients[key].awaited) > done
-        }, tickets
+    def __init__(self, context: Context) -> None:
+        self._metadata = context.metadata
+        self._clock = context.clock
+        self._poll_s_max = context.limits.controller.poll_s_max
+        # Each controller starts at a later slot, so its versions are above those of its predecessors.
+        self._board = SwitchBoard((context.metadata.slot + 1) << 32, context.clock.monotonic())
 
-    def _replace(self, gateway: str, drained: Mapping[ClientKey, Ticket], now_s: float) -> None:
-        _, before = self._gateways.pop(gateway, (now_s, []))
-        for key in before:
-            if key not in drained:
-                del self._clients[key].drained[gateway]
-                if not self._clients[key].drained:
-                    del self._clients[key]
-        for key, ticket in drained.items():
-            self._clients.setdefault(key, _Client()).drained[gateway] = ticket
-        if drained:
-            self._gateways[gateway] = now_s, list(drained)
+    async def sync_switches(self, report: SwitchReport) -> SwitchNotice:
+        version = self._board.version
+        notice = self._board.sync(report, self._clock.monotonic(), self._is_lost)
+        if self._board.version != version:
+            self._metadata.notify_waiters()
+        return notice
 
-    def _wait(self, gateway: str, key: ClientKey, ticket: Ticket) -> Ticket:
-        client = self._clients.get(key)
-        if client is None or all(done >= ticket for other, done in client.drained.items() if other != gateway):
-            return NO_TICKET
-        client.awaited = max(client.awaited, ticket)
-        return ticket
+    async def watch_switches(self, version: int) -> int:
+        board = self._board
+        await self._metadata.wait_until(
+            lambda: board.version != version, self._poll_s_max * stretch(len(board.members))
+        )
+        return board.version
+
+    def _is_lost(self, node_id: str) -> bool:
+        broker = self._metadata.durable.brokers.get(node_id)
+        return broker is None or broker.retired

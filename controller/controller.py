@@ -26,6 +26,7 @@ from raylog.controller.gateway_directory import GatewayDirectory
 from raylog.controller.gateway_reports import GatewayReports
 from raylog.controller.leaders.leader_keeper import LeaderKeeper
 from raylog.controller.leaders.leader_service import LeaderService
+from raylog.controller.legacy_switches import LegacySwitches
 from raylog.controller.links.links import Links
 from raylog.controller.links.standby import first_records
 from raylog.controller.metadata.changes import MetadataChanges
@@ -96,7 +97,8 @@ class Parts:
         clients_max = context.limits.controller.client_zones_max
         zones = ClientZoneRegistry(context.clock, self._broker_zones, clients_max=clients_max)
         serving = (
-            BrokerSwitches(context.clock),
+            BrokerSwitches(context),
+            LegacySwitches(context.clock),
             zones,
             self.admin,
             past,

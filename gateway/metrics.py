@@ -96,14 +96,15 @@ class GatewayMetrics:
         )
         self.redirects = counter(
             "raylog_gateway_redirects",
-            "Attempts to send a client to a partition's current broker (`error`, `hint`, `close`), or to a less busy "
-            "gateway (`shed`).",
+            "Attempts to send a client to a partition's current broker (`error`, `hint`, `close`) or to a less busy "
+            "gateway (`shed`), and backlogs that were given back to their producers (`cut`).",
             ["means"],
         )
         self.unordered_switches = counter(
             "raylog_gateway_unordered_switches",
             "Times that a producer's first batches for a partition stopped waiting for its previous gateway, because "
-            "that gateway or the controller did not respond. Without idempotence, they may overtake earlier batches.",
+            "that gateway or the controller did not respond. That happens if the producer is idempotent or has left, "
+            "or before metadata version 15.",
         )
         self.refused = counter(
             "raylog_gateway_refused_connections",

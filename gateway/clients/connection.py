@@ -45,6 +45,7 @@ from raylog.gateway.presence import LATE_AFTER_GRACE, LATE_ON_DISCONNECT, STUCK_
 from raylog.gateway.producers.pipeline import Pipeline
 from raylog.gateway.producers.sender import ProduceSender
 from raylog.gateway.redirects.redirector import Redirector, Redirects
+from raylog.gateway.redirects.rejections import rejection
 from raylog.gateway.redirects.shedding import SheddingRule
 from raylog.gateway.registry import Api, ApiTable, CloseConnection, Response
 from raylog.model.client_quotas import FETCHED_BYTES, PRODUCED_BYTES
@@ -197,7 +198,10 @@ class ClientConnection(FrameProtocol):
     def close(self) -> None:
         if self.closing_since_s is None:
             self.closing_since_s = self._clock.monotonic()
-        super().close()
+        if self.redirector.closing.is_rejecting:
+            self.shut_down()
+        else:
+            super().close()
 
     def finish(self) -> None:
         """Stop reading requests, respond to the requests in flight, and then close."""
@@ -376,10 +380,23 @@ class ClientConnection(FrameProtocol):
             self._received_for_login(frame, self._gate.login)
             return
         usual = self._recogniser.recognise(frame)
-        if usual is not None:
-            self._dispatch(self._shared.apis[PRODUCE], usual.head, frame, usual)
-        else:
+        if usual is None:
             self._request_received(frame)
+        elif not (self.redirector.closing.is_rejecting and self._reject(usual)):
+            self._dispatch(self._shared.apis[PRODUCE], usual.head, frame, usual)
+
+    def _reject(self, request: TopicProduce) -> bool:
+        """Give a batch back without reading it, or return False if the request needs its handler."""
+        topic = request.shape.topic
+        route = self.router.topic(topic) if isinstance(topic, str) else self.router.topic_by_id(topic)
+        if route is None or len(request.parts) > 1:
+            return False
+        self.redirector.closing.note_rejected(route.name)
+        if self._queue:
+            self._enqueue(self._shared.apis[PRODUCE], request.head, 0).buffers = rejection(request)
+        else:
+            self.write(rejection(request))
+        return True
 
     def frame_left(self, frame: bytes | memoryview) -> bool:
         self.arriving.give_back()
@@ -497,7 +514,7 @@ class ClientConnection(FrameProtocol):
         self.last_active_s = pending.received_s
         self.request_bytes += size_bytes
         self._queue.add(pending)
-        if api.key == PRODUCE and self._routes.index.quotas:
+        if api.key == PRODUCE and self._routes.index.quotas and not self._reading.is_rejecting:
             self._charge(pending, PRODUCED_BYTES, size_bytes)
         in_flight = self._shared.in_flight
         in_flight.take(size_bytes)
@@ -545,7 +562,7 @@ class ClientConnection(FrameProtocol):
     def _response_ready(self, pending: PendingResponse, context: RequestContext, response: Response) -> None:
         head, redirector = pending.head, self.redirector
         codes = NO_ERRORS
-        if redirector.closing.is_throttling and head.api_key == PRODUCE:
+        if (redirector.closing.is_throttling or redirector.closing.is_slowed) and head.api_key == PRODUCE:
             pending.throttled_until_s = max(pending.throttled_until_s, redirector.closing.throttle(pending.received_s))
         try:
             if isinstance(response, BUFFERS) and response[0] & _ERROR_FLAG:
@@ -655,10 +672,9 @@ class ClientConnection(FrameProtocol):
             if self._pipeline is not None:
                 self._pipeline.window.was_held = True
 
-    def extend_limits(self, *, is_extended: bool) -> None:
-        if is_extended != self._reading.is_extended and not self._is_gone:
-            self._reading.is_extended = is_extended
-            self._regulate_reading()
+    def read_backlog(self) -> None:
+        self._reading.is_rejecting = True
+        self._regulate_reading()
 
     def pause_requests(self) -> None:
         self._reading.hold()

@@ -24,23 +24,19 @@ from raylog.gateway.clients.response_queue import ResponseQueue
 from raylog.model.limits import GatewayLimits
 from raylog.protocol.turns import Turns
 
-_EXTRA_BYTES: Final = 64 << 20
-_EXTRA_REQUESTS: Final = 100_000
-"""By how much a connection's limits are extended, so that the contents of its socket fit."""
-
 
 class ReadingRule:
     """Decides whether the gateway may read a client connection's next request. For example, reading pauses while the
     client has too many requests in flight."""
 
-    __slots__ = ("_bytes_max", "_holds", "_requests_max", "is_extended", "is_finishing")
+    __slots__ = ("_bytes_max", "_holds", "_requests_max", "is_finishing", "is_rejecting")
 
     def __init__(self, limits: GatewayLimits) -> None:
         self._bytes_max = limits.connection_bytes_max
         self._requests_max = limits.connection_requests_max
         self._holds = 0
-        self.is_extended = False
-        """Whether the requests in flight may be waiting for unread ones (``gateway.redirects.switches``)."""
+        self.is_rejecting = False
+        """Whether the client's backlog is being given back, which needs neither memory nor its quota."""
         self.is_finishing = False
         """Whether the connection has stopped reading requests, and will close once its queue is empty."""
 
@@ -54,13 +50,10 @@ class ReadingRule:
 
     def is_full(self, queue: ResponseQueue) -> bool:
         """Return whether the client has too many bytes or requests in flight."""
-        if self.is_extended:
-            has_room = queue.size_bytes <= self._bytes_max + _EXTRA_BYTES
-            return not has_room or len(queue) >= self._requests_max + _EXTRA_REQUESTS
         return queue.size_bytes > self._bytes_max or len(queue) >= self._requests_max
 
     def allows(self, queue: ResponseQueue, *, is_writable: bool, is_authenticating: bool) -> bool:
-        if self._holds or self.is_finishing or not is_writable:
+        if (self._holds and not self.is_rejecting) or self.is_finishing or not is_writable:
             return False
         return not self.is_full(queue) and not (is_authenticating and len(queue))
 

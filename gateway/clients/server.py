@@ -119,6 +119,7 @@ class ClientServer:
                 now = self._clock.monotonic()
                 for connection in tuple(self._connections):
                     connection.fail_blocking_requests(now)
+                    connection.redirector.cut_if_overloaded(now)
                     self._shed_if_due(connection, now)
             self._sweep()
             for name, tls in self._tls.items():

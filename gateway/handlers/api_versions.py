@@ -66,6 +66,7 @@ def api_versions(context: RequestContext, request: ApiVersionsRequest) -> ApiVer
         if not all(_SOFTWARE.fullmatch(text) for text in software):
             return _response(ErrorCode.invalid_request, ())
         context.client.software = software
+        context.client.redirector.note_software(context.client_id)
     if (request.cluster_id is None) != (int(request.node_id) == BROKER_ID_NONE):
         return _response(ErrorCode.invalid_request, ())
     if request.cluster_id is not None and not _is_intended_broker(context, request):

@@ -63,7 +63,7 @@ async def metadata(context: RequestContext, request: MetadataRequest) -> Metadat
         error_code=ErrorCode.none,
     )
     if request.topics is not None:
-        if context.client.redirector.closing.is_rejecting:
+        if context.client.redirector.hides_leaders(may_create_topics=request.allow_auto_topic_creation):
             found = [_leaderless(context, topic) if isinstance(topic, TopicRoute) else topic for topic in found]
         return replace(response, topics=await _entries(context, request, encoder, found))
     key = audience, _principal(context), response.brokers, operations, request.include_topic_authorized_operations

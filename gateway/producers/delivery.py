@@ -174,7 +174,7 @@ class Delivery:
             acks=i16(self.acks or 1),
             timeout=ms(self.timeout_ms),
             topic_data=tuple(
-                [TopicProduceData(partition_data=tuple(parts), **_named(key)) for key, parts in topics.items()]
+                [TopicProduceData(partition_data=tuple(parts), **named_topic(key)) for key, parts in topics.items()]
             ),
         )
         return partial(_encode, request, self.head)
@@ -223,7 +223,9 @@ class Delivery:
         for batch in self.batches:
             assert batch.result is not None
             topics.setdefault(batch.topic, []).append(batch.result)
-        responses = [TopicProduceResponse(partition_responses=tuple(own), **_named(key)) for key, own in topics.items()]
+        responses = [
+            TopicProduceResponse(partition_responses=tuple(own), **named_topic(key)) for key, own in topics.items()
+        ]
         return ProduceResponse(responses=tuple(responses), throttle_time=NO_THROTTLE)
 
 
@@ -231,5 +233,5 @@ def _encode(request: ProduceRequest, head: RequestHead, correlation_id: int) -> 
     return encode_request(request, correlation_id=correlation_id, client_id=head.client_id, version=head.api_version)
 
 
-def _named(topic: TopicKey) -> dict[str, Any]:
+def named_topic(topic: TopicKey) -> dict[str, Any]:
     return {"name": topic_name(topic)} if isinstance(topic, str) else {"topic_id": topic}

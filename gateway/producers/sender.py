@@ -126,6 +126,10 @@ class ProduceSender:
     def last_request_s(self) -> float:
         return self._now_s
 
+    @property
+    def has_open_batches(self) -> bool:
+        return not self._order.is_empty
+
     def begin(self, request: int) -> None:
         """Note that the connection's request number ``request`` has arrived."""
         self._request, self._now_s = request, self._clock.monotonic()
@@ -170,14 +174,19 @@ class ProduceSender:
         """Keep a partition's batches from this request on until ``release``. Earlier ones may be in another gateway."""
         self._holds.setdefault(partition, []).append(first_request)
 
-    def release(self, partitions: list[Hashable], first_request: int) -> None:
-        for partition in partitions:
+    def release(self, holds: list[tuple[Hashable, int]]) -> None:
+        for partition, first_request in holds:
             self._holds[partition].remove(first_request)
             if not self._holds[partition]:
                 del self._holds[partition]
             if (turn := self._order.next(partition)) is not None:
                 self._mark_ready(turn.batch.delivery)
         self._send_ready()
+
+    def reject_held(self, partition: Hashable) -> None:
+        """Give a partition's held batches back to the client."""
+        if (turn := self._order.first_unsent_from(partition, self._holds[partition][0])) is not None:
+            self._fail(turn.batch, turn.batch.refusal(ErrorCode.not_leader_or_follower))
 
     def oldest_request(self, partition: Hashable) -> float:
         """Return the request number of a partition's oldest batch that has no outcome and is not held, or infinity."""

@@ -3,7 +3,9 @@
 - ``libraries`` lists the means that are safe for each client library.
 - ``placement`` finds *stray* partitions: those that a client uses here, while Metadata advertises another broker.
 - ``producers`` and ``consumers`` track one connection's stray partitions, and decide when to redirect them.
-- ``switches`` makes a producer's first batches wait for those that it has sent to its previous gateway.
+- ``order`` keeps a producer's order across brokers. ``switches`` runs it, ``ordered_connection`` performs its effects,
+  and ``broker_history`` tells which partitions need it. ``legacy_switches`` serves an unfinished upgrade.
+- ``overload`` decides when to give a backlog back without a move, and ``rejections`` encodes the responses.
 - ``shedding`` chooses the connections to close, and ``quiet_close`` closes a producer's without failing a batch.
 - ``redirector`` joins these for one connection.
 """

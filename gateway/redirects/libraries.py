@@ -31,6 +31,8 @@ class Library:
     """Whether it sends nothing during a throttle time (KIP-219). If not, it always retries ``Means.ERROR``."""
     has_free_close: bool = True
     """Whether ``quiet_close`` costs it no retry. franz-go notices a close only when its next request fails."""
+    may_be_cut: bool = False
+    """Whether it puts rejected batches back in their order, and counts no retry for them."""
     drains: bool = True
     """Whether its idempotent producer waits for a partition's batches in flight before it switches brokers."""
 
@@ -40,8 +42,8 @@ _BY_NAME: Final = {
     "kafka-python": Library(without_idempotence=Means.CLOSE, obeys_throttle=True),
     "kgo": Library(without_idempotence=None, obeys_throttle=True, has_free_close=False),
 }
-_LIBRDKAFKA: Final = Library(without_idempotence=Means.HINT, obeys_throttle=False)
-_LIBRDKAFKA_WITHOUT_HINTS: Final = Library(without_idempotence=None, obeys_throttle=False)
+_LIBRDKAFKA: Final = Library(without_idempotence=Means.HINT, obeys_throttle=False, may_be_cut=True)
+_LIBRDKAFKA_WITHOUT_HINTS: Final = Library(without_idempotence=None, obeys_throttle=False, may_be_cut=True)
 _AIOKAFKA: Final = Library(without_idempotence=Means.ERROR, obeys_throttle=False)
 
 

@@ -6,13 +6,15 @@ from math import inf
 from typing import Final
 
 from raylog.gateway.broker.cluster_view import broker_of
-from raylog.gateway.leaders.routing import OutOfReach, RouteFollower, RouteIndex
+from raylog.gateway.leaders.routing import OutOfReach, RouteFollower
+from raylog.gateway.redirects.broker_history import Audience, BrokerHistory, Change, topic_with_leader
+from raylog.model.broker_switches import PartitionName
 from raylog.model.ids import BROKER_ID_NONE
-from raylog.model.routing import BrokerEndpoint, TopicRoute
+from raylog.model.routing import BrokerEndpoint
 from raylog.model.runtime.clock import Clock
 
 SETTLE_S: Final = 1.0
-"""The time that other gateways get to learn of a routing change, and to report its stray partitions."""
+"""The time that other gateways get to learn of a routing change, before a client is redirected."""
 _CACHED_VERSIONS_MAX: Final = 16
 
 Changed = Mapping[str, Collection[int]]
@@ -24,21 +26,22 @@ class Placement:
         self.routes = routes
         self.changed_s = clock.monotonic()
         """When the routing table last changed."""
-        self.has_had_other_brokers = bool(routes.index.other_brokers)
-        self._window_s = window_s if window_s > SETTLE_S else -inf
+        self.is_enabled = window_s > SETTLE_S
+        self._history = BrokerHistory(routes.index, own.rack, self.changed_s)
+        self._window_s = window_s if self.is_enabled else -inf
         self._outage: OutOfReach | None = None
         """What was unreachable during the earliest lookup that has not been repeated since."""
         self._own = own
         self._clock = clock
         self._index = routes.index
-        self._replaced: deque[tuple[float, RouteIndex]] = deque()
-        """The tables of the last ``SETTLE_S``, each with the time at which it was replaced."""
+        self._replaced: deque[tuple[float, int]] = deque()
+        """The versions of the last ``SETTLE_S``, each with the time at which it was replaced."""
         self._layout_version = routes.table.version
         """The last version that changed the brokers, leaders or partners."""
         self._changes: dict[int, Changed | None] = {}
 
     def is_recent(self, now_s: float) -> bool:
-        """Return whether clients may still be unaware of a routing change. Only then are they redirected or held."""
+        """Return whether clients may still be unaware of a routing change. Only then are they redirected."""
         return now_s - self.changed_s < self._window_s
 
     def take_outage_change(self) -> bool:
@@ -61,7 +64,7 @@ class Placement:
         lost = index.out_of_reach
         if self._outage is None and (lost.nodes or lost.leaders or lost.brokers):
             self._outage = lost
-        topic = _topic_with_leader(index, name, number)
+        topic = topic_with_leader(index, name, number)
         if topic is None or index.redirects_clients(topic.partitions[number].leader_id):
             return None  # requests fail anyway
         broker_id = broker_of(index, topic, number, zone, is_pinned=is_pinned)
@@ -70,25 +73,20 @@ class Placement:
         broker = index.brokers[index.broker_places[broker_id]]
         return None if (broker.host, broker.port) == (self._own.host, self._own.port) else broker
 
-    def settled(self) -> RouteIndex:
-        """Return the routing table of ``SETTLE_S`` ago."""
+    def settled_version(self) -> int:
+        """Return the routing table's version of ``SETTLE_S`` ago."""
         self.observe()
-        return self._replaced[0][1] if self._replaced else self._index
+        return self._replaced[0][1] if self._replaced else self._index.table.version
 
-    def reported_s(self, name: str, number: int, zone: str | None) -> float:
-        """Return by when a partition's previous gateway will have reported it. A failover does not wait for that."""
+    def changes(self, partition: PartitionName, audience: Audience) -> list[Change]:
+        """Return the changes of a partition's broker of which a client may still be unaware."""
         self.observe()
-        now = self._index
-        if not self._replaced or (new := _topic_with_leader(now, name, number)) is None:
-            return -inf
-        leader_id, broker_id = new.partitions[number].leader_id, broker_of(now, new, number, zone)
-        for replaced_s, before in reversed(self._replaced):
-            old = _topic_with_leader(before, name, number)
-            if old is None or before.table.leaders.get(leader_id) not in (None, now.table.leaders[leader_id]):
-                break
-            if broker_of(before, old, number, zone) != broker_id:
-                return replaced_s + SETTLE_S
-        return -inf
+        return self._history.changes(partition, audience, self._clock.monotonic() - self._window_s)
+
+    def was_advertised(self, partition: PartitionName, audience: Audience, since_s: float) -> bool:
+        """Return whether Metadata may have advertised this broker for a stray partition since the given time."""
+        changes = self.changes(partition, audience)
+        return any(at_s >= since_s and previous in (None, self._own.broker_id) for at_s, previous in changes)
 
     def changed_since(self, version: int) -> Changed | None:
         """Return the partitions whose broker may have changed since a version of the routing table, or None for all."""
@@ -105,11 +103,13 @@ class Placement:
         """Take note of the current routing table."""
         now_s, old, new = self._clock.monotonic(), self._index.table, self.routes.table
         if new is not old:
-            self._replaced.append((now_s, self._index))
+            self._replaced.append((now_s, old.version))
             self.changed_s, self._changes = now_s, {}
             if old.brokers is not new.brokers or old.leaders is not new.leaders or old.partners is not new.partners:
                 self._layout_version = new.version
-                self.has_had_other_brokers |= len(new.brokers) > 1
+            changed = None if self._layout_version == new.version else self._collect_changes(old.version)
+            self._history.add(self._index, self.routes.index, changed, now_s)
+        self._history.forget_before(now_s - self._window_s)
         self._index = self.routes.index
         while self._replaced and now_s - self._replaced[0][0] >= SETTLE_S:
             self._replaced.popleft()
@@ -129,10 +129,3 @@ def affected(used: Collection[int], changed: Changed | None, name: str) -> list[
     numbers = changed.get(name, ())
     fewer, more = (used, numbers) if len(used) < len(numbers) else (numbers, used)
     return [number for number in fewer if number in more]
-
-
-def _topic_with_leader(index: RouteIndex, name: str, number: int) -> TopicRoute | None:
-    topic = index.table.topics.get(name)
-    if topic is None or not 0 <= number < len(topic.partitions):
-        return None
-    return topic if topic.partitions[number].leader_id in index.table.leaders else None

@@ -1,13 +1,13 @@
-"""Tracks the partitions that one connection writes, and decides when to redirect the stray ones."""
+"""Tracks the partitions that one connection writes, and decides when to hold them and to redirect the stray ones."""
 
 from collections.abc import Callable, Hashable
-from typing import Final
+from typing import Final, Protocol
 
 from raylog.gateway.broker.redirect_backoff import RedirectBackoff
 from raylog.gateway.producers.delivery import Batch
 from raylog.gateway.redirects.libraries import Means
 from raylog.gateway.redirects.placement import SETTLE_S, Changed, Placement, affected
-from raylog.gateway.redirects.switches import Drain, SwitchOrder
+from raylog.model.broker_switches import PartitionName
 
 _PARTITIONS_MAX: Final = 20_000
 """How many partitions are tracked per connection. Further ones are left to the client's periodic refresh."""
@@ -15,8 +15,16 @@ _PINNED_REDIRECTS_MAX: Final = 4
 """How often a stray partition is rejected if its producer may be unable to leave."""
 
 
+class OrderKeeper(Protocol):
+    def hold(self, name: str, batch: Batch, now_s: float) -> None: ...
+
+    def note_stray(self, now_s: float) -> None: ...
+
+    def may_redirect(self, now_s: float) -> bool: ...
+
+
 class _Partition:
-    __slots__ = ("backlog", "backoff", "has_left", "is_expected", "key", "redirects", "reported_s", "written_s")
+    __slots__ = ("backoff", "has_left", "is_expected", "key", "redirects", "was_drained", "written_s")
 
     def __init__(self, key: Hashable) -> None:
         self.key = key
@@ -24,10 +32,8 @@ class _Partition:
         self.redirects = 0
         self.is_expected = True
         """Whether the next batch may follow batches that the producer has sent to another gateway."""
-        self.backlog: Drain | None = None
-        """What was unread when the partition returned. Those batches precede the other gateway's, and are not held."""
-        self.reported_s = 0.0
-        """By when all gateways have reported the change that made it stray."""
+        self.was_drained = False
+        """Whether it has been drained since it last left or returned."""
         self.backoff: RedirectBackoff | None = None
         """None unless the partition is stray."""
         self.has_left = False
@@ -40,7 +46,7 @@ class ProducerTracker:
         placement: Placement,
         zone: Callable[[], str | None],
         means: Means | None,
-        order: SwitchOrder | None,
+        order: OrderKeeper | None,
         *,
         is_pinned: bool = False,
     ) -> None:
@@ -49,12 +55,13 @@ class ProducerTracker:
         ``is_pinned`` means that the producer ignores changes of partner.
         """
         self._is_pinned = is_pinned
-        self.order = order
+        self._order = order
         self._placement = placement
         self._zone = zone
         self._means = means
-        self._first_version = placement.settled().table.version
+        self._first_version = placement.settled_version()
         self._topics: dict[str, dict[int, _Partition]] = {}
+        self._strays: dict[PartitionName, _Partition] = {}
         self._size = 0
 
     def note_batch(self, name: str, batch: Batch, now_s: float, *, is_first: bool = False) -> Means | None:
@@ -62,42 +69,51 @@ class ProducerTracker:
 
         ``is_first`` means that its sequence number shows that no batch precedes it.
         """
-        partitions = self._topics.get(name)
-        partition = None if partitions is None else partitions.get(batch.index)
+        partition = self._find(name, batch.index)
         if partition is None:
             if self._size >= _PARTITIONS_MAX:
                 return None
             partition = self._add(name, batch, now_s)
         partition.written_s = now_s
-        order, backlog = self.order, partition.backlog
-        if partition.is_expected and order is not None and (backlog is None or backlog.last_request is not None):
+        order = self._order
+        if partition.is_expected and order is not None:
             partition.is_expected = False
             if not is_first:
-                reported_s = self._placement.reported_s(name, batch.index, self._zone())
-                order.hold(partition.key, now_s, timeout_s=batch.delivery.timeout_ms / 1000, reported_s=reported_s)
+                order.hold(name, batch, now_s)
         if partition.backoff is None or not self._placement.is_recent(now_s):
             return None
         if order is not None:
-            order.note_stray(partition.key, now_s)
-            if self._means is None or not (partition.has_left or self._means is Means.ERROR):
-                return None
-            timeout_s = batch.delivery.timeout_ms / 1000
-            if not order.request_redirect(now_s, timeout_s=timeout_s, reported_s=partition.reported_s):
-                return None
-        if not (partition.has_left or self._means is Means.ERROR) or not partition.backoff.take_turn(now_s):
+            order.note_stray(now_s)
+        if self._means is None or not (partition.has_left or self._means is Means.ERROR):
+            return None
+        if not (order is None or order.may_redirect(now_s)) or not partition.backoff.take_turn(now_s):
             return None
         self._locate(name, batch.index, partition, self._zone(), now_s)
         partition.redirects += 1
         is_futile = self._is_pinned and partition.redirects > _PINNED_REDIRECTS_MAX
         return None if partition.backoff is None or is_futile else self._means
 
+    def key_of(self, name: str, number: int) -> Hashable | None:
+        """Return the sender's key for a partition, or None if the connection has not written it."""
+        partition = self._find(name, number)
+        return None if partition is None else partition.key
+
+    def strays(self, since_s: float) -> list[PartitionName]:
+        return [name for name, partition in self._strays.items() if partition.written_s >= since_s]
+
+    def note_drained(self, name: str, number: int) -> None:
+        """Hold the partition's next batch, because the client may return before this gateway learns why.
+
+        A client that keeps alternating without a routing change is several producers, which would delay each other.
+        """
+        if (partition := self._find(name, number)) is not None and not partition.was_drained:
+            partition.is_expected = partition.was_drained = True
+
     def follow_routes(self, changed: Changed | None, now_s: float) -> int:
         """Look up the brokers of the ``changed`` partitions again, and return how many this connection writes."""
         count = 0
         for name in self._topics if changed is None else [name for name in changed if name in self._topics]:
             partitions, zone = self._topics[name], self._zone()
-            if self.order is not None:
-                self.order.note_routing_change(now_s)
             for number in affected(partitions, changed, name):
                 self._locate(name, number, partitions[number], zone, now_s)
                 count += 1
@@ -107,11 +123,16 @@ class ProducerTracker:
         """Forget the partitions without a batch since the given time, and return how many were checked."""
         checked, topics = self._size, self._topics
         self._topics, self._size = {}, 0
+        self._strays = {name: self._strays[name] for name in self.strays(since_s)}
         for name, partitions in topics.items():
             if kept := {number: one for number, one in partitions.items() if one.written_s >= since_s}:
                 self._topics[name] = kept
                 self._size += len(kept)
         return checked
+
+    def _find(self, name: str, number: int) -> _Partition | None:
+        partitions = self._topics.get(name)
+        return None if partitions is None else partitions.get(number)
 
     def _add(self, name: str, batch: Batch, now_s: float) -> _Partition:
         partition = self._topics.setdefault(name, {})[batch.index] = _Partition(batch.partition_key())
@@ -120,18 +141,18 @@ class ProducerTracker:
         if partition.has_left:
             changed = self._placement.changed_since(self._first_version)
             partition.has_left = changed is None or batch.index in changed.get(name, ())
-            # After a close, a client may return with its old metadata. These batches precede those at the new broker,
-            # whose hold could get the earlier ticket.
-            partition.is_expected = partition.has_left or self._means is not Means.CLOSE
         return partition
 
     def _locate(self, name: str, number: int, partition: _Partition, zone: str | None, now_s: float) -> None:
         is_stray = self._placement.other_broker(name, number, zone, is_pinned=self._is_pinned) is not None
-        if is_stray and partition.backoff is None:
-            partition.backoff, partition.has_left = RedirectBackoff(now_s + SETTLE_S), True
-            partition.redirects, partition.reported_s = 0, now_s + SETTLE_S
-            if self.order is not None and self._placement.is_recent(now_s):
-                self.order.note_stray(partition.key, now_s)
-        elif not is_stray and partition.backoff is not None:
-            partition.backoff, partition.has_left, partition.is_expected = None, False, True
-            partition.backlog = None if self.order is None else self.order.note_routing_change(now_s)
+        if is_stray == (partition.backoff is not None):
+            return
+        partition.has_left, partition.was_drained = is_stray, False
+        if is_stray:
+            partition.backoff, partition.redirects = RedirectBackoff(now_s + SETTLE_S), 0
+            self._strays[name, number] = partition
+            if self._order is not None:
+                self._order.note_stray(now_s)
+        else:
+            partition.backoff, partition.is_expected = None, True
+            del self._strays[name, number]

@@ -7,7 +7,7 @@ from kio.schema.errors import ErrorCode
 from kio.schema.produce.v13.response import LeaderIdAndEpoch, NodeEndpoint
 
 from raylog.gateway.broker.connection_zone import ConnectionZone
-from raylog.gateway.broker.producer_view import MetadataClient, ignores_partner_changes
+from raylog.gateway.broker.producer_view import ignores_partner_changes
 from raylog.gateway.fetch.subscribed import Subscribed
 from raylog.gateway.fetch.subscription import Subscription
 from raylog.gateway.leaders.routing import RouteFollower
@@ -16,10 +16,11 @@ from raylog.gateway.producers.delivery import Batch
 from raylog.gateway.producers.sender import ProduceSender
 from raylog.gateway.redirects.consumers import ConsumerTracker
 from raylog.gateway.redirects.libraries import Library, Means, library_of
+from raylog.gateway.redirects.ordered_connection import Incoming, OrderedConnection
 from raylog.gateway.redirects.placement import SETTLE_S, Placement
 from raylog.gateway.redirects.producers import ProducerTracker
-from raylog.gateway.redirects.quiet_close import Closable, QuietClose
-from raylog.gateway.redirects.switches import Incoming, Switches, SwitchOrder
+from raylog.gateway.redirects.quiet_close import QuietClose
+from raylog.gateway.redirects.switches import Switches
 from raylog.model.admin import ControllerClient
 from raylog.model.routing import BrokerEndpoint
 from raylog.model.runtime.clock import Clock
@@ -41,7 +42,7 @@ _THROTTLES_SINCE: Final = 6
 _CLIENT_ID_CHARS_MAX: Final = 200
 
 
-class Redirected(MetadataClient, Closable, Incoming, Protocol):
+class Redirected(Incoming, Protocol):
     """A client connection."""
 
     listener: Listener
@@ -65,7 +66,7 @@ class Redirects:
     ) -> None:
         self.own = own
         self.placement = Placement(routes, own, clock, window_s)
-        self.switches = Switches(f"{own.node_id}/{index}", self.placement, controller, metrics, clock)
+        self.switches = Switches(own, index, self.placement, controller, clock)
         self.producers: dict[ProducerTracker, None] = {}
         self.metrics = metrics
         self.clock = clock
@@ -110,21 +111,47 @@ class Redirector:
         self._counted_bytes = 0
         self._producer: ProducerTracker | None = None
         self._consumer: ConsumerTracker | None = None
+        self._ordered: OrderedConnection | None = None
+        """Set while the client may be a producer that does not keep its own order when it switches brokers."""
+
+    def note_software(self, client_id: str) -> None:
+        """Note that the client has named its library, which it does before its first batch."""
+        connection = self._connection
+        if self._ordered is None and not (self._has_produced or connection.listener.is_unix_socket):
+            self._identify(client_id)
+            if self._library is not None:
+                client = connection.host, client_id[:_CLIENT_ID_CHARS_MAX]
+                self._ordered = OrderedConnection(self._shared, client, connection, self.closing, self._zone)
+
+    def hides_leaders(self, *, may_create_topics: bool) -> bool:
+        """Return whether Metadata must show no leaders. By default, only librdkafka's producers may create topics."""
+        if self.closing.is_rejecting:
+            return True
+        if self._ordered is None or self._library is None or not self._library.may_be_cut:
+            return False
+        return self._ordered.is_paused and (self._has_produced or may_create_topics)
+
+    def cut_if_overloaded(self, now_s: float) -> None:
+        if self._ordered is not None:
+            self._ordered.cut_if_overloaded(now_s)
 
     def check_batch(self, sender: ProduceSender, name: str, batch: Batch, *, header: BatchHeader) -> ErrorCode | None:
         """Note a batch of the topic ``name`` before it is admitted, and return the error to reject it with, if any."""
         if not batch.delivery.acks:
             self._may_close = False
+            if self._ordered is not None:
+                self._ordered.may_cut = False
+                self._stop_ordering_unless_producing()
             return None
         if not self._has_produced:
             self._start_producing(sender, batch, is_idempotent=header.producer_id >= 0)
         if self.closing.is_rejecting:
             self.closing.note_rejected(name)
             return ErrorCode.not_leader_or_follower
+        if self._ordered is not None and header.size_bytes > self._ordered.overload.largest_batch_bytes:
+            self._ordered.overload.largest_batch_bytes = header.size_bytes
         if self._producer is None:
             return None
-        if self._producer.order is not None:
-            self._producer.order.timestamp_ms = header.max_timestamp_ms
         is_first = header.base_sequence == 0 and header.producer_id >= 0
         means = self._producer.note_batch(name, batch, sender.last_request_s, is_first=is_first)
         if means is None or self.closing.is_started:
@@ -144,8 +171,7 @@ class Redirector:
 
         Call this just before sending. An outdated hint would send the client where no gateway expects it.
         """
-        order = None if self._producer is None else self._producer.order
-        if order is None or not order.drains_quickly(self._shared.clock.monotonic()):
+        if self._ordered is None or self.hides_leaders(may_create_topics=True):
             return response
         if len(response.responses) != 1 or len(response.responses[0].partition_responses) != 1:
             return response
@@ -164,6 +190,7 @@ class Redirector:
         """Return the partitions of a fetch that get NOT_LEADER_OR_FOLLOWER."""
         if not self._has_fetched:
             self._has_fetched = True
+            self._stop_ordering_unless_producing()
             if self._identify(client_id) is not None and not ignores_partner_changes(self._connection):
                 self._consumer = ConsumerTracker(self._shared.placement, self._shared.clock)
         if self._consumer is None or not self._consumer.has_work:
@@ -192,7 +219,9 @@ class Redirector:
         if self._producer is None:
             return True
         # Where there are several brokers, a rejected producer may request its metadata from another.
-        return self._producer.order is None or (library.obeys_throttle and self._shared.switches.is_enabled)
+        if not library.obeys_throttle:
+            return not self._needs_quiet
+        return self._ordered is None or self._shared.switches.is_enabled
 
     def shed(self) -> None:
         """Close the connection, so that its client may reach another gateway at the same address."""
@@ -207,9 +236,17 @@ class Redirector:
     def close(self) -> None:
         if self._producer is not None:
             del self._shared.producers[self._producer]
-            if self._producer.order is not None:
-                self._producer.order.close()
             self._producer = None
+        self._stop_ordering()
+
+    def _stop_ordering(self) -> None:
+        if self._ordered is not None:
+            self._ordered.close()
+            self._ordered = None
+
+    def _stop_ordering_unless_producing(self) -> None:
+        if not self._has_produced:
+            self._stop_ordering()
 
     def _identify(self, client_id: str) -> Library | None:
         """Find the client's library. Return it, unless the client sees no other broker."""
@@ -219,22 +256,25 @@ class Redirector:
 
     def _start_producing(self, sender: ProduceSender, batch: Batch, *, is_idempotent: bool) -> None:
         shared, head = self._shared, batch.delivery.head
+        self.note_software(head.client_id or "")
         self._has_produced = True
         self._may_close = self._may_close and head.api_version >= _THROTTLES_SINCE
-        library = self._identify(head.client_id or "")
-        if self._library is not None:
-            self._needs_quiet = not is_idempotent or self._library.obeys_throttle
-            self._may_close &= is_idempotent or self._library.has_free_close
+        sees_brokers, library = self._identify(head.client_id or "") is not None, self._library
         if library is None:
+            self._stop_ordering()
             return
+        self._needs_quiet = not is_idempotent or library.obeys_throttle
+        self._may_close &= is_idempotent or library.has_free_close
         means = Means.ERROR if is_idempotent else library.without_idempotence
-        order: SwitchOrder | None = None
-        if not (is_idempotent and library.drains):
-            key = self._connection.host, self._client_id[:_CLIENT_ID_CHARS_MAX]
-            order = SwitchOrder(shared.switches, key, self._connection, sender, is_strict=means is not Means.ERROR)
-        is_pinned = ignores_partner_changes(self._connection)
-        self._producer = ProducerTracker(shared.placement, self._zone, means, order, is_pinned=is_pinned)
-        shared.producers[self._producer] = None
+        if means is Means.ERROR and library.drains:
+            self._stop_ordering()
+        if sees_brokers:
+            is_pinned = ignores_partner_changes(self._connection)
+            self._producer = ProducerTracker(shared.placement, self._zone, means, self._ordered, is_pinned=is_pinned)
+            shared.producers[self._producer] = None
+        if (ordered := self._ordered) is not None:
+            ordered.sender, ordered.tracker, ordered.is_strict = sender, self._producer, not is_idempotent
+            ordered.may_cut, ordered.obeys_throttle = library.may_be_cut and self._may_close, library.obeys_throttle
 
     def _zone(self) -> str | None:
         placement, known = self._shared.placement, self._connection.zone

@@ -14,7 +14,7 @@ from itertools import count, groupby
 from typing import Any, Final, NamedTuple, Protocol, TypeVar
 
 from raylog.model.acls import Acl, AclFilter
-from raylog.model.broker_switches import ClientKey, SwitchReply, Ticket
+from raylog.model.broker_switches import ClientKey, SwitchNotice, SwitchReply, SwitchReport, Ticket
 from raylog.model.client_quotas import QuotaAlteration
 from raylog.model.client_zones import ZoneQuery, ZoneResponse
 from raylog.model.features import RoleVersion
@@ -475,10 +475,20 @@ class ControllerClient(Protocol):
         ...
 
     @_waits(TimeoutPolicy.ONCE)
-    async def sync_switches(
+    async def sync_switches(self, report: SwitchReport) -> SwitchNotice:
+        """Order the batches of producers that switch brokers. Needs the metadata version ``CUTS_SINCE``."""
+        ...
+
+    @_waits(TimeoutPolicy.LONG_POLL)
+    async def watch_switches(self, version: int) -> int:
+        """Wait until a ``SwitchNotice`` would have another version, or the poll times out. Return that version."""
+        ...
+
+    @_waits(TimeoutPolicy.ONCE)
+    async def sync_legacy_switches(
         self, gateway: str, drained: Mapping[ClientKey, Ticket], waits: Sequence[tuple[ClientKey, Ticket]]
     ) -> SwitchReply:
-        """Order the batches of producers that switch brokers. Needs the metadata version ``PARTNERS_SINCE``.
+        """Order the batches of producers that switch brokers, from ``PARTNERS_SINCE`` until ``CUTS_SINCE``.
 
         ``drained`` has the clients that may leave this gateway, and ``waits`` those that have arrived at it. A new wait
         has ``NO_TICKET``.

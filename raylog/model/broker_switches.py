@@ -1,11 +1,67 @@
 """The values with which gateways keep a producer's order while it switches brokers (docs/design/redirects.md)."""
 
+from dataclasses import dataclass
 from typing import Final
 
 ClientKey = tuple[str, str]
 """A client's host and client id. Clients that share both wait for each other, which only costs time."""
+PartitionName = tuple[str, int]
+WaitId = tuple[str, int]
+"""The name of the waiting gateway, and a number that it never reuses."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Wait:
+    """Asks every gateway to drain a client, whose batches for ``partitions`` are held."""
+
+    wait_id: WaitId
+    client: ClientKey
+    partitions: tuple[PartitionName, ...]
+    address: tuple[str, int] | None = None
+    """That of the broker that holds the batches."""
+    zone: str | None = None
+    """The zone within which the client chooses its brokers, if any."""
+    is_stray: bool = False
+    """Whether Metadata advertised another broker for the partitions."""
+    has_moved_once: bool = False
+    """Whether their broker has changed exactly once, so that stray batches precede the others."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SwitchReport:
+    """A gateway's whole part of the controller's state, so that a lost call or a new controller does no harm."""
+
+    gateway: str
+    node_id: str
+    number: int
+    """Rises with each report, so that a delayed one is recognised."""
+    version: int
+    """That of the last notice that the gateway has acted on."""
+    waits: tuple[Wait, ...] = ()
+    undrained: tuple[WaitId, ...] = ()
+    """The waits up to ``version`` whose drains are still running in this gateway."""
+    cuts: tuple[ClientKey, ...] = ()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SwitchNotice:
+    """The controller's reply to a report."""
+
+    version: int
+    waits: tuple[Wait, ...] = ()
+    """Those that are new since the report's version."""
+    granted: frozenset[WaitId] = frozenset()
+    """The report's waits that every gateway has drained."""
+    cutting: tuple[ClientKey, ...] = ()
+    """The clients of which some connection is being cut."""
+    announced: frozenset[ClientKey] = frozenset()
+    """The report's cuts of which every gateway knows."""
+    paused: frozenset[ClientKey] = frozenset()
+    """The clients that must see no leaders: from a cut's start, until every gateway knows of its end."""
+
+
 Ticket = int
-"""Orders the waits of all gateways in time. The controller issues tickets."""
+"""Below ``CUTS_SINCE``, orders the waits of all gateways in time. The controller issues tickets."""
 NO_TICKET: Final = 0
 SwitchReply = tuple[dict[ClientKey, Ticket], list[Ticket]]
 """The ticket for which to drain each client's connections, and the ticket of each wait: ``NO_TICKET`` if it is over."""

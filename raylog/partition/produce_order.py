@@ -144,6 +144,15 @@ class SendOrder(Generic[T]):
         queue = self._queues.get(partition)
         return queue.unsent[0][1] if queue is not None and queue.unsent else None
 
+    @property
+    def is_empty(self) -> bool:
+        return not self._queues
+
+    def first_unsent_from(self, partition: Hashable, request: int) -> Turn[T] | None:
+        queue = self._queues.get(partition)
+        later = [] if queue is None else [entry for entry in queue.unsent if entry[1].request >= request]
+        return min(later)[1] if later else None
+
     def first_sent(self, partition: Hashable) -> Turn[T] | None:
         queue = self._queues.get(partition)
         return queue.sent[0] if queue is not None and queue.sent else None

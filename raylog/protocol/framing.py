@@ -186,9 +186,9 @@ class FrameProtocol(asyncio.BufferedProtocol):
 
     @property
     def unread_bytes(self) -> int:
-        """The number of bytes in the socket's receive buffer."""
+        """The number of bytes in the socket and the receive buffer."""
         connection = None if self._transport is None or self.is_closed else self._transport.get_extra_info("socket")
-        return 0 if connection is None else system.unread_bytes(connection)
+        return 0 if connection is None else self._end + system.unread_bytes(connection)
 
     @property
     def silent_s(self) -> float:
@@ -306,6 +306,19 @@ class FrameProtocol(asyncio.BufferedProtocol):
         self.is_closed = True
         if self._transport is not None and not self.is_sending_files:
             self._transport.close()
+
+    def shut_down(self) -> None:
+        """Like ``close``, but discard the peer's data until it closes too, as TLS does anyway. Closing a socket with
+        unread data resets the connection, which can destroy the last responses."""
+        transport = self._transport
+        if transport is None or self.is_closed or self.is_encrypted or self.is_sending_files or self.has_disconnected:
+            FrameProtocol.close(self)
+            return
+        self._send()
+        self.is_closed, self._end = True, 0
+        if not transport.is_closing():
+            transport.write_eof()
+            transport.resume_reading()
 
     def abort(self) -> None:
         """Close immediately, and drop the queued data."""
@@ -542,7 +555,7 @@ class FrameProtocol(asyncio.BufferedProtocol):
             self._is_cutting = False
             if 0 < start < end:
                 self._small_view[: end - start] = self._small_view[start:end]
-            self._end = end - start
+            self._end = 0 if self.is_closed else end - start
 
     def _grow_small(self, needed_bytes: int) -> None:
         """Grow the receive buffer to at least ``needed_bytes``, by factors of four so that only a few sizes occur."""

@@ -324,7 +324,7 @@ class Desk:
             has_producer_id=False,
             presence=Presence(SimpleNamespace(has_disconnected=False, is_closed=False), SystemClock()),
             is_consumer=False,
-            redirector=SimpleNamespace(closing=SimpleNamespace(is_rejecting=False)),
+            redirector=SimpleNamespace(hides_leaders=lambda **_: False, note_software=lambda _: None),
             zone=None,
         )
         self.controller = Controller()

@@ -1,6 +1,6 @@
 """A producer's new gateway waits for its previous ones."""
 
-from raylog.controller.broker_switches import SILENT_S_MAX, BrokerSwitches
+from raylog.controller.legacy_switches import SILENT_S_MAX, LegacySwitches
 from raylog.model.broker_switches import NO_TICKET
 
 CLIENT, OTHER = ("10.0.0.1", "orders"), ("10.0.0.2", "orders")
@@ -17,26 +17,26 @@ class Clock:
 
 
 async def wait(switches, ticket=NO_TICKET, client=CLIENT):
-    return (await switches.sync_switches("new", {}, [(client, ticket)]))[1][0]
+    return (await switches.sync_legacy_switches("new", {}, [(client, ticket)]))[1][0]
 
 
 async def test_a_wait_ends_when_every_other_gateway_has_drained_the_client_since_it_began():
-    switches = BrokerSwitches(Clock())
+    switches = LegacySwitches(Clock())
     for gateway in "ab":
-        await switches.sync_switches(gateway, {CLIENT: NO_TICKET}, [])
+        await switches.sync_legacy_switches(gateway, {CLIENT: NO_TICKET}, [])
     assert not await wait(switches, client=OTHER)
     ticket = await wait(switches)
     for gateway in "ab":
         assert await wait(switches, ticket) == ticket != NO_TICKET
-        assert await switches.sync_switches(gateway, {CLIENT: NO_TICKET}, []) == ({CLIENT: ticket}, [])
-        assert await switches.sync_switches(gateway, {CLIENT: ticket}, []) == ({}, [])
+        assert await switches.sync_legacy_switches(gateway, {CLIENT: NO_TICKET}, []) == ({CLIENT: ticket}, [])
+        assert await switches.sync_legacy_switches(gateway, {CLIENT: ticket}, []) == ({}, [])
     assert not await wait(switches, ticket)
     assert await wait(switches) > ticket
 
 
 async def test_a_silent_gateway_is_forgotten():
-    switches = BrokerSwitches(clock := Clock())
-    await switches.sync_switches("old", {CLIENT: 10**9}, [])
+    switches = LegacySwitches(clock := Clock())
+    await switches.sync_legacy_switches("old", {CLIENT: 10**9}, [])
     assert (ticket := await wait(switches)), "a drain under the previous controller does not count"
     clock.now_s += SILENT_S_MAX + 1
     assert not await wait(switches, ticket)

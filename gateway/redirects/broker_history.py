@@ -1,0 +1,91 @@
+"""Remembers which brokers Metadata has recently advertised for each partition. Clients may still be using those."""
+
+from collections import OrderedDict, deque
+from collections.abc import Collection, Mapping
+from itertools import product
+from typing import Final, NamedTuple
+
+from raylog.gateway.broker.cluster_view import broker_of
+from raylog.gateway.leaders.routing import RouteIndex
+from raylog.model.broker_switches import PartitionName
+from raylog.model.ids import BrokerId
+from raylog.model.routing import TopicRoute
+
+_KEPT_MAX: Final = 8
+"""How many layouts, and how many moves of one partition, are remembered exactly."""
+
+Audience = tuple[str | None, bool]
+"""A client's zone, and whether it ignores changes of partner."""
+
+
+class Change(NamedTuple):
+    at_s: float
+    previous: BrokerId | None
+    """None stands for any number of changes, from any broker."""
+
+
+class BrokerHistory:
+    def __init__(self, first: RouteIndex, zone: str | None, now_s: float) -> None:
+        self._audiences: list[Audience] = list(product({None: 0, zone: 0}, (False, True)))
+        self._unknown: tuple[float, Collection[str]] = now_s, first.table.topics if first.other_brokers else ()
+        """Until this time, the partitions of these topics may have had any broker."""
+        self._layouts: deque[tuple[float, RouteIndex, RouteIndex]] = deque()
+        """The tables before and after each change that may affect any partition."""
+        self._moves: OrderedDict[PartitionName, list[tuple[float, Mapping[Audience, BrokerId | None]]]] = OrderedDict()
+
+    def add(
+        self, old: RouteIndex, new: RouteIndex, changed: Mapping[str, Collection[int]] | None, now_s: float
+    ) -> None:
+        """Note a new routing table. ``changed`` has the partitions whose broker may differ, or is None for all."""
+        if not (old.other_brokers or new.other_brokers):
+            return
+        if changed is None:
+            self._layouts.append((now_s, old, new))
+            if len(self._layouts) > _KEPT_MAX:
+                at_s, before, _ = self._layouts.popleft()
+                self._unknown = at_s, before.table.topics
+            return
+        for name, numbers in changed.items():
+            for number in numbers if name in old.table.topics else ():
+                self._add_move(old, new, (name, number), now_s)
+
+    def forget_before(self, since_s: float) -> None:
+        if self._unknown[0] < since_s:
+            self._unknown = since_s, ()
+        while self._layouts and self._layouts[0][0] < since_s:
+            self._layouts.popleft()
+        while self._moves and next(iter(self._moves.values()))[-1][0] < since_s:
+            self._moves.popitem(last=False)
+
+    def changes(self, partition: PartitionName, audience: Audience, since_s: float) -> list[Change]:
+        found = [Change(at_s, own[audience]) for at_s, own in self._moves.get(partition, ()) if audience in own]
+        for at_s, old, new in self._layouts:
+            if (previous := _replaced_broker(old, new, partition, audience)) is not None:
+                found.append(Change(at_s, previous))
+        if partition[0] in self._unknown[1]:
+            found.append(Change(self._unknown[0], None))
+        return [change for change in found if change.at_s >= since_s]
+
+    def _add_move(self, old: RouteIndex, new: RouteIndex, partition: PartitionName, now_s: float) -> None:
+        brokers = {audience: _replaced_broker(old, new, partition, audience) for audience in self._audiences}
+        if replaced := {audience: broker for audience, broker in brokers.items() if broker is not None}:
+            moves = self._moves[partition] = [*self._moves.pop(partition, ()), (now_s, replaced)]
+            if len(moves) > _KEPT_MAX:
+                moves[:2] = [(moves[1][0], dict.fromkeys(self._audiences))]
+
+
+def _replaced_broker(old: RouteIndex, new: RouteIndex, partition: PartitionName, audience: Audience) -> BrokerId | None:
+    before = _advertised(old, partition, audience)
+    return None if before is None or before == _advertised(new, partition, audience) else before
+
+
+def _advertised(index: RouteIndex, partition: PartitionName, audience: Audience) -> BrokerId | None:
+    topic = topic_with_leader(index, *partition)
+    return None if topic is None else broker_of(index, topic, partition[1], audience[0], is_pinned=audience[1])
+
+
+def topic_with_leader(index: RouteIndex, name: str, number: int) -> TopicRoute | None:
+    topic = index.table.topics.get(name)
+    if topic is None or not 0 <= number < len(topic.partitions):
+        return None
+    return topic if topic.partitions[number].leader_id in index.table.leaders else None

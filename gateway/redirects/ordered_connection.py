@@ -1,0 +1,187 @@
+"""Connects one connection's ``SwitchOrder`` to its socket, its sender and the routing table."""
+
+from collections.abc import Callable, Hashable
+from math import inf
+from typing import Final, Protocol
+
+from raylog.gateway.broker.producer_view import MetadataClient, ignores_partner_changes
+from raylog.gateway.metrics import GatewayMetrics
+from raylog.gateway.producers.delivery import Batch
+from raylog.gateway.producers.sender import ProduceSender
+from raylog.gateway.redirects.order import Effects, Hold, Sample
+from raylog.gateway.redirects.overload import OverloadRule
+from raylog.gateway.redirects.placement import Placement
+from raylog.gateway.redirects.producers import ProducerTracker
+from raylog.gateway.redirects.quiet_close import Closable, QuietClose
+from raylog.gateway.redirects.switches import Switches
+from raylog.model.broker_switches import ClientKey, PartitionName, Wait
+
+_TIMEOUT_S_MAX: Final = 30.0
+"""A longer request timeout counts as this, because a client also has timeouts that it does not send."""
+_HELD_SHARE_MAX: Final = 2 / 3
+_STALLED_S_MAX: Final = 60.0
+"""A connection that has been inactive for this long counts as read. Its client has given it up."""
+_STRAY_S: Final = 10.0
+"""Below ``CUTS_SINCE``, for how long a client is reported after its last stray batch."""
+
+
+class Incoming(MetadataClient, Closable, Protocol):
+    is_reading: bool
+    request_bytes: int
+
+    @property
+    def unread_bytes(self) -> int: ...
+
+
+class Shared(Protocol):
+    placement: Placement
+    switches: Switches
+    metrics: GatewayMetrics
+
+
+class OrderedConnection:
+    """Exists from the client's first request on, because its first batch may still be unread when a drain starts."""
+
+    def __init__(
+        self,
+        shared: Shared,
+        client: ClientKey,
+        connection: Incoming,
+        closing: QuietClose,
+        zone: Callable[[], str | None],
+    ) -> None:
+        self.sender: ProduceSender | None = None
+        self.tracker: ProducerTracker | None = None
+        self.is_strict = False
+        """Whether nothing but the holds keeps the producer's order."""
+        self.may_cut = False
+        self.obeys_throttle = False
+        self._placement, self._switches, self._metrics = shared.placement, shared.switches, shared.metrics
+        self._connection = connection
+        self._closing = closing
+        self._zone = zone
+        self._is_pinned = ignores_partner_changes(connection)
+        self._refreshed_s = self._switches.paused_s(client)
+        """The client's metadata is no older than this."""
+        self.overload = OverloadRule(self._refreshed_s)
+        self._held: dict[Hold, Hashable] = {}
+        self._order = self._switches.open(client, self)
+
+    @property
+    def is_paused(self) -> bool:
+        return self._switches.is_paused(self._order.client)
+
+    def cut_if_overloaded(self, now_s: float) -> None:
+        connection = self._connection
+        if self.sender is None or not self._may_cut() or self._closing.is_started:
+            return
+        is_behind = connection.is_reading and now_s - self.sender.last_request_s < 1 and connection.has_unread
+        unread_bytes = connection.unread_bytes if is_behind else None
+        is_due = self.overload.is_due(now_s, connection.request_bytes, self.sender.last_request, unread_bytes)
+        if self.overload.is_lagging and self._switches.check_contact(now_s) and is_due:
+            self._switches.cut(self._order)
+
+    def close(self) -> None:
+        self._switches.close(self._order)
+
+    # For the tracker
+
+    def hold(self, name: str, batch: Batch, now_s: float) -> None:
+        """Hold a partition if its broker has changed, or if its client knows of a change before this gateway does."""
+        assert self.sender is not None
+        partition, audience = (name, batch.index), (self.zone(), self._is_pinned)
+        changes, is_stray = self._placement.changes(partition, audience), self._is_stray(partition)
+        if self._switches.is_enabled and (changes or is_stray):
+            hold = Hold(
+                partition=partition,
+                request=self.sender.last_request,
+                started_s=now_s,
+                ends_s=now_s + _HELD_SHARE_MAX * min(batch.delivery.timeout_ms / 1000, _TIMEOUT_S_MAX),
+                is_stray=is_stray,
+                has_moved_once=len(changes) == 1 and changes[0].previous is not None,
+            )
+            self._held[hold] = batch.partition_key()
+            self.sender.hold(self._held[hold], hold.request)
+            self._switches.hold(self._order, hold)
+
+    def note_stray(self, now_s: float) -> None:
+        self._switches.note_stray(now_s)
+
+    def may_redirect(self, now_s: float) -> bool:
+        """Return whether the producer's next broker could end its hold soon."""
+        if not self._switches.check_contact(now_s):
+            return False
+        return self.obeys_throttle or self._may_cut() or not self._connection.has_unread
+
+    # For ``Switches``
+
+    @property
+    def has_open_batches(self) -> bool:
+        return self.sender is not None and self.sender.has_open_batches
+
+    def zone(self) -> str | None:
+        return self._zone()
+
+    def strays(self, now_s: float) -> list[PartitionName]:
+        if self.tracker is None or not self.tracker.strays(-inf):
+            return []
+        is_behind = self._connection.has_unread
+        recent = set(self.tracker.strays(now_s - _STRAY_S))
+        return [one for one in self.tracker.strays(-inf) if is_behind or one in recent or self._oldest(one) < inf]
+
+    def may_have(self, wait: Wait) -> list[PartitionName]:
+        if self.sender is not None and self.tracker is None:
+            return []  # the client sees only a load balancer
+        zone = self.zone()
+        is_other_zone = None not in (zone, wait.zone) and zone != wait.zone
+        return [one for one in wait.partitions if (self._was_here(one) if self._is_stray(one) else not is_other_zone)]
+
+    def sample(self, now_s: float) -> Sample:
+        connection, has_controller = self._connection, self._switches.has_controller(now_s)
+        is_strict = self.is_strict and (has_controller or self._switches.has_cuts)
+        return Sample(
+            is_empty=not connection.has_unread or now_s - connection.last_active_s > _STALLED_S_MAX,
+            last_request=0 if self.sender is None else self.sender.last_request,
+            oldest_request=self._oldest,
+            needs_hold=lambda one: is_strict and bool(self._placement.changes(one, (self.zone(), self._is_pinned))),
+            may_cut=self._may_cut(),
+            has_controller=has_controller,
+        )
+
+    def apply(self, effects: Effects) -> None:
+        if self.sender is None:
+            return
+        if effects.cuts:
+            self._metrics.redirects.labels("cut").inc()
+            self._closing.cut(lambda: self._order.is_announced)
+        self._closing.is_slowed = effects.throttles and self.obeys_throttle
+        if self.tracker is not None:
+            for partition in effects.drained:
+                self.tracker.note_drained(*partition)
+        for hold in effects.rejected:
+            self._closing.note_rejected(hold.partition[0])
+            self.sender.reject_held(self._held[hold])
+        if effects.expired:
+            self._metrics.unordered_switches.inc()
+        if ended := [*effects.released, *effects.expired, *effects.rejected]:
+            self.sender.release([(self._held.pop(hold), hold.request) for hold in ended])
+        if effects.cuts:
+            self._connection.read_backlog()
+
+    def _may_cut(self) -> bool:
+        return self.may_cut and self._switches.has_cuts
+
+    def _key_of(self, partition: PartitionName) -> Hashable | None:
+        return None if self.tracker is None else self.tracker.key_of(*partition)
+
+    def _oldest(self, partition: PartitionName) -> float:
+        return inf if self.sender is None else self.sender.oldest_request(self._key_of(partition))
+
+    def _is_stray(self, partition: PartitionName) -> bool:
+        return self._placement.other_broker(*partition, self.zone(), is_pinned=self._is_pinned) is not None
+
+    def _was_here(self, partition: PartitionName) -> bool:
+        """Return whether the client has sent a stray partition here, or may have metadata that says so."""
+        if self._key_of(partition) is not None:
+            return True
+        return self._placement.was_advertised(partition, (self.zone(), self._is_pinned), self._refreshed_s)
