@@ -61,15 +61,20 @@ class OrderedConnection:
         self._closing = closing
         self._zone = zone
         self._is_pinned = ignores_partner_changes(connection)
-        self._refreshed_s = self._switches.paused_s(client)
-        """The client's metadata is no older than this."""
-        self.overload = OverloadRule(self._refreshed_s)
+        self._refreshed_s = -inf
+        """The metadata that the client had at its first batch is no older than this."""
+        self.overload = OverloadRule(-inf)
         self._held: dict[Hold, Hashable] = {}
         self._order = self._switches.open(client, self)
 
     @property
     def is_paused(self) -> bool:
         return self._switches.is_paused(self._order.client)
+
+    def start_producing(self, sender: ProduceSender, tracker: ProducerTracker | None) -> None:
+        self.sender, self.tracker = sender, tracker
+        self._refreshed_s = self._switches.paused_s(self._order.client)
+        self.overload = OverloadRule(self._refreshed_s)
 
     def cut_if_overloaded(self, now_s: float) -> None:
         connection = self._connection
@@ -184,4 +189,5 @@ class OrderedConnection:
         """Return whether the client has sent a stray partition here, or may have metadata that says so."""
         if self._key_of(partition) is not None:
             return True
-        return self._placement.was_advertised(partition, (self.zone(), self._is_pinned), self._refreshed_s)
+        since_s = self._switches.paused_s(self._order.client) if self.sender is None else self._refreshed_s
+        return self._placement.was_advertised(partition, (self.zone(), self._is_pinned), since_s)

@@ -273,7 +273,8 @@ class Redirector:
             self._producer = ProducerTracker(shared.placement, self._zone, means, self._ordered, is_pinned=is_pinned)
             shared.producers[self._producer] = None
         if (ordered := self._ordered) is not None:
-            ordered.sender, ordered.tracker, ordered.is_strict = sender, self._producer, not is_idempotent
+            ordered.start_producing(sender, self._producer)
+            ordered.is_strict = not is_idempotent
             ordered.may_cut, ordered.obeys_throttle = library.may_be_cut and self._may_close, library.obeys_throttle
 
     def _zone(self) -> str | None:

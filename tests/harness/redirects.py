@@ -5,7 +5,7 @@ import json
 import subprocess
 import sys
 import time
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
@@ -48,7 +48,6 @@ class Site:
         """By topic and partition, the node and the redirector of the connection that had the last batch."""
         self.stray_delay_s = 0.0
         """How long a batch stays in a gateway that is not its partition's broker, as if it were being uploaded."""
-        self.delayed_batches = Counter()
         self._stack = stack
         self._saturated_s = saturated_s
         self._processes = {}
@@ -84,6 +83,10 @@ class Site:
         for topic in programs:
             until(lambda topic=topic: len(self.writers[topic]) == PARTITIONS, f"{topic} writes")
 
+    def cuts(self):
+        name, labels = "raylog_gateway_redirects_total", {"means": "cut"}
+        return sum(registry.get_sample_value(name, labels) or 0 for registry in self.cluster.gateway_registries)
+
     def nodes_of(self, topic):
         assert self._processes[topic].poll() is None, f"{topic} has failed"
         return [self.writers[topic][number][0] for number in range(PARTITIONS)]
@@ -110,7 +113,6 @@ class Site:
         node = int(redirector._shared.own.node_id.removeprefix("node-"))
         self.writers[name][batch.index] = node, redirector
         if self.stray_delay_s and redirector._shared.placement.other_broker(name, batch.index, None):
-            self.delayed_batches[name] += 1
             batch.awaits_codec = True
             asyncio.get_running_loop().call_later(self.stray_delay_s, _resume, sender, batch)
         return check_batch(redirector, sender, name, batch, **options)

@@ -49,7 +49,7 @@ def test_a_saturated_gateway_sheds_one_of_two_producers(tmp_path):
         site.audit()
 
 
-def test_a_producer_whose_backlog_exceeds_its_timeout_is_redirected_once_it_has_caught_up(tmp_path):
+def test_a_producer_whose_backlog_keeps_growing_follows_its_partition(tmp_path):
     """The previous gateway reads four requests a second, while the producers send twenty."""
     programs = {
         "librdkafka": Program(LIBRDKAFKA, {"retries": 0, "request.timeout.ms": 4000}),
@@ -59,9 +59,8 @@ def test_a_producer_whose_backlog_exceeds_its_timeout_is_redirected_once_it_has_
         site.start(programs, site.cluster.bootstrap, (0, 1, 1), pause_ms=50)
         site.stray_delay_s = 0.5
         site.place((2, 1, 1))
-        until(lambda: site.delayed_batches["librdkafka"] >= 26, "a hold would have run out of time")
-        site.stray_delay_s = 0
         site.await_nodes(programs, (2, 1, 1))
+        until(lambda: site.cuts(), "librdkafka has got its backlog back")
         site.audit()
 
 

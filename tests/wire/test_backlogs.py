@@ -1,0 +1,71 @@
+"""Default librdkafka producers with a backlog follow their partitions, with every record once and in order.
+
+A byte quota stands for the gateways' capacity, so the backlog does not depend on the machine's speed.
+"""
+
+import asyncio
+from collections import defaultdict
+
+import pytest
+from confluent_kafka import Producer
+
+from raylog.model.client_quotas import QuotaAlteration
+from tests.harness.cluster import PATIENCE_S
+from tests.harness.load import until
+from tests.harness.log_reader import whole_log
+from tests.harness.redirects import PARTITIONS, three_nodes
+
+pytestmark = pytest.mark.long
+
+_RECORD_BYTES, _RECORDS = 16 << 10, 1500
+_REFRESHES = {"topic.metadata.refresh.interval.ms": 1000}
+
+
+def set_quota(cluster, bytes_per_s):
+    quota = QuotaAlteration(entity=(("user", None),), changes=(("producer_byte_rate", bytes_per_s),))
+    assert not cluster.run(cluster.controller.alter_client_quotas([quota]))[0].error_code
+
+
+@pytest.mark.parametrize(
+    ("wal", "settings", "delay_s"),
+    [("object", {}, 0), ("file", _REFRESHES | {"retries": 0}, 0), ("object", _REFRESHES, 1)],
+    ids=["default", "no retries", "slow controller"],
+)
+def test_overloaded_producers_of_one_client_id_move_and_return(tmp_path, monkeypatch, wal, settings, delay_s):
+    with three_nodes(tmp_path, wal) as site:
+        cluster, errors = site.cluster, []
+        site.create("events")
+        site.place((0, 0, 0))
+        set_quota(cluster, float(256 << 10))
+        sync = cluster.controller.sync_switches
+
+        async def sync_slowly(report):
+            await asyncio.sleep(delay_s)
+            return await sync(report)
+
+        monkeypatch.setattr(cluster.controller, "sync_switches", sync_slowly)
+        common = {"bootstrap.servers": cluster.bootstrap, "batch.size": _RECORD_BYTES, "log_level": 0}
+        producers = [Producer(common | settings) for _ in range(2)]
+        for number in range(_RECORDS):
+            for name, producer in enumerate(producers):
+                value, place = (b"%d" % number).ljust(_RECORD_BYTES), number % PARTITIONS
+                producer.produce(
+                    "events", value, b"%d" % name, place, on_delivery=lambda error, _: errors.append(error)
+                )
+
+        def is_written_through(nodes):
+            writers = dict(site.writers["events"])
+            return [writers[n][0] for n in sorted(writers) if not writers[n][1].closing.is_rejecting] == list(nodes)
+
+        until(lambda: is_written_through((0, 0, 0)), "the producers write")
+        for nodes in (0, 1, 2), (0, 0, 1):
+            cuts = site.cuts()
+            site.place(nodes)
+            until(lambda: site.cuts() > cuts and is_written_through(nodes), "the producers follow")  # noqa: B023
+        set_quota(cluster, None)
+        assert [producer.flush(PATIENCE_S) for producer in producers] == [0, 0]
+        assert errors == [None] * 2 * _RECORDS
+        log = defaultdict(list)
+        for message in whole_log(cluster.bootstrap, "events", range(PARTITIONS), fetch_queue_backoff_ms=10):
+            log[int(message.key()), message.partition()].append(int(message.value()))
+        assert log == {(name, n): list(range(n, _RECORDS, PARTITIONS)) for name in (0, 1) for n in range(PARTITIONS)}
