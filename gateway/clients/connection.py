@@ -673,8 +673,10 @@ class ClientConnection(FrameProtocol):
                 self._pipeline.window.was_held = True
 
     def read_backlog(self) -> None:
-        self._reading.is_rejecting = True
-        self._regulate_reading()
+        closing = self.redirector.closing
+        self._reading.is_rejecting, self._reading.is_slowed = closing.is_rejecting, closing.is_slowed
+        if not self._is_gone:
+            self._regulate_reading()
 
     def pause_requests(self) -> None:
         self._reading.hold()

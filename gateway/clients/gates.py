@@ -29,7 +29,7 @@ class ReadingRule:
     """Decides whether the gateway may read a client connection's next request. For example, reading pauses while the
     client has too many requests in flight."""
 
-    __slots__ = ("_bytes_max", "_holds", "_requests_max", "is_finishing", "is_rejecting")
+    __slots__ = ("_bytes_max", "_holds", "_requests_max", "is_finishing", "is_rejecting", "is_slowed")
 
     def __init__(self, limits: GatewayLimits) -> None:
         self._bytes_max = limits.connection_bytes_max
@@ -37,6 +37,8 @@ class ReadingRule:
         self._holds = 0
         self.is_rejecting = False
         """Whether the client's backlog is being given back, which needs neither memory nor its quota."""
+        self.is_slowed = False
+        """Whether a drain waits for a throttled client's last few requests, which may be behind held ones."""
         self.is_finishing = False
         """Whether the connection has stopped reading requests, and will close once its queue is empty."""
 
@@ -55,7 +57,7 @@ class ReadingRule:
     def allows(self, queue: ResponseQueue, *, is_writable: bool, is_authenticating: bool) -> bool:
         if (self._holds and not self.is_rejecting) or self.is_finishing or not is_writable:
             return False
-        return not self.is_full(queue) and not (is_authenticating and len(queue))
+        return (self.is_slowed or not self.is_full(queue)) and not (is_authenticating and len(queue))
 
 
 HANDLERS_MAX: Final = 16

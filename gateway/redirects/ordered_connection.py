@@ -159,7 +159,7 @@ class OrderedConnection:
         if effects.cuts:
             self._metrics.redirects.labels("cut").inc()
             self._closing.cut(lambda: self._order.is_announced)
-        self._closing.is_slowed = effects.throttles and self.obeys_throttle
+        was_slowed, self._closing.is_slowed = self._closing.is_slowed, effects.throttles and self.obeys_throttle
         if self.tracker is not None:
             for partition in effects.drained:
                 self.tracker.note_drained(*partition)
@@ -170,7 +170,7 @@ class OrderedConnection:
             self._metrics.unordered_switches.inc()
         if ended := [*effects.released, *effects.expired, *effects.rejected]:
             self.sender.release([(self._held.pop(hold), hold.request) for hold in ended])
-        if effects.cuts:
+        if effects.cuts or self._closing.is_slowed != was_slowed:
             self._connection.read_backlog()
 
     def _may_cut(self) -> bool:

@@ -60,12 +60,15 @@ def test_a_producer_whose_backlog_keeps_growing_follows_its_partition(tmp_path):
         site.stray_delay_s = 0.5
         site.place((2, 1, 1))
         site.await_nodes(programs, (2, 1, 1))
-        until(lambda: site.cuts(), "librdkafka has got its backlog back")
+        until(site.cuts, "librdkafka has got its backlog back")
         site.audit()
 
 
 def test_gateways_that_swap_partitions_drain_connections_that_are_full_of_held_batches(tmp_path):
-    programs = {"librdkafka": Program(LIBRDKAFKA, {"retries": 0, "topic.metadata.refresh.interval.ms": 300})}
+    programs = {
+        "librdkafka": Program(LIBRDKAFKA, {"retries": 0, "topic.metadata.refresh.interval.ms": 300}),
+        "kafka-python": Program(KAFKA_PYTHON, {"enable_idempotence": False, "retries": 0, "metadata_max_age_ms": 300}),
+    }
     with three_nodes(tmp_path, "file", limits=TWO_REQUESTS) as site:
         site.start(programs, site.cluster.bootstrap, (0, 1, 2), pause_ms=20)
         site.place((1, 0, 2))
