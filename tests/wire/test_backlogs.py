@@ -58,7 +58,7 @@ def test_overloaded_producers_of_one_client_id_move_and_return(tmp_path, monkeyp
             return [writers[n][0] for n in sorted(writers) if not writers[n][1].closing.is_rejecting] == list(nodes)
 
         until(lambda: is_written_through((0, 0, 0)), "the producers write")
-        for nodes in (0, 1, 2), (0, 0, 1):
+        for nodes in (1, 1, 2), (0, 0, 2):
             cuts = site.cuts()
             site.place(nodes)
             until(lambda: site.cuts() > cuts and is_written_through(nodes), "the producers follow")  # noqa: B023
