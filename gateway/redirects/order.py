@@ -57,6 +57,8 @@ class Sample:
     """Returns the request of a partition's oldest batch that is not held and has no outcome, or infinity."""
     needs_hold: Callable[[PartitionName], bool]
     """Returns whether nothing but a hold keeps a partition's order. Other holds only spare their producer a retry."""
+    has_moved_once: Callable[[PartitionName], bool]
+    """A partition may have moved again since its hold started."""
     may_cut: bool
     has_controller: bool
 
@@ -137,7 +139,7 @@ class SwitchOrder:
             return True
         if any(now_s >= hold.ends_s and sample.needs_hold(hold.partition) for hold in self.holds):
             return True
-        return any(not _is_order_known(hold, drain.wait) for drain in self.drains for hold in self._rivals(drain))
+        return any(not _is_order_known(one, drain.wait, sample) for drain in self.drains for one in self._rivals(drain))
 
     def _has_expired(self, hold: Hold, sample: Sample, now_s: float) -> bool:
         if self.is_closed:
@@ -159,8 +161,9 @@ class SwitchOrder:
         return all(sample.oldest_request(partition) > drain.last_request for partition in drain.partitions)
 
 
-def _is_order_known(hold: Hold, wait: Wait) -> bool:
-    return hold.has_moved_once and wait.has_moved_once and hold.is_stray != wait.is_stray
+def _is_order_known(hold: Hold, wait: Wait, sample: Sample) -> bool:
+    has_moved_once = hold.has_moved_once and wait.has_moved_once and sample.has_moved_once(hold.partition)
+    return has_moved_once and hold.is_stray != wait.is_stray
 
 
 class GatewayOrder:

@@ -103,7 +103,7 @@ class OrderedConnection:
                 started_s=now_s,
                 ends_s=now_s + _HELD_SHARE_MAX * min(batch.delivery.timeout_ms / 1000, _TIMEOUT_S_MAX),
                 is_stray=is_stray,
-                has_moved_once=len(changes) == 1 and changes[0].previous is not None,
+                has_moved_once=self._has_moved_once(partition),
             )
             self._held[hold] = batch.partition_key()
             self.sender.hold(self._held[hold], hold.request)
@@ -149,6 +149,7 @@ class OrderedConnection:
             last_request=0 if self.sender is None else self.sender.last_request,
             oldest_request=self._oldest,
             needs_hold=lambda one: is_strict and bool(self._placement.changes(one, (self.zone(), self._is_pinned))),
+            has_moved_once=self._has_moved_once,
             may_cut=self._may_cut(),
             has_controller=has_controller,
         )
@@ -184,6 +185,10 @@ class OrderedConnection:
 
     def _is_stray(self, partition: PartitionName) -> bool:
         return self._placement.other_broker(*partition, self.zone(), is_pinned=self._is_pinned) is not None
+
+    def _has_moved_once(self, partition: PartitionName) -> bool:
+        changes = self._placement.changes(partition, (self.zone(), self._is_pinned))
+        return len(changes) == 1 and changes[0].previous is not None
 
     def _was_here(self, partition: PartitionName) -> bool:
         """Return whether the client has sent a stray partition here, or may have metadata that says so."""
