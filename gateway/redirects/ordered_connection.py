@@ -102,7 +102,7 @@ class OrderedConnection:
                 request=self.sender.last_request,
                 started_s=now_s,
                 ends_s=now_s + _HELD_SHARE_MAX * min(batch.delivery.timeout_ms / 1000, _TIMEOUT_S_MAX),
-                is_stray=is_stray,
+                is_stray=is_stray and self._placement.was_advertised(partition, audience, -inf),
                 has_moved_once=self._has_moved_once(partition),
             )
             self._held[hold] = batch.partition_key()

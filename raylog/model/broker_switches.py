@@ -22,7 +22,7 @@ class Wait:
     zone: str | None = None
     """The zone within which the client chooses its brokers, if any."""
     is_stray: bool = False
-    """Whether Metadata advertised another broker for the partitions."""
+    """Whether the partitions have left that broker. A client that is ahead of its gateway does not count."""
     has_moved_once: bool = False
     """Whether their broker has changed exactly once, so that stray batches precede the others."""
 
