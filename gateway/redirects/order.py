@@ -108,7 +108,7 @@ class SwitchOrder:
         effects, is_empty = Effects(), sample.is_empty or self.is_closed
         for drain in self.drains:
             drain.empty_samples += is_empty
-            if drain.last_request is None and drain.empty_samples >= EMPTY_SAMPLES:
+            if drain.last_request is None and (drain.empty_samples >= EMPTY_SAMPLES or self.is_closed):
                 drain.last_request = sample.last_request
                 effects.drained += drain.partitions
         is_behind = not is_empty and now_s - self._unread_since_s(now_s, is_client_cut) >= DRAIN_S_MAX
