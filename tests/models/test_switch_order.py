@@ -1,0 +1,68 @@
+"""The order of a producer's batches across brokers, in every interleaving."""
+
+import inspect
+import textwrap
+
+import pytest
+
+from raylog.controller.broker_switches import SwitchBoard
+from raylog.gateway.redirects import order
+from raylog.gateway.redirects.order import GatewayOrder, SwitchOrder
+from tests.models.explore import explore
+from tests.models.switch_order import Gateway, SwitchOrderModel
+
+pytestmark = pytest.mark.long
+
+MOVE = {"batches": (2,), "known": 1}
+JAVA = {"batches": (0, 2), "may_cut": False}
+BACKLOG = {**MOVE, "faults": ["backlog"]}
+OVERLOAD = {**MOVE, "faults": ["overload"]}
+RESTART = {**MOVE, "faults": ["restart"]}
+RETURN = {**MOVE, "moves": 2, "cuts": 0}
+
+RULES = {
+    "empty socket": (SwitchOrder, "advance", "sample.is_empty or", "True or", MOVE),
+    "durable batches": (SwitchOrder, "_is_drained", "return all(", "return True or all(", MOVE),
+    "earlier hold": (SwitchOrder, "_is_drained", "if any(", "if False and any(", MOVE),
+    "later hold": (SwitchOrder, "_is_drained", "< rank", "!= rank", MOVE),
+    "stray first": (Gateway, "has_left", "self.moves > 0", "False", JAVA),
+    "client ahead": (Gateway, "has_left", "self.moves > 0", "True", JAVA),
+    "unknown order": (order, "_is_order_known", "return ", "return True or ", RETURN),
+    "moved again": (order, "_is_order_known", "sample.has_moved_once(hold.partition)", "True", RETURN),
+    "hold during a cut": (SwitchOrder, "_is_unsure", "if self.holds and", "if False and", BACKLOG),
+    "unread during a cut": (SwitchOrder, "advance", "is not None and is_empty", "is not None", OVERLOAD),
+    "opened during a cut": (GatewayOrder, "open", "client in self._cutting", "False", OVERLOAD),
+    "announced cut": (SwitchBoard, "_notice", "self._cuts[client] <= seen_by_all", "True", BACKLOG),
+    "seen by all": (SwitchBoard, "_notice", "[0] <= seen_by_all", "", MOVE),
+    "drained by all": (SwitchBoard, "_notice", "wait.wait_id not in undrained", "True", MOVE),
+    "no expiry": (
+        SwitchOrder,
+        "_has_expired",
+        "not sample.needs_hold",
+        "sample.needs_hold",
+        {**JAVA, "faults": ["timeout"]},
+    ),
+    "new controller": (SwitchBoard, "sync", "if is_complete", "if True", RESTART),
+}
+"""The function that has each rule, the edit that switches the rule off, and bounds within which that does harm."""
+
+
+@pytest.mark.parametrize(
+    "bounds",
+    [JAVA, BACKLOG, OVERLOAD, RESTART, RETURN, {**MOVE, "faults": ["delay"]}, {**MOVE, "batches": (1, 1)}],
+    ids=str,
+)
+def test_batches_reach_the_log_once_and_in_order(bounds):
+    found = explore(SwitchOrderModel(**bounds))
+    assert found.broken_rule is None, found
+
+
+@pytest.mark.parametrize("rule", RULES)
+def test_each_rule_is_needed(monkeypatch, rule):
+    owner, name, old, new, bounds = RULES[rule]
+    function, edited = getattr(owner, name), {}
+    source = textwrap.dedent(inspect.getsource(function))
+    assert source.count(old) == 1
+    exec(source.replace(old, new), function.__globals__, edited)
+    monkeypatch.setattr(owner, name, edited[name])
+    assert ("stuck" if rule == "later hold" else "in order") in str(explore(SwitchOrderModel(**bounds)))
