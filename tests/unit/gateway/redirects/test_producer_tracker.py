@@ -1,6 +1,7 @@
-"""How often a producer is redirected."""
+"""How often a producer is redirected and held."""
 
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
@@ -14,8 +15,8 @@ class Placement:
     def __init__(self, broker):
         self.broker, self.lookups = broker, 0
 
-    def settled(self):
-        return SimpleNamespace(table=SimpleNamespace(version=1))
+    def settled_version(self):
+        return 1
 
     def changed_since(self, version):
         return {}
@@ -46,3 +47,11 @@ def test_a_producer_that_stays_is_redirected_ever_less_often(means):
 @pytest.mark.parametrize("means", [Means.CLOSE, Means.HINT])
 def test_a_producer_that_returns_on_a_new_connection_is_served(means):
     assert not redirects_s(ProducerTracker(Placement("other"), lambda: None, means, None), range(1000))
+
+
+def test_producers_that_alternate_under_one_name_are_held_again_only_once():
+    tracker = ProducerTracker(Placement(None), lambda: None, None, order := Mock())
+    for now_s in range(5):
+        tracker.note_batch("events", BATCH, now_s)
+        tracker.note_drained("events", 0)
+    assert order.hold.call_count == 2

@@ -1,15 +1,17 @@
-"""Which producers a gateway rejects, holds and reports, given real routing tables."""
+"""Which producers a gateway rejects, holds and shows no leaders, given real routing tables."""
 
 import asyncio
 from dataclasses import replace
 from types import SimpleNamespace
-from unittest.mock import Mock, patch
+from unittest.mock import AsyncMock, Mock, patch
 from uuid import UUID
 
 import pytest
 
 from raylog.gateway.leaders.routing import OutOfReach, RouteFollower
 from raylog.gateway.redirects.redirector import Redirector, Redirects
+from raylog.model.broker_switches import SwitchNotice
+from raylog.model.features import CUTS_SINCE
 from raylog.model.routing import EMPTY_ROUTING_TABLE, BrokerEndpoint, LeaderEndpoint, PartitionRoute, TopicRoute
 
 BROKERS = tuple(BrokerEndpoint(broker_id=n, host="h", port=n, rack="a", node_id=f"n{n}") for n in (1, 2))
@@ -20,36 +22,44 @@ BATCH = SimpleNamespace(index=0, partition_key=lambda: ("events", 0), delivery=D
 
 
 class Gateway:
-    """Broker 1, with one idempotent producer."""
+    """Broker 1, with one producer."""
 
     def __init__(self, software, leader_id, window_s=600.0, **sections):
-        self.now_s, self.sender = 0.0, Mock()
-        clock = SimpleNamespace(monotonic=lambda: self.now_s, sleep=lambda _: asyncio.sleep(0))
+        self.now_s, self.sender, self.controller = 0.0, Mock(), AsyncMock()
+        clock = SimpleNamespace(monotonic=lambda: self.now_s, wall_ms=lambda: 0, sleep=lambda _: asyncio.sleep(0))
         self.routes = RouteFollower(Mock(), clock, Mock(), Mock(), own_node="n1")
         self.route(leader_id, **sections)
         self.shared = Redirects(
-            self.routes, BROKERS[0], 0, window_s=window_s, controller=Mock(), metrics=Mock(), clock=clock
+            self.routes, BROKERS[0], 0, window_s=window_s, controller=self.controller, metrics=Mock(), clock=clock
         )
         listener = SimpleNamespace(is_load_balanced=False, is_unix_socket=False)
-        self.redirector = Redirector(self.shared, Mock(software=software, listener=listener, zone=None))
+        self.redirector = Redirector(self.shared, Mock(software=software, listener=listener, zone=None, host="client"))
 
     def route(self, leader_id, **sections):
         partitions = (PartitionRoute(leader_id=leader_id, epoch_base=0, adopted=True),)
         topic = TopicRoute(topic_id=UUID(int=1), name="events", configs={}, partitions=partitions)
         sections = {"brokers": BROKERS, "leaders": LEADERS, "topics": {"events": topic}} | sections
+        sections["metadata_version"] = CUTS_SINCE
         self.routes.offer(replace(EMPTY_ROUTING_TABLE, version=self.routes.table.version + 1, **sections))
 
-    def write(self, now_s, sequence=1):
+    def write(self, now_s, sequence=1, producer_id=1):
         self.now_s = self.sender.last_request_s = now_s
-        header = SimpleNamespace(producer_id=1, base_sequence=sequence, max_timestamp_ms=0)
+        header = SimpleNamespace(producer_id=producer_id, base_sequence=sequence, size_bytes=100, max_timestamp_ms=0)
         return self.redirector.check_batch(self.sender, "events", BATCH, header=header)
 
     def rejections(self):
         return sum(self.write(now_s) is not None for now_s in range(3600))
 
-    @property
-    def order(self):
-        return next(iter(self.shared.producers)).order
+    def move(self, now_s, *leader_ids):
+        self.now_s = now_s
+        for leader_id in leader_ids:
+            self.route(leader_id)
+            self.shared.placement.observe()
+
+    async def report(self, paused=()):
+        self.controller.sync_switches.return_value = SwitchNotice(version=1, paused=frozenset(paused))
+        await self.shared.switches._sync()
+        return self.controller.sync_switches.call_args.args[0]
 
 
 @pytest.mark.parametrize(("release", "leader_id", "count"), [("2.8.0", 1, 9), ("2.6.1", 1, 0), ("2.6.1", 2, 4)])
@@ -63,10 +73,31 @@ def test_redirects_and_holds_can_be_turned_off(software):
     assert not gateway.rejections() and not gateway.sender.hold.called
 
 
-@pytest.mark.parametrize(("now_s", "is_reported"), [(599, True), (601, False)])
-def test_strays_are_reported_only_while_other_gateways_hold_batches(now_s, is_reported):
-    (gateway := Gateway(JAVA, 2)).write(now_s)
-    assert bool(gateway.order.strays) == is_reported
+@pytest.mark.parametrize(("now_s", "is_held"), [(599, True), (601, False)])
+def test_a_new_gateway_assumes_that_all_partitions_have_just_moved(now_s, is_held):
+    (gateway := Gateway(JAVA, 1)).write(now_s)
+    assert gateway.sender.hold.called == is_held
+
+
+@pytest.mark.parametrize("sections", [{}, {"leaders": LEADERS | {1: replace(LEADERS[1], log_epoch=2)}}])
+def test_a_partition_that_keeps_its_broker_is_not_held(sections):
+    (gateway := Gateway(JAVA, 1)).move(1000)
+    gateway.route(1, **sections)
+    gateway.write(1001)
+    assert not gateway.sender.hold.called
+
+
+@pytest.mark.parametrize(("now_s", "is_held"), [(1599, True), (1601, False)])
+def test_a_move_is_remembered_for_the_window(now_s, is_held):
+    (gateway := Gateway(JAVA, 2)).move(1000, 1)
+    gateway.write(now_s)
+    assert gateway.sender.hold.called == is_held
+
+
+def test_the_history_of_a_partition_is_bounded():
+    (gateway := Gateway(JAVA, 2)).move(1000, *[1, 2] * 50)
+    changes = gateway.shared.placement.changes(("events", 0), ("a", False))
+    assert len(changes) < 10 and None in [change.previous for change in changes]
 
 
 @pytest.mark.parametrize("sequence", [0, 1])
@@ -76,15 +107,35 @@ def test_a_new_idempotent_producer_does_not_wait_for_the_controller(sequence):
 
 
 @pytest.mark.parametrize(
-    ("leader_id", "leaders", "asks_s"),
-    [(1, LEADERS, 1.0), (2, LEADERS | {2: replace(LEADERS[2], node_id="n1", log_epoch=2)}, 0.25)],
+    ("leader_ids", "is_stray", "has_moved_once"),
+    [([1, 2], True, True), ([2, 1], False, True), ([2, 1, 2], True, False), ([2], False, False)],
 )
-def test_a_move_waits_for_the_previous_gateway_but_a_failover_does_not(leader_id, leaders, asks_s):
-    gateway = Gateway(JAVA, 2)
-    gateway.route(leader_id, leaders=leaders)
-    gateway.shared.placement.observe()
-    gateway.write(0.25)
-    assert [hold.asks_s for hold in gateway.order.holds] == [asks_s]
+async def test_a_hold_comes_first_only_if_its_partition_has_left(leader_ids, is_stray, has_moved_once):
+    (gateway := Gateway(JAVA, leader_ids[0])).move(1000, *leader_ids[1:])
+    gateway.write(1001)
+    (wait,) = (await gateway.report()).waits
+    assert (wait.is_stray, wait.has_moved_once) == (is_stray, has_moved_once)
+
+
+@pytest.mark.parametrize(
+    ("software", "paused_id", "producer_id", "may_create_topics", "hides"),
+    [
+        pytest.param(LIBRDKAFKA, "app", -1, False, True, id="producer"),
+        pytest.param(LIBRDKAFKA, "app", None, True, True, id="its idle connection"),
+        pytest.param(LIBRDKAFKA, "app", None, False, False, id="consumer"),
+        pytest.param(LIBRDKAFKA, "app", 1, True, False, id="idempotent"),
+        pytest.param(LIBRDKAFKA, "other", -1, True, False, id="other client id"),
+        pytest.param(JAVA, "app", -1, True, False, id="Java"),
+    ],
+)
+async def test_who_sees_no_leaders_during_a_cut(software, paused_id, producer_id, may_create_topics, hides):
+    (gateway := Gateway(software, 1)).redirector.note_software("app")
+    if producer_id is not None:
+        gateway.write(1000, producer_id=producer_id)
+    await gateway.report(paused=[("client", paused_id)])
+    assert gateway.redirector.hides_leaders(may_create_topics=may_create_topics) == hides
+    await gateway.report()
+    assert not gateway.redirector.hides_leaders(may_create_topics=may_create_topics)
 
 
 async def test_a_producer_is_redirected_after_its_leader_was_briefly_unreachable():

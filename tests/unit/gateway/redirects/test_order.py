@@ -1,0 +1,62 @@
+"""The timers and clean-up of the order across brokers. ``tests/models/test_switch_order.py`` checks the order."""
+
+from dataclasses import replace
+from math import inf
+
+import pytest
+
+from raylog.gateway.redirects.order import DRAIN_S_MAX, GatewayOrder, Hold, Sample
+from raylog.model.broker_switches import SwitchNotice, Wait
+
+CLIENT, PARTITION = ("host", "app"), ("events", 0)
+WAIT = Wait(wait_id=("other", 1), client=CLIENT, partitions=(PARTITION,))
+EMPTY = Sample(
+    is_empty=True,
+    last_request=1,
+    oldest_request=lambda _: inf,
+    needs_hold=lambda _: True,
+    has_moved_once=lambda _: True,
+    may_cut=True,
+    has_controller=True,
+)
+
+
+def connection(waits=(), cutting=()):
+    gateway = GatewayOrder("own", "node", ("host", 1), 0)
+    order = gateway.open(CLIENT, 0)
+    gateway.receive(SwitchNotice(version=1, waits=waits, cutting=cutting), 0, lambda _, wait: wait.partitions)
+    return gateway, order
+
+
+@pytest.mark.parametrize(("is_closed", "samples"), [(False, 2), (True, 1)])
+def test_only_an_open_connection_must_be_found_empty_twice(is_closed, samples):
+    gateway, order = connection([WAIT])
+    order.is_closed = is_closed
+    for _ in range(samples):
+        assert gateway.active
+        gateway.advance(order, EMPTY, 0)
+    assert not gateway.active
+
+
+def test_producers_at_the_same_broker_do_not_drain_each_other():
+    gateway, _ = connection([replace(WAIT, address=("host", 1))])
+    assert not gateway.active
+
+
+@pytest.mark.parametrize("may_cut", [False, True])
+@pytest.mark.parametrize("news", [{"waits": [WAIT]}, {"cutting": [CLIENT]}])
+def test_a_backlog_that_delays_another_connection_is_cut_or_throttled(news, may_cut):
+    (gateway, order), sample = connection(**news), replace(EMPTY, is_empty=False, may_cut=may_cut)
+    early, late = (gateway.advance(order, sample, now_s) for now_s in (DRAIN_S_MAX / 2, DRAIN_S_MAX))
+    assert not (early.cuts or early.throttles)
+    assert (late.cuts, late.throttles) == (may_cut, not may_cut)
+
+
+@pytest.mark.parametrize("is_needed", [False, True])
+def test_a_hold_that_times_out_is_given_back_if_the_order_depends_on_it(is_needed):
+    (gateway, order), sample = connection(), replace(EMPTY, needs_hold=lambda _: is_needed)
+    hold = Hold(partition=PARTITION, request=1, started_s=0, ends_s=20, is_stray=False, has_moved_once=True)
+    gateway.hold(order, hold)
+    gateway.advance(order, sample, 19)
+    effects = gateway.advance(order, sample, 20)
+    assert (effects.rejected, effects.expired) == (([hold], []) if is_needed else ([], [hold]))
