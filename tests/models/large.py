@@ -5,6 +5,7 @@ import pytest
 from tests.models.explore import Model, explore
 from tests.models.fenced_log import FencedLogModel
 from tests.models.produce_order import ProduceOrderModel
+from tests.models.switch_order import SwitchOrderModel
 from tests.models.traces import findings_of
 from tests.models.zone_wal import ZoneWalModel
 
@@ -42,6 +43,10 @@ WHOLE = {
     "order, three batches": ProduceOrderModel(batches=3, faults=2),
     "order, a new producer": ProduceOrderModel(batches=3, faults=1, first_sequence=0),
     "order, two connections": ProduceOrderModel(batches=2, faults=2, connections=2, first_sequence=0),
+    "switch, a return": SwitchOrderModel((3,), moves=2, known=1, cuts=0),
+    "switch, a return without cuts": SwitchOrderModel((0, 3), moves=2, known=1, may_cut=False),
+    "switch, a swap": SwitchOrderModel((2, 1), known=1),
+    "switch, two cuts": SwitchOrderModel((2,), known=1, faults=["backlog"], cuts=2),
 }
 BROKEN = {
     "replayed": an_opener_sleeps(without="replayed"),

@@ -49,7 +49,17 @@ RULES = {
 
 @pytest.mark.parametrize(
     "bounds",
-    [JAVA, BACKLOG, OVERLOAD, RESTART, RETURN, {**MOVE, "faults": ["delay"]}, {**MOVE, "batches": (1, 1)}],
+    [
+        JAVA,
+        BACKLOG,
+        OVERLOAD,
+        RESTART,
+        RETURN,
+        {**MOVE, "faults": ["delay"]},
+        {**MOVE, "batches": (1, 1)},
+        {**MOVE, "known": 0},
+        {**MOVE, "faults": ["timeout"]},
+    ],
     ids=str,
 )
 def test_batches_reach_the_log_once_and_in_order(bounds):
