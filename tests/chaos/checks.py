@@ -6,12 +6,13 @@ than it should have.
 """
 
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 
 from raylog.lab.history.checker import check
-from raylog.lab.history.history import History, Part
+from raylog.lab.history.history import Batch, History, Part
 from raylog.lab.history.verdict import Event, history_of
+from tests.chaos.resends import ABANDONED
 
 _UPLOADED_SHARE_MIN = 0.1
 """Two thirds of the batches have a leader in another zone. Some of those are sent directly, and most are compressed."""
@@ -20,11 +21,12 @@ _UPLOADED_SHARE_MIN = 0.1
 def anomalies(events: Sequence[Event]) -> list[str]:
     """Return a sentence for each anomaly. Its first words classify it."""
     history = history_of(iter(events))
+    sent = list(history.batches)
     _separate_abandoned_copies(events, history)
     offsets = {found.value: found.offset for log in history.logs.values() for found in log}
     return [
         *check(history),
-        *_plain_order(events, history, offsets),
+        *_plain_order(events, sent, offsets),
         *_torn_transactions(events, history, offsets),
         *_idle_producers(history),
         *_missing_uploads(events, offsets),
@@ -42,8 +44,8 @@ def _separate_abandoned_copies(events: Sequence[Event], history: History) -> Non
         for found in log:
             copies[found.value].append(found.offset)
     renamed: dict[tuple[str, int], str] = {}
-    for event in (event for event in events if event["event"] == "abandoned"):
-        for label in [one for one in event["labels"] if one in batches and len(copies[one]) > 1][: event["count"]]:
+    for event in (event for event in events if event["event"] == "failed-batch" and event["error"] == ABANDONED):
+        for label in [one for one in event["labels"] if one in batches and len(copies[one]) > 1][: event["records"]]:
             offset = next(one for one in copies[label] if one != batches[label].base_offset)
             copies[label].remove(offset)
             name = renamed[label, offset] = f"{label} (abandoned, @{offset})"
@@ -52,23 +54,27 @@ def _separate_abandoned_copies(events: Sequence[Event], history: History) -> Non
         records[:] = [one._replace(value=renamed.get((one.value, one.offset), one.value)) for one in records]
 
 
-def _plain_order(events: Sequence[Event], history: History, offsets: dict[str, int]) -> Iterator[str]:
-    """Check the order of the records that were sent once, without idempotence, and acknowledged.
+def _plain_order(events: Sequence[Event], sent: Sequence[Batch], offsets: dict[str, int]) -> Iterable[str]:
+    """Check that no record of a producer without idempotence is written after a later one.
 
-    As in Kafka, a resent batch or one whose connection was lost may be written late. So may one that is in flight when
-    the producer changes brokers. Only the short-lived producers report these cases.
+    As in Kafka, a record may be late if its delivery failed, or if it was resent after its batch had failed. A batch
+    explains no more late records than it had. A change of broker explains none.
     """
-    short_lived = {event["producer"] for event in events if event["event"] == "producer"}
-    resent = {label for event in events if event["event"] == "resent" for label in event["labels"]}
-    latest: dict[tuple[str, Part], str] = {}
-    for batch in history.batches:
+    late: dict[str, str] = {}
+    first_written: dict[tuple[str, Part], str] = {}
+    for batch in reversed(sent):
         [label] = batch.values
-        was_sent_once = batch.producer in short_lived and not batch.is_idempotent and label not in resent
-        if was_sent_once and batch.is_acknowledged and label in offsets:
-            earlier = latest.get((batch.producer, batch.part), label)
-            if offsets[label] < offsets[earlier]:
-                yield f"order: {label} at {batch.part}@{offsets[label]} overtook {earlier} at @{offsets[earlier]}"
-            latest[batch.producer, batch.part] = label
+        if batch.is_idempotent or label not in offsets:
+            continue
+        later = first_written.get((batch.producer, batch.part), label)
+        if offsets[label] <= offsets[later]:
+            first_written[batch.producer, batch.part] = label
+        elif batch.is_acknowledged:
+            late[label] = f"order: {later} at {batch.part}@{offsets[later]} overtook {label} at @{offsets[label]}"
+    for event in (event for event in events if event["event"] == "failed-batch"):
+        for label in [one for one in event["labels"] if one in late][: event["records"]]:
+            del late[label]
+    return reversed(late.values())
 
 
 def _torn_transactions(events: Sequence[Event], history: History, offsets: dict[str, int]) -> Iterator[str]:

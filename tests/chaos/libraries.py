@@ -36,8 +36,8 @@ class Librdkafka:
 class _LibrdkafkaProducer:
     def __init__(self, plan: Plan) -> None:
         self._plan = plan
-        self._log = ResendLog(lambda count, labels: self._outcome.abandoned.append((count, labels)))
-        self._outcome: Outcome = Outcome(resent=self._log.partitions)
+        self._outcome = Outcome()
+        self._log = ResendLog(self._outcome.failed_batches.append)
         settings: dict[str, Any] = {**plan.settings}
         if settings.get("retries") == "0":
             settings |= self._log.settings
@@ -133,7 +133,6 @@ class Java:
         for fields in map(json.loads, self._jvm.stdout):
             reports = [Report(*report) for report in fields["reports"]]
             outcome = Outcome(reports=reports, committed=fields["committed"], fatal=fields["fatal"])
-            outcome.resent.update(fields["rerouted"])
             self._running.pop(fields["name"]).set_result(outcome)
         with self._lock:
             for waiting in self._running.values():

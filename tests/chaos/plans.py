@@ -57,16 +57,21 @@ class Report(NamedTuple):
     error: str
 
 
+class FailedBatch(NamedTuple):
+    """A failure that the library has logged, and after which it may resend the batch (``tests.chaos.resends``)."""
+
+    records: int
+    labels: list[str]
+    """The log names no records, so these are all of the partition's records that had no delivery report yet."""
+    error: str
+
+
 @dataclass(slots=True, kw_only=True)
 class Outcome:
     reports: list[Report] = field(default_factory=list)
     committed: list[bool] = field(default_factory=list)
     """For each completed transaction, whether it was committed or aborted."""
-    resent: set[int] = field(default_factory=set)
-    """The partitions for which the library resent a batch in spite of ``retries=0``, or changed brokers without
-    waiting for the batches in flight. Raylog keeps the order only on one connection."""
-    abandoned: list[tuple[int, list[str]]] = field(default_factory=list)
-    """For each abandoned batch (``tests.chaos.resends``), its number of records and the labels that they may have."""
+    failed_batches: list[FailedBatch] = field(default_factory=list)
     fatal: str = ""
     """The error that made the producer unusable, if any."""
 

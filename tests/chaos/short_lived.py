@@ -104,11 +104,8 @@ class ProducerSeries(Client):
         """Journal the delivery reports. A transaction's records count as acknowledged only if it was committed."""
         if outcome.fatal:
             self.journal.oddity(f"fatal error: {plan.name}: {outcome.fatal}")
-        if outcome.resent:
-            labels = [one.label for burst in plan.bursts for one in burst.records if one.partition in outcome.resent]
-            self.journal.write("resent", producer=self.name, labels=labels)
-        for size, labels in outcome.abandoned:
-            self.journal.write("abandoned", count=size, labels=labels)
+        for batch in outcome.failed_batches:
+            self.journal.write("failed-batch", **batch._asdict())
         reports = {report.number: report for report in outcome.reports}
         for burst, is_committed in zip_longest(plan.bursts, outcome.committed):
             numbers = [record.number for record in burst.records]

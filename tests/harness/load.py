@@ -1,8 +1,9 @@
-"""Produces numbered records while a test kills parts of a real cluster, and checks that none are lost."""
+"""Produces numbered records while a test kills parts of a real cluster, and checks them against the log."""
 
 import contextlib
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from itertools import pairwise
 from typing import TypeVar
 
 from confluent_kafka import Consumer, KafkaException, Message, Producer, TopicPartition
@@ -33,7 +34,6 @@ class Load:
         """The producer runs at full speed by default. For long tests, ``gap_s`` adds a pause after each record."""
         self._topic = topic
         self._value = value
-        self._idempotent = idempotent
         self._gap_s = gap_s
         self._producer = Producer(
             {
@@ -89,12 +89,26 @@ class Load:
                 raise TimeoutError(f"{goal - len(self.acknowledged)} of {more} records were not acknowledged in time")
 
     def check(self, log: dict[tuple[int, int], bytes]) -> None:
-        """Assert that each record is at its acknowledged offset and, with idempotence, has no duplicate."""
+        """Assert that each record is in the log once, in order and at its acknowledged offset.
+
+        No retry is excused, so a test that breaks connections needs idempotence.
+        """
         lost = {at: value for at, value in self.acknowledged.items() if log.get(at) != value}
         assert lost == {}, f"{len(lost)} of {len(self.acknowledged)} acknowledged records are lost"
-        if self._idempotent:
-            assert self._errors == [], f"deliveries failed: {set(self._errors)}"
-            assert len(set(log.values())) == len(log) == self._sent, f"{len(log)} records for {self._sent} sent"
+        assert self._errors == [], f"deliveries failed: {set(self._errors)}"
+        assert_once_and_in_order([self._value(number) for number in range(self._sent)], log)
+
+
+def assert_once_and_in_order(sent: Sequence[bytes], log: dict[tuple[int, int], bytes]) -> None:
+    """Assert that the log has exactly the sent values, which are distinct, and each partition has them in order."""
+    assert len(log) == len(sent), f"{len(log)} records for {len(sent)} sent"
+    numbers = {value: number for number, value in enumerate(sent)}
+    missing = numbers.keys() - log.values()
+    assert not missing, f"{len(missing)} records are missing, such as {min(missing)!r}"
+    late = [
+        at for before, at in pairwise(sorted(log)) if before[0] == at[0] and numbers[log[before]] > numbers[log[at]]
+    ]
+    assert not late, f"{len(late)} records follow a later one, first at (partition, offset) {late[0]}"
 
 
 def read_all(bootstrap: str, topic: str) -> dict[tuple[int, int], bytes]:

@@ -8,8 +8,6 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 import java.util.Properties;
-import java.util.Set;
-import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.CopyOnWriteArrayList;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
@@ -26,9 +24,6 @@ public class PlannedProducers {
     private final JsonNode plan;
     private final List<List<Object>> reports = new CopyOnWriteArrayList<>();
     private final List<Boolean> committed = new ArrayList<>();
-    private final Map<Integer, Integer> brokers = new ConcurrentHashMap<>();
-    /** The partitions whose broker has changed, so that their batches took more than one connection. */
-    private final Set<Integer> rerouted = ConcurrentHashMap.newKeySet();
 
     private PlannedProducers(JsonNode plan) {
         this.plan = plan;
@@ -64,8 +59,7 @@ public class PlannedProducers {
             }
         }
         JsonNode outcome = JSON.valueToTree(Map.of(
-            "name", plan.get("name"), "reports", reports, "committed", committed, "rerouted", rerouted,
-            "fatal", String.join(" ", fatal)));
+            "name", plan.get("name"), "reports", reports, "committed", committed, "fatal", String.join(" ", fatal)));
         System.out.println(outcome);
     }
 
@@ -93,24 +87,9 @@ public class PlannedProducers {
             var record = new ProducerRecord<>(
                 plan.get("topic").asText(), planned.get("partition").asInt(), label, planned.get("body").binaryValue());
             record.headers().add("label", label);
-            noteBrokers(producer);
-            producer.send(record, (metadata, error) -> {
-                reports.add(List.of(number, metadata.offset(), error == null ? "" : error.getClass().getSimpleName()));
-                noteBrokers(producer);
-            });
+            producer.send(record, (metadata, error) ->
+                reports.add(List.of(number, metadata.offset(), error == null ? "" : error.getClass().getSimpleName())));
             Thread.sleep(planned.get("pause_ms").asLong());
-        }
-    }
-
-    /** Only the first call waits for metadata. */
-    private void noteBrokers(KafkaProducer<byte[], byte[]> producer) {
-        for (var partition : producer.partitionsFor(plan.get("topic").asText())) {
-            if (partition.leader() != null) {
-                Integer earlier = brokers.put(partition.partition(), partition.leader().id());
-                if (earlier != null && earlier != partition.leader().id()) {
-                    rerouted.add(partition.partition());
-                }
-            }
         }
     }
 }

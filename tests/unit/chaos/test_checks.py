@@ -13,10 +13,12 @@ from raylog.lab.history.verdict import Event, events_of
 from raylog.model.runtime.clock import SystemClock
 from tests.chaos.checks import anomalies
 from tests.chaos.payloads import HEADER, body_of, is_intact, label_of
-from tests.chaos.plans import Kind, Outcome, Plan, Report
+from tests.chaos.plans import FailedBatch, Kind, Outcome, Plan, Report
+from tests.chaos.resends import ABANDONED, ResendLog
 from tests.chaos.short_lived import ProducerSeries
 
 PARTITION = Part("orders", 0)
+NOT_LEADER = "Broker: Not leader for partition"
 Damage = Callable[[list[str], Outcome], None]
 
 
@@ -117,13 +119,48 @@ def test_only_a_producer_without_retries_may_fail_to_deliver(kind: Kind, tmp_pat
     assert found_after(fail_first, kind, tmp_path) == (set() if kind is Kind.PLAIN else {"failed delivery"})
 
 
-@pytest.mark.parametrize(("partition", "expected"), [(PARTITION.index, set()), (PARTITION.index + 1, {"order"})])
-def test_a_resend_explains_reordering_only_in_its_partition(partition: int, expected: set[str], tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    ("written", "pending", "records", "expected"),
+    [
+        ([1, 2, 0], [0, 1, 2], 1, set()),
+        ([2, 0, 1], [0, 1, 2], 2, set()),
+        ([2, 0, 1], [0, 1, 2], 1, {"order"}),
+        ([2, 0, 1], [0], 2, {"order"}),
+        ([1, 0, 2], [1, 2], 2, {"order"}),
+        ([0, 0, 1, 2], [0], 1, {"duplicate"}),
+    ],
+)
+def test_a_rejected_batch_explains_only_that_its_own_records_are_late(written, pending, records, expected, tmp_path):
     def resend(log: list[str], outcome: Outcome) -> None:
-        log.reverse()
-        outcome.resent.add(partition)
+        outcome.failed_batches.append(FailedBatch(records, [log[index] for index in pending], NOT_LEADER))
+        log[:3] = [log[index] for index in written]
 
     assert found_after(resend, Kind.PLAIN, tmp_path) == expected
+
+
+@pytest.mark.parametrize(("failed", "expected"), [(0, set()), (1, {"order"})])
+def test_a_failed_record_may_be_late_but_not_early(failed: int, expected: set[str], tmp_path: Path) -> None:
+    def swap(log: list[str], outcome: Outcome) -> None:
+        outcome.reports[failed] = Report(failed, UNKNOWN_OFFSET, "REQUEST_TIMED_OUT")
+        log[:2] = log[1], log[0]
+
+    assert found_after(swap, Kind.PLAIN, tmp_path) == expected
+
+
+def test_the_order_of_a_long_lived_producer_is_checked(tmp_path: Path) -> None:
+    found_after(reverse, Kind.PLAIN, tmp_path)
+    events = [event for event in events_of(tmp_path / "journal") if event["event"] != "producer"]
+    assert {anomaly.partition(":")[0] for anomaly in anomalies(events)} == {"order"}
+
+
+def test_a_logged_failure_names_the_pending_records_of_its_partition() -> None:
+    failed: list[FailedBatch] = []
+    log = ResendLog(failed.append)
+    log.pending = {0: (3, "a"), 1: (2, "b"), 2: (3, "c")}
+    batch = "orders [3]: MessageSet with 1 message(s) (MsgId 0, BaseSeq -1)"
+    log.log(7, "%s delivered", batch)
+    log.log(7, "%s encountered error: %s (actions Refresh,MsgNotPersisted)", batch, NOT_LEADER)
+    assert failed == [FailedBatch(1, ["a", "c"], NOT_LEADER)]
 
 
 @pytest.mark.parametrize(
@@ -139,7 +176,7 @@ def test_a_resend_explains_reordering_only_in_its_partition(partition: int, expe
 )
 def test_an_abandoned_batch_explains_one_copy_of_its_own_records(kind, repeated, count, expected, tmp_path):
     def abandon(log: list[str], outcome: Outcome) -> None:
-        outcome.abandoned.append((count, log[:2]))
+        outcome.failed_batches.append(FailedBatch(count, log[:2], ABANDONED))
         log[:0] = [log[index] for index in repeated]
 
     assert found_after(abandon, kind, tmp_path) == expected
