@@ -6,18 +6,27 @@ import typer
 
 from bench import frame
 from bench.lab_accuracy import full, real
-from bench.lab_accuracy.comparison import Pairs, Reference, compare, save
+from bench.lab_accuracy.comparison import Pairs, Reference, compare, save, stored
 from bench.lab_accuracy.loads import SIZES, STEADY, steady_name
+from bench.servers import ServerError
 
 
 def lab_accuracy(
     measure: Annotated[
         list[Reference] | None, typer.Option(help="First measure and store these references again. Repeatable.")
     ] = None,
+    case: Annotated[
+        list[str] | None, typer.Option(help="With '--measure ray', measure only these loads. Repeatable.")
+    ] = None,
 ) -> dict[str, frame.Table]:
     """Compare the lab's model with stored measurements of the full simulation and of real Ray."""
+    if unknown := set(case or ()) - set(real.CASES):
+        raise ServerError(f"There is no load '{min(unknown)}': choose from {', '.join(real.CASES)}.")
     for reference in measure or ():
-        save(reference, full.measure() if reference is Reference.FULL else real.measure())
+        if reference is Reference.FULL:
+            save(reference, full.measure())
+        else:
+            save(reference, stored("lab-reference-ray") | dict(real.measure(case or real.CASES)))
     steady, scaled = compare(Reference.FULL), compare(Reference.RAY)
     rows = [[*key, f"{pair.reference:.4g}", f"{pair.model:.4g}", pair.error] for key, pair in (steady | scaled).items()]
     return {

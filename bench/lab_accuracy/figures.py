@@ -4,7 +4,7 @@ from collections.abc import Callable, Sequence
 from statistics import fmean
 from typing import Final
 
-from bench.scale_out import AFTER_S, GAIN, WINDOW_S
+from bench.scale_out import AFTER_S, WINDOW_S
 
 Figures = dict[str, float]
 Cases = dict[str, Figures]
@@ -26,6 +26,9 @@ BEFORE: Final = "MiB/s before"
 ADDED: Final = "nodes added at, s"
 READY: Final = "first new broker at, s"
 """Like ``ADDED``, an input of the model."""
+CALIBRATED: Final = "MiB/s of the calibration"
+"""The speed of the machine on which a case was measured."""
+_GAIN: Final = 1.25
 _TRANSITION_S: Final = 20
 
 
@@ -45,7 +48,7 @@ def of_scale_out(served: Total, offered: Total | None, added_s: float, ready_s: 
     if offered is not None:
         backlog = [offered(ready_s + second) - served(ready_s + second) for second in range(AFTER_S + 1)]
         return found | {"largest backlog, MiB": max(backlog), "backlog at the end, MiB": backlog[-1]}
-    slow = [second for second in range(AFTER_S) if rate(ready_s + second, WINDOW_S) < GAIN * before]
+    slow = [second for second in range(AFTER_S) if rate(ready_s + second, WINDOW_S) < _GAIN * before]
     return found | {"a quarter more after, s": max(slow, default=0) + 1}
 
 

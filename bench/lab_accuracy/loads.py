@@ -9,8 +9,8 @@ from bench.traffic.cases import Case
 from raylog.model.limits import KIB, MIB, Limits
 
 SIZES: Final = (6, 24, 48)
-CALIBRATION: Final = "calibration"
-"""The scale-out whose initial throughput gives the machine's speed. Its errors are not reported."""
+CALIBRATION: Final = scale_out.SETUPS["librdkafka-object"]
+"""The load whose throughput gives the machine's speed."""
 AUTOSCALED: Final = Path(__file__).with_name("autoscaled.yaml")
 UNLIMITED_MIB_S: Final = 1000
 
@@ -62,7 +62,7 @@ def _scale_out(
 ) -> scale_out.Setup:
     producer = {"batch.size": batch_kib * KIB, "buffer.memory": buffer_mib * MIB, "linger.ms": 200}
     case = Case(
-        name="events",
+        name=f"events-{partitions}",
         mib_per_s=mib_s,
         partitions=partitions,
         groups=groups,
@@ -73,8 +73,7 @@ def _scale_out(
 
 
 SCALE_OUTS: Final = {
-    CALIBRATION: scale_out.SETUPS["librdkafka-object"],
     "three groups": _scale_out("abc", partitions=30, groups=3, batch_kib=16, buffer_mib=8),
-    "larger batches": _scale_out("a", partitions=12, groups=2, batch_kib=44, buffer_mib=24),
     "fixed rate": _scale_out("abc", partitions=72, groups=1, batch_kib=16, buffer_mib=900, mib_s=14),
+    "larger batches": _scale_out("a", partitions=12, groups=2, batch_kib=44, buffer_mib=24),
 }

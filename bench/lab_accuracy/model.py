@@ -2,6 +2,7 @@
 
 import math
 from dataclasses import replace
+from functools import cache
 from typing import Final
 
 import numpy as np
@@ -96,23 +97,24 @@ def _billed(scenario: Scenario, timeline: Timeline) -> Figures:
 
 
 def like_ray(real: Cases) -> Cases:
-    """Of the real runs, this uses only the calibration's initial throughput, and the times at which nodes joined."""
-    factor, cases = cpu_factor(real[CALIBRATION]), {}
+    """Of the real runs, this uses only the calibration's throughput, and the times at which nodes joined."""
+    cases = {}
     for name, setup in SCALE_OUTS.items():
-        if name != CALIBRATION:
-            cases[name] = _scale_out(setup, factor, real[name][figures.ADDED], real[name][figures.READY])
+        factor = cpu_factor(real[name][figures.CALIBRATED])
+        cases[name] = _scale_out(setup, factor, real[name][figures.ADDED], real[name][figures.READY])
     timeline = simulate(prepare(AUTOSCALED).scenario)
     return cases | {AUTOSCALED.stem: figures.of_autoscaling(timeline.serving.round().tolist(), timeline.seconds[0])}
 
 
-def cpu_factor(calibration: Figures) -> float:
+@cache
+def cpu_factor(calibration_mib_s: float) -> float:
     """Return the machine's CPU time relative to the coefficients, at which the model matches the calibration."""
-    (low, high), added_s = _CPU_FACTORS, calibration[figures.ADDED]
+    low, high = _CPU_FACTORS
     for _ in range(_BISECTIONS):
         factor = math.sqrt(low * high)
-        timeline = simulate(_capped(SCALE_OUTS[CALIBRATION], factor, added_s))
-        mib_s = timeline.served_bytes_s[timeline.at_s >= added_s - scale_out.WINDOW_S].mean() / MIB
-        low, high = (factor, high) if mib_s > calibration[figures.BEFORE] else (low, factor)
+        timeline = simulate(_capped(CALIBRATION, factor, scale_out.BEFORE_S))
+        mib_s = timeline.served_bytes_s[timeline.at_s >= scale_out.BEFORE_S - scale_out.WINDOW_S].mean() / MIB
+        low, high = (factor, high) if mib_s > calibration_mib_s else (low, factor)
     assert low not in _CPU_FACTORS and high not in _CPU_FACTORS, "No CPU speed explains the calibration's throughput."
     return math.sqrt(low * high)
 

@@ -2,25 +2,35 @@
 
 import tempfile
 from bisect import bisect_left
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable, Iterator
+from contextlib import closing
 from itertools import accumulate
 from pathlib import Path
+from typing import Final
 
 from bench import scale_out
 from bench.lab_accuracy import figures
-from bench.lab_accuracy.figures import Cases, Figures, Total
-from bench.lab_accuracy.loads import AUTOSCALED, SCALE_OUTS, UNLIMITED_MIB_S
+from bench.lab_accuracy.figures import Figures, Total
+from bench.lab_accuracy.loads import AUTOSCALED, CALIBRATION, SCALE_OUTS, UNLIMITED_MIB_S
 from bench.traffic.cases import MIB, RECORD_BYTES
 from raylog.lab.command import raylog
 from raylog.lab.report.html import outcome_of
 
+CASES: Final = (*SCALE_OUTS, AUTOSCALED.stem)
 
-def measure() -> Cases:
-    cases = {name: of_scale_out(setup, scale_out.double(setup)) for name, setup in SCALE_OUTS.items()}
-    with tempfile.TemporaryDirectory(prefix="raylog-lab-accuracy-") as folder:
-        page = Path(folder, "report.html")
-        raylog("lab", "run", str(AUTOSCALED), "--report", str(page))
-        return cases | {AUTOSCALED.stem: of_report(page)}
+
+def measure(names: Collection[str]) -> Iterator[tuple[str, Figures]]:
+    """Yield the figures of the named cases. Raises ServerError if a record is lost, duplicated or reordered."""
+    if setups := {name: setup for name, setup in SCALE_OUTS.items() if name in names}:
+        with closing(scale_out.clusters([CALIBRATION, *setups.values()])) as turns:
+            calibration = {figures.CALIBRATED: scale_out.capacity(*next(turns)) * RECORD_BYTES / MIB}
+            for name, (nodes, setup) in zip(setups, turns, strict=True):
+                yield name, calibration | of_scale_out(setup, scale_out.double(nodes, setup))
+    if AUTOSCALED.stem in names:
+        with tempfile.TemporaryDirectory(prefix="raylog-lab-accuracy-") as folder:
+            page = Path(folder, "report.html")
+            raylog("lab", "run", str(AUTOSCALED), "--report", str(page))
+            yield AUTOSCALED.stem, of_report(page)
 
 
 def of_scale_out(setup: scale_out.Setup, run: scale_out.Run) -> Figures:

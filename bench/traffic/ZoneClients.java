@@ -22,15 +22,19 @@ public class ZoneClients {
     private static final PrintWriter OUT = new PrintWriter(System.out);
 
     public static void main(String[] arguments) throws Exception {
-        Map<String, Object> settings = Map.of("bootstrap.servers", arguments[0], "client.rack", arguments[1]);
-        String topic = arguments[2];
-        for (String group : arguments[3].split(",")) {
-            new Thread(() -> consume(settings, topic, group)).start();
-        }
-        Map<String, Object> producerSettings = new HashMap<>(settings);
+        Map<String, Object> settings = new HashMap<>(Map.of("bootstrap.servers", arguments[0], "client.rack", arguments[1]));
+        Map<String, Object> producerSettings = new HashMap<>();
         for (String pair : List.of(arguments).subList(7, arguments.length)) {
             String[] parts = pair.split("=", 2);
             producerSettings.put(parts[0], parts[1]);
+        }
+        if (producerSettings.remove("ssl.ca.location") instanceof String authority) {
+            settings.putAll(Map.of("security.protocol", "SSL", "ssl.truststore.type", "PEM", "ssl.truststore.location", authority));
+        }
+        settings.forEach(producerSettings::putIfAbsent);
+        String topic = arguments[2];
+        for (String group : arguments[3].split(",")) {
+            new Thread(() -> consume(settings, topic, group)).start();
         }
         var producer = new KafkaProducer<>(producerSettings, new ByteArraySerializer(), new ByteArraySerializer());
         produce(producer, topic, Integer.parseInt(arguments[4]), Double.parseDouble(arguments[5]), Integer.parseInt(arguments[6]));
@@ -58,7 +62,14 @@ public class ZoneClients {
         var input = new BufferedReader(new InputStreamReader(System.in));
         input.readLine();
         double dueUs = nowUs();
-        for (long sequence = 0; !input.ready(); sequence++) {
+        for (long sequence = 0; ; sequence++) {
+            if (input.ready()) {
+                String line = input.readLine();
+                if (line.isEmpty()) {
+                    break;
+                }
+                recordsPerS = Double.parseDouble(line);
+            }
             dueUs = Math.max(dueUs + 1e6 / recordsPerS, nowUs() - BACKLOG_US_MAX);
             while (dueUs > nowUs()) {
                 Thread.sleep(10);

@@ -7,6 +7,8 @@ from typing import Final, Literal
 MIB: Final = 2**20
 RECORD_BYTES: Final = 10_240
 
+Library = Literal["librdkafka", "java", "kafka-python"]
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Case:
@@ -16,7 +18,7 @@ class Case:
     mib_per_s: float = 15
     """The combined rate of all producers."""
     nodes: Literal[3, 6] = 3
-    client: Literal["librdkafka", "java"] = "librdkafka"
+    client: Library = "librdkafka"
     producer_settings: Mapping[str, str] = field(default_factory=lambda: {"linger.ms": "100"})
     """In a value, ``{zone}`` stands for the producer's zone."""
     groups: int = 2

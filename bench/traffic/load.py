@@ -26,6 +26,7 @@ from tests.hosts.host import PROJECT, HostError
 
 _JAVA_SOURCE: Final = Path(__file__).with_name("ZoneClients.java")
 _WAIT_S_MAX: Final = 120.0
+_FLUSH_S_MAX: Final = 300.0
 _POLL_S: Final = 0.5
 _SAMPLED_PARTITIONS: Final = 8
 
@@ -42,6 +43,12 @@ class Site:
     folder: Path
     launchers: Mapping[str, Sequence[str]]
     """For each zone, the words that precede its clients' command."""
+    authority: Path | None = None
+    """If set, the clients use TLS and trust this certificate."""
+
+    def cluster(self) -> Cluster:
+        tls = {"security.protocol": "SSL", "ssl.ca.location": str(self.authority)} if self.authority else {}
+        return Cluster(bootstrap=self.bootstrap, timeout_s=_WAIT_S_MAX, properties=tls)
 
 
 def _client_hosts(case: Case) -> Site:
@@ -57,7 +64,7 @@ class Load:
         self._case = case
         self._site = site or _client_hosts(case)
         self._groups = [f"{case.name}-{number}" for number in range(case.groups)]
-        self._cluster = Cluster(bootstrap=self._site.bootstrap, timeout_s=_WAIT_S_MAX)
+        self._cluster = self._site.cluster()
         self._clients: dict[str, subprocess.Popen[bytes]] = {}
         self._read_bytes = dict.fromkeys(self._site.launchers, 0)
         self.ledger = Ledger(self._groups)
@@ -72,7 +79,7 @@ class Load:
         settings = {**wal, **self._case.topic_settings}
         topics.create_topics(self._cluster, [self._case.name], partitions=self._case.partitions, settings=settings)
         with ExitStack() as stack:
-            program = _program(self._case, self._site.folder / "classes")
+            program = _program(self._case, self._site)
             for number, zone in enumerate(self._site.launchers):
                 self._clients[zone] = stack.enter_context(self._start(program, zone, number))
                 stack.callback(self._clients[zone].kill)
@@ -81,9 +88,13 @@ class Load:
             self._signal_producers()
             yield
             self._signal_producers()
-            if not self.wait_until(lambda: len(self.ledger.flushed_producers) == len(self._clients)):
-                raise HostError(f"The producers' last records were not acknowledged within {_WAIT_S_MAX:.0f} s.")
+            if not self.wait_until(lambda: len(self.ledger.flushed_producers) == len(self._clients), _FLUSH_S_MAX):
+                raise HostError(f"The producers' last records were not acknowledged within {_FLUSH_S_MAX:.0f} s.")
             self.wait_until(self.ledger.is_all_received)  # the ledger reports what is missing
+
+    def set_rate(self, records_per_s: float) -> None:
+        """Change the combined rate of the running producers."""
+        self._signal_producers(str(records_per_s / len(self._clients)))
 
     def mean_batch_bytes(self) -> float:
         """Return the mean batch size, sampled from the middle of some partitions so that the method suits every
@@ -107,24 +118,26 @@ class Load:
         arguments = [self._cluster.bootstrap, zone, self._case.name, ",".join(self._groups)]
         arguments += [str(number), str(records_per_s), str(RECORD_BYTES)]
         arguments += [f"{key}={value.format(zone=zone)}" for key, value in self._case.producer_settings.items()]
+        if self._site.authority:
+            arguments.append(f"ssl.ca.location={self._site.authority}")
         with self._events_file(zone).open("wb") as events, (self._site.folder / f"{zone}.log").open("wb") as log:
             command = [*self._site.launchers[zone], *program, *arguments]
             return subprocess.Popen(command, cwd=PROJECT, stdin=subprocess.PIPE, stdout=events, stderr=log, bufsize=0)
 
-    def _signal_producers(self) -> None:
+    def _signal_producers(self, line: str = "") -> None:
         self._check_clients()
         for client in self._clients.values():
             assert client.stdin is not None
-            client.stdin.write(b"\n")
+            client.stdin.write(f"{line}\n".encode())
 
     def _check_clients(self) -> None:
         for zone, client in self._clients.items():
             if client.poll() is not None:
                 raise HostError(f"The clients in {zone} have exited: see {self._site.folder / zone}.log.")
 
-    def wait_until(self, is_done: Callable[[], bool]) -> bool:
-        """Update the ledger until the condition holds, or return False after two minutes. Raises HostError."""
-        deadline = time.monotonic() + _WAIT_S_MAX
+    def wait_until(self, is_done: Callable[[], bool], timeout_s: float = _WAIT_S_MAX) -> bool:
+        """Update the ledger until the condition holds, or return False after the timeout. Raises HostError."""
+        deadline = time.monotonic() + timeout_s
         while time.monotonic() < deadline:
             self._check_clients()
             self._read_events()
@@ -156,11 +169,16 @@ class Load:
         return self._site.folder / f"{zone}.events"
 
 
-def _program(case: Case, classes: Path) -> Sequence[str]:
+def _program(case: Case, site: Site) -> Sequence[str]:
     if case.client == "librdkafka":
         return [sys.executable, "-m", "bench.traffic.zone_clients"]
+    if case.client == "kafka-python":
+        return [sys.executable, "-m", "bench.traffic.kafka_python"]
+    classes = site.folder / "classes"
     class_path = f"{java_tools.libraries()}/*:{classes}"
     if not classes.exists():
         subprocess.run(["javac", "-proc:none", "-cp", class_path, "-d", classes, _JAVA_SOURCE], check=True)
-    # The optimising compiler would compete with the cluster for CPU during much of a run.
-    return ["java", "-Xmx512m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", class_path, _JAVA_SOURCE.stem]
+    # The optimising compiler would compete with the cluster for CPU during much of a run. But only its code
+    # uses the processor's AES instructions, without which TLS limits a client to a few MiB/s.
+    compilers = [] if site.authority else ["-XX:TieredStopAtLevel=1"]
+    return ["java", "-Xmx2g", *compilers, "-XX:+UseSerialGC", "-cp", class_path, _JAVA_SOURCE.stem]

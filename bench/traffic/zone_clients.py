@@ -4,8 +4,11 @@
 
     BOOTSTRAP ZONE TOPIC GROUP,... PRODUCER RECORDS_PER_S RECORD_BYTES [SETTING=VALUE...]
 
-The members join immediately. The first line on standard input starts the producer, and the second stops it. Events for
-``bench.traffic.ledger`` go to standard output. The process runs until it is killed.
+The settings are the producer's, except that ``ssl.ca.location`` makes all clients use TLS.
+
+The members join immediately. An empty line on standard input starts the producer, and the next one stops it. In
+between, a line with a number replaces RECORDS_PER_S. Events for ``bench.traffic.ledger`` go to standard output. The
+process runs until it is killed.
 """
 
 import os
@@ -13,8 +16,9 @@ import struct
 import sys
 import threading
 import time
-from collections.abc import Mapping
-from typing import Final
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import Final, Protocol
 
 from confluent_kafka import Consumer, KafkaError, Message, Producer
 
@@ -28,6 +32,40 @@ _POLL_S: Final = 0.01
 _POLL_RECORDS: Final = 1000
 """To save CPU time, a member waits up to 20 ms for this many records. The setting ``max.poll.records=1`` keeps that
 wait out of the end-to-end latency."""
+
+Report = Callable[[bytes, str | None], None]
+"""Takes a record's value, and "PARTITION OFFSET" or None if the record has failed."""
+
+
+class Sender(Protocol):
+    """A library's producer for one topic."""
+
+    def __len__(self) -> int:
+        """Return the number of records that have not been reported."""
+
+    def send(self, key: bytes, value: bytes) -> None: ...
+
+    def poll(self, timeout_s: float) -> None:
+        """Report the completed records, in the calling thread."""
+
+
+class _Librdkafka:
+    def __init__(self, settings: Mapping[str, str], topic: str, report: Report) -> None:
+        self._producer = Producer(dict(settings))
+        self._topic = topic
+        self._report = report
+
+    def __len__(self) -> int:
+        return len(self._producer)
+
+    def send(self, key: bytes, value: bytes) -> None:
+        self._producer.produce(self._topic, value, key, on_delivery=self._delivered)
+
+    def poll(self, timeout_s: float) -> None:
+        self._producer.poll(timeout_s)
+
+    def _delivered(self, error: KafkaError | None, message: Message) -> None:
+        self._report(message.value(), None if error else f"{message.partition()} {message.offset()}")
 
 
 def _now_us() -> int:
@@ -55,20 +93,24 @@ def _consume(settings: Mapping[str, str], topic: str, group: str, poll_records: 
 
 
 def _produce(
-    producer: Producer, topic: str, number: int, records_per_s: float, record_bytes: int, *, buffer_bytes: int
+    connect: Callable[[Report], Sender], number: int, records_per_s: float, record_bytes: int, buffer_bytes: int
 ) -> None:
     lines: list[str] = []
 
-    def report(error: KafkaError | None, message: Message) -> None:
-        _, sequence, sent_us = _HEADER.unpack_from(message.value())
+    def report(value: bytes, position: str | None) -> None:
+        _, sequence, sent_us = _HEADER.unpack_from(value)
         event = f"{number} {sequence} {sent_us} {_now_us()}"
-        lines.append(
-            f"failed {event}\n" if error else f"acknowledged {event} {message.partition()} {message.offset()}\n"
-        )
+        lines.append(f"acknowledged {event} {position}\n" if position else f"failed {event}\n")
 
+    def read_rates() -> None:
+        nonlocal records_per_s
+        while line := sys.stdin.readline().strip():
+            records_per_s = float(line)
+
+    producer = connect(report)
     body = os.urandom(record_bytes - _HEADER.size)
     sys.stdin.readline()
-    stop = threading.Thread(target=sys.stdin.readline)
+    stop = threading.Thread(target=read_rates)
     stop.start()
     sequence, due = 0, time.monotonic()
     while stop.is_alive():
@@ -76,26 +118,29 @@ def _produce(
         due = max(due, now - _BACKLOG_S_MAX)
         while due < now and len(producer) * record_bytes < buffer_bytes:
             value = _HEADER.pack(number, sequence, _now_us()) + body
-            producer.produce(topic, value, key=f"{number}-{sequence}", on_delivery=report)
+            producer.send(f"{number}-{sequence}".encode(), value)
             sequence += 1
             due += 1 / records_per_s
         producer.poll(_POLL_S)
         _emit("".join(lines))
         lines.clear()
-    producer.flush()
+    while len(producer):
+        producer.poll(_POLL_S)
     _emit(f"{''.join(lines)}flushed {number}\n")
 
 
-def main() -> None:
+def main(library: Callable[[Mapping[str, str], str, Report], Sender] = _Librdkafka) -> None:
     bootstrap, zone, topic, groups, number, records_per_s, record_bytes, *pairs = sys.argv[1:]
     settings = {"bootstrap.servers": bootstrap, "client.rack": zone, "client.id": f"client-{number}"}
     own = dict(pair.split("=", 1) for pair in pairs)
+    if authority := own.pop("ssl.ca.location", None):
+        settings |= {"security.protocol": "SSL", "ssl.ca.location": authority}
     poll_records = int(own.pop("max.poll.records", _POLL_RECORDS))
     for group in groups.split(","):
         threading.Thread(target=_consume, args=(settings, topic, group, poll_records)).start()
     buffer_bytes = int(own.pop("buffer.memory", _BUFFER_BYTES))
-    producer = Producer(settings | own)
-    _produce(producer, topic, int(number), float(records_per_s), int(record_bytes), buffer_bytes=buffer_bytes)
+    connect = partial(library, settings | own, topic)
+    _produce(connect, int(number), float(records_per_s), int(record_bytes), buffer_bytes)
 
 
 if __name__ == "__main__":
