@@ -49,7 +49,8 @@ _OFFERED_PER_S_MIN: Final = 200
 _PAUSED_CORES: Final = 0.05
 _STARTING_CORES: Final = 1.0
 _OVERLOAD: Final = Case(name="", mib_per_s=1000, groups=1, topic_settings={"retention.ms": "600000"})
-"""The short retention postpones compaction tasks, whose processes take half a minute to start on a capped node."""
+_CONFIG: Final = "[limits.compaction]\ninterval_s = 3600.0\n"
+"""Postpones compaction tasks, whose processes take half a minute to start on a capped node."""
 
 
 class Setup(NamedTuple):
@@ -79,7 +80,8 @@ def _at_twice_the_capacity() -> Iterator[Setup]:
             "buffer.memory": str(900 * MIB),
         }
         case = replace(_OVERLOAD, name=name, client=client, wal="file", mib_per_s=5, producer_settings=settings)
-        yield Setup(case, zones=("a",), cores=0.25, has_tls=has_tls, overload=2)
+        cores = 0.15 if client == "kafka-python" else 0.25  # this producer is too slow to overload more
+        yield Setup(case, zones=("a",), cores=cores, has_tls=has_tls, overload=2)
 
 
 _SETUPS: Final = (
@@ -183,11 +185,12 @@ class Nodes:
 
 
 def _start_options(case: Case, site: Site) -> Iterator[str]:
-    """Create the WAL's folder and the certificates. A spare worker's start would take a capped node for a minute."""
+    """Create the files that the options name. A spare worker's start would take a capped node for a minute."""
     (site.folder / "wal").mkdir()
+    (config := site.folder / "raylog.toml").write_text(_CONFIG)
     wal = f"fast={(site.folder / 'wal').as_uri()}" if case.wal == "file" else "object=object:"
     yield from ("--store", f"{site.folder}/bucket", "--listen", "127.0.0.1:9092", "--metrics", "", "--spares", "0")
-    yield from ("--wal", wal, "--default-wal", wal.partition("=")[0])
+    yield from ("--wal", wal, "--default-wal", wal.partition("=")[0], "--config", str(config))
     if site.authority:
         issuer, certificate = trustme.CA(), str(site.folder / "server.pem")
         issuer.cert_pem.write_to_path(str(site.authority))
