@@ -3,6 +3,7 @@
 import warnings
 from collections import Counter
 from contextlib import ExitStack
+from dataclasses import replace
 from multiprocessing import get_context
 from multiprocessing.managers import BaseManager
 from pathlib import Path
@@ -22,6 +23,7 @@ from raylog.lab.topics import experiment_topics, partitions_of
 from raylog.model.errors import RaylogError
 from raylog.model.runtime.clock import SystemClock, block
 from tests.ci.steps import RELEASES
+from tests.cluster.backlog import BROKER, HALF, backlogged
 from tests.cluster.test_upgrade import EXPERIMENT, sources_of
 from tests.harness.load import assert_eventually, until
 
@@ -73,7 +75,7 @@ def test_an_upgrade_is_rolled_back_node_by_node(tmp_path: Path) -> None:
     head, broker = experiment.cluster.nodes
     partitions = partitions_of(*experiment.topics)
     with ExitStack() as stack:
-        lab = stack.enter_context(LocalLab(experiment.cluster, tmp_path, print))
+        lab = stack.enter_context(LocalLab(replace(experiment.cluster, broker=BROKER), tmp_path, print))
         place, journal = Place(lab.bootstrap), stack.enter_context(Journal(tmp_path / "journal.jsonl", SystemClock()))
         stack.enter_context(experiment_topics(experiment, place, journal, block, print, are_deleted=False))
         for member in members_of(experiment, place, journal):
@@ -83,11 +85,14 @@ def test_an_upgrade_is_rolled_back_node_by_node(tmp_path: Path) -> None:
             consumer = process.session_consumer(lab.bootstrap, without_markers)
             for producer in producers_of(experiment, place, journal):
                 load.enter_context(producer)
+            backlog = load.enter_context(backlogged(lab.bootstrap))
             consumer.read_new_records()
             # In this order, each version's controller meets the other version's leaders and gateways.
             for node, sources in ((broker, None), (head, None), (broker, released), (head, released)):
                 lab.replace_node(node, sources)
+                backlog.move(HALF, node)
                 consumer.read_new_records()
+                backlog.wait_for_writes()
         wait_until_read(partitions_of(experiment.topics_named("orders")), journal, block)
         read_all(place, journal, partitions, 300)
     assert not check(history_of(events_of(journal.path)))
