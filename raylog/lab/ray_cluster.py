@@ -87,7 +87,9 @@ class RayCluster:
         """Run subsequent nodes and commands from the Raylog source folder ``sources``, or from this version if None."""
         for name in (*_PATH_VARIABLES, PRELOAD_VARIABLE):
             self._env.pop(name, None)
-        if sources is not None:
+        if sources is None:
+            self._env |= {name: os.environ[name] for name in _PATH_VARIABLES if name in os.environ}
+        else:
             # Keep the working directory off sys.path, since it may contain the current version.
             self._env |= {"PYTHONPATH": str(sources), "PYTHONSAFEPATH": "1", PRELOAD_VARIABLE: "actors.warm"}
         prepare_environment(self._env)
