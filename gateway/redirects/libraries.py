@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import Final
 
-from raylog.gateway.broker.producer_view import MetadataClient, librdkafka_release
+from raylog.gateway.broker.producer_view import MetadataClient, ignores_partner_changes, librdkafka_release
 from raylog.model.settings.client_id import requested_brokers
 
 _HINTS_SINCE: Final = (2, 8)
@@ -44,11 +44,15 @@ _BY_NAME: Final = {
 }
 _LIBRDKAFKA: Final = Library(without_idempotence=Means.HINT, obeys_throttle=False, may_be_cut=True)
 _LIBRDKAFKA_WITHOUT_HINTS: Final = Library(without_idempotence=None, obeys_throttle=False, may_be_cut=True)
+_PINNED_LIBRDKAFKA: Final = Library(without_idempotence=None, obeys_throttle=False, has_free_close=False)
+"""Hiding the leaders does not pause it at a known leader epoch, and at a new one stalls it until the next."""
 _AIOKAFKA: Final = Library(without_idempotence=Means.ERROR, obeys_throttle=False)
 
 
 def library_of(client: MetadataClient, client_id: str) -> Library | None:
     """Return the client's library, or None if the client must be left to its periodic metadata refresh."""
+    if ignores_partner_changes(client):
+        return _PINNED_LIBRDKAFKA
     if release := librdkafka_release(client):
         has_virtual_ids = (requested_brokers(client_id) or 1) > 1  # a hint names only the real id
         return _LIBRDKAFKA if release >= _HINTS_SINCE and not has_virtual_ids else _LIBRDKAFKA_WITHOUT_HINTS
