@@ -11,6 +11,7 @@ from typing import Final
 
 from raylog.controller.context import Context
 from raylog.model.broker_switches import ClientKey, SwitchNotice, SwitchReport, Wait, WaitId
+from raylog.model.features import CUTS_SINCE
 from raylog.model.limits import stretch
 
 SILENT_S_MAX: Final = 5.0
@@ -40,6 +41,10 @@ class SwitchBoard:
         """Each wait, cut and ended cut is stored with the version that published it."""
         self._cuts: dict[ClientKey, int] = {}
         self._ended: dict[ClientKey, int] = {}
+
+    def await_gateways(self, now_s: float) -> None:
+        """Grant nothing until all gateways have had the time for their first report."""
+        self._complete_s = now_s + START_S
 
     def sync(self, report: SwitchReport, now_s: float, is_lost: Callable[[str], bool]) -> SwitchNotice:
         """Take a gateway's report. ``is_lost`` tells whether a node is known to be gone."""
@@ -104,8 +109,12 @@ class BrokerSwitches:
         self._poll_s_max = context.limits.controller.poll_s_max
         # Each controller starts at a later slot, so its versions are above those of its predecessors.
         self._board = SwitchBoard((context.metadata.slot + 1) << 32, context.clock.monotonic())
+        self._awaits_upgrade = context.metadata.version < CUTS_SINCE
 
     async def sync_switches(self, report: SwitchReport) -> SwitchNotice:
+        if self._awaits_upgrade:  # other gateways may still be using the legacy call
+            self._awaits_upgrade = False
+            self._board.await_gateways(self._clock.monotonic())
         version = self._board.version
         notice = self._board.sync(report, self._clock.monotonic(), self._is_lost)
         if self._board.version != version:

@@ -8,6 +8,7 @@ import pytest
 
 from raylog.controller.metadata.records import ClusterCreated, encode_records
 from raylog.model.admin import ConfigAlteration, ConfigChange, NewTopic
+from raylog.model.broker_switches import SwitchReport, Wait
 from raylog.model.errors import InvalidError
 from raylog.model.features import METADATA_VERSION, METADATA_VERSION_MIN
 from raylog.storage.keys import METADATA_PREFIX, checkpoint_key
@@ -125,3 +126,19 @@ async def test_followers_of_the_earlier_version_are_told_of_topics_as_they_know_
     assert "second" in news.topics
     assert "first" in news.unchanged
     assert news.over(first).topics.keys() == first.topics.keys() | {"second"}
+
+
+@pytest.mark.parametrize(("start_s", "is_granted"), [(0, True), (3600, False)])
+async def test_the_first_hold_after_an_upgrade_waits_for_other_gateways(
+    cluster, earlier, monkeypatch, start_s, is_granted
+):
+    monkeypatch.setattr("raylog.controller.broker_switches.START_S", 0)
+    controller = await cluster.restart()
+    monkeypatch.setattr("raylog.controller.broker_switches.START_S", start_s)
+    await controller.finish_upgrade()
+    version, wait = 0, Wait(wait_id=("a/0", 1), client=("host", "app"), partitions=(("orders", 0),))
+    for number in range(10):
+        report = SwitchReport(gateway="a/0", node_id="a", number=number, version=version, waits=(wait,))
+        notice = await controller.sync_switches(report)
+        version = notice.version
+    assert bool(notice.granted) == is_granted
