@@ -9,6 +9,7 @@ from raylog.model.settings.listeners import Listener
 
 ALLOW_EVERYONE = "allow.everyone.if.no.acl.found"
 SASL_PORT_OFFSET = 1
+SHORT_QUOTA_WINDOW = {"quota.window.num": "1"}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -37,7 +38,7 @@ class AccessShape:
     def broker_configs(self) -> dict[str, str]:
         """The settings with which the cluster starts. The ordinary workload does not authenticate."""
         configs = {"super.users": "User:ANONYMOUS"} if self.has_sasl else {}
-        return configs | ({"quota.window.num": "1"} if self.has_quotas else {})
+        return configs | (SHORT_QUOTA_WINDOW if self.has_quotas else {})
 
     def listeners(self, address: HostPort) -> tuple[Listener, ...]:
         """Return the listeners of the gateway at ``address``, or nothing if it has only the default one."""

@@ -199,7 +199,12 @@ def append_time_ms(result: Any) -> int:
 
 
 async def fetch(
-    client: Client, positions: dict[Part, int], *, max_bytes: int = 1 << 20, wait_ms: int = 300
+    client: Client,
+    positions: dict[Part, int],
+    *,
+    max_bytes: int = 1 << 20,
+    wait_ms: int = 300,
+    connection: Connection | None = None,
 ) -> dict[Part, Fetched]:
     """Fetch each partition from its position. Raises Gone."""
     request = partial(part_of, FETCH)
@@ -216,7 +221,7 @@ async def fetch(
         )
         for name in sorted({part.topic for part in positions} & topic_ids.keys())
     )
-    response = await client.ask(
+    response = await (connection or client).ask(
         FETCH, "Fetch", max_wait=ms(wait_ms), min_bytes=1, max_bytes=1 << 20, topics=topics, forgotten_topics_data=()
     )
     assert response.error_code is ErrorCode.none, response

@@ -67,6 +67,7 @@ class SimConnection:
 
     def __init__(self, loop: SimLoop) -> None:
         self._loop = loop
+        self.inbox: deque[bytes] = deque()
         self.close_arrives_at = math.inf
         self.data_arrives_at = 0.0
 
@@ -75,6 +76,12 @@ class SimConnection:
 
     def has_peer_closed(self) -> bool:
         return self.close_arrives_at <= self._loop.time()
+
+    def is_readable(self) -> bool:
+        return bool(self.inbox) or self.has_peer_closed()
+
+    def unread_bytes(self) -> int:
+        return sum(map(len, self.inbox))
 
     def silent_s(self) -> float:
         return max(0.0, self._loop.time() - self.data_arrives_at)
@@ -86,6 +93,8 @@ def simulated_sockets() -> AbstractContextManager[object]:
         system,
         keep_alive=lambda *_: None,
         has_peer_closed=SimConnection.has_peer_closed,
+        is_readable=SimConnection.is_readable,
+        unread_bytes=SimConnection.unread_bytes,
         silent_s=SimConnection.silent_s,
     )
 
@@ -114,7 +123,7 @@ class SimTransport(asyncio.Transport):
         super().__init__({"peername": peer_name, "socket": self._socket})
         self._network = network
         self._loop = network.loop
-        self._inbox: deque[bytes] = deque()
+        self._inbox = self._socket.inbox
         self._is_read_paused = False
         self._is_write_paused = False
         self._untaken_bytes = 0
@@ -195,6 +204,9 @@ class SimTransport(asyncio.Transport):
             self._loop.call_later(fault.delay_s, self.cut, error, context=self.process.context())
         else:
             sender._last_arrival = max(sender._last_arrival, self._loop.time() + fault.delay_s)
+
+    def can_write_eof(self) -> bool:
+        return True
 
     def write_eof(self) -> None:
         self._push(self.peer._ended, "half-closed")
@@ -290,6 +302,8 @@ class SimNetwork:
         self._last_port = _FIRST_PORT
         self._silent_until: dict[frozenset[str], float] = {}
         self.open: dict[SimTransport, None] = {}
+        self.steady: set[Process] = set()
+        """The processes whose connections lack the occasional long delay."""
 
     def bind(self, host: str, port: int, *, reuse_port: bool = False, is_ipv6_only: bool = False) -> SimSocket:
         if not port:
@@ -330,7 +344,7 @@ class SimNetwork:
     def delay_s(self, one: Process, other: Process) -> float:
         rng = self._rng
         delay = rng.uniform(*_DELAY_S)
-        if rng.random() < 0.01:
+        if rng.random() < 0.01 and self.steady.isdisjoint((one, other)):
             delay += rng.uniform(0, _DELAY_S_SELDOM)
         until = self._silent_until.get(frozenset((one.node, other.node)), 0.0) if one.node != other.node else 0.0
         return max(delay, until - self.loop.time() + delay)

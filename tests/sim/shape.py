@@ -21,7 +21,7 @@ from raylog.model.limits import (
 )
 from raylog.storage.wals.file_wal import FileWalLimits
 from raylog.storage.wals.wal import FlushPolicy
-from tests.sim.access_shape import AccessShape
+from tests.sim.access_shape import SHORT_QUOTA_WINDOW, AccessShape
 from tests.sim.share_members import BROKER_CONFIGS as SHARE_CONFIGS
 from tests.sim.streams_members import BROKER_CONFIGS as STREAMS_CONFIGS
 
@@ -174,6 +174,8 @@ class Shape:
     """The run ends with the phase of ``tests.sim.subscribers``."""
     has_slow_phase: bool = False
     """The run ends with the months of ``tests.sim.slow_topics``."""
+    has_following_clients: bool = False
+    """The run ends with the phase of ``tests.sim.following``."""
     processing_s_max: float = 0.0
     """How long a member of a consumer group (KIP-848) may take between a fetch and its commit."""
     access: AccessShape = field(default_factory=AccessShape)
@@ -246,6 +248,7 @@ class Shape:
             shape = _with_extremes(shape, Random(f"{seed}/extremes"))
             shape = shape if is_plain else _with_upgrade(shape, Random(f"{seed}/old upgrades"))
             shape = replace(shape, has_slow_phase=Random(f"{seed}/months").random() < 0.1)
+            shape = shape if is_plain else _with_following_clients(shape, Random(f"{seed}/followers"))
         access = AccessShape.drawn(seed)
         return replace(shape, access=access, broker_configs=shape.broker_configs | access.broker_configs)
 
@@ -434,6 +437,14 @@ def _with_workload(shape: Shape, rng: Random) -> Shape:
 
 def _with_lasting_clients(shape: Shape, rng: Random) -> Shape:
     return replace(shape, has_lasting_clients=rng.random() < 0.15)
+
+
+def _with_following_clients(shape: Shape, rng: Random) -> Shape:
+    """They need brokers to move between, and leaders that remember every idempotent producer."""
+    is_long = shape.has_lasting_clients or shape.has_quiet_phase or shape.has_slow_phase
+    if min(shape.gateways, shape.leaders_per_class) < 2 or shape.has_crowd or is_long or rng.random() < 0.5:
+        return shape
+    return replace(shape, has_following_clients=True, broker_configs=shape.broker_configs | SHORT_QUOTA_WINDOW)
 
 
 def _with_subscribers(shape: Shape, rng: Random) -> Shape:

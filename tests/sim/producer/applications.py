@@ -52,10 +52,8 @@ class Producers(Listener):
         pause_s = pause_s or client.rng.choice((0.3, 0.8, 1.6))
         return Application(self, client, is_idempotent=is_idempotent, pause_s=pause_s)
 
-    def start(
-        self, client: Client, settings: Settings, listener: Listener | None = None, *, kind: type[Producer] = Producer
-    ) -> closing[Producer]:
-        producer = kind(self.world, client, settings, listener or self)
+    def start(self, client: Client, settings: Settings, listener: Listener | None = None) -> closing[Producer]:
+        producer = Producer(self.world, client, settings, listener or self)
         self._started.append((client.name, producer))
         return closing(producer)
 

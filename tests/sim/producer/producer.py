@@ -253,8 +253,8 @@ class Producer:
         return attempt
 
     def _send_request(self, connection: TimedConnection, deliveries: list[Delivery]) -> None:
-        settings = self.settings
-        request = Request(connection=len(self._connections), gateway=connection.gateway, timeout_s=settings.timeout_s)
+        settings, number = self.settings, self._connections.index(connection) + 1
+        request = Request(connection=number, gateway=connection.gateway, timeout_s=settings.timeout_s)
         attempts = {delivery.part: self._new_attempt(delivery, request) for delivery in deliveries}
         fields = {
             "transactional_id": settings.transactional_id,
@@ -341,9 +341,11 @@ class Producer:
             partition.is_draining = self._profile.drains
             delivery.retries += reaction is Reaction.RETRY
             delivery.is_backing_off = True
-            failures = sum(len(copy.attempts) for copy in delivery.copies)
-            backoff_s = min(_BACKOFF_S * 2 ** min(failures - 1, 10), _BACKOFF_S_MAX)
+            backoff_s = min(_BACKOFF_S * 2 ** min(self._backoff_steps(delivery) - 1, 10), _BACKOFF_S_MAX)
             self._loop.call_later(backoff_s * self._client.rng.uniform(0.8, 1.2), self._end_backoff, delivery)
+
+    def _backoff_steps(self, delivery: Delivery) -> int:
+        return sum(len(copy.attempts) for copy in delivery.copies)
 
     def _end_backoff(self, delivery: Delivery) -> None:
         delivery.is_backing_off = False

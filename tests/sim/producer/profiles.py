@@ -94,6 +94,9 @@ class Profile:
     obeys_throttle: bool
     follows_hints: bool
     """The producer follows a leader hint (KIP-951) even in a successful response."""
+    repeats_queries: bool
+    """The client requests the metadata of its outdated topics on a recently used connection, and repeats that without
+    waiting for the response. Otherwise it has one request for all topics in flight, on its least loaded connection."""
 
 
 LIBRDKAFKA = Profile(
@@ -107,6 +110,7 @@ LIBRDKAFKA = Profile(
     software=("librdkafka", "2.12.0"),
     obeys_throttle=False,
     follows_hints=True,
+    repeats_queries=True,
 )
 JAVA = Profile(
     name="java",
@@ -119,6 +123,7 @@ JAVA = Profile(
     software=("apache-kafka-java", "4.4.0"),
     obeys_throttle=True,
     follows_hints=False,
+    repeats_queries=False,
 )
 PROFILES = (LIBRDKAFKA, JAVA)
 

@@ -32,8 +32,8 @@ def _observe(target: object, method: str, observer: Callable[[Any], object]) -> 
 class TimedConnection(Connection):
     """A producer's connection, which notes when the gateway received each request and sent its response."""
 
-    def __init__(self) -> None:
-        super().__init__()
+    def __init__(self, client_id: str = "sim") -> None:
+        super().__init__(client_id)
         self.gateway = ""
         self._requests: dict[int, Request] = {}
         self._writes: deque[tuple[float, int]] = deque()
