@@ -14,6 +14,7 @@ from pathlib import Path
 
 import tests.interpreted  # noqa: F401
 from tests.ci.tree import ROOT, first_seed, working_tree
+from tests.sim import data_path
 from tests.sim.covered import covered_outcome
 from tests.sim.detection.mutation import all_mutations
 from tests.sim.error_branches import Coverage, all_branches
@@ -26,7 +27,7 @@ _PROGRESS_S = 600.0
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Return 1 if a seed failed, and 130 if the run was interrupted."""
+    """Return 1 if a seed failed or a long search missed part of the data path, and 130 if the run was interrupted."""
     parser = _parser()
     options = parser.parse_args(arguments)
     if options.mutation and not (options.seed and options.mutation in all_mutations()):
@@ -72,14 +73,20 @@ def _replay(seed: str, mutation: str | None, *, digest: bool) -> int:
 
 def _run_all(seeds: Iterable[str], options: argparse.Namespace) -> int:
     tally, coverage, status = _Tally(), Coverage(options.coverage), 130
+    ran: set[str] = set()
     in_time = itertools.takewhile(lambda _: tally.elapsed_s < options.minutes * 60, seeds)
     workers = Workers(covered_outcome, options.jobs, cpu_s_max=options.seed_cpu_seconds)
     with suppress(KeyboardInterrupt), workers:
         for seed, result in workers.run(in_time):
             outcome, reached = (Outcome.broken(seed, result.reason), set()) if isinstance(result, Aborted) else result
             coverage.add(reached)
+            ran |= reached
             tally.add(outcome)
         status = int(tally.failed > 0)
+        if options.scenario == "unscripted" and tally.seeds >= data_path.SEEDS_MIN:
+            for gap in data_path.unreached(data_path.modules(), ran):
+                print(f"NOT REACHED: {gap}. Simulate a client or a fault that needs them.")
+                status = 1
     print(tally.summary(), flush=True)
     print(coverage.report(all_branches()))
     return status
@@ -99,6 +106,10 @@ class _Tally:
     def elapsed_s(self) -> float:
         return time.monotonic() - self._began_s
 
+    @property
+    def seeds(self) -> int:
+        return sum(map(len, self._numbers.values()))
+
     def add(self, outcome: Outcome) -> None:
         self._numbers[family_of(outcome.seed)].append(int(outcome.seed.rpartition("/")[2]))
         self._virtual_s += outcome.seconds
@@ -115,7 +126,7 @@ class _Tally:
             for family, numbers in sorted(self._numbers.items())
         )
         return (
-            f"{sum(map(len, self._numbers.values()))} seeds, {self.failed} failed, {self._virtual_s / 3600:.1f} hours "
+            f"{self.seeds} seeds, {self.failed} failed, {self._virtual_s / 3600:.1f} hours "
             f"of virtual time in {self.elapsed_s / 60:.1f} minutes: {ranges or 'none'}"
         )
 

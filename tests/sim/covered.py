@@ -9,7 +9,7 @@ if TYPE_CHECKING:
 
 
 def covered_outcome(seed: str) -> tuple["Outcome", frozenset[str]]:
-    """Run a seed, and also return the error branches that this process has reached."""
+    """Run a seed, and also return the functions and error branches that this process has reached."""
     error_branches.install()
     from tests.sim.pool import outcome_of
 

@@ -3,7 +3,7 @@
 A branch is an ``except`` clause, a ``suppress`` block, a ``raise`` statement, or an expression that yields a Kafka
 error code. A code that is only prepared, such as a default for a lookup, counts as reached when it is evaluated.
 
-An import hook adds one set insertion to each branch and to its function, which costs far less than tracing.
+An import hook adds one set insertion to each branch and function, which costs far less than tracing.
 """
 
 import ast
@@ -61,6 +61,14 @@ def instrument(source: str, file: str) -> tuple[ast.Module, list[Branch]]:
     return marker.visit(module), marker.branches
 
 
+def function_keys(source: str, file: str) -> set[str]:
+    """Return the keys of a module's functions, except for those that only declare an interface."""
+    module = ast.parse(source)
+    marker = _Marker(file, module)
+    marker.visit(module)
+    return marker.functions
+
+
 def all_branches() -> Iterator[Branch]:
     for package in PACKAGES:
         for path in sorted((ROOT / package.replace(".", "/")).resolve().rglob("*.py")):
@@ -106,6 +114,7 @@ class Coverage:
 class _Marker(ast.NodeTransformer):
     def __init__(self, file: str, module: ast.Module) -> None:
         self.branches: list[Branch] = []
+        self.functions: set[str] = set()
         self._file = file
         self._constants = set(_error_constants(module))
         self._scopes: list[ast.ClassDef | ast.FunctionDef | ast.AsyncFunctionDef] = []
@@ -139,11 +148,11 @@ class _Marker(ast.NodeTransformer):
 
     def _visit_scope(self, node: ast.ClassDef | ast.FunctionDef | ast.AsyncFunctionDef) -> ast.AST:
         self._scopes.append(node)
-        before = len(self.branches)
         node.body = [self.visit(statement) for statement in node.body]
-        if own := [branch for branch in self.branches[before:] if branch.function == self._function]:
+        if not isinstance(node, ast.ClassDef) and not all(map(_is_placeholder, node.body)):
+            self.functions.add(key := f"{self._file} {self._function}")
             position = 0 if ast.get_docstring(node) is None else 1
-            node.body.insert(position, _at(node, ast.Expr(_mark_call(own[0].function_key))))
+            node.body.insert(position, _at(node, ast.Expr(_mark_call(key))))
         self._scopes.pop()
         return node
 
@@ -168,6 +177,10 @@ class _Marker(ast.NodeTransformer):
     def _marked(self, value: ast.expr, text: str) -> ast.AST:
         """Return ``MARK(key) or value``."""
         return _at(value, ast.BoolOp(ast.Or(), [self._mark(value, text), value]))
+
+
+def _is_placeholder(statement: ast.stmt) -> bool:
+    return isinstance(statement, ast.Expr) and isinstance(statement.value, ast.Constant)
 
 
 def _mark_call(key: str) -> ast.Call:

@@ -1,0 +1,32 @@
+"""Finds the modules of the data path that a seed search has not reached. Its passing seeds say nothing about those."""
+
+from collections.abc import Iterator, Mapping
+from collections.abc import Set as AbstractSet
+
+from tests.ci.tree import ROOT
+from tests.sim.error_branches import function_keys
+
+SEEDS_MIN = 200
+"""A shorter search of unscripted seeds may miss a feature by chance."""
+PATTERNS = (
+    *(f"gateway/{name}/*.py" for name in ("producers", "uploads", "redirects", "leaders", "fetch", "zone_cache")),
+    *(f"raylog/leader/{name}/*.py" for name in ("requests", "write", "flush", "log", "read")),
+    "raylog/storage/wals/*.py",
+)
+NOT_SIMULATED = {
+    "gateway/redirects/legacy_switches.py": "clients that report a library start after the upgrade has finished",
+}
+"""The known gaps, with their reasons."""
+
+
+def modules() -> dict[str, set[str]]:
+    """Return the keys of each module's functions."""
+    files = (path.relative_to(ROOT).as_posix() for pattern in PATTERNS for path in sorted(ROOT.glob(pattern)))
+    return {file: function_keys((ROOT / file).read_text(), file) for file in files if file not in NOT_SIMULATED}
+
+
+def unreached(functions: Mapping[str, AbstractSet[str]], reached: AbstractSet[str]) -> Iterator[str]:
+    """Describe the modules in which at most half of the functions ran. Constructors and idle loops run in any case."""
+    for file, keys in functions.items():
+        if keys and 2 * len(keys & reached) <= len(keys):
+            yield f"{file}: only {len(keys & reached)} of its {len(keys)} functions ran"
