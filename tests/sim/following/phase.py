@@ -87,7 +87,7 @@ class _Phase:
             profile=profile,
             bootstrap=self._cluster.gateway_address(self._rng.randrange(self._cluster.shape.gateways)),
             topics=list(self._topics),
-            refresh_s=self._rng.choice((1.0, 4.0, 300.0)),
+            refresh_s=self._rng.choice((0.5, 1.5, 4.0, 300.0)),
             creates_topics=creates_topics,
         )
         self._world.trace.event("client", f"{client.name} is {settings.client_id}, refresh {settings.refresh_s} s")
@@ -105,13 +105,15 @@ class _Phase:
 
     async def _produce(self, producer: FollowingProducer) -> None:
         rng, name, numbers = self._rng, producer.brokers.settings.name, count()
-        queued_max = rng.choice((10, 30))
+        queued_max = rng.choice((15, 50))
         await producer.start()
+        burst = rng.choice((1, 15))
         while not self._is_calm:
-            for _ in range(rng.choice((1,) * 19 + (10,))):
+            for _ in range(burst):
                 producer.send(rng.choice(self._parts), [f"{name}.{next(numbers)}"])
             await asyncio.sleep(rng.uniform(0, 3 / _BATCHES_PER_S))
             await producer.flush(queued_max)
+            burst = 10 if rng.random() < 0.05 else 1
         until_s = self._cluster.loop.time() + _FOLLOW_S_MAX
         is_current = False
         while not is_current and self._cluster.loop.time() < until_s:
@@ -142,13 +144,15 @@ class _Phase:
             await self._limit(
                 share * _BATCHES_PER_S * _REQUEST_BYTES * (len(self._producers) if self._shares_id else 1)
             )
-        faults = rng.sample((self._slow_controller, self._restart_controller, self._slow_leader, self._break), 2)
-        await asyncio.sleep(rng.uniform(1, 3))
+        faults = rng.choices(
+            (self._slow_controller, self._restart_controller, self._slow_leader, self._break), (3, 2, 2, 1), k=2
+        )
+        await asyncio.sleep(rng.uniform(1, 2))
         for _ in range(rng.randint(1, 4)):
             await self._move()
-            gap_s = rng.choice((0.5, 2.0, 5.0))
+            gap_s = rng.choice((0.7, 2.0, 4.0))
             if rng.random() < 0.6:
-                self._cluster.loop.later(rng.uniform(0, min(2.0, gap_s)), rng.choice(faults))
+                self._cluster.loop.later(rng.choice((0.2, rng.uniform(0, gap_s))), rng.choice(faults))
             await asyncio.sleep(gap_s)
         await asyncio.sleep(rng.uniform(0, 3))
         self._cluster.faults.disarm()
@@ -183,8 +187,8 @@ class _Phase:
                 return await self._cluster.seat.call(name, argument)
 
     def _slow_controller(self) -> None:
-        for _ in range(self._rng.choice((1, 4))):
-            fault = Fault(delay_s=self._rng.uniform(0.5, 3), hits_response=self._rng.random() < 0.5)
+        for _ in range(self._rng.choice((2, 6))):
+            fault = Fault(delay_s=self._rng.choice((0.7, 2.5)), hits_response=self._rng.random() < 0.5)
             self._cluster.faults.arm(Trap(prefix="controller sync_", process="gateway", fault=fault))
 
     def _restart_controller(self) -> None:
