@@ -22,6 +22,14 @@ class Change(NamedTuple):
     at_s: float
     previous: BrokerId | None
     """None stands for any number of changes, from any broker."""
+    version: int = 0
+    """That of the last routing table that advertised the previous broker."""
+
+
+class _Move(NamedTuple):
+    at_s: float
+    previous: Mapping[Audience, BrokerId | None]
+    version: int
 
 
 class BrokerHistory:
@@ -31,7 +39,7 @@ class BrokerHistory:
         """Until this time, the partitions of these topics may have had any broker."""
         self._layouts: deque[tuple[float, RouteIndex, RouteIndex]] = deque()
         """The tables before and after each change that may affect any partition."""
-        self._moves: OrderedDict[PartitionName, list[tuple[float, Mapping[Audience, BrokerId | None]]]] = OrderedDict()
+        self._moves: OrderedDict[PartitionName, list[_Move]] = OrderedDict()
 
     def add(
         self, old: RouteIndex, new: RouteIndex, changed: Mapping[str, Collection[int]] | None, now_s: float
@@ -58,10 +66,11 @@ class BrokerHistory:
             self._moves.popitem(last=False)
 
     def changes(self, partition: PartitionName, audience: Audience, since_s: float) -> list[Change]:
-        found = [Change(at_s, own[audience]) for at_s, own in self._moves.get(partition, ()) if audience in own]
+        moves = self._moves.get(partition, ())
+        found = [Change(at_s, own[audience], version) for at_s, own, version in moves if audience in own]
         for at_s, old, new in self._layouts:
             if (previous := _replaced_broker(old, new, partition, audience)) is not None:
-                found.append(Change(at_s, previous))
+                found.append(Change(at_s, previous, old.table.version))
         if partition[0] in self._unknown[1]:
             found.append(Change(self._unknown[0], None))
         return [change for change in found if change.at_s >= since_s]
@@ -69,9 +78,9 @@ class BrokerHistory:
     def _add_move(self, old: RouteIndex, new: RouteIndex, partition: PartitionName, now_s: float) -> None:
         brokers = {audience: _replaced_broker(old, new, partition, audience) for audience in self._audiences}
         if replaced := {audience: broker for audience, broker in brokers.items() if broker is not None}:
-            moves = self._moves[partition] = [*self._moves.pop(partition, ()), (now_s, replaced)]
+            moves = self._moves[partition] = [*self._moves.pop(partition, ()), _Move(now_s, replaced, old.table.version)]
             if len(moves) > _KEPT_MAX:
-                moves[:2] = [(moves[1][0], dict.fromkeys(self._audiences))]
+                moves[:2] = [moves[1]._replace(previous=dict.fromkeys(self._audiences))]
 
 
 def _replaced_broker(old: RouteIndex, new: RouteIndex, partition: PartitionName, audience: Audience) -> BrokerId | None:

@@ -34,6 +34,7 @@ class Hold:
     """A time well before that request's timeout."""
     is_stray: bool
     has_moved_once: bool
+    advertised: int = 0
     wait: Wait | None = None
 
 
@@ -152,11 +153,12 @@ class SwitchOrder:
         return [one for one in self.holds if last and one.request <= last and one.partition in drain.partitions]
 
     def _is_drained(self, drain: _Drain, sample: Sample) -> bool:
-        """Stray holds come first. The gateway's name breaks a tie, so that holds never wait for each other."""
+        """A client visits brokers in the order in which they were advertised. The gateway's name breaks a tie, so that
+        holds never wait for each other."""
         if drain.last_request is None:
             return False
-        rank = not drain.wait.is_stray, drain.wait.wait_id[0]
-        if any((not hold.is_stray, self._gateway) < rank for hold in self._rivals(drain)):
+        rank = drain.wait.advertised, not drain.wait.is_stray, drain.wait.wait_id[0]
+        if any((hold.advertised, not hold.is_stray, self._gateway) < rank for hold in self._rivals(drain)):
             return False
         return all(sample.oldest_request(partition) > drain.last_request for partition in drain.partitions)
 
@@ -249,11 +251,11 @@ class GatewayOrder:
                 order.suspect_s, self.active[order] = now_s, None
 
     def _add_waits(self, order: SwitchOrder, zone_of: Callable[[SwitchOrder], str | None]) -> None:
-        groups: dict[tuple[bool, bool], list[Hold]] = {}
+        groups: dict[tuple[bool, bool, int], list[Hold]] = {}
         for hold in order.holds:
             if hold.wait is None:
-                groups.setdefault((hold.is_stray, hold.has_moved_once), []).append(hold)
-        for (is_stray, has_moved_once), holds in groups.items():
+                groups.setdefault((hold.is_stray, hold.has_moved_once, hold.advertised), []).append(hold)
+        for (is_stray, has_moved_once, advertised), holds in groups.items():
             self._number += 1
             wait = Wait(
                 wait_id=(self._name, self._number),
@@ -263,6 +265,7 @@ class GatewayOrder:
                 zone=zone_of(order),
                 is_stray=is_stray,
                 has_moved_once=has_moved_once,
+                advertised=advertised,
             )
             for hold in holds:
                 hold.wait = wait

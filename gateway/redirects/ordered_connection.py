@@ -1,5 +1,6 @@
 """Connects one connection's ``SwitchOrder`` to its socket, its sender and the routing table."""
 
+from collections import deque
 from collections.abc import Callable, Hashable
 from math import inf
 from typing import Final, Protocol
@@ -21,6 +22,9 @@ _TIMEOUT_S_MAX: Final = 30.0
 _HELD_SHARE_MAX: Final = 2 / 3
 _STALLED_S_MAX: Final = 60.0
 """A connection that has been inactive for this long counts as read. Its client has given it up."""
+_BACKLOGS_MAX: Final = 100
+_FUTURE: Final = 1 << 62
+"""Stands for a routing version that the client has, and this gateway does not have yet."""
 _STRAY_S: Final = 10.0
 """Below ``CUTS_SINCE``, for how long a client is reported after its last stray batch."""
 
@@ -65,6 +69,8 @@ class OrderedConnection:
         """The metadata that the client had at its first batch is no older than this."""
         self.overload = OverloadRule(-inf)
         self._held: dict[Hold, Hashable] = {}
+        self._backlogs: deque[tuple[int, int]] = deque(maxlen=_BACKLOGS_MAX)
+        """How many request bytes had arrived at a routing change, and the version before that change."""
         self._order = self._switches.open(client, self)
 
     @property
@@ -97,17 +103,33 @@ class OrderedConnection:
         partition, audience = (name, batch.index), (self.zone(), self._is_pinned)
         changes, is_stray = self._placement.changes(partition, audience), self._is_stray(partition)
         if self._switches.is_enabled and (changes or is_stray):
+            version = self._backlogs[0][1] if self.is_request_outdated() else self._placement.routes.table.version
+            is_ahead = is_stray and not self._placement.was_advertised(partition, audience, -inf)
+            advertised = _FUTURE if is_ahead else self._placement.last_advertised(changes, version, is_stray=is_stray)
             hold = Hold(
                 partition=partition,
                 request=self.sender.last_request,
                 started_s=now_s,
                 ends_s=now_s + _HELD_SHARE_MAX * min(batch.delivery.timeout_ms / 1000, _TIMEOUT_S_MAX),
-                is_stray=is_stray and self._placement.was_advertised(partition, audience, -inf),
+                is_stray=is_stray and not is_ahead,
                 has_moved_once=self._has_moved_once(partition),
+                advertised=advertised if self._switches.has_cuts else 0,
             )
             self._held[hold] = batch.partition_key()
             self.sender.hold(self._held[hold], hold.request)
             self._switches.hold(self._order, hold)
+
+    def note_routing_change(self, previous_version: int) -> None:
+        """Remember which requests precede the change, unless a cut can settle their order."""
+        connection = self._connection
+        if self.is_strict and not self.may_cut and (unread_bytes := connection.unread_bytes):
+            self._backlogs.append((connection.request_bytes + unread_bytes, previous_version))
+
+    def is_request_outdated(self) -> bool:
+        """Return whether the current request is known to have arrived before the last routing change."""
+        while self._backlogs and self._backlogs[0][0] < self._connection.request_bytes:
+            self._backlogs.popleft()
+        return bool(self._backlogs)
 
     def note_stray(self, now_s: float) -> None:
         self._switches.note_stray(now_s)

@@ -86,7 +86,15 @@ class Placement:
     def was_advertised(self, partition: PartitionName, audience: Audience, since_s: float) -> bool:
         """Return whether Metadata may have advertised this broker for a stray partition since the given time."""
         changes = self.changes(partition, audience)
-        return any(at_s >= since_s and previous in (None, self._own.broker_id) for at_s, previous in changes)
+        return any(at_s >= since_s and previous in (None, self._own.broker_id) for at_s, previous, _ in changes)
+
+    def last_advertised(self, changes: Collection[Change], version: int, *, is_stray: bool) -> int:
+        """Return the last routing version up to ``version`` that advertised this broker for a partition, or 0."""
+        own = self._own.broker_id
+        later = min((one for one in changes if one.version >= version), key=lambda one: one.version, default=None)
+        if not is_stray if later is None else later.previous == own:
+            return version
+        return max((one.version for one in changes if one.version < version and one.previous == own), default=0)
 
     def changed_since(self, version: int) -> Changed | None:
         """Return the partitions whose broker may have changed since a version of the routing table, or None for all."""

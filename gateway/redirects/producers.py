@@ -18,6 +18,10 @@ _PINNED_REDIRECTS_MAX: Final = 4
 class OrderKeeper(Protocol):
     def hold(self, name: str, batch: Batch, now_s: float) -> None: ...
 
+    def note_routing_change(self, previous_version: int) -> None: ...
+
+    def is_request_outdated(self) -> bool: ...
+
     def note_stray(self, now_s: float) -> None: ...
 
     def may_redirect(self, now_s: float) -> bool: ...
@@ -60,6 +64,7 @@ class ProducerTracker:
         self._zone = zone
         self._means = means
         self._first_version = placement.settled_version()
+        self._version = placement.routes.table.version
         self._topics: dict[str, dict[int, _Partition]] = {}
         self._strays: dict[PartitionName, _Partition] = {}
         self._size = 0
@@ -77,7 +82,7 @@ class ProducerTracker:
         partition.written_s = now_s
         order = self._order
         if partition.is_expected and order is not None:
-            partition.is_expected = False
+            partition.is_expected = order.is_request_outdated()
             if not is_first:
                 order.hold(name, batch, now_s)
         if partition.backoff is None or not self._placement.is_recent(now_s):
@@ -111,7 +116,9 @@ class ProducerTracker:
 
     def follow_routes(self, changed: Changed | None, now_s: float) -> int:
         """Look up the brokers of the ``changed`` partitions again, and return how many this connection writes."""
-        count = 0
+        if self._order is not None:
+            self._order.note_routing_change(self._version)
+        count, self._version = 0, self._placement.routes.table.version
         for name in self._topics if changed is None else [name for name in changed if name in self._topics]:
             partitions, zone = self._topics[name], self._zone()
             for number in affected(partitions, changed, name):

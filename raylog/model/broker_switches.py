@@ -25,6 +25,8 @@ class Wait:
     """Whether the partitions have left that broker. A client that is ahead of its gateway does not count."""
     has_moved_once: bool = False
     """Whether their broker has changed exactly once, so that stray batches precede the others."""
+    advertised: int = 0
+    """The last routing version that advertised this broker before the batches arrived."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
