@@ -78,7 +78,10 @@ class BrokerHistory:
     def _add_move(self, old: RouteIndex, new: RouteIndex, partition: PartitionName, now_s: float) -> None:
         brokers = {audience: _replaced_broker(old, new, partition, audience) for audience in self._audiences}
         if replaced := {audience: broker for audience, broker in brokers.items() if broker is not None}:
-            moves = self._moves[partition] = [*self._moves.pop(partition, ()), _Move(now_s, replaced, old.table.version)]
+            moves = self._moves[partition] = [
+                *self._moves.pop(partition, ()),
+                _Move(now_s, replaced, old.table.version),
+            ]
             if len(moves) > _KEPT_MAX:
                 moves[:2] = [moves[1]._replace(previous=dict.fromkeys(self._audiences))]
 

@@ -26,6 +26,7 @@ from tests.sim.kafka import Client, Part
 from tests.sim.loop import Process
 from tests.sim.producer.profiles import JAVA, LIBRDKAFKA, PROFILES, Profile, Settings
 from tests.sim.request_faults import Fault, Trap
+from tests.sim.shape import Operation
 
 _PHASE_S_MAX = 180.0
 _FOLLOW_S_MAX = 30.0
@@ -33,6 +34,8 @@ _REQUEST_BYTES = 140
 _BATCHES_PER_S = 8
 """The rate that each application offers."""
 _CALM_GAP_S = 0.5
+_CLEAR_S = 1.0
+"""Time for the roles that a drain is already stopping to exit."""
 
 
 async def run_following_phase(cluster: SimCluster, world: World, client: Callable[[str], Client], rng: Random) -> None:
@@ -65,6 +68,7 @@ class _Phase:
 
     async def run(self) -> None:
         rng, admin = self._rng, self._client("following-admin")
+        await self._restore_nodes()
         for name, size in self._topics.items():
             await kafka.ensure_topic(admin, name, size, self._cluster.shape.topic_configs | {"raylog.wal": self._wal})
         client, profile = self._client("following-consumer"), rng.choice(PROFILES)
@@ -77,6 +81,16 @@ class _Phase:
         brokers.close()
         for producer in self._producers:
             self._check(producer, consumer)
+
+    async def _restore_nodes(self) -> None:
+        """The earlier faults may have left a node drained or without power."""
+        cluster = self._cluster
+        if Operation.DRAIN_NODES in cluster.shape.operations:
+            for node in cluster.shape.nodes:
+                await self._call("drain_node", node, drain=False)
+            await asyncio.sleep(_CLEAR_S)
+        while any(each.is_dead or each.role is None for each in cluster.gateways):
+            await self._world.clock.sleep(0.2)
 
     # Clients
 
@@ -181,10 +195,10 @@ class _Phase:
         moves = [Move(topic=part.topic, partition=part.index, to_leader=leader) for part, leader in targets.items()]
         await self._call("move_partitions", moves)
 
-    async def _call(self, name: str, argument: object) -> Any:
+    async def _call(self, name: str, argument: object, **options: object) -> Any:
         while True:
             with suppress(RetryError):
-                return await self._cluster.seat.call(name, argument)
+                return await self._cluster.seat.call(name, argument, **options)
 
     def _slow_controller(self) -> None:
         for _ in range(self._rng.choice((2, 6))):

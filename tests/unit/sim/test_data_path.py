@@ -19,6 +19,9 @@ class Holds:
 
     def hold(self):
         self.held.append(1)
+
+    def release(self):
+        self.held.pop()
 """
 
 
@@ -36,7 +39,7 @@ def test_a_long_search_needs_more_than_a_constructor(seeds, use, status, tmp_pat
     monkeypatch.setattr(command, "all_branches", list)
     (tmp_path / "reached.txt").write_text("\n".join(functions))  # earlier searches do not count
     assert command.main(["--first=0", f"--seeds={seeds}", "--jobs=1", f"--coverage={tmp_path}"]) == status
-    assert ("NOT REACHED: holds.py: only 1 of its 2" in capsys.readouterr().out) == bool(status)
+    assert ("NOT REACHED: holds.py: only 1 of its 3" in capsys.readouterr().out) == bool(status)
 
 
 @pytest.mark.parametrize("pattern", [*data_path.PATTERNS, *data_path.NOT_SIMULATED])
