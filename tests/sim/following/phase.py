@@ -34,6 +34,8 @@ _REQUEST_BYTES = 140
 _BATCHES_PER_S = 8
 """The rate that each application offers."""
 _CALM_GAP_S = 0.5
+_UPLOAD_GRACE_S_MIN = 100.0
+"""With a shorter grace period, a held batch's upload can expire before its request does, unlike in a real cluster."""
 _CLEAR_S = 1.0
 """Time for the roles that a drain is already stopping to exit."""
 
@@ -69,8 +71,11 @@ class _Phase:
     async def run(self) -> None:
         rng, admin = self._rng, self._client("following-admin")
         await self._restore_nodes()
+        configs = self._cluster.shape.topic_configs | {"raylog.wal": self._wal}
+        if self._cluster.shape.has_zones and self._cluster.shape.limits.deletion_grace_s < _UPLOAD_GRACE_S_MIN:
+            configs["raylog.produce.path"] = "leader"
         for name, size in self._topics.items():
-            await kafka.ensure_topic(admin, name, size, self._cluster.shape.topic_configs | {"raylog.wal": self._wal})
+            await kafka.ensure_topic(admin, name, size, configs)
         client, profile = self._client("following-consumer"), rng.choice(PROFILES)
         brokers = self._brokers(client, profile, creates_topics=profile is JAVA)
         consumer = FollowingConsumer(self._world, client, brokers, self._parts)
@@ -206,8 +211,16 @@ class _Phase:
             self._cluster.faults.arm(Trap(prefix="controller sync_", process="gateway", fault=fault))
 
     def _restart_controller(self) -> None:
-        assert self._cluster.controller is not None
-        self._cluster.kill(self._cluster.controller, restart_s=self._rng.choice((0.3, 3.0)))
+        """A gateway keeps the order only in a move of which it has learnt (docs/design/produce-order.md#limits)."""
+        cluster, process = self._cluster, self._cluster.controller
+        if process is None or process.is_dead or process.role is None:
+            return
+        if all(
+            each.role._leaders.routes.table.version >= process.role._parts.routes.version for each in cluster.gateways
+        ):
+            cluster.kill(process, restart_s=self._rng.choice((0.3, 3.0)))
+        else:
+            cluster.loop.later(0.01, self._restart_controller)
 
     def _slow_leader(self) -> None:
         gateway = self._rng.choice(self._cluster.gateways).name
