@@ -15,6 +15,7 @@ PATTERNS = (
 )
 NOT_SIMULATED = {
     "gateway/redirects/legacy_switches.py": "clients that report a library start after the upgrade has finished",
+    "raylog/leader/flush/unflushed_reader.py": "it needs a long outage, which the scenario spilling_outages arranges",
     "raylog/storage/wals/wal_disk.py": "the simulated disk replaces it",
 }
 """The known gaps, with their reasons."""

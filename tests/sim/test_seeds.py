@@ -26,9 +26,9 @@ SEEDS = 50
 """These are fixed, so that the tests can count events. ``make sim`` runs new ones."""
 DIRECTED_SEEDS = 3
 """Of each scenario."""
-MORE_SEEDS = {"balanced": 8, "unkept": 4, "transactions": 5}
-"""The balancer moves partitions in only one seed of three, few restores of an unkept past succeed, and faults leave
-some seeds with few transactions."""
+MORE_SEEDS = {"balanced": 8, "unkept": 4, "transactions": 5, "redirects": 8}
+"""The balancer moves partitions in only one seed of three, few restores of an unkept past succeed, faults leave
+some seeds with few transactions, and only every second backlog is cut."""
 TROUBLE = ["kill", "pause", "resume", "usurp", "silence", "break", "weather", "move", "fenced", "trimmed", "catch-up"]
 HAPPENED = {
     "balanced": {"balance": 2, "wants": 4},
@@ -63,6 +63,7 @@ HAPPENED = {
     "slow_handovers": {"sealed": 20, "move": 6},
     "seeks": {"sought": 6, "unfinished-seek": 3},
     "orphans": {"fenced": 3},
+    "redirects": {"move": 3, "hint": 1, "leaderless": 1, "disconnected": 1},
     "recreated": {"delay": 3},
     "subscribers": {"incremental": 100, "full-fetch": 50, "quiet-append": 50, "tx-wrote": 3, "quiet-acl": 1, "move": 2},
     "pipelined": {"move": 6, "failure": 6},

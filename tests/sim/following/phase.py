@@ -224,8 +224,8 @@ class _Phase:
 
     def _slow_leader(self) -> None:
         gateway = self._rng.choice(self._cluster.gateways).name
-        for _ in range(4):
-            fault = Fault(delay_s=self._rng.uniform(0.3, 1))
+        for _ in range(10):
+            fault = Fault(delay_s=self._rng.uniform(0.7, 1.5))
             self._cluster.faults.arm(Trap(prefix="call gateway leader 0", process=gateway, fault=fault))
 
     def _break(self) -> None:
