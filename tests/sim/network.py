@@ -205,9 +205,6 @@ class SimTransport(asyncio.Transport):
         else:
             sender._last_arrival = max(sender._last_arrival, self._loop.time() + fault.delay_s)
 
-    def can_write_eof(self) -> bool:
-        return True
-
     def write_eof(self) -> None:
         self._push(self.peer._ended, "half-closed")
 
