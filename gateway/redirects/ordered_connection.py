@@ -72,6 +72,7 @@ class OrderedConnection:
         self._backlogs: deque[tuple[int, int]] = deque(maxlen=_BACKLOGS_MAX)
         """How many request bytes had arrived at a routing change, and the version before that change."""
         self._order = self._switches.open(client, self)
+        self.was_opened_in_pause = self.is_paused
 
     @property
     def is_paused(self) -> bool:

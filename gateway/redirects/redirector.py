@@ -124,12 +124,17 @@ class Redirector:
                 self._ordered = OrderedConnection(self._shared, client, connection, self.closing, self._zone)
 
     def hides_leaders(self, *, may_create_topics: bool) -> bool:
-        """Return whether Metadata must show no leaders. By default, only librdkafka's producers may create topics."""
+        """Return whether Metadata must show no leaders.
+
+        A connection that has neither produced nor fetched counts as a producer's if it may create topics, which
+        consumers by default may not, or if it probably replaces one that was cut.
+        """
         if self.closing.is_rejecting:
             return True
         if self._ordered is None or self._library is None or not self._library.may_be_cut:
             return False
-        return self._ordered.is_paused and (self._has_produced or may_create_topics)
+        is_producer = self._has_produced or may_create_topics or self._ordered.was_opened_in_pause
+        return self._ordered.is_paused and is_producer
 
     def cut_if_overloaded(self, now_s: float) -> None:
         if self._ordered is not None:
