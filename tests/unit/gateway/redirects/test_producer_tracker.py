@@ -12,6 +12,8 @@ BATCH = SimpleNamespace(index=0, partition_key=lambda: ("events", 0))
 
 
 class Placement:
+    routes = SimpleNamespace(table=SimpleNamespace(version=1))
+
     def __init__(self, broker):
         self.broker, self.lookups = broker, 0
 
@@ -50,7 +52,7 @@ def test_a_producer_that_returns_on_a_new_connection_is_served(means):
 
 
 def test_producers_that_alternate_under_one_name_are_held_again_only_once():
-    tracker = ProducerTracker(Placement(None), lambda: None, None, order := Mock())
+    tracker = ProducerTracker(Placement(None), lambda: None, None, order := Mock(is_request_outdated=lambda: False))
     for now_s in range(5):
         tracker.note_batch("events", BATCH, now_s)
         tracker.note_drained("events", 0)
