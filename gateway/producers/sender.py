@@ -221,11 +221,15 @@ class ProduceSender:
         self._send_ready()
 
     def close(self, budget: Budget) -> None:
-        """Continue without the client. Its requests count against ``budget`` until they complete or are stuck."""
+        """Continue without the client. Its requests count against ``budget`` until they complete or are stuck.
+
+        They are dropped if the budget is exhausted, because each reconnection would otherwise add another.
+        """
+        has_memory = not budget.is_over
         self.skip_uploads()
         for delivery in self._open_deliveries():
             left_s = min(delivery.deadline_s, delivery.admitted_s + STUCK_S) - self._clock.monotonic()
-            if delivery.acks and left_s <= 0:
+            if delivery.acks and (left_s <= 0 or not has_memory):
                 self._abandon(delivery)
             elif not delivery.response.done():
                 budget.take_until(delivery.response, len(delivery.frame))
