@@ -68,7 +68,7 @@ class TakeoverQueue:
         """Stop making Produce requests wait for a partition, because its move to this leader has finished or is no
         longer expected. Requests already queued are served by the next ``serve_ready``."""
         name = self._expected.pop(partition, None)
-        if name is not None:
+        if name is not None and self._by_name.get(name) == partition:  # a re-created topic may have taken the name
             del self._by_name[name]
         self._deadlines.pop(partition, None)
 

@@ -125,3 +125,14 @@ async def test_nothing_is_served_after_the_queue_is_stopped(is_held: bool) -> No
     kit.early.forget(FIRST)
     kit.early.serve_ready()
     assert kit.served == []
+
+
+async def test_a_recreated_topic_is_still_expected_after_its_predecessor_is_forgotten() -> None:
+    kit, recreated = Kit(), TopicPartition(TopicId(UUID(int=2)), 0)
+    kit.early.expect(FIRST, "t")
+    kit.early.expect(recreated, "t")
+    kit.early.forget(FIRST)
+    assert kit.hold("by name", ("t", 0))
+    kit.early.forget(recreated)
+    kit.early.serve_ready()
+    assert kit.served == ["by name"]
