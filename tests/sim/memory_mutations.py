@@ -18,8 +18,9 @@ def _uploads_in_bulk(shape: Shape) -> bool:
 
 @mutation(anomaly="^memory: gateway", needs=_uploads_in_bulk)
 def timed_out_requests_are_freed() -> Iterator[None]:
-    """A request that times out behind a stalled upload stays in memory, outside the gateway's limit."""
-    with patch.object(ProduceSender, "_expire", _respond_but_keep):
+    """A request that times out behind a stalled upload stays in memory, outside the gateway's limit, even after
+    its connection has closed."""
+    with patch.multiple(ProduceSender, _expire=_respond_but_keep, _open_deliveries=lambda _: []):
         yield
 
 
