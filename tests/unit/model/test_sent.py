@@ -8,6 +8,7 @@ from typing import NamedTuple
 import pytest
 
 from raylog.actors import calls
+from raylog.actors.calls import PORT_NAMES
 from raylog.model import acls, admin, routing
 from raylog.model.admin import Assignment, ControllerClient, LeaderAssignments
 from raylog.model.features import METADATA_VERSION_MIN
@@ -32,9 +33,19 @@ CHANGED_BY_A_LATER_RELEASE = {
 """The releases already disagree on these, and this tree follows the later ones."""
 
 
+def receiver(name, released):
+    """Return what now receives a release's call. If the call has got a new form since, that is its legacy method."""
+    owner, _, call = name.rpartition(".")
+    if owner.endswith(":ControllerClient") and call in PORT_NAMES and f"{owner}.{PORT_NAMES[call]}" not in released:
+        return f"{owner}.{PORT_NAMES[call]}"
+    return name
+
+
 def problems(release):
     checked = {name: each for name, each in stored.read(release).items() if name not in CHANGED_BY_A_LATER_RELEASE}
-    return "\n".join(f"{name}: {each}" for name, layout in checked.items() for each in violations(name, layout))
+    return "\n".join(
+        f"{name}: {each}" for name, layout in checked.items() for each in violations(receiver(name, checked), layout)
+    )
 
 
 @pytest.mark.parametrize("release", RELEASES)
