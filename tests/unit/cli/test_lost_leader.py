@@ -84,10 +84,10 @@ def test_a_topic_shows_its_other_partitions(raylog):
     assert [row["records"] for row in topic["partitions"]] == [None, 1]
 
 
-def test_the_other_leaders_groups_are_shown(raylog, cluster):
+def test_the_other_leaders_groups_are_shown(raylog):
     listed = raylog("groups list --json")
     assert [(row["group"], row["lag"]) for row in json.loads(listed.out)] == [("a", 1)]
-    assert listed.code == (0 if len(cluster.gateway_registries) > 1 else 1), "one complete broker suffices"
+    assert listed.code == 1, "no broker has a complete list"
     assert "The list of groups is incomplete" in listed.err
     (group,) = json.loads(raylog("groups describe a --json").out)
     assert [row["lag"] for row in group["offsets"]] == [None, 1]
