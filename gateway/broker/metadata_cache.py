@@ -11,7 +11,7 @@ A change to the brokers, their settings or this gateway's reachability can affec
 
 import struct
 from collections.abc import Hashable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, Final, NamedTuple
 
 from kio.schema.errors import ErrorCode
@@ -19,14 +19,14 @@ from kio.schema.errors import ErrorCode
 from raylog.gateway.broker.cluster_view import broker_for, in_sync_min, partition_view
 from raylog.gateway.broker.producer_view import BrokerView, views_for_producers
 from raylog.gateway.leaders.routing import RouteIndex
-from raylog.model.ids import LeaderId
+from raylog.model.ids import BROKER_ID_NONE, LeaderId
 from raylog.model.partners import PartnerKey, Partners, first_place
 from raylog.model.routing import BrokerEndpoint, LeaderEndpoint, PartitionRoute, TopicRoute
 from raylog.model.runtime.clock import Clock
 from raylog.protocol.gather import GatherBuffer
 from raylog.protocol.kafka.topics import MetadataResponse, MetadataResponsePartition, MetadataResponseTopic
 from raylog.protocol.messages import response_types
-from raylog.protocol.values import topic_name
+from raylog.protocol.values import broker_id, topic_name
 from raylog.protocol.varints import append_uvarint
 from raylog.protocol.writer import WrittenTopic, entity_writer
 
@@ -51,6 +51,8 @@ class Audience(NamedTuple):
     view: BrokerView
     is_pinned: bool = False
     """Whether all partitions stay with a relieved broker (``gateway.broker.cluster_view``)."""
+    hides_leaders: bool = False
+    """Whether no partition has a leader, which pauses a producer whose connection is about to be closed."""
 
 
 _Leader = tuple[LeaderEndpoint | None, tuple[BrokerEndpoint, ...]]
@@ -144,7 +146,7 @@ class TopicEncoder:
     def __init__(self, cached: _Topics, routes: RouteIndex, audience: Audience, clock: Clock) -> None:
         self._cached = cached
         self._routes = routes
-        self._version, self._zone, self._view, self._is_pinned = audience
+        self._version, self._zone, self._view, self._is_pinned, self._hides_leaders = audience
         self._clock = clock
         self._types = response_types(MetadataResponse.__api_key__, audience.api_version)
         self._is_flexible = self._types.MetadataResponse.__flexible__
@@ -162,7 +164,8 @@ class TopicEncoder:
     async def topic(self, route: TopicRoute, operations: int) -> WrittenTopic:
         """Return a topic's entry. ``operations`` are the client's authorized operations on it."""
         ids, leaders = self._view.ids_for(self._routes, route), self._routes.table.leaders
-        key, end = (route.name, self._version, self._zone, ids, self._is_pinned), self._end(operations)
+        key = route.name, self._version, self._zone, ids, self._is_pinned, self._hides_leaders
+        end = self._end(operations)
         topic, partners = self._cached.by_key.get(key), self._routes.table.partners
         if (
             topic is not None
@@ -219,6 +222,8 @@ class TopicEncoder:
         view = partition_view(self._routes, topic, index, self._zone, is_pinned=self._is_pinned)
         if ids > 1:
             (view,) = views_for_producers(self._routes, topic, (view,), ids)
+        if self._hides_leaders:
+            view = replace(view, error_code=ErrorCode.leader_not_available, leader_id=broker_id(BROKER_ID_NONE))
         return view, bytes(_encoded(self._types.MetadataResponsePartition, view)[_ERROR_AND_INDEX.size :])
 
     def _start(self, topic: TopicRoute) -> bytes:

@@ -19,14 +19,12 @@ from kio.schema.errors import ErrorCode
 from kio.schema.types import TopicName
 
 from raylog.gateway.broker.balancer_view import with_spare_ids
-from raylog.gateway.broker.cluster_view import partition_view
 from raylog.gateway.broker.metadata_cache import Audience, TopicEncoder
 from raylog.gateway.broker.producer_view import broker_view, duplicates_at_omitted_brokers, ignores_partner_changes
 from raylog.gateway.context import RequestContext
 from raylog.gateway.handlers.common.topic_creation import create_topics
 from raylog.gateway.registry import handles
 from raylog.model.acls import Operation, Resource
-from raylog.model.ids import BROKER_ID_NONE
 from raylog.model.routing import BrokerEndpoint, TopicRoute
 from raylog.model.settings.topic_config import topic_name_fault
 from raylog.protocol.frame_memory import SIZE_BYTES
@@ -50,7 +48,7 @@ async def metadata(context: RequestContext, request: MetadataRequest) -> Metadat
     cache = broker.balancer_metadata_cache if context.client.listener.is_load_balanced else broker.metadata_cache
     version, configured = context.head.api_version, routes.config.raylog_producer_brokers
     view = broker_view(context.client, context.client_id, request, api_version=version, configured=configured)
-    audience = Audience(version, zone, view, ignores_partner_changes(context.client))
+    audience = Audience(version, zone, view, ignores_partner_changes(context.client), _pauses(context, request, found))
     encoder = cache.encoder(routes, audience, context.services.clock)
     operations = context.allowed(Resource.CLUSTER, is_asked=request.include_cluster_authorized_operations)
     response = MetadataResponse(
@@ -63,8 +61,6 @@ async def metadata(context: RequestContext, request: MetadataRequest) -> Metadat
         error_code=ErrorCode.none,
     )
     if request.topics is not None:
-        if context.client.redirector.hides_leaders(may_create_topics=request.allow_auto_topic_creation):
-            found = [_leaderless(context, topic) if isinstance(topic, TopicRoute) else topic for topic in found]
         return replace(response, topics=await _entries(context, request, encoder, found))
     key = audience, _principal(context), response.brokers, operations, request.include_topic_authorized_operations
     if (frame := cache.listing(routes, key)) is not None:
@@ -78,18 +74,15 @@ async def metadata(context: RequestContext, request: MetadataRequest) -> Metadat
     return frame
 
 
-def _leaderless(context: RequestContext, topic: TopicRoute) -> MetadataResponseTopic:
-    """Describe a topic without leaders, which pauses a producer whose connection is about to be closed."""
-    context.client.redirector.closing.note_leaderless(topic.name)
-    partitions = tuple(
-        replace(
-            partition_view(context.shown_routes, topic, index),
-            error_code=ErrorCode.leader_not_available,
-            leader_id=broker_id(BROKER_ID_NONE),
-        )
-        for index in range(len(topic.partitions))
-    )
-    return replace(_missing(ErrorCode.none, topic_name(topic.name), topic.topic_id), partitions=partitions)
+def _pauses(context: RequestContext, request: MetadataRequest, topics: Iterable[object]) -> bool:
+    """Return whether the response shows no leaders, and if so, tell the connection which topics it pauses."""
+    redirector = context.client.redirector
+    if request.topics is None or not redirector.hides_leaders(may_create_topics=request.allow_auto_topic_creation):
+        return False
+    for topic in topics:
+        if isinstance(topic, TopicRoute):
+            redirector.closing.note_leaderless(topic.name)
+    return True
 
 
 def _principal(context: RequestContext) -> Hashable:
