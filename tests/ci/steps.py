@@ -29,7 +29,7 @@ _DIRECTED_SEEDS = 220
 """About three for each scenario and script."""
 _DIRECTED_SEEDS_PER_STEP = 20
 _SPARE_SEEDS = 50
-"""The seeds that each process may search in place of the mutations' outdated recorded ones."""
+"""The seeds that each process may search beyond the few that each mutation has of its own."""
 _LONG_SHARES = 10
 _SMOKE_TESTS = ("tests/cluster/test_serve.py", "tests/wire/test_confluent.py", "tests/unit/model")
 """For the versions of Python between the oldest and the newest."""

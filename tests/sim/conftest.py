@@ -6,7 +6,7 @@ import pytest
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    purpose = "in each process, try at most this many seeds in place of the mutations' outdated recorded seeds"
+    purpose = "in each process, try at most this many seeds beyond the few that each mutation has of its own"
     parser.addoption("--spare-seeds", type=int, default=sys.maxsize, help=purpose)
 
 

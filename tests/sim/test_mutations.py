@@ -13,6 +13,8 @@ pytestmark = pytest.mark.timeout(0)  # the workers limit each trial
 
 UNSCRIPTED_SEEDS = 300
 DIRECTED_SEEDS = 60
+OWN_SEEDS = 4
+"""The trials that each mutation gets even if others have used up the shared budget."""
 
 
 @pytest.fixture(scope="module")
@@ -23,7 +25,7 @@ def workers() -> Iterator[Workers[Trial, Finding]]:
 
 @pytest.fixture(scope="module")
 def spare_seeds(pytestconfig: pytest.Config) -> Iterator[int]:
-    """Return the budget that all searches share: each trial after a mutation's first takes one item."""
+    """Return the budget that all searches share: each trial after a mutation's ``OWN_SEEDS`` takes one item."""
     return iter(range(pytestconfig.getoption("spare_seeds")))
 
 
@@ -41,7 +43,7 @@ def test_a_disabled_guard_is_detected(
     for trial, finding in findings(workers, trials):
         search.verdicts[trial.seed] = finding.verdict
         examples[finding.verdict] = f"seed {trial.seed}: {finding.verdict} {finding.evidence}"
-        if search.detected_by or next(spare_seeds, None) is None:
+        if search.detected_by or (len(search.verdicts) >= OWN_SEEDS and next(spare_seeds, None) is None):
             break
     record_property("mutation", (name, search.detected_by))
     advice = f"None of {len(search.verdicts)} seeds detects it. Search further: make mutation-seeds ARGS={name}"
