@@ -148,7 +148,7 @@ def a_collection_says_what_it_will_delete() -> Iterator[None]:
         yield
 
 
-@mutation(anomaly=_MISSING_OBJECT, directed="unkept")
+@mutation(anomaly=_MISSING_OBJECT, directed="late_intent")
 def a_collection_looks_again_after_its_sign() -> Iterator[None]:
     """The garbage collector checks for branches only before it writes its deletion intent."""
     looked: list[ObjectStore] = []

@@ -80,8 +80,13 @@ async def branched(run: Run) -> None:
 
 async def sleeping_creator(run: Run) -> None:
     """Pause a branch's creator between reading the logs and pinning their objects, until its hold has expired and the
-    garbage collector has deleted some of those objects."""
+    garbage collector has deleted some of those objects.
+
+    The cluster has no consumer groups. The creator reads their records, and so would notice the loss by accident.
+    """
     cluster = run.cluster
+    run.world.is_over = True
+    writing = Process(run.loop, "writer", "clients").run(run.producers.write_steadily("object-topic", 2 * GRACE_S))
     await asyncio.sleep(1.0)
     branch = Branch(bucket=MemoryStore(run.clock), before=acknowledged_ends(run), created_ms=run.clock.wall_ms())
     creator = cluster._start_task(CREATOR, lambda process: try_to_create(run, process, branch))
@@ -96,8 +101,7 @@ async def sleeping_creator(run: Run) -> None:
             cluster.pause(creator, 3 * GRACE_S)
 
     cluster.bucket.ambush = pause
-    await asyncio.sleep(2 * GRACE_S)
-    run.world.is_over = True
+    await writing
     await asyncio.wait([creator.main])
     for problem in await problems_of(run, branch) if branch.created else ():
         run.world.odd(f"the branch: {problem}")

@@ -62,7 +62,7 @@ def an_unknown_producer_must_retry() -> Iterator[None]:
         yield
 
 
-@mutation(anomaly="^order:", directed="pipelined", needs=_streams)
+@mutation(anomaly="^order:", directed="overtaking_moves", needs=_streams)
 def a_move_keeps_the_order() -> Iterator[None]:
     """A batch goes to the new leader while earlier ones are in flight to the old one."""
     with _returns(SendOrder, "_is_in_other_chain", False):

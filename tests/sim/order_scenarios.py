@@ -5,6 +5,7 @@ from contextlib import suppress
 from dataclasses import replace
 
 from raylog.leader.leader import Leader
+from raylog.model.admin import Move
 from tests.sim.kafka import Part
 from tests.sim.loop import Process
 from tests.sim.nemesis import Nemesis
@@ -23,6 +24,8 @@ PIPELINED_SHAPE = Shape(
 )
 """A leader holds only one request for an arriving partition, so it rejects some and would accept the next."""
 _DELAYED = ("bucket leader put-new leaders/log", "bucket gateway put-new uploads", "response leader gateway")
+OVERTAKING_SHAPE = Shape(gateways=1, limits=_LIMITS)
+"""With one broker, a producer keeps its connection when a partition moves."""
 SLOW_LEADERS_SHAPE = Shape(limits=replace(_LIMITS, gateway=replace(_LIMITS.gateway, straggler_s_max=0.5)))
 _STALL_S = 3.0
 """Long enough for a gateway to find a request overdue, and far shorter than the request's timeout."""
@@ -45,6 +48,39 @@ async def pipelined(run: Run) -> None:
                 cluster.faults.arm(Trap(prefix="call gateway leader 0", fault=Fault(fails=True)))
         await asyncio.sleep(rng.uniform(0.3, 0.7))
     nemesis.heal()
+
+
+async def overtaking_moves(run: Run) -> None:
+    """Move a partition while a batch is delayed on its way to the old leader, and keep sending batches behind it.
+
+    The producer is not idempotent, so the new leader cannot notice the gap.
+    """
+    run.world.is_over = True  # the usual clients' requests would spring the traps
+    process = Process(run.loop, "streamer", "clients")
+    for number in range(3):
+        await process.run(_write_during_move(run, f"streamer-{number}"))
+
+
+async def _write_during_move(run: Run, name: str) -> None:
+    client, cluster, part = run.client(name), run.cluster, run.rng.choice(run.world.parts)
+    state = cluster.controller.role._parts.metadata.durable
+    topic = state.topic(part.topic)
+    leaders = {id_ for id_, leader in state.leaders.items() if leader.wal_class == state.wal_class(topic)}
+    (target,) = leaders - {topic.partitions[part.index].leader_id}
+    with run.producers.start(client, Settings(profile=LIBRDKAFKA, is_idempotent=False)) as producer:
+
+        async def send() -> None:
+            run.producers.send(producer, client, [part])
+            await asyncio.sleep(0.2)
+
+        cluster.faults.arm(Trap(prefix="call gateway leader 0", fault=Fault(delay_s=_STALL_S)))
+        while not cluster.faults.remaining_s:
+            await send()
+        run.trace.event("move", f"{part} to {target}")
+        await cluster.seat.call("move_partitions", [Move(topic=part.topic, partition=part.index, to_leader=target)])
+        while cluster.faults.remaining_s:
+            await send()
+        await producer.flush()
 
 
 async def slow_leaders(run: Run) -> None:

@@ -149,6 +149,18 @@ async def unkept(run: Run) -> None:
     await meeting.judge()
 
 
+async def late_intent(run: Run) -> None:
+    """Create a branch after the garbage collector has looked for pins, and before it writes its deletion intent."""
+    meeting = _Meeting(run)
+    run.world.is_over = True  # the usual clients may delete the old records, and the branch would need no garbage
+    writing = Process(run.loop, "writer", "clients").run(run.producers.write_steadily(_TOPIC, 2 * GRACE_S))
+    await meeting.deleter_at("looked", 2 * GRACE_S)
+    meeting.branch([-1])
+    await asyncio.sleep(3 * GRACE_S)
+    await writing
+    await meeting.judge()
+
+
 async def overslept(run: Run) -> None:
     """Pause the garbage collector before it writes its marker object, until a topic has been restored and its pin
     removed. Other collectors run meanwhile."""

@@ -25,10 +25,12 @@ from tests.sim.nemesis import Nemesis
 from tests.sim.node_upload_scenarios import SHARED_UPLOADS_SHAPE, hung_uploaders, lost_uploaders
 from tests.sim.order_scenarios import (
     EXPIRED_UPLOADS_SHAPE,
+    OVERTAKING_SHAPE,
     PIPELINED_SHAPE,
     SLOW_LEADERS_SHAPE,
     expired_uploads,
     failed_verifications,
+    overtaking_moves,
     pipelined,
     slow_leaders,
 )
@@ -41,7 +43,7 @@ from tests.sim.partner_scenarios import (
     repeated_losses,
 )
 from tests.sim.partner_view_scenarios import PARTNER_VIEWS_SHAPE, partner_views
-from tests.sim.past_scenarios import COLLECTED_PAST_SHAPE, UNKEPT_SHAPE, collected_past, overslept, unkept
+from tests.sim.past_scenarios import COLLECTED_PAST_SHAPE, UNKEPT_SHAPE, collected_past, late_intent, overslept, unkept
 from tests.sim.redirect_scenarios import REDIRECTS_SHAPE, redirects
 from tests.sim.run import RECOVERY_S_MAX, Run, amid_random_trouble, random_trouble
 from tests.sim.shape import EAGER_BALANCE, EAGER_BALANCE_CONFIGS, SPILLING_BYTES, Shape, limits
@@ -401,6 +403,7 @@ SCENARIOS = {
     "missed_assignments": (ASSIGNMENTS_SHAPE, missed_assignments),
     "outdated_idle_leader": (ASSIGNMENTS_SHAPE, outdated_idle_leader),
     "returning": (MOVES_SHAPE, returning),
+    "overtaking_moves": (OVERTAKING_SHAPE, overtaking_moves),
     "pipelined": (PIPELINED_SHAPE, pipelined),
     "redirects": (REDIRECTS_SHAPE, redirects),
     "slow_leaders": (SLOW_LEADERS_SHAPE, slow_leaders),
@@ -450,6 +453,7 @@ SCENARIOS = {
     "recovered_seconds": (RECOVERED_SECONDS_SHAPE, recovered_seconds),
     "unkept": (UNKEPT_SHAPE, unkept),
     "collected_past": (COLLECTED_PAST_SHAPE, collected_past),
+    "late_intent": (UNKEPT_SHAPE, late_intent),
     "overslept": (UNKEPT_SHAPE, overslept),
     "cut_off": (CUT_OFF_SHAPE, cut_off),
     "cut_off_zones": (CUT_OFF_ZONES_SHAPE, cut_off),

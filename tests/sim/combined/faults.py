@@ -8,6 +8,7 @@ from random import Random
 
 from raylog.model.admin import Move
 from raylog.model.errors import RetryError
+from raylog.model.ids import LeaderId
 from raylog.model.routing import TransactionsTopic
 from raylog.storage.keys import ObjectKind, object_name
 from tests.sim.combined.features import Feature
@@ -97,16 +98,8 @@ async def stall_a_commit(site: Site) -> None:
 async def stall_a_move(site: Site, name: str) -> None:
     """Move the topic's first partition while its old or its new leader stalls, so that the move takes some seconds."""
     env, deployment = site.env, site.deployment
-    state = await deployment.metadata()
-    topic = state.topic(name)
-    others = [
-        leader_id
-        for leader_id in state.leaders
-        if leader_id != topic.partitions[0].leader_id and state.leaders[leader_id].wal_class == state.wal_class(topic)
-    ]
-    if not others:
+    if (leader_id := await _choose_target(site, name)) is None:
         return
-    leader_id = env.rng.choice([each for each in others if each in deployment.leaders] or others)
     site.calm_ends()
     env.healers.append(site.calm_begins)
 
@@ -123,3 +116,34 @@ async def stall_a_move(site: Site, name: str) -> None:
     with suppress(RetryError):
         await site.order("move_partitions", [Move(topic=name, partition=0, to_leader=leader_id)])
     await asyncio.sleep(env.rng.uniform(0.0, 1.0))
+
+
+async def strand_a_partition(site: Site, name: str) -> None:
+    """Move the topic's first partition to a leader that stalls, and then crashes before it can adopt the partition."""
+    env, deployment = site.env, site.deployment
+    if (leader_id := await _choose_target(site, name)) is None:
+        return
+    site.calm_ends()
+    env.healers.append(site.calm_begins)
+    until_s = env.now_s + 2 * _STALL_S
+    while (await deployment.metadata()).topic(name).partitions[0].leader_id != leader_id and env.now_s < until_s:
+        if leader_id in deployment.leaders:
+            deployment.pause(deployment.leaders[leader_id], _STALL_S)
+        with suppress(RetryError):  # the order is repeated, because random moves may redirect the partition
+            await site.order("move_partitions", [Move(topic=name, partition=0, to_leader=leader_id)])
+        await asyncio.sleep(0.1)
+    if leader_id in deployment.leaders:  # if it resumed, it would act on the assignment that it has been sent
+        deployment.kill(deployment.leaders[leader_id], restart_s=_STALL_S)
+
+
+async def _choose_target(site: Site, name: str) -> LeaderId | None:
+    """Choose another leader for the topic's first partition, preferably one that is running."""
+    state = await site.deployment.metadata()
+    topic = state.topic(name)
+    others = [
+        leader_id
+        for leader_id in state.leaders
+        if leader_id != topic.partitions[0].leader_id and state.leaders[leader_id].wal_class == state.wal_class(topic)
+    ]
+    running = [each for each in others if each in site.deployment.leaders]
+    return site.env.rng.choice(running or others) if others else None

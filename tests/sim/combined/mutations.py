@@ -177,7 +177,7 @@ def a_deletion_leaves_a_sign() -> Iterator[None]:
     yield from _patched((past_topics, "announce_deletion", _resolves_to([])))
 
 
-@mutation(anomaly=_NO_RESTORE, combined=True, directed="combined/moving_restore")
+@mutation(anomaly=_NO_RESTORE, combined=True, directed="combined/stranded_restore")
 def a_restore_finds_moving_partitions() -> Iterator[None]:
     yield from _patched((deleted_topic._Search, "_find_unled", _resolves_to(None)))
 

@@ -49,6 +49,7 @@ SCRIPTS = {
     "idle_coordinator": _script({F.RESTORE, F.IDLE_LEADERS, F.TRANSACTIONS}, idle_leaders.abandon_a_transaction),
     "idle_link": _script({F.GROUPS, F.IDLE_LEADERS}, copies.link, copies.promote),
     "moving_restore": _script({F.MOVES}, topics.delete_and_restore),
+    "stranded_restore": _script({F.MOVES}, topics.restore_moving),
     "moving_link": _script({F.MOVES}, copies.link, copies.promote),
     "moving_coordinator": _script({F.MOVES, F.TRANSACTIONS, F.HISTORY}, branches.branch_from_the_past),
     "paged_transactions": _script({F.PAGES, F.TRANSACTIONS, F.RETENTION}, *_AGE, steps.audit),

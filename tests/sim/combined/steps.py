@@ -103,6 +103,7 @@ STEPS = (
     Step(topics.recreate, {F.RECREATION}, _owns_topics),
     Step(topics.delete, {F.RESTORE}, _owns_topics, 0.8),
     Step(topics.delete_and_restore, {F.RESTORE}, _owns_topics, 1.5),
+    Step(topics.restore_moving, {F.RESTORE}, _owns_topics, 0, case_of=topics.delete_and_restore),
     Step(topics.restore_past, {F.RESTORE}, lambda estate, site: can_name_moments(site) and _owns_topics(estate, site)),
     Step(idle_leaders.abandon_a_transaction, {F.IDLE_LEADERS, F.TRANSACTIONS, F.RESTORE}, _has_dedicated_topic, 1.5),
     Step(mistakes.serve_with_parents_wal, {F.MISTAKES}, _can_fork, 0.6),

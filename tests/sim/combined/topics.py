@@ -13,7 +13,7 @@ from raylog.storage.keys import NEEDED_BY_BRANCHES_PREFIX
 from tests.sim.combined import branches
 from tests.sim.combined.environment import Violation
 from tests.sim.combined.estate import Estate
-from tests.sim.combined.faults import stall_a_move
+from tests.sim.combined.faults import stall_a_move, strand_a_partition
 from tests.sim.combined.features import HISTORY_S, Feature
 from tests.sim.combined.lineage import Fork, Topic
 from tests.sim.combined.past import choose_moment, fork_at, is_kept
@@ -44,11 +44,11 @@ async def recreate(estate: Estate, site: Site) -> None:
     site.start_clients()
 
 
-async def delete_and_restore(estate: Estate, site: Site) -> None:
+async def delete_and_restore(estate: Estate, site: Site, *, is_moving: bool = False) -> None:
     """Delete a topic by mistake, and restore it. A branch may be detached in between, or during the restore."""
     env = estate.env
     topic = env.rng.choice([each for each in site.topics.values() for _ in range(1 + each.is_dedicated)])
-    deleted_s = await _delete(site, topic)
+    deleted_s = await _delete(site, topic, is_moving=is_moving)
     site.start_clients()
     detaching = None
     if site.bond is Bond.BRANCH and Feature.DETACH in env.features:
@@ -72,6 +72,11 @@ async def delete_and_restore(estate: Estate, site: Site) -> None:
         await detaching
 
 
+async def restore_moving(estate: Estate, site: Site) -> None:
+    """Delete a topic while one of its partitions is between two leaders, and restore it."""
+    await delete_and_restore(estate, site, is_moving=True)
+
+
 async def restore_past(estate: Estate, site: Site) -> None:
     """Restore a topic to a point in time, under another name."""
     env = estate.env
@@ -82,11 +87,13 @@ async def restore_past(estate: Estate, site: Site) -> None:
         await _adopt(site, topic.forked(replace(fork_at(site, moment, unsure), has_offsets=False), name))
 
 
-async def _delete(site: Site, topic: Topic) -> float:
+async def _delete(site: Site, topic: Topic, *, is_moving: bool = False) -> float:
     """Delete a topic, and return a time before the deletion."""
     await site.stop_clients()
     del site.topics[topic.name]
-    if Feature.MOVES in site.env.features and site.env.chance(0.7):
+    if is_moving:
+        await strand_a_partition(site, topic.name)
+    elif Feature.MOVES in site.env.features and site.env.chance(0.7):
         await stall_a_move(site, topic.name)
     began_s = site.env.now_s
     while topic.name in (await site.deployment.metadata()).topic_ids:
